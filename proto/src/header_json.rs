@@ -36,6 +36,44 @@ fn first_byte(hits: u64) -> usize {
     hits.trailing_zeros() as usize / 8
 }
 
+/// Quotes and backslashes are looked for in so many bytes at once: a send has some forty strings of a few bytes each.
+const BLOCK_BYTES: usize = 64;
+
+/// A bit for each quote and backslash in the block that begins at `at`; what the header lacks of it has none.
+fn marks_from(bytes: &[u8], at: usize) -> u64 {
+    let rest = bytes.get(at..).unwrap_or_default();
+    match rest.first_chunk() {
+        Some(block) => marks(block),
+        None => {
+            let mut block = [0; BLOCK_BYTES];
+            block[..rest.len()].copy_from_slice(rest);
+            marks(&block)
+        }
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+#[inline]
+fn marks(block: &[u8; BLOCK_BYTES]) -> u64 {
+    use std::arch::x86_64::*;
+    let mut marks = 0;
+    for (index, bytes) in block.as_chunks::<{ size_of::<__m128i>() }>().0.iter().enumerate() {
+        // SAFETY: SSE2 belongs to every x86-64, and a vector may be read from any address, here from one of 16 bytes.
+        let hits = unsafe {
+            let vector = _mm_loadu_si128(bytes.as_ptr().cast());
+            let equal = |byte: u8| _mm_cmpeq_epi8(vector, _mm_set1_epi8(byte as i8));
+            _mm_movemask_epi8(_mm_or_si128(equal(b'"'), equal(b'\\')))
+        };
+        marks |= (hits as u64) << (index * bytes.len());
+    }
+    marks
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn marks(block: &[u8; BLOCK_BYTES]) -> u64 {
+    block.iter().rev().fold(0, |marks, &b| marks << 1 | (b == b'"' || b == b'\\') as u64)
+}
+
 /// Values of hex digits; 255 for other bytes.
 const HEX_VALUE: [u8; 256] = {
     let mut table = [255; 256];
@@ -57,7 +95,7 @@ fn bad<T>(what: &'static str) -> Result<T> {
 /// Decodes `header`; the strings borrow from it where they hold no escape.
 pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>> {
     let Ok(text) = std::str::from_utf8(header) else { return bad("not UTF-8") };
-    let mut p = Parser { text, bytes: header, at: 0 };
+    let mut p = Parser { text, bytes: header, at: 0, block: 0, marks: marks_from(header, 0) };
     let mut command = Command {
         code: 0,
         language: crate::command::LANGUAGE_OTHER,
@@ -97,6 +135,10 @@ struct Parser<'a> {
     text: &'a str,
     bytes: &'a [u8],
     at: usize,
+    /// Where the marked block begins: at or before `at` whenever a string is looked through.
+    block: usize,
+    /// A bit for each quote and backslash of the block.
+    marks: u64,
 }
 
 impl<'a> Parser<'a> {
@@ -122,35 +164,72 @@ impl<'a> Parser<'a> {
 
     /// Runs `each` with the reader standing on each member's value.
     fn object(&mut self, mut each: impl FnMut(&mut Self, &str) -> Result<()>) -> Result<()> {
-        self.members(|p, key| each(p, &key))
+        let mut more = self.open()?;
+        while more {
+            let key = self.key()?;
+            each(self, &key)?;
+            more = self.more()?;
+        }
+        Ok(())
     }
 
-    fn members(&mut self, mut each: impl FnMut(&mut Self, Cow<'a, str>) -> Result<()>) -> Result<()> {
+    /// Passes the brace that opens an object; whether it has members.
+    #[inline(always)]
+    fn open(&mut self) -> Result<bool> {
         self.blanks();
         if !self.eat(b'{') {
             return bad("not a JSON object");
         }
         self.blanks();
-        if self.eat(b'}') {
-            return Ok(());
+        Ok(!self.eat(b'}'))
+    }
+
+    /// Passes a key with its colon.
+    #[inline(always)]
+    fn key(&mut self) -> Result<Cow<'a, str>> {
+        self.blanks();
+        let key = self.string()?;
+        self.blanks();
+        if !self.eat(b':') {
+            return bad("no colon after a key");
         }
-        loop {
-            self.blanks();
-            let key = self.string()?;
-            self.blanks();
-            if !self.eat(b':') {
-                return bad("no colon after a key");
-            }
-            self.blanks();
-            each(self, key)?;
-            self.blanks();
-            if self.eat(b'}') {
-                return Ok(());
-            }
-            if !self.eat(b',') {
-                return bad("no comma between members");
-            }
+        self.blanks();
+        Ok(key)
+    }
+
+    /// Passes what follows a value; whether that is another member.
+    #[inline(always)]
+    fn more(&mut self) -> Result<bool> {
+        self.blanks();
+        if self.eat(b',') {
+            return Ok(true);
         }
+        if self.eat(b'}') { Ok(false) } else { bad("no comma between members") }
+    }
+
+    /// The next member if it reads `"key":"value"`, without blanks or escapes, as nearly all of a send's do; else nothing is passed.
+    #[inline(always)]
+    fn plain_member(&mut self) -> Option<(&'a str, &'a str)> {
+        let start = self.at;
+        let member = self.plain_string().and_then(|key| {
+            let value = if self.eat(b':') { self.plain_string() } else { None };
+            Some((key, value?))
+        });
+        if member.is_none() {
+            self.at = start;
+        }
+        member
+    }
+
+    #[inline(always)]
+    fn plain_string(&mut self) -> Option<&'a str> {
+        if !self.eat(b'"') {
+            return None;
+        }
+        let start = self.at;
+        let stop = self.string_stop().ok().filter(|stop| self.bytes[*stop] == b'"')?;
+        self.at = stop + 1;
+        Some(&self.text[start..stop])
     }
 
     #[inline(always)]
@@ -192,19 +271,20 @@ impl<'a> Parser<'a> {
 
     /// The place of the next quote or backslash.
     #[inline(always)]
-    fn string_stop(&self) -> Result<usize> {
+    fn string_stop(&mut self) -> Result<usize> {
         let mut at = self.at;
-        while let Some(word) = word_at(self.bytes, at) {
-            let hits = equal(word, b'"') | equal(word, b'\\');
-            if hits != 0 {
-                return Ok(at + first_byte(hits));
+        loop {
+            if at.wrapping_sub(self.block) >= BLOCK_BYTES {
+                if at >= self.bytes.len() {
+                    return bad("a string does not end");
+                }
+                (self.block, self.marks) = (at, marks_from(self.bytes, at));
             }
-            at += WORD_BYTES;
-        }
-        let rest = self.bytes.get(at..).unwrap_or_default();
-        match rest.iter().position(|&b| b == b'"' || b == b'\\') {
-            Some(n) => Ok(at + n),
-            None => bad("a string does not end"),
+            let hits = self.marks >> (at - self.block);
+            if hits != 0 {
+                return Ok(at + hits.trailing_zeros() as usize);
+            }
+            at = self.block + BLOCK_BYTES;
         }
     }
 
@@ -314,14 +394,25 @@ impl<'a> Parser<'a> {
         if self.peek() == Some(b'n') {
             return if self.word() == "null" { Ok(()) } else { bad("extFields is not an object") };
         }
-        self.members(|p, key| {
-            if p.peek() == Some(b'"') {
-                ext.0.push((key, p.string()?));
-            } else if let Some(value) = p.scalar("a value of extFields is not text")? {
-                ext.0.push((key, value));
+        let mut more = self.open()?;
+        while more {
+            match self.plain_member() {
+                Some((key, value)) => ext.0.push((Cow::Borrowed(key), Cow::Borrowed(value))),
+                None => self.odd_member(ext)?,
             }
-            Ok(())
-        })
+            more = self.more()?;
+        }
+        Ok(())
+    }
+
+    /// A member of any kind. Never inlined: with one push for both, a plain member would be put together on the stack first.
+    #[inline(never)]
+    fn odd_member(&mut self, ext: &mut Ext<'a>) -> Result<()> {
+        let key = self.key()?;
+        if let Some(value) = self.scalar("a value of extFields is not text")? {
+            ext.0.push((key, value));
+        }
+        Ok(())
     }
 
     /// Passes over a value of any kind, without recursion. Brackets must match; what stands between them is not judged.
@@ -472,9 +563,12 @@ mod tests {
             }
             let escape = bytes.iter().position(|&b| b < 0x20 || b == b'"' || b == b'\\');
             assert_eq!(next_escape(&bytes, 0), escape, "{bytes:?}");
-            let stop = bytes.iter().position(|&b| b == b'"' || b == b'\\');
-            let parser = Parser { text: "", bytes: &bytes, at: 0 };
-            assert_eq!(parser.string_stop().ok(), stop, "{bytes:?}");
+            let mut parser = Parser { text: "", bytes: &bytes, at: 0, block: 0, marks: marks_from(&bytes, 0) };
+            for at in 0..bytes.len() {
+                parser.at = at;
+                let stop = bytes[at..].iter().position(|&b| b == b'"' || b == b'\\').map(|n| at + n);
+                assert_eq!(parser.string_stop().ok(), stop, "{bytes:?} from {at}");
+            }
         }
     }
 }
