@@ -14,6 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use uringmq_proto::command::Response;
+use uringmq_remoting::turn::yield_to_io;
 
 /// Elements of one channel. More wait in the sender's outbox, which stays small because each element stands for a request admitted
 /// at a socket.
@@ -197,7 +198,7 @@ impl Mesh {
         }
         if taken > 0 {
             if taken == TURN_MESSAGES {
-                glommio::executor().yield_task_queue_now().await;
+                yield_to_io().await;
             }
             return;
         }

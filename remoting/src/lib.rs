@@ -10,6 +10,7 @@ pub mod listener;
 mod reader;
 mod shared;
 pub mod stop;
+pub mod turn;
 mod wait;
 mod writer;
 

@@ -5,6 +5,7 @@
 use crate::Service;
 use crate::connection::Conn;
 use crate::shared::Partial;
+use crate::turn::yield_to_io;
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
@@ -91,7 +92,7 @@ impl<'a, S: Service> Reader<'a, S> {
         shared.put_scratch(scratch);
         if handed? == read_bytes {
             // The socket may never run dry; others have their turn.
-            futures_lite::future::yield_now().await;
+            yield_to_io().await;
         }
         Ok(())
     }
@@ -115,7 +116,7 @@ impl<'a, S: Service> Reader<'a, S> {
         self.conn.set_frame_since(None);
         let handed = self.hand_over(&frame);
         drop(reserved);
-        futures_lite::future::yield_now().await;
+        yield_to_io().await;
         handed
     }
 
@@ -192,7 +193,7 @@ pub(crate) async fn discard(conn: &Conn) {
             read
         });
         match read.await {
-            Ok(got) if got > 0 => futures_lite::future::yield_now().await,
+            Ok(got) if got > 0 => yield_to_io().await,
             _ => return,
         }
     }

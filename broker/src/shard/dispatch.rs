@@ -14,6 +14,7 @@ use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
+use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::consume_queue::extension::Unit;
 use uringmq_store::consume_queue::{Appended, Entry as QueueEntry, Form};
 use uringmq_store::dispatch;
@@ -286,7 +287,7 @@ impl Shard {
                 }
             }
             self.dispatch.moved.set();
-            glommio::executor().yield_task_queue_now().await;
+            yield_to_io().await;
         }
     }
 }

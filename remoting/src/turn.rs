@@ -1,0 +1,40 @@
+//! Giving way to sockets and disks. glommio's own yields give way to tasks that are ready already: as long as one is, it neither submits
+//! requests nor takes completions, until its preemption timer fires after 100 ms.
+use futures_lite::future::poll_once;
+use glommio::timer::Timer;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+/// Goes on when the executor has submitted what was asked of the kernel and has woken those whose requests are complete. For a loop that
+/// may never have to wait. Another future of the same task that is woken meanwhile ends the wait early.
+pub async fn yield_to_io() {
+    // Timers fire where the rings are polled, but one that is due at its first poll never gets there.
+    let mut timer = Timer::new(Duration::from_secs(3600));
+    poll_once(&mut timer).await;
+    timer.reset(Duration::ZERO);
+    let mut woken = false;
+    poll_fn(|_| if std::mem::replace(&mut woken, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_lite::{AsyncReadExt, AsyncWriteExt};
+    use glommio::net::UnixStream;
+
+    #[test]
+    fn a_busy_task_lets_a_socket_be_read() {
+        let executor = glommio::LocalExecutorBuilder::default().io_memory(64 * 1024).make().unwrap();
+        executor.run(async {
+            let (mut near, mut far) = UnixStream::pair().unwrap();
+            let mut reader = glommio::spawn_local(async move { far.read(&mut [0]).await.unwrap() });
+            yield_to_io().await;
+            near.write_all(b"x").await.unwrap();
+            for _ in 0..3 {
+                yield_to_io().await;
+            }
+            assert_eq!(poll_once(&mut reader).await, Some(1));
+        });
+    }
+}
