@@ -8,23 +8,26 @@
 //!   that would meet a warming piece waits for it;
 //! - at most one closed segment is not synced (two during a roll), which is how far back opening syncs.
 mod flight;
+mod keeper;
 
 use crate::batch::{Batch, Part, align_down, align_up};
 use crate::event::Event;
 use crate::io::{File, Io, write_all, write_whole, write_zeros};
 use crate::seeded::{Bug, bug};
 use crate::segment::{self, Places, Segment, store_error};
+use crate::turn::Turn;
 use crate::{StoreConfig, StoreError};
 pub use flight::{Flight, Landed};
 use hashbrown::HashMap;
+pub use keeper::Keeper;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use uringmq_proto::record::{BLANK_BYTES_MIN, patch};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 
-/// One warming write: long enough for the device, short enough that a write of the log hardly waits behind it.
-const WARM_PIECE_BYTES: u64 = 512 * 1024;
+/// The mean length of the log's writes is one of about so many.
+const MEAN_OF_WRITES: u64 = 64;
 /// Segments before the active one that opening syncs.
 const UNSYNCED_SEGMENTS_MAX: u64 = 2;
 
@@ -92,14 +95,16 @@ struct Shared<I: Io> {
     open: RefCell<VecDeque<Rc<Segment<I::File>>>>,
     making: Cell<bool>,
     made: Event,
-    syncing: Cell<bool>,
-    synced: Event,
+    /// One sync at a time: the system reports a failed one once.
+    syncing: Turn,
     /// End of all bytes handed to the disk.
     busy_to: Cell<u64>,
     /// Blocks below are written or will be by the log itself.
     warm_at: Cell<u64>,
     /// A refill of the warm stretch is going on.
     warm_refill: Cell<bool>,
+    /// Moving average of the lengths of the log's writes.
+    write_bytes_mean: Cell<u64>,
     warming: Cell<Option<(u64, u64)>>,
     warmed: Event,
     zeros: RefCell<Option<<I::File as File>::Buf>>,
@@ -401,11 +406,11 @@ impl<I: Io> Shared<I> {
             open: RefCell::new(VecDeque::new()),
             making: Cell::new(false),
             made: Event::default(),
-            syncing: Cell::new(false),
-            synced: Event::default(),
+            syncing: Turn::default(),
             busy_to: Cell::new(align_up(end)),
             warm_at: Cell::new(align_up(end)),
             warm_refill: Cell::new(false),
+            write_bytes_mean: Cell::new(0),
             warming: Cell::new(None),
             warmed: Event::default(),
             zeros: RefCell::new(None),
@@ -593,6 +598,7 @@ impl<I: Io> Shared<I> {
         while self.warming.get().is_some_and(|(warm_from, warm_to)| warm_from < to && from < warm_to) {
             self.warmed.next().await;
         }
+        self.write_bytes_mean.set((self.write_bytes_mean.get() * (MEAN_OF_WRITES - 1) + to - from) / MEAN_OF_WRITES);
         let buf = part.take_padded(&segment.file);
         let synced = synced && !bug(Bug::AckBeforeSync);
         let (wrote, buf) = write_whole(&segment.file, (from - segment.start, synced), buf).await;
@@ -600,24 +606,16 @@ impl<I: Io> Shared<I> {
         wrote.map_err(|e| self.poison(store_error("write", from, e)))
     }
 
-    /// Syncs every segment with bytes between the durable mark and `to`, one caller at a time: the system reports a failed sync once.
+    /// Syncs every segment with bytes between the durable mark and `to`.
     async fn sync_to(&self, to: u64) -> Result<(), StoreError> {
-        while self.syncing.get() {
-            self.synced.next().await;
-        }
+        let _turn = self.syncing.take().await;
         self.check_poison()?;
-        if self.durable.get() >= to {
-            return Ok(());
-        }
-        self.syncing.set(true);
-        let done = self.sync_segments(to).await;
-        self.syncing.set(false);
-        if done.is_ok() {
+        if self.durable.get() < to {
+            self.sync_segments(to).await?;
             self.durable.set(self.durable.get().max(to)); // a synced flight may have got further meanwhile
             self.close_synced();
         }
-        self.synced.happened();
-        done
+        Ok(())
     }
 
     async fn sync_segments(&self, to: u64) -> Result<(), StoreError> {
@@ -627,12 +625,15 @@ impl<I: Io> Shared<I> {
             if bug(Bug::AckBeforeSync) || bug(Bug::RollSyncsNewSegmentOnly) && start < self.start_of(to - 1) {
                 continue;
             }
-            segment.file.datasync().await.map_err(|e| {
-                let at = PhyOffset(start);
-                self.poison(StoreError::Io { op: "sync", at, source: e }) // a full disk too: what was lost is not known
-            })?;
+            self.sync_segment(&segment).await?;
         }
         Ok(())
+    }
+
+    /// Every failure poisons the log, a full disk too: what was lost is not known.
+    async fn sync_segment(&self, segment: &Segment<I::File>) -> Result<(), StoreError> {
+        let failed = |source| self.poison(StoreError::Io { op: "sync", at: PhyOffset(segment.start), source });
+        segment.file.datasync().await.map_err(failed)
     }
 
     /// Lets go of segments that are both closed and synced.
@@ -642,143 +643,5 @@ impl<I: Io> Shared<I> {
         while open.len() > 1 && open[0].start < done {
             open.pop_front();
         }
-    }
-}
-
-/// The appender's background half. All methods may run while a `write` is in flight.
-pub struct Keeper<I: Io> {
-    shared: Rc<Shared<I>>,
-}
-
-impl<I: Io> Keeper<I> {
-    /// One paced step of what is due: make the next segment when the tail passed half of the current one, warm up to
-    /// `warm_ahead_bytes` in pieces. True when there is more to do at once.
-    pub async fn step(&self) -> Result<bool, StoreError> {
-        let shared = &self.shared;
-        if shared.poisoned.get().is_some() {
-            return Ok(false);
-        }
-        if !shared.ready.get() {
-            shared.make_ready().await?;
-            return Ok(true);
-        }
-        let written = shared.written.get();
-        let active = shared.start_of(written);
-        let next = active + shared.segment_bytes;
-        if shared.segment(active).is_none() {
-            shared.segment_or_make(active).await?; // a copy filled the one before to its last byte
-            return Ok(true);
-        }
-        let near = written - active >= shared.segment_bytes / 2 || written + shared.warm_ahead_bytes > next;
-        if near && shared.segment(next).is_none() {
-            shared.segment_or_make(next).await?;
-            return Ok(true);
-        }
-        self.warm().await
-    }
-
-    /// Writes one piece of zeros ahead of the tail. A refill begins when half of the stretch is used up and goes on until it is
-    /// whole, so that between refills no sync of the log finds the journal busy with blocks that warming touched.
-    async fn warm(&self) -> Result<bool, StoreError> {
-        let shared = &self.shared;
-        let written = shared.written.get();
-        let Some(last) = shared.open.borrow().back().map(|last| last.start + shared.segment_bytes) else {
-            return Ok(false);
-        };
-        let to = align_down(written + shared.warm_ahead_bytes).min(last);
-        let busy_to = shared.busy_to.get();
-        if shared.warm_at.get() < busy_to {
-            // Overtaken: leave room for the next batches, so that none waits for a piece of this.
-            shared.warm_at.set(busy_to + align_up(2 * shared.batch_bytes_max as u64));
-        }
-        let from = shared.warm_at.get();
-        if from >= to {
-            shared.warm_refill.set(false);
-            return Ok(false);
-        }
-        if from - written.min(from) < shared.warm_ahead_bytes / 2 {
-            shared.warm_refill.set(true);
-        }
-        if !shared.warm_refill.get() || shared.warming.get().is_some() {
-            return Ok(false);
-        }
-        let Some(segment) = shared.segment(from) else { return Ok(false) };
-        let to = to.min(from + WARM_PIECE_BYTES).min(segment.start + shared.segment_bytes);
-        self.warm_piece(&segment, from, to).await?;
-        Ok(true)
-    }
-
-    async fn warm_piece(&self, segment: &Segment<I::File>, from: u64, to: u64) -> Result<(), StoreError> {
-        let shared = &self.shared;
-        let bytes = (to - from) as usize;
-        let zeros = shared.zeros.take().filter(|zeros| zeros.as_ref().len() == bytes);
-        let zeros = zeros.unwrap_or_else(|| segment.file.buffer(bytes));
-        shared.warm_at.set(to);
-        shared.warming.set(Some((from, to)));
-        let (wrote, zeros) = segment.file.write_at(from - segment.start, zeros).await;
-        shared.warming.set(None);
-        shared.warmed.happened();
-        shared.zeros.replace(Some(zeros));
-        // A short or failed piece leaves blocks as they were, which is slower and not wrong.
-        wrote.map(|_| ()).map_err(|e| store_error("warm", from, e))
-    }
-
-    /// Syncs the log up to what was written when called; returns the durable mark. Used with ASYNC_FLUSH.
-    pub async fn sync(&self) -> Result<PhyOffset, StoreError> {
-        self.shared.sync_to(self.shared.written.get()).await?;
-        Ok(self.durable())
-    }
-
-    /// First offset still stored.
-    pub fn min(&self) -> PhyOffset {
-        PhyOffset(self.shared.min.get())
-    }
-
-    pub fn written(&self) -> PhyOffset {
-        PhyOffset(self.shared.written.get())
-    }
-
-    pub fn durable(&self) -> PhyOffset {
-        PhyOffset(self.shared.durable.get())
-    }
-
-    /// Why writes are refused, if they are.
-    pub fn poisoned(&self) -> Option<(&'static str, PhyOffset)> {
-        self.shared.poisoned.get()
-    }
-
-    /// Closed segments, oldest first: start and last modification (ms). The active one is not in it.
-    pub async fn closed_segments(&self) -> Result<Vec<(PhyOffset, i64)>, StoreError> {
-        let shared = &self.shared;
-        let mut closed = Vec::new();
-        let first = shared.start_of(shared.min.get());
-        for start in (first..shared.start_of(shared.written.get())).step_by(shared.segment_bytes as usize) {
-            match shared.io.metadata(&shared.places.segment(start)).await {
-                Ok(found) => closed.push((PhyOffset(start), found.modified_ms)),
-                Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-                Err(e) => return Err(store_error("stat", start, e)),
-            }
-        }
-        Ok(closed)
-    }
-
-    /// Removes the oldest closed segment (renamed out, truncated in steps, unlinked); returns the new minimum. Without a closed one
-    /// nothing happens, nor when it reaches above `synced` (the record that the checkpoint names, whose queue entries are durable with those
-    /// of all before it): after a crash, a queue whose last entries and records are both gone would be numbered from 0 again. Readers are
-    /// to be told the new minimum; one that reads there meanwhile gets an error, not other bytes.
-    pub async fn remove_oldest(&self, synced: PhyOffset) -> Result<PhyOffset, StoreError> {
-        let shared = &self.shared;
-        let start = shared.start_of(shared.min.get());
-        let next = start + shared.segment_bytes;
-        let unsynced = next > synced.0 && !bug(Bug::RetentionBeforeCheckpoint);
-        if unsynced || next > shared.start_of(shared.written.get()) {
-            return Ok(self.min());
-        }
-        shared.sync_to(next).await?;
-        segment::take_out(&shared.io, &shared.places, start).await?;
-        shared.min.set(shared.min.get().max(next));
-        let path = shared.places.aside.join(segment::name(start));
-        segment::free(&shared.io, &path).await.map_err(|source| StoreError::File { op: "remove", path, source })?;
-        Ok(self.min())
     }
 }

@@ -6,7 +6,7 @@ use crate::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, PAGE_BYT
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
 use crate::seeded::{Bug, bug};
 use crate::turn::Turn;
-use crate::{StoreConfig, StoreError};
+use crate::{StoreConfig, StoreError, UNSYNCED_BYTES_MAX};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -31,6 +31,8 @@ pub struct Index<I: Io> {
     /// File of the newest table, as it was last used.
     file: RefCell<Option<(u64, Rc<I::File>)>>,
     names_unsynced: Cell<bool>,
+    /// Written since the last sync.
+    unsynced_bytes: Cell<u64>,
     failed: Cell<bool>,
     synced_ms: Cell<i64>,
     /// Files that cannot be right, and those newer than one.
@@ -84,6 +86,7 @@ impl<I: Io> Index<I> {
             state: RefCell::default(),
             file: RefCell::default(),
             names_unsynced: Cell::new(true), // the last process may have been killed before it synced them
+            unsynced_bytes: Cell::new(0),
             failed: Cell::new(false),
             synced_ms: Cell::new(0),
             bad: RefCell::default(),
@@ -176,7 +179,11 @@ impl<I: Io> Index<I> {
     pub fn last(&self) -> (i64, PhyOffset) {
         self.state.borrow().header().map_or((0, PhyOffset(0)), |h| (h.end_ms, PhyOffset(h.end_phy)))
     }
-    /// Writes new items, without sync; they leave the memory.
+    /// Whether the newest file has a header on the disk. A start takes a file without one for damaged, and builds it again.
+    pub fn has_header(&self) -> bool {
+        self.state.borrow().newest.as_ref().is_some_and(|table| table.synced.is_some())
+    }
+    /// Writes new items, not durably; they leave the memory.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         for name in self.names_where(|t| t.items_from() < t.header.count) {
@@ -308,7 +315,17 @@ impl<I: Io> Index<I> {
         }
         Ok(())
     }
+    /// Writes items or slots, and syncs when a portion is full.
+    async fn write(&self, name: u64, file: &I::File, at: u64, buf: <I::File as File>::Buf) -> Result<(), StoreError> {
+        self.unsynced_bytes.set(self.unsynced_bytes.get() + buf.as_ref().len() as u64);
+        write_all(file, at, buf).await.0.map_err(|e| self.failed("write", name, e))?;
+        if self.unsynced_bytes.get() >= UNSYNCED_BYTES_MAX {
+            self.datasync(name, file).await?;
+        }
+        Ok(())
+    }
     async fn datasync(&self, name: u64, file: &I::File) -> Result<(), StoreError> {
+        self.unsynced_bytes.set(0);
         file.datasync().await.map_err(|e| {
             self.failed.set(true);
             self.failed("sync", name, e)
@@ -363,8 +380,7 @@ impl<I: Io> Index<I> {
             let count = (end - from).min((PIECE_BYTES / ITEM_BYTES) as u32);
             let mut buf = file.buffer(count as usize * ITEM_BYTES);
             self.with(name, |t| t.copy_items(buf.as_mut()));
-            let wrote = write_all(&*file, self.layout.item_at(from), buf).await.0;
-            wrote.map_err(|e| self.failed("write", name, e))?;
+            self.write(name, &file, self.layout.item_at(from), buf).await?;
             self.with(name, |t| t.drop_items(from + count));
         }
     }
@@ -414,7 +430,7 @@ impl<I: Io> Index<I> {
                     t.page(*page, count, place);
                 }
             });
-            write_all(file, at, buf).await.0.map_err(|e| self.failed("write", name, e))?;
+            self.write(name, file, at, buf).await?;
         }
         Ok(())
     }

@@ -776,6 +776,38 @@ fn a_write_waits_for_the_warming_it_meets() {
 }
 
 #[test]
+fn warming_syncs_its_zeros_and_rests_while_the_log_streams() {
+    block_on(async {
+        let config = StoreConfig {
+            segment_bytes: 64 << 20,
+            warm_ahead_bytes: 4 << 20,
+            batch_bytes_max: 256 << 10,
+            ..config("/store")
+        };
+        let io = SimIo::new(1, Faults::none());
+        let mut log = open_empty(&io, &config).await;
+        let keeper = log.keeper();
+        let warmed = async || {
+            let before = io.counts();
+            for _ in 0..100 {
+                keeper.step().await.unwrap();
+            }
+            (io.counts().writes - before.writes, io.counts().syncs - before.syncs)
+        };
+        assert_eq!(warmed().await, (16, 4));
+        for (records_a_write, warms) in [(12, false), (1, true)] {
+            for seed in 0..80 {
+                for _ in 0..records_a_write {
+                    place_one(&mut log, 0, seed, 16_000).unwrap();
+                }
+                log.write(false).await.unwrap();
+            }
+            assert_eq!(warmed().await.0 > 0, warms);
+        }
+    });
+}
+
+#[test]
 fn a_log_directory_on_its_own_filesystem_holds_its_next_segments() {
     block_on(async {
         let config = config("/store");

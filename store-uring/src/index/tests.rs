@@ -389,3 +389,15 @@ fn a_failed_sync_is_never_claimed_later() {
     assert_eq!(index.synced_ms(), T0);
     assert_eq!(all(&index, 1), [2, 1]);
 }
+
+#[test]
+fn many_items_are_synced_in_portions() {
+    let io = disk(1);
+    let index = open(&io, &config(100, 200_000));
+    (1..=170_000).for_each(|n| index.put(n, PhyOffset(n.into()), T0));
+    block_on(index.flush()).unwrap();
+    assert_eq!((io.counts().syncs, index.has_header()), (2, false), "3.4 MB, in pieces of nearly 512 KiB");
+    block_on(index.sync()).unwrap();
+    assert!(index.has_header());
+    assert_eq!(all(&index, 77_777), [77_777]);
+}
