@@ -17,6 +17,8 @@ const TICK_MS: u64 = 50;
 /// A checkpoint is due after so much was dispatched (or a segment, if that is less), or so long after the last one. Each writes most pages of
 /// the index's slots; a start reads the log from it on, which is a matter of a quarter of a second.
 const CHECKPOINT_BYTES: u64 = 256 * 1024 * 1024;
+/// But not before so much for each queue that it would have to write: a file written and synced costs as much as a dozen sends.
+const CHECKPOINT_BYTES_A_QUEUE: u64 = 64 * 1024;
 const CHECKPOINT_MS: i64 = 10_000;
 const FLUSH_MS: i64 = 1000;
 /// A page of a queue's file. A queue that has less than this to flush waits for the checkpoint, which flushes all, or for [`FLUSH_ALL_MS`]:
@@ -91,7 +93,6 @@ async fn sync_derived(shard: Rc<Shard>) -> Result<(Synced, Option<i64>), StoreEr
 
 /// Shard 0: a checkpoint whenever enough happened.
 pub async fn checkpoint_periodically(shard: Rc<Shard>) {
-    let bytes_max = CHECKPOINT_BYTES.min(shard.config().segment_bytes);
     let mut done = (shard.dispatch.at(), shard.now_ms());
     let mut trimmed = shard.marks.min();
     while !shard.gate.is_closed() {
@@ -102,7 +103,12 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
             trimmed = min;
             trim(&shard, min).await;
         }
-        if at == done.0 || (at.0 - done.0.0 < bytes_max && now - done.1 < CHECKPOINT_MS) {
+        let grown = at.0.saturating_sub(done.0.0);
+        if at == done.0 || (now - done.1 < CHECKPOINT_MS && !checkpoint_pays(&shard, grown)) {
+            // Else the checkpoint has all items to write at once.
+            if let Some(index) = shard.index.as_ref().filter(|index| index.has_header()) {
+                let _ = index.flush().await; // the checkpoint tries again, and tells why not
+            }
             continue;
         }
         done = (at, now);
@@ -111,6 +117,12 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
             Err(e) => error!(error = %e, "checkpoint not written; a restart will read more of the log"),
         }
     }
+}
+
+/// Whether a checkpoint is due for a log that has grown by so many bytes since the last. The other shards have about as many queues as this.
+fn checkpoint_pays(shard: &Shard, grown: u64) -> bool {
+    let queues = || shard.queues.all().iter().filter(|queue| queue.cq.dirty()).count() as u64 * u64::from(shard.shards);
+    grown >= shard.config().segment_bytes || (grown >= CHECKPOINT_BYTES && grown >= queues() * CHECKPOINT_BYTES_A_QUEUE)
 }
 
 /// Claims what all shards have synced, and never more than the log itself has. On shard 0; one at a time.
