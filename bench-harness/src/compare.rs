@@ -4,6 +4,7 @@
 //! A round is, for each side: a fresh store with ASYNC_FLUSH, then one with SYNC_FLUSH, and the loads of each. After each timed send the
 //! topic is read back: as many records as acknowledged, CRCs right, keys found. A server that stores nothing goes along: its figures are
 //! the generator's and the machine's own. Starts are measured at last, on a filled store. `--loads pairs` measures a master with its slave.
+mod calm;
 mod fio;
 mod html;
 mod loads;
@@ -26,7 +27,7 @@ use loads::{Figure, Row, Sends, Work};
 use rmqload::{Load, RECORD_BYTES};
 use sides::{Flush, Side};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use table::Measured;
@@ -65,9 +66,15 @@ pub(crate) struct CompareArgs {
     /// Lines added to our configuration, such as shards=2
     #[arg(long)]
     our_conf: Vec<String>,
+    /// Lines added to the configuration of our slave in a pair, such as cpuSet=0 to keep it off its master's core
+    #[arg(long)]
+    our_slave_conf: Vec<String>,
     /// Directory for stores and logs, on the disk to be measured; what is in it from a run before is replaced
     #[arg(long, default_value = "uringmq-compare")]
     dir: PathBuf,
+    /// The same for the slave of a pair, where it has a disk of its own [default: --dir]
+    #[arg(long)]
+    slave_dir: Option<PathBuf>,
     /// Rounds, of which the median is told
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -92,7 +99,7 @@ pub(crate) struct CompareArgs {
     /// Thousands of queues for the starts with many; Apache's broker holds a file of each open, ours does not
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     many_thousand: u32,
-    /// Size of the backlog that is drained cold
+    /// Size of the backlog that is drained cold, and of the one that a slave catches up with
     #[arg(long, default_value_t = 7.0)]
     cold_gb: f64,
     /// Also write a report with plots, one file that needs no other
@@ -183,6 +190,7 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
 fn disk(args: &CompareArgs, fio: &Fio, measured: &mut Measured) -> Result<(), BenchError> {
     let wants = |load| args.loads.contains(&load);
     let row_of = |key| loads::SENDS.iter().find(|s| s.key == key).map(|s| s.rows[0]).expect("a load of the list");
+    calm::wait(&args.dir);
     if wants("sync-1x1") {
         measured.note(row_of("sync-1x1"), table::FIO, fio.synced_writes_per_s(4096)?);
     }
@@ -193,6 +201,13 @@ fn disk(args: &CompareArgs, fio: &Fio, measured: &mut Measured) -> Result<(), Be
     }
     if wants("cold") {
         measured.note(loads::COLD[1], table::FIO, fio.read_bytes_per_s()? / RECORD_BYTES);
+    }
+    if wants(loads::CATCH_UP_KEY) {
+        measured.note(
+            loads::CATCH_UP[0],
+            table::FIO,
+            fio.copied_bytes_per_s(args.slave_dir.as_ref().unwrap_or(&args.dir), args.cold_gb / 2.0)? / 1e6,
+        );
     }
     Ok(())
 }
@@ -228,7 +243,8 @@ impl Bench<'_> {
                 let mut pairings = loads::PAIRINGS.iter().filter(|pairing| wanted.loads.contains(&pairing.key));
                 pairings.try_for_each(|pairing| self.pair(pairing))
             }
-            Work::Spinning | Work::Topics | Work::Cold | Work::Pairs => Ok(()),
+            Work::CatchUp if self.wants(loads::CATCH_UP_KEY) && self.side.fills() => self.catch_up(),
+            Work::Spinning | Work::Topics | Work::Cold | Work::Pairs | Work::CatchUp => Ok(()),
         }
     }
 
@@ -262,6 +278,7 @@ impl Bench<'_> {
     fn sends(&mut self, sends: &'static Sends, pid: u32) -> Result<(), BenchError> {
         let load = Load { args: self.args, topic: sends.key, conns: sends.conns };
         load.create()?;
+        calm::wait(&self.args.dir);
         let grouped = sends.key == "sync-8x32" && self.side.is_ours();
         if grouped {
             stages(self.args)?;
@@ -369,6 +386,7 @@ impl Bench<'_> {
 
     /// A load by our own generator, in a process of its own; gives figures of its one round.
     fn bench_figures(&self, what: &[&str], figures: &[&str]) -> Result<Vec<f64>, BenchError> {
+        calm::wait(&self.args.dir);
         let broker = broker(self.args).to_string();
         let output = Command::new(sides::binary(self.args)?)
             .arg("bench")
@@ -408,6 +426,7 @@ impl Bench<'_> {
         answered_after(self.args, &server)?;
         let load = Load { args: self.args, topic: "paced", conns: 8 };
         load.create()?;
+        calm::wait(&self.args.dir);
         let (paced, drained) = std::thread::scope(|scope| {
             let drain = scope.spawn(|| backlog.drain());
             let paced = load.send(self.args.secs, &["--size", "1024", "--rate", "10000", "--warm", "1"]);
@@ -469,14 +488,23 @@ impl Bench<'_> {
 /// Starts a side and waits until it answers; on an empty store when `fresh`.
 fn started(args: &CompareArgs, side: &Side, flush: Flush, fresh: bool, more: &[&str]) -> Result<Server, BenchError> {
     let dir = args.dir.join(side.name());
-    if fresh && dir.exists() {
-        std::fs::remove_dir_all(&dir).map_err(BenchError::io(format!("removing {}", dir.display())))?;
+    if fresh {
+        clear(args, &dir)?;
     }
     let server = Server::start(&side.command(&dir, flush, more)?)?;
     if fresh {
         answered_after(args, &server)?;
     }
     Ok(server)
+}
+
+/// Removes what an earlier load left in `dir`.
+fn clear(args: &CompareArgs, dir: &Path) -> Result<(), BenchError> {
+    if dir.exists() {
+        std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display())))?;
+    }
+    calm::wait(&args.dir);
+    Ok(())
 }
 
 fn stop(server: Server, signal: libc::c_int) -> Result<(), BenchError> {

@@ -40,6 +40,18 @@ impl Fio {
         figure(&said, "read", "bw_bytes")
     }
 
+    /// The same reads, and in step with them direct writes of so many GB to a new file in `to` and its sync, as a slave makes them: bytes
+    /// written a second.
+    pub(super) fn copied_bytes_per_s(&self, to: &Path, gb: f64) -> Result<f64, BenchError> {
+        let copy = Fio { file: to.join("fio.copy") };
+        let (file, size) = (format!("--filename={}", copy.file.display()), format!("--size={:.0}m", gb * 1e3 + 1.0));
+        let both = ["--ioengine=io_uring", "--direct=1", "--bs=1m", "--iodepth=4", "--flow=1", "--group_reporting"];
+        let read = ["--rw=read", "--time_based", "--runtime=600", "--exitall"];
+        let said = self
+            .run(&[&both[..], &read, &["--name=copy", "--rw=write", "--end_fsync=1", &file, &size], &both].concat())?;
+        figure(&said, "write", "bw_bytes")
+    }
+
     fn run(&self, more: &[&str]) -> Result<serde_json::Value, BenchError> {
         let output = Command::new("fio")
             .args(["--name=disk", "--ioengine=io_uring", "--direct=1", "--output-format=json"])

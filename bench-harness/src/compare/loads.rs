@@ -6,6 +6,7 @@ use super::sides::Flush;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Figure {
     MsgPerS,
+    MbPerS,
     P50,
     P99,
     P999,
@@ -30,6 +31,7 @@ impl Figure {
     pub(super) fn unit(self) -> &'static str {
         match self {
             Figure::MsgPerS => "msg/s",
+            Figure::MbPerS => "MB/s",
             Figure::P50 | Figure::P99 | Figure::P999 => "ms",
             Figure::Refused => "%",
             Figure::Seconds => "s",
@@ -44,7 +46,7 @@ impl Figure {
     }
 
     pub(super) fn more_is_better(self) -> bool {
-        self == Figure::MsgPerS
+        matches!(self, Figure::MsgPerS | Figure::MbPerS)
     }
 
     pub(super) fn told(self) -> &'static str {
@@ -82,6 +84,10 @@ pub(super) enum Wanted {
     /// Apache's figure divided by this.
     Part(f64),
     AtMost(f64),
+    /// So many times our own figure under the load named, and how that is told.
+    Own(f64, &'static str, &'static str),
+    /// This share of what the disk gives by fio.
+    Disk(f64),
     /// To be judged by the reader, beside another line.
     Said(&'static str),
     Nothing,
@@ -93,15 +99,22 @@ const FLOOR: f64 = 1.3;
 const CEILING: f64 = 0.8;
 
 impl Wanted {
-    /// The value to reach; `None` when that is not a number, or Apache's is not known.
-    pub(super) fn value(self, figure: Figure, apache: Option<f64>, null: Option<f64>) -> Option<f64> {
+    /// The value to reach for `load`; `of` gives a load's median on a side. `None` when it is not a number, or rests on what was not measured.
+    pub(super) fn value(
+        self,
+        load: &'static str,
+        figure: Figure,
+        of: impl Fn(&'static str, &'static str) -> Option<f64>,
+    ) -> Option<f64> {
         let stated = match self {
-            Wanted::Times(times) => apache? * times,
-            Wanted::Part(part) => apache? / part,
+            Wanted::Times(times) => of(load, "apache")? * times,
+            Wanted::Part(part) => of(load, "apache")? / part,
             Wanted::AtMost(most) => most,
+            Wanted::Own(times, other, _) => of(other, "uringmq")? * times,
+            Wanted::Disk(share) => of(load, super::table::FIO)? * share,
             Wanted::Said(_) | Wanted::Nothing => return None,
         };
-        Some(match (figure, null) {
+        Some(match (figure, of(load, "null")) {
             (Figure::MsgPerS, Some(null)) => stated.min(CEILING * null),
             (Figure::P50 | Figure::P99 | Figure::P999, Some(null)) => stated.max(FLOOR * null),
             _ => stated,
@@ -115,7 +128,8 @@ impl Wanted {
             Wanted::AtMost(0.0) => "none".to_owned(),
             Wanted::AtMost(most) if figure == Figure::Amplification => format!("<= {most}x"),
             Wanted::AtMost(most) => format!("<= {most} {}", figure.unit()),
-            Wanted::Said(text) => text.to_owned(),
+            Wanted::Disk(share) => format!(">= {:.0} % of the disk's", share * 100.0),
+            Wanted::Said(text) | Wanted::Own(_, _, text) => text.to_owned(),
             Wanted::Nothing => "-".to_owned(),
         }
     }
@@ -145,9 +159,10 @@ pub(super) struct Sends {
 }
 
 use Figure::{
-    Amplification, Cpu, Cycles, Kilobytes, Lost, Megabytes, MsgPerS, P50, P99, P999, Refused, Seconds, SystemCalls,
+    Amplification, Cpu, Cycles, Kilobytes, Lost, MbPerS, Megabytes, MsgPerS, P50, P99, P999, Refused, Seconds,
+    SystemCalls,
 };
-use Wanted::{AtMost, Nothing, Part, Said, Times};
+use Wanted::{AtMost, Disk, Nothing, Own, Part, Said, Times};
 
 /// Those of the README's short table; `--loads all` runs every one.
 pub(super) const SHORT: &[&str] = &["closed", "open-10k", "sync-1x1", "sync-32x1", "drain", "memory", "start"];
@@ -294,7 +309,7 @@ pub(super) struct Pairing {
 
 /// Acknowledged when the slave has it, too.
 const TWO_COPIES: &[&str] = &["brokerRole=SYNC_MASTER", "inSyncReplicas=2"];
-const ONE_COPY: &[&str] = &["brokerRole=ASYNC_MASTER"];
+pub(super) const ONE_COPY: &[&str] = &["brokerRole=ASYNC_MASTER"];
 
 /// One pairing; the names of its loads have to be literals.
 macro_rules! pairing {
@@ -348,20 +363,26 @@ pub(super) const PAIRINGS: &[Pairing] = &[
     pairing!("pair-async-flush", "pair, 1 copy, sync flush", Flush::Sync, ONE_COPY, Nothing, Nothing, Nothing),
 ];
 
+const ONE_TOPIC: [Row; 2] = [
+    row("one topic of 4 queues, open loop 10 k msg/s", P999, Nothing),
+    row("one topic of 4 queues, closed loop 8 x 32", MsgPerS, Nothing),
+];
 /// By our own generator: many topics, each message to one at random, and beside them one topic.
 pub(super) const TOPICS: [(u32, [Row; 2]); 2] = [
-    (
-        1,
-        [
-            row("one topic of 4 queues, open loop 10 k msg/s", P999, Nothing),
-            row("one topic of 4 queues, closed loop 8 x 32", MsgPerS, Nothing),
-        ],
-    ),
+    (1, ONE_TOPIC),
     (
         5000,
         [
-            row("5,000 topics of 4 queues, open loop 10 k msg/s", P999, Said("<= 2x one topic's")),
-            row("5,000 topics of 4 queues, closed loop 8 x 32", MsgPerS, Said(">= 70 % of one topic's")),
+            row(
+                "5,000 topics of 4 queues, open loop 10 k msg/s",
+                P999,
+                Own(2.0, ONE_TOPIC[0].load, "<= 2x one topic's"),
+            ),
+            row(
+                "5,000 topics of 4 queues, closed loop 8 x 32",
+                MsgPerS,
+                Own(0.7, ONE_TOPIC[1].load, ">= 70 % of one topic's"),
+            ),
         ],
     ),
 ];
@@ -377,6 +398,14 @@ pub(super) const WAKE: Row = row("written to visible to a held pull, at 10 k msg
 pub(super) const COLD: [Row; 2] = [
     row("open loop 10 k msg/s while a cold backlog is drained", P999, Part(50.0)),
     row("that drain of a cold backlog", MsgPerS, Times(1.5)),
+];
+pub(super) const CATCH_UP_KEY: &str = "catch-up";
+const IN_STEP: Row = row("open loop 2 k msg/s, the slave in step", P999, Nothing);
+pub(super) const CATCH_UP: [Row; 4] = [
+    row("a slave catches up", MbPerS, Disk(0.8)),
+    row("a slave catches up beside a producer", MbPerS, Nothing),
+    IN_STEP,
+    row("open loop 2 k msg/s while it catches up", P999, Own(2.0, IN_STEP.load, "<= 2x in step")),
 ];
 pub(super) const FIRST: [Row; 2] = [
     row("first 8 s after a start, open loop 10 k msg/s", P99, Said("as warm")),
@@ -421,9 +450,17 @@ pub(super) enum Work {
     Topics,
     Cold,
     Pairs,
+    CatchUp,
 }
-pub(super) const WORKS: &[Work] =
-    &[Work::Session(Flush::Async), Work::Session(Flush::Sync), Work::Spinning, Work::Topics, Work::Cold, Work::Pairs];
+pub(super) const WORKS: &[Work] = &[
+    Work::Session(Flush::Async),
+    Work::Session(Flush::Sync),
+    Work::Spinning,
+    Work::Topics,
+    Work::Cold,
+    Work::Pairs,
+    Work::CatchUp,
+];
 
 /// All rows in the order of the table.
 pub(super) fn rows() -> Vec<Row> {
@@ -438,6 +475,7 @@ pub(super) fn rows() -> Vec<Row> {
         .chain([DRAIN, E2E, WAKE])
         .chain(COLD)
         .chain(pairs)
+        .chain(CATCH_UP)
         .chain(FIRST)
         .chain([IDLE_CONNECTION, MEMORY_IDLE, MEMORY])
         .chain(START)
@@ -449,7 +487,7 @@ pub(super) fn rows() -> Vec<Row> {
 /// The names in a list with commas, each known; `short`, `all` and `pairs` stand for sets. Pairs are not among all: they are two servers a side.
 pub(super) fn chosen(text: &str) -> Result<Vec<&'static str>, String> {
     let alone = || SENDS.iter().map(|s| s.key).chain(OTHERS.iter().copied());
-    let pairs = || PAIRINGS.iter().map(|pairing| pairing.key);
+    let pairs = || PAIRINGS.iter().map(|pairing| pairing.key).chain([CATCH_UP_KEY]);
     let known = || alone().chain(pairs());
     match text {
         "short" => Ok(SHORT.to_vec()),
@@ -476,7 +514,10 @@ mod tests {
         assert_eq!(chosen("one,drain").unwrap(), ["one", "drain"]);
         assert_eq!(chosen("short").unwrap(), SHORT);
         assert_eq!(chosen("all").unwrap().len(), SENDS.len() + OTHERS.len());
-        assert_eq!(chosen("pairs").unwrap(), ["pair-sync", "pair-sync-flush", "pair-async", "pair-async-flush"]);
+        assert_eq!(
+            chosen("pairs").unwrap(),
+            ["pair-sync", "pair-sync-flush", "pair-async", "pair-async-flush", "catch-up"]
+        );
         assert_eq!(chosen("closed,pair-sync").unwrap(), ["closed", "pair-sync"]);
         assert!(SHORT.iter().all(|name| chosen("all").unwrap().contains(name)));
         let refused = chosen("one,two").unwrap_err();
@@ -485,12 +526,22 @@ mod tests {
 
     #[test]
     fn what_is_wanted_is_bounded_by_what_the_machine_allows() {
-        let times = |null| Times(8.0).value(MsgPerS, Some(10.0), null);
+        let value = |wanted: Wanted, figure, apache, null| {
+            wanted.value("this", figure, |load, side| match (load, side) {
+                ("this", "apache") => apache,
+                ("this", "null") => null,
+                ("this", "fio") => Some(500.0),
+                ("other", "uringmq") => Some(7.0),
+                _ => None,
+            })
+        };
+        let times = |null| value(Times(8.0), MsgPerS, Some(10.0), null);
         assert_eq!((times(None), times(Some(1000.0)), times(Some(50.0))), (Some(80.0), Some(80.0), Some(40.0)));
-        let part = |null| Part(10.0).value(P999, Some(30.0), null);
+        let part = |null| value(Part(10.0), P999, Some(30.0), null);
         assert_eq!((part(None), part(Some(1.0)), part(Some(10.0))), (Some(3.0), Some(3.0), Some(13.0)));
-        assert_eq!(AtMost(60.0).value(Megabytes, None, Some(1.0)), Some(60.0));
-        assert_eq!((Times(8.0).value(MsgPerS, None, None), Nothing.value(MsgPerS, Some(1.0), None)), (None, None));
+        assert_eq!(value(AtMost(60.0), Megabytes, None, Some(1.0)), Some(60.0));
+        let alone = [Times(8.0), Nothing, Own(2.0, "other", ""), Disk(0.8)].map(|w| value(w, MsgPerS, None, None));
+        assert_eq!(alone, [None, None, Some(14.0), Some(400.0)]);
         let told: Vec<String> =
             [Times(4.5), Part(10.0), AtMost(0.25), Said("as warm")].iter().map(|w| w.told(P50)).collect();
         assert_eq!(told, [">= 4.5x", "<= 1/10", "<= 0.25 ms", "as warm"]);

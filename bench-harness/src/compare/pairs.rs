@@ -1,8 +1,10 @@
 //! `--loads pairs`: a master and its slave on this machine, by Apache's HA protocol over loopback, under a NameServer of ours. What was
 //! acknowledged is read back from the master, and the slave's log must end where the master's does. At last the master is killed under load,
 //! and what it acknowledged is looked for on the slave.
-use super::loads::Pairing;
-use super::{Bench, QUEUES, asked, first_answer, sides, stop};
+use super::loads::{self, Pairing};
+use super::rmqload::Load;
+use super::sides::Flush;
+use super::{Bench, QUEUES, asked, calm, clear, first_answer, sides, stop};
 use crate::error::BenchError;
 use crate::on_executor;
 use crate::peer::{Caller, Outgoing};
@@ -10,7 +12,7 @@ use crate::process::{Server, shown};
 use glommio::timer::Timer;
 use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -34,22 +36,81 @@ const FIRST: Outgoing<'static> =
 type Acknowledged = Vec<Vec<i64>>;
 
 impl Bench<'_> {
-    pub(super) fn pair(&mut self, pairing: &'static Pairing) -> Result<(), BenchError> {
-        eprintln!("  {}", pairing.key);
-        let dir = self.args.dir.join(format!("{}-pair", self.side.name()));
-        if dir.exists() {
-            std::fs::remove_dir_all(&dir).map_err(BenchError::io(format!("removing {}", dir.display())))?;
+    fn pair_dir(&self) -> PathBuf {
+        self.args.dir.join(format!("{}-pair", self.side.name()))
+    }
+
+    fn slave_dir(&self) -> PathBuf {
+        self.args.slave_dir.as_ref().unwrap_or(&self.args.dir).join(format!("{}-slave", self.side.name()))
+    }
+
+    /// Of master and slave.
+    fn addresses(&self) -> [SocketAddr; 2] {
+        [0, SLAVE].map(|more| loopback(self.args.port + more))
+    }
+
+    fn slave(&self, flush: Flush) -> Result<Server, BenchError> {
+        let mut lines = vec!["brokerRole=SLAVE".to_owned(), "brokerId=1".to_owned()];
+        if self.side.is_ours() {
+            lines.extend_from_slice(&self.args.our_slave_conf);
         }
+        self.member(&self.slave_dir(), flush, self.addresses()[1], lines)
+    }
+
+    /// NameServer, master and slave on empty stores, once the slave is in step.
+    fn in_step(&self, flush: Flush, role: &[&str]) -> Result<[Server; 3], BenchError> {
+        let (dir, [master_at, _]) = (self.pair_dir(), self.addresses());
+        clear(self.args, &self.slave_dir())?;
+        clear(self.args, &dir)?;
         let names = self.name_server(&dir)?;
-        let [master_at, slave_at] = [0, SLAVE].map(|more| loopback(self.args.port + more));
-        let role: Vec<String> = pairing.master.iter().map(ToString::to_string).collect();
-        let master = self.member(&dir.join("master"), pairing, master_at, role)?;
-        let role = vec!["brokerRole=SLAVE".to_owned(), "brokerId=1".to_owned()];
-        let slave = self.member(&dir.join("slave"), pairing, slave_at, role)?;
+        let master =
+            self.member(&dir.join("master"), flush, master_at, role.iter().map(ToString::to_string).collect())?;
+        let slave = self.slave(flush)?;
         until("the slave is in step", master_at, async |caller| Ok(caller.slaves_in_step().await? > 0))?;
         // Apache's slave reports after 5 s for the first time.
         asked(master_at, async |caller| caller.create_topic(LOST_TOPIC, QUEUES).await)?;
         until("a send is acknowledged", master_at, async |caller| Ok(caller.send_for_offset(&FIRST).await?.is_some()))?;
+        Ok([names, master, slave])
+    }
+
+    /// A slave that was away while its master took a backlog: the first part of its way beside a producer, the rest alone.
+    pub(super) fn catch_up(&mut self) -> Result<(), BenchError> {
+        const PACED: &[&str] = &["--size", "1024", "--rate", "2000", "--warm", "0"];
+        let ([alone, beside, quiet, disturbed], [master_at, slave_at]) = (loads::CATCH_UP, self.addresses());
+        let reaches = |at: u64| {
+            until("the slave catches up", slave_at, async move |caller| Ok(caller.log_end().await? >= at))?;
+            Ok::<_, BenchError>((asked(slave_at, Caller::log_end)?, Instant::now()))
+        };
+        let mb_per_s =
+            |from: (u64, Instant), to: (u64, Instant)| (to.0 - from.0) as f64 / 1e6 / (to.1 - from.1).as_secs_f64();
+        let [names, master, slave] = self.in_step(Flush::Async, loads::ONE_COPY)?;
+        let load = Load { args: self.args, topic: LOST_TOPIC, conns: 8 };
+        reaches(1)?;
+        calm::wait(&self.args.dir);
+        self.note(quiet, load.send(self.args.secs, PACED)?.p999_ms);
+        let left_at = asked(master_at, Caller::log_end)?;
+        stop(slave, libc::SIGTERM)?;
+        load.fill(self.args.cold_gb)?;
+        let backlog_end = asked(master_at, Caller::log_end)?;
+        calm::wait(&self.args.dir);
+        let slave = self.slave(Flush::Async)?;
+        let begun = reaches(left_at + 1)?;
+        let paced = load.send(self.args.secs, PACED)?;
+        let halfway = reaches(0)?;
+        if halfway.0 >= backlog_end {
+            return Err(BenchError::Wrong("the slave caught up within --secs: raise --cold-gb".to_owned()));
+        }
+        let ended = reaches(asked(master_at, Caller::log_end)?)?;
+        self.note(disturbed, paced.p999_ms);
+        self.note(beside, mb_per_s(begun, halfway));
+        self.note(alone, mb_per_s(halfway, ended));
+        [slave, master, names].into_iter().try_for_each(|server| stop(server, libc::SIGTERM))
+    }
+
+    pub(super) fn pair(&mut self, pairing: &'static Pairing) -> Result<(), BenchError> {
+        eprintln!("  {}", pairing.key);
+        let [master_at, slave_at] = self.addresses();
+        let [names, master, slave] = self.in_step(pairing.flush, pairing.master)?;
         for sends in &pairing.sends {
             self.sends(sends, master.pid())?;
         }
@@ -75,20 +136,14 @@ impl Bench<'_> {
         })
     }
 
-    fn member(
-        &self,
-        dir: &Path,
-        pairing: &Pairing,
-        at: SocketAddr,
-        mut lines: Vec<String>,
-    ) -> Result<Server, BenchError> {
+    fn member(&self, dir: &Path, flush: Flush, at: SocketAddr, mut lines: Vec<String>) -> Result<Server, BenchError> {
         lines.extend([
             format!("listenPort={}", at.port()),
             format!("haListenPort={}", at.port() + 1),
             format!("namesrvAddr={}", loopback(self.args.port + NAMES)),
             "brokerIP2=127.0.0.1".to_owned(),
         ]);
-        let server = Server::start(&self.side.command_with(dir, pairing.flush, &lines)?)?;
+        let server = Server::start(&self.side.command_with(dir, flush, &lines)?)?;
         first_answer(at, &server)?;
         Ok(server)
     }

@@ -73,14 +73,15 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
         if rounds.iter().all(Option::is_none) {
             continue;
         }
-        let of = |name| measured.rounds(row, name).map(|rounds| median(&rounds));
+        let of_load = |load, side| measured.rounds(Row { load, ..row }, side).map(|rounds| median(&rounds));
+        let of = |side| of_load(row.load, side);
         let ratio = match (of("apache"), of("uringmq")) {
             (Some(theirs), Some(mine)) => ratio(row.figure, theirs, mine),
             _ => "-".to_owned(),
         };
         let mut cells = vec![format!("{}{}", row.load, row.figure.told())];
         cells.extend(rounds.iter().map(|rounds| rounds.as_ref().map_or("-".to_owned(), |r| cell(row.figure, r))));
-        let wanted = row.wanted.value(row.figure, of("apache"), of("null"));
+        let wanted = row.wanted.value(row.load, row.figure, of_load);
         let reached =
             of("uringmq").zip(wanted).map_or("-".to_owned(), |(mine, wanted)| reached(row.figure, mine, wanted));
         cells.extend([ratio, row.wanted.told(row.figure), reached]);
