@@ -392,7 +392,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         appender.set_store_timestamp_min(opened.last_store_timestamp_ms);
         let keeper = appender.keeper();
         let copier = match config.role {
-            BrokerRole::Slave => Some(Copier::new(appender, opened.end)),
+            BrokerRole::Slave => Some(Copier::new(appender)),
             _ => {
                 log = Some(appender);
                 None

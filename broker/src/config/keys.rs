@@ -243,6 +243,8 @@ config_keys! {
     // -- store: durability
     "flushDiskType" => flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, Restart;
     "flushIntervalCommitLog" => flush_interval_ms: u64 = 500, Restart;
+    /// Ours: with ASYNC_FLUSH the log is also synced when it has grown by so much, which keeps each flush of the disk short; 0 switches it off.
+    "flushBytesCommitLog" => flush_bytes: u64 = 1 << 20, Restart;
     "syncFlushTimeout" => sync_flush_timeout_ms: u64 = 5_000, AtOnce;
 
     // -- store: retention
@@ -288,6 +290,9 @@ config_keys! {
     "haSendHeartbeatInterval" => ha_heartbeat_ms: u64 = 5_000, Restart;
     "haHousekeepingInterval" => ha_housekeeping_ms: u64 = 20_000, Restart;
     "haTransferBatchSize" => ha_transfer_bytes: usize = 32 << 10, Restart;
+    /// Each slave is sent at most `maxHaTransferByteInSecond`.
+    "haFlowControlEnable" => ha_flow_control: bool = false, AtOnce;
+    "maxHaTransferByteInSecond" => ha_bytes_per_s_max: u64 = 100 << 20, AtOnce;
     "slaveTimeout" => slave_timeout_ms: u64 = 3_000, AtOnce;
     /// Copies of a message, the master's own counted, that SYNC_MASTER acknowledges by.
     "inSyncReplicas" => in_sync_replicas: u32 = 1, AtOnce;

@@ -231,7 +231,7 @@ impl BrokerConfig {
         Ok(())
     }
 
-    /// A period of 0 would be a loop without rest.
+    /// A period of 0 would be a loop without rest, a rate of 0 one without end.
     fn check_periods(&self) -> Result<(), Fault> {
         let periods = [
             ("flushConsumerOffsetInterval", self.flush_consumer_offset_ms),
@@ -247,6 +247,7 @@ impl BrokerConfig {
             ("transactionOpBatchInterval", self.transaction_op_batch_ms),
             ("timerFlushIntervalMs", self.timer_flush_ms),
             ("haSendHeartbeatInterval", self.ha_heartbeat_ms),
+            ("maxHaTransferByteInSecond", self.ha_bytes_per_s_max),
             ("haHousekeepingInterval", self.ha_housekeeping_ms),
             ("brokerHeartbeatInterval", self.broker_heartbeat_ms),
             ("brokerNotActiveTimeoutMillis", self.broker_not_active_ms),

@@ -23,6 +23,7 @@ use uringmq_proto::ha::{self, HEAD_BYTES, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
+use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
 /// Gathered for one write to the socket.
@@ -85,6 +86,25 @@ impl Rate {
             self.last.set((bytes as f64 / past.as_secs_f64()) as u64);
             self.since.set(Instant::now());
         }
+    }
+}
+
+/// Flow control: spreads what is sent evenly, where Apache's sends a second's worth at once and then rests.
+struct Pace {
+    /// When all that was sent has had its time.
+    due: Instant,
+}
+
+impl Pace {
+    /// Unused time counts back to here, and time owed up to here: a limit that is raised takes effect soon.
+    const SAVED_MAX: Duration = Duration::from_millis(5);
+    const OWED_MAX: Duration = Duration::from_secs(1);
+
+    /// How long to rest after `bytes` were sent.
+    fn after(&mut self, bytes: usize, bytes_per_s: u64, now: Instant) -> Option<Duration> {
+        let takes = Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s);
+        self.due = (self.due.max(now - Self::SAVED_MAX) + takes).min(now + Self::OWED_MAX);
+        self.due.checked_duration_since(now)
     }
 }
 
@@ -264,6 +284,7 @@ async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     let mut last = Instant::now();
     let mut stalled = false;
     let mut confirm_sent = 0;
+    let mut pace = Pace { due: last };
     loop {
         let Some(at) = slave.next.get() else {
             slave.bell.wait().await;
@@ -297,7 +318,13 @@ async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
         slave.link.write_all(&out).await?;
         slave.sent.add(out.len());
         last = Instant::now();
-        future::yield_now().await; // a socket that takes everything must not keep the core
+        let limit =
+            Some(shard.config.borrow()).filter(|config| config.ha_flow_control).map(|config| config.ha_bytes_per_s_max);
+        if let Some(pause) = limit.and_then(|bytes_per_s| pace.after(out.len(), bytes_per_s, last)) {
+            sleep(pause).await;
+        } else if next < written {
+            yield_to_io().await; // a socket that takes everything must not keep the core
+        }
     }
 }
 
@@ -523,6 +550,18 @@ mod tests {
             }
             assert_eq!(at, to);
         }
+    }
+
+    #[test]
+    fn flow_control_spreads_bytes_evenly_and_saves_up_little() {
+        let (begun, ms) = (Instant::now(), Duration::from_millis);
+        let mut pace = Pace { due: begun };
+        let mut after = |bytes, at_ms| pace.after(bytes, 1_000_000, begun + ms(at_ms));
+        assert_eq!(after(20_000, 0), Some(ms(20)));
+        assert_eq!(after(20_000, 23), Some(ms(17)), "the time of reading and sending counts");
+        assert_eq!(after(1000, 60_000), None, "a slave in step does not wait");
+        assert_eq!(after(20_000, 60_000), Some(ms(16)));
+        assert_eq!(after(50_000_000, 61_000), Some(ms(1000)));
     }
 
     #[test]

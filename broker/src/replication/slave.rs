@@ -4,12 +4,14 @@
 //!
 //! A report says what is written here by direct writes (SYNC_FLUSH: durable), where Apache's slave reports what reached its page cache.
 use crate::config::HostPort;
+use crate::control;
 use crate::mesh::Event;
 use crate::registration::Master;
 use crate::registration::resolve::resolve;
 use crate::replication::agree::{self, Disagreement};
 use crate::replication::link::Link;
 use crate::replication::master::Rate;
+use crate::replication::piece::{Received, Rules};
 use crate::replication::sync_set::Switch;
 use crate::replication::truncate;
 use crate::replication::{epoch_file, tables};
@@ -27,16 +29,16 @@ use uringmq_proto::codes::request;
 use uringmq_proto::epochs::Epoch;
 use uringmq_proto::ha::{self, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
-use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::connection::Conns;
+use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
 /// Before the next attempt.
 const RETRY: Duration = Duration::from_secs(1);
 /// Read from the socket at a time.
 const READ_BYTES: usize = 256 * 1024;
-/// Received and not yet with the writer; the master waits beyond it.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+/// With less room than this in the batch that is being filled, the master waits until the writer has taken it.
+const ROOM_BYTES_MIN: usize = 4096;
 
 /// How it stands with the master; told to operators.
 #[derive(Default)]
@@ -145,7 +147,7 @@ async fn master_address(shard: &Rc<Shard>) -> Option<String> {
 
 /// What was received and waits for the writer.
 struct Intake {
-    bytes: RefCell<Vec<u8>>,
+    received: RefCell<Received>,
     /// Where the next received byte belongs; `None` until the first frame, when this log is empty.
     next: Cell<Option<u64>>,
     /// Where this log ends, as reported last.
@@ -162,7 +164,7 @@ impl Intake {
     /// For a log that ends at `end`.
     fn new(end: u64) -> Self {
         Intake {
-            bytes: RefCell::default(),
+            received: RefCell::default(),
             next: Cell::new((end > 0).then_some(end)),
             end: Cell::new(end),
             filled: Event::default(),
@@ -300,25 +302,52 @@ async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
     let patience = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = vec![0; READ_BYTES];
     let mut frames = Frames { last: switch(shard).map(|switch| switch.epochs.borrow().last()), ..Frames::default() };
+    let batch_bytes = shard.config().batch_bytes_max;
     loop {
+        let room = match batch_bytes.saturating_sub(intake.received.borrow().bytes.len()) {
+            room @ ROOM_BYTES_MIN.. => Some(room.min(READ_BYTES)),
+            _ if intake.received.borrow().has_piece() => None,
+            _ => Some(READ_BYTES), // a record that is larger than a batch
+        };
+        let Some(room) = room else {
+            intake.emptied.wait().await;
+            yield_to_io().await; // the disk gets that piece before the next one is read
+            continue;
+        };
         let silent = async {
             sleep(patience).await;
             Err(Ended::Silent(patience))
         };
-        let got = future::or(async { Ok(link.read(&mut buffer).await?) }, silent).await?;
+        let got = future::or(async { Ok(link.read(&mut buffer[..room]).await?) }, silent).await?;
         following(shard).last_read_ms.set(shard.now_ms());
         following(shard).received.add(got);
         frames.take(&buffer[..got], intake)?;
-        if !intake.bytes.borrow().is_empty() || frames.last.is_some() {
-            intake.filled.set();
-        }
-        while intake.bytes.borrow().len() > WAITING_BYTES_MAX {
-            intake.emptied.wait().await;
-        }
-        if got == buffer.len() {
-            future::yield_now().await;
-        }
+        check(shard, intake).await?;
+        intake.filled.set();
     }
+}
+
+/// Checks the records that have become whole, and sees that every topic they name is known.
+async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
+    let Some(end) = intake.next.get() else { return Ok(()) };
+    let check = |pass_unknown| {
+        let (config, topics) = (shard.config.borrow(), shard.topics.borrow());
+        let rules = Rules {
+            topic_id: &|name| topics.stored(name).map(|topic| topic.id),
+            delay_levels_ms: shard.appends.delay_levels_ms(),
+            light_queues: config.light_queues(),
+            segment_bytes: config.segment_bytes,
+            pass_unknown,
+        };
+        intake.received.borrow_mut().check(end, &rules)
+    };
+    let unknown = check(false)?;
+    if !unknown.is_empty() {
+        let adopted = shard.run_on(0, move |s| async move { control::adopt_topics(&s, unknown).await });
+        adopted.await.ok_or(Ended::Stopping)?;
+        check(true)?;
+    }
+    Ok(())
 }
 
 /// Hands to the writer what is there, and reports; also now and then when nothing comes.
@@ -326,9 +355,10 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
     let heartbeat = Duration::from_millis(shard.config().ha_heartbeat_ms);
     loop {
         take_notes(shard, intake).await?;
-        let bytes = std::mem::take(&mut *intake.bytes.borrow_mut());
-        intake.emptied.set();
-        if bytes.is_empty() {
+        if !intake.begun.borrow().is_empty() {
+            continue; // another epoch came while the last one was saved
+        }
+        if !intake.received.borrow().has_piece() {
             let quiet = intake.last_report.get().elapsed();
             if quiet >= heartbeat {
                 report(shard, link, intake).await?;
@@ -340,11 +370,10 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
             .await;
             continue;
         }
-        let from = match intake.end.get() {
-            0 => intake.next.get().expect("bytes came with an offset") - bytes.len() as u64,
-            end => end,
-        };
-        let appended = copy::submit(shard, PhyOffset(from), bytes);
+        let next = intake.next.get().expect("bytes came with an offset");
+        let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
+        let appended = copy::submit(shard, intake.received.borrow_mut().take(next, spare));
+        intake.emptied.set();
         let end = appended.recv_async().await.map_err(|_| Ended::Stopping)??;
         intake.end.set(end.0);
         report(shard, link, intake).await?;
@@ -368,7 +397,7 @@ impl Frames {
         while !bytes.is_empty() {
             if self.body_left > 0 {
                 let (body, rest) = bytes.split_at(bytes.len().min(self.body_left));
-                intake.bytes.borrow_mut().extend_from_slice(body);
+                intake.received.borrow_mut().bytes.extend_from_slice(body);
                 intake.next.set(intake.next.get().map(|next| next + body.len() as u64));
                 self.body_left -= body.len();
                 bytes = rest;
@@ -425,7 +454,11 @@ mod tests {
             for piece in sent.chunks(cut) {
                 frames.take(piece, &intake).unwrap();
             }
-            assert_eq!((&intake.bytes.borrow()[..], intake.next.get()), (&b"abcdefgh"[..], Some(108)), "cut {cut}");
+            assert_eq!(
+                (&intake.received.borrow().bytes[..], intake.next.get()),
+                (&b"abcdefgh"[..], Some(108)),
+                "cut {cut}"
+            );
         }
     }
 
@@ -450,7 +483,7 @@ mod tests {
                 frames.take(piece, &intake).unwrap();
             }
             assert_eq!(
-                (&intake.bytes.borrow()[..], intake.next.get(), intake.confirm.get()),
+                (&intake.received.borrow().bytes[..], intake.next.get(), intake.confirm.get()),
                 (&b"abcde"[..], Some(105), 105)
             );
             assert_eq!(intake.begun.take(), [Epoch { epoch: 5, start: 103 }], "cut {cut}");

@@ -242,8 +242,14 @@ impl Appends {
         }
     }
 
+    /// An empty buffer with room for `bytes`; a used one where there is one.
+    pub fn buffer(&self, bytes: usize) -> Vec<u8> {
+        let used = self.spare.borrow_mut().pop().filter(|used| used.capacity() >= bytes);
+        used.unwrap_or_else(|| Vec::with_capacity(bytes))
+    }
+
     fn new_group(&self, from: crate::placement::ShardId) -> Box<AppendGroup> {
-        let bytes = self.spare.borrow_mut().pop().unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES));
+        let bytes = self.buffer(BUFFER_BYTES);
         let now = Instant::now();
         Box::new(AppendGroup {
             from,

@@ -41,6 +41,9 @@ const UNCOVERED_SEGMENTS_MAX: u64 = 5;
 /// Longest wait for it before a batch.
 const UNCOVERED_HOLD: Duration = Duration::from_secs(1);
 
+/// The keeper's task is woken each time the log has grown by so much.
+const KEEPER_STEP_BYTES: u64 = 64 * 1024;
+
 /// The writer's inbox, on its shard.
 pub struct Writer {
     inbox: RefCell<VecDeque<Box<AppendGroup>>>,
@@ -50,8 +53,10 @@ pub struct Writer {
     stopping: Cell<bool>,
     stopped: Event,
     pub keeper: Keeper,
-    /// Wakes the keeper's task after a write.
+    /// Wakes the keeper's task.
     pub tail_moved: Event,
+    /// `flushBytesCommitLog` are written and not synced.
+    sync_due: Event,
     /// A checkpoint was tried; and whether the last one failed.
     checkpoint_tried: Event,
     checkpoint_failed: Cell<bool>,
@@ -82,6 +87,7 @@ impl Writer {
             stopped: Event::default(),
             keeper,
             tail_moved: Event::default(),
+            sync_due: Event::default(),
             checkpoint_tried: Event::default(),
             checkpoint_failed: Cell::new(false),
             clean_now: Cell::new(false),
@@ -97,6 +103,19 @@ impl Writer {
         self.inbox.borrow_mut().push_back(group);
         self.ready.set();
         way
+    }
+    /// The log has grown: wakes the background tasks that have something to do now.
+    fn grown(&self, shard: &Shard, from: PhyOffset, to: PhyOffset) {
+        if from.0 / KEEPER_STEP_BYTES != to.0 / KEEPER_STEP_BYTES {
+            self.tail_moved.set();
+            if self.wants_sync(shard) {
+                self.sync_due.set();
+            }
+        }
+    }
+    fn wants_sync(&self, shard: &Shard) -> bool {
+        let unsynced = self.keeper.written().0.saturating_sub(self.keeper.durable().0);
+        (1..=unsynced).contains(&shard.config.borrow().flush_bytes)
     }
     pub fn set_next(&self, next: Vec<(QueueKey, QueueOffset)>) {
         *self.next.borrow_mut() = next;

@@ -1,6 +1,6 @@
 //! The writer's loop: what arrived is placed while the disk writes, up to two writes are under way beside each other, and with SYNC_FLUSH
 //! one sync beside them. Load alone sets the sizes: nothing waits for a timer. When a write has landed, what waits for the next one gives
-//! the shard some turns first, in which it answers and reads: with little to do they cost next to nothing, and a busy shard gets fewer and
+//! the shard a turn first, in which it answers and reads: with little to do that costs next to nothing, and a busy shard gets fewer and
 //! larger writes, and so fewer and larger answers.
 use super::committed::Committed;
 use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync, tell_all};
@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
+use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::{Landed, Written};
 use uringmq_store::io::glommio::OpKind;
@@ -26,8 +27,6 @@ use uringmq_store::io::glommio::OpKind;
 const FLIGHTS_MAX: usize = 2;
 /// Less than this waits for the write or sync under way, to be one write with what arrives meanwhile: each costs the core some 40 us.
 const BESIDE_BYTES_MIN: usize = 64 * 1024;
-/// Turns of the shard between a write's end and the next one's start.
-const TURNS_BETWEEN: usize = 8;
 
 type Running<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -81,11 +80,9 @@ impl Pipeline {
             self.place_arrived(writer);
             self.start_sync();
             if self.start(writer).await {
-                writer.tail_moved.set();
                 continue;
             }
             if self.settle().await {
-                writer.tail_moved.set();
                 self.let_others_turn(writer).await;
                 continue;
             }
@@ -103,9 +100,7 @@ impl Pipeline {
     async fn let_others_turn(&self, writer: &Writer) {
         let awaited = self.log.pending() || !writer.inbox.borrow().is_empty();
         if awaited && self.flights.is_empty() {
-            for _ in 0..TURNS_BETWEEN {
-                glommio::executor().yield_task_queue_now().await;
-            }
+            yield_to_io().await;
         }
     }
 
@@ -141,6 +136,7 @@ impl Pipeline {
         if !self.log.may_start() {
             if self.flights.is_empty() {
                 self.write_alone().await;
+                writer.tail_moved.set();
                 return true;
             }
             return false;
@@ -238,6 +234,7 @@ impl Pipeline {
         shard.stages.took(stage, complete - begun);
         let marks = &shard.marks;
         marks.written.store(written.to.0, Ordering::Release);
+        shard.writer.as_ref().expect("runs on the writer shard").grown(&shard, written.from, written.to);
         let confirms = shard.config.borrow().confirms();
         if self.sync_flush || confirms {
             // Who waits for nothing is told at once; the others when disk and slaves have it, which both begin now.

@@ -5,7 +5,7 @@ use futures_lite::future;
 use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::{debug, error, info, warn};
 use uringmq_store::io::{Io as _, Space};
 use uringmq_store::retention::{self, Decision, FillRate, Policy, Situation};
@@ -13,8 +13,11 @@ use uringmq_store::{StoreError, checkpoint};
 
 /// A failed step of the keeper (no space) is tried again after so long, unless the tail moves first.
 const RETRY_MS: u64 = 1000;
-/// Pause between two pieces of warming, so that they never fill the disk's queue.
-const WARM_PAUSE_US: u64 = 200;
+/// Warming pauses for as long as its last piece took, which leaves half of the disk to the log; but no longer than this.
+const WARM_PAUSE_MAX: Duration = Duration::from_millis(10);
+/// From the start of one sync to the next, in times the shortest one so far: what a disk takes for a flush however little there is to flush
+/// stays a small part of its time.
+const SYNC_SPACING: u32 = 4;
 
 fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
     shard.writer.as_ref().expect("runs on the writer shard")
@@ -24,9 +27,10 @@ fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
 pub async fn keep_segments(shard: Rc<Shard>) {
     let mut failing = false;
     while !shard.gate.is_closed() {
+        let begun = Instant::now();
         match writer(&shard).keeper.step().await {
             Ok(true) => {
-                sleep(Duration::from_micros(WARM_PAUSE_US)).await;
+                sleep(begun.elapsed().min(WARM_PAUSE_MAX)).await;
                 continue;
             }
             Ok(false) => failing = false,
@@ -47,21 +51,29 @@ pub async fn keep_segments(shard: Rc<Shard>) {
     }
 }
 
-/// ASYNC_FLUSH: the log is synced every `flushIntervalCommitLog`.
+/// ASYNC_FLUSH: the log is synced every `flushIntervalCommitLog`, and sooner when it has grown by `flushBytesCommitLog`.
 pub async fn sync_periodically(shard: Rc<Shard>) {
     let pause = Duration::from_millis(shard.config().flush_interval_ms.max(10));
+    let mut shortest = pause / SYNC_SPACING;
     while !shard.gate.is_closed() {
-        sleep(pause).await;
-        let marks = &shard.marks;
-        if marks.written.load(Ordering::Relaxed) <= marks.durable.load(Ordering::Relaxed) {
-            continue;
-        }
+        future::or(sleep(pause), async {
+            while !writer(&shard).wants_sync(&shard) {
+                writer(&shard).sync_due.wait().await;
+            }
+        })
+        .await;
+        let (marks, begun) = (&shard.marks, Instant::now());
+        let needed = writer(&shard).keeper.written() > writer(&shard).keeper.durable();
         match writer(&shard).keeper.sync().await {
             Ok(durable) => drop(marks.durable.fetch_max(durable.0, Ordering::Release)),
             Err(e) => {
                 error!(error = %e, "the log cannot be synced; writes stop, what is stored is still served");
                 return;
             }
+        }
+        if needed {
+            shortest = shortest.min(begun.elapsed());
+            sleep((shortest * SYNC_SPACING).saturating_sub(begun.elapsed())).await;
         }
     }
 }

@@ -173,6 +173,24 @@ fn on_one_core_too() {
 }
 
 #[test]
+fn async_flush_syncs_by_bytes_too() {
+    let log = test_dir("durability-log-bytes").join("operations");
+    let settings =
+        format!("flushIntervalCommitLog=3600000\nflushBytesCommitLog=100000\noperationLogPath={}", log.display());
+    let mut server = Server::start("durability-bytes", &settings);
+    let mut client = server.client();
+    client.create_topic(TOPIC, 1);
+    for _ in 0..200 {
+        client.sent(TOPIC, 0, "", &[b'd'; 10_000]);
+    }
+    assert!(server.stop().success());
+    let operations = operations(&log);
+    let sending = operations.iter().skip_while(|op| op.kind != "Acked");
+    let before_a_sync = sending.take_while(|op| op.kind != "SyncStart").filter(|op| op.kind == "Acked").count();
+    assert!(before_a_sync < 100, "{before_a_sync}");
+}
+
+#[test]
 fn an_acknowledgement_too_early_is_found() {
     let op = |kind: &str, at, bytes| Op { kind: kind.to_owned(), at, bytes, segment: 0 };
     let right =

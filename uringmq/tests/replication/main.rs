@@ -115,6 +115,22 @@ fn with_one_copy_asked_for_nobody_waits_and_the_start_says_so() {
 }
 
 #[test]
+fn records_longer_than_a_batch_are_copied_also_under_flow_control() {
+    let limited = format!("{WAITING}\nhaFlowControlEnable=true\nmaxHaTransferByteInSecond=5000000");
+    let mut pair = Pair::new("replication-long", "batchBytesMax=65536", &limited);
+    pair.master.start();
+    pair.slave.start();
+    let mut client = pair.master.client();
+    client.create_topic(TOPIC, 1);
+    let bodies = [10, 600_000, 10, 700_000, 65_000, 400_000].map(|bytes| vec![bytes as u8; bytes]);
+    for body in &bodies {
+        client.sent(TOPIC, 0, "", body);
+    }
+    assert!(pulled(&pair.slave, 0, 0, 6).iter().map(|m| &m.body).eq(&bodies));
+    same_logs(&pair, 0, 2 << 20);
+}
+
+#[test]
 fn a_slave_copies_the_log_to_the_byte_in_step_behind_and_after_a_kill() {
     let mut pair = Pair::new("replication-bytes", "", WAITING);
     pair.master.start();

@@ -1,0 +1,194 @@
+//! What a slave has received of its master's log, cut into pieces of whole records. Each record is read once, as it arrives and is still
+//! in the processor's cache: that checks it and gives its entries. Used by the follower; knows neither socket nor disk.
+use crate::shard::dispatch::entry_of;
+use crate::writer::committed::Entry;
+use std::collections::BTreeMap;
+use std::mem;
+use uringmq_proto::record;
+use uringmq_proto::types::{PhyOffset, TopicId};
+use uringmq_store::StoreError;
+use uringmq_store::consume_queue::Form;
+use uringmq_store::dispatch::{self, Dispatch};
+
+/// Checked records, and blanks with all their filler, that stand at `at` in the master's log.
+pub struct Piece {
+    pub at: PhyOffset,
+    pub bytes: Vec<u8>,
+    pub entries: Vec<Entry>,
+    /// Of the entries' index keys.
+    pub hashes: Vec<u32>,
+}
+
+/// Topics that records name and this broker does not have: how many queues at least, and of which kind.
+pub type UnknownTopics = BTreeMap<String, (u32, Form)>;
+
+/// What records are read by.
+pub struct Rules<'a> {
+    pub topic_id: &'a dyn Fn(&str) -> Option<TopicId>,
+    pub delay_levels_ms: &'a [u64],
+    pub light_queues: bool,
+    pub segment_bytes: u64,
+    /// A record of an unknown topic is taken without an entry, instead of waiting for the topic.
+    pub pass_unknown: bool,
+}
+
+/// Bytes of the log that were received and not handed on. They begin with a record and may end anywhere.
+#[derive(Default)]
+pub struct Received {
+    pub bytes: Vec<u8>,
+    /// So many of them are checked.
+    whole: usize,
+    entries: Vec<Entry>,
+    hashes: Vec<u32>,
+}
+
+impl Received {
+    pub fn has_piece(&self) -> bool {
+        self.whole > 0
+    }
+
+    /// Checks the records that have become whole; the bytes end at `end` of the log. When topics are given back nothing was taken: they
+    /// are to be adopted first. Error: `Corrupt` when the bytes are no log.
+    pub fn check(&mut self, end: u64, rules: &Rules<'_>) -> Result<UnknownTopics, StoreError> {
+        let fresh = &self.bytes[self.whole..];
+        let from = end - fresh.len() as u64;
+        let (entries, hashes) = (&mut self.entries, &mut self.hashes);
+        let before = (entries.len(), hashes.len());
+        let (mut unknown, mut records_to) = (UnknownTopics::new(), from);
+        let walked = dispatch::walk(fresh, PhyOffset(from), rules.delay_levels_ms, true, |d| {
+            records_to = d.phy.0 + u64::from(d.bytes);
+            let hash_from = hashes.len();
+            record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| hashes.push(hash));
+            let mut enter = |d: Dispatch<'_>, hash_count: usize| match (rules.topic_id)(d.topic) {
+                Some(topic) => entries.push(entry_of(&d, topic, hash_from as u32, hash_count as u16)),
+                None if d.queued && !rules.pass_unknown => note_unknown(&mut unknown, &d),
+                None => {}
+            };
+            enter(d, hashes.len() - hash_from);
+            if rules.light_queues {
+                dispatch::light_places(&d, |d| enter(d, 0));
+            }
+        });
+        let whole_to = walked.and_then(|to| {
+            let to = if to.0 <= end { to.0 } else { records_to }; // a blank waits for its filler
+            match to / rules.segment_bytes == end / rules.segment_bytes {
+                true => Ok(to),
+                false => Err(StoreError::Corrupt { at: PhyOffset(to), what: BEYOND_SEGMENT }),
+            }
+        });
+        match whole_to {
+            Ok(to) if unknown.is_empty() => self.whole += (to - from) as usize,
+            _ => {
+                entries.truncate(before.0);
+                hashes.truncate(before.1);
+            }
+        }
+        whole_to.map(|_| unknown)
+    }
+
+    /// Takes what is checked; `end` as for [`Received::check`]. A full buffer goes with the piece and `spare` gives an empty one in its
+    /// place; of another one the piece is a copy, since the tail cache is charged by length.
+    pub fn take(&mut self, end: u64, spare: impl FnOnce() -> Vec<u8>) -> Piece {
+        let at = PhyOffset(end - self.bytes.len() as u64);
+        let whole = mem::take(&mut self.whole);
+        let bytes = if whole < self.bytes.capacity() / 4 * 3 {
+            self.bytes.drain(..whole).as_slice().to_vec()
+        } else {
+            let mut full = mem::replace(&mut self.bytes, spare());
+            self.bytes.extend_from_slice(full.drain(whole..).as_slice());
+            full
+        };
+        let (entries, hashes) = (self.entries.drain(..).collect(), self.hashes.drain(..).collect());
+        Piece { at, bytes, entries, hashes }
+    }
+}
+
+const BEYOND_SEGMENT: &str = "it reaches beyond its segment: mappedFileSizeCommitLog must be the master's";
+
+fn note_unknown(unknown: &mut UnknownTopics, d: &Dispatch<'_>) {
+    let (queues, form) = unknown.entry(d.topic.to_owned()).or_default();
+    *queues = (*queues).max(d.queue.saturating_add(1));
+    // Until the master's table comes, an inner batch alone tells what the topic is.
+    if d.count.is_some() {
+        *form = Form::Batch;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    const SEGMENT_BYTES: usize = 256;
+    const RULES: Rules<'static> = Rules {
+        topic_id: &|name| (name == "t").then_some(TopicId(7)),
+        delay_levels_ms: &[],
+        light_queues: false,
+        segment_bytes: SEGMENT_BYTES as u64,
+        pass_unknown: false,
+    };
+
+    /// Records of 100 bytes and one key each: two and a blank fill a segment.
+    fn log(topics: &[&str]) -> Vec<u8> {
+        let mut log = Vec::new();
+        for (n, topic) in topics.iter().enumerate() {
+            let mut stored = testing::record(topic, &format!("KEYS\u{1}{n}\u{2}"));
+            let rest = SEGMENT_BYTES - log.len() % SEGMENT_BYTES;
+            if rest < stored.len() {
+                log.extend([rest as u32, record::MAGIC_BLANK].map(u32::to_be_bytes).concat());
+                log.resize(log.len().next_multiple_of(SEGMENT_BYTES), 0);
+            }
+            record::patch(&mut stored, n as u64, log.len() as u64, 1);
+            log.extend(stored);
+        }
+        log
+    }
+
+    fn received(bytes: Vec<u8>) -> Received {
+        Received { bytes, ..Received::default() }
+    }
+
+    #[test]
+    fn a_log_cut_anywhere_gives_pieces_of_whole_records() {
+        let log = log(&["t"; 3]);
+        for cut in 1..=log.len() {
+            let (mut received, mut end) = (Received::default(), 0);
+            let (mut copy, mut found) = (Vec::new(), Vec::new());
+            for bytes in log.chunks(cut) {
+                received.bytes.extend_from_slice(bytes);
+                end += bytes.len() as u64;
+                assert!(received.check(end, &RULES).unwrap().is_empty());
+                let piece = received.take(end, Vec::new);
+                assert_eq!(piece.at.0, copy.len() as u64);
+                copy.extend(piece.bytes);
+                let last_end = [0, 100, 200, 256, 356].into_iter().rfind(|at| *at <= end);
+                assert_eq!(Some(copy.len() as u64), last_end, "cut {cut}");
+                found.extend(piece.entries.iter().map(|e| (e.phy.0, piece.hashes[e.hash_from as usize])));
+            }
+            assert_eq!(copy, log);
+            assert_eq!(found, [(0, "0"), (100, "1"), (256, "2")].map(|(at, key)| (at, record::index_hash("t", key))));
+        }
+    }
+
+    #[test]
+    fn records_wait_for_their_topic_and_are_entered_once() {
+        let mut received = received(log(&["t", "u"]));
+        let unknown = received.check(200, &RULES).unwrap();
+        assert_eq!(unknown, UnknownTopics::from([("u".to_owned(), (1, Form::Plain))]));
+        assert!(!received.has_piece());
+        assert!(received.check(200, &Rules { pass_unknown: true, ..RULES }).unwrap().is_empty());
+        let piece = received.take(200, Vec::new);
+        assert_eq!((piece.bytes.len(), piece.entries.len()), (200, 1));
+    }
+
+    #[test]
+    fn what_is_no_log_is_refused() {
+        for (byte, wrong) in [(188, "body CRC"), (101, BEYOND_SEGMENT)] {
+            let mut received = received(log(&["t"; 3]));
+            received.bytes[byte] ^= 1;
+            let refused = received.check(356, &RULES);
+            assert!(matches!(refused, Err(StoreError::Corrupt { at: PhyOffset(100), what }) if what == wrong));
+            assert!(!received.has_piece());
+        }
+    }
+}
