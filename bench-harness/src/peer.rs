@@ -190,6 +190,7 @@ impl Caller {
             max_msg_bytes: None,
             request_source: None,
             proxy_forward_client_id: None,
+            lite_topic: None,
         };
         let answer = self.call(request::PULL_MESSAGE, &header.ext(), self.pull_max).await?;
         let what = "a pull";

@@ -65,6 +65,7 @@ pub mod prop {
     pub const INNER_BASE: &str = "INNER_BASE";
     pub const INNER_MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
     pub const INNER_MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
+    pub const LITE_TOPIC: &str = "__LITE_TOPIC";
     /// From 0: the queue of a message that is nothing else but a plain one.
     pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
     /// Which messages of a topic are to stay in order.

@@ -9,6 +9,7 @@ pub const GROUP_BYTES_MAX: usize = 120;
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";
 pub const LMQ_PREFIX: &str = "%LMQ%";
+const LITE_PREFIX: &str = "%LMQ%$";
 pub const SYSTEM_TOPIC_PREFIX: &str = "rmq_sys_";
 pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
 
@@ -113,9 +114,26 @@ pub fn is_system_topic(topic: &str) -> bool {
     topic.starts_with(SYSTEM_TOPIC_PREFIX) || SYSTEM_TOPICS.contains(&topic)
 }
 
-/// Whether this names a light queue (LMQ): the prefix, then a name by the rule of topics.
+/// Whether this names a light queue (LMQ): the prefix, then a name by the rule of topics; or a lite topic's.
 pub fn is_light_queue(name: &str) -> bool {
-    name.strip_prefix(LMQ_PREFIX).is_some_and(|rest| !rest.is_empty()) && check_topic(name).is_ok()
+    name.strip_prefix(LMQ_PREFIX).is_some_and(|rest| !rest.is_empty())
+        && lite_parts(name).map_or_else(|| check_topic(name), |(parent, lite)| check_lite(parent, lite)).is_ok()
+}
+
+/// The light queue of a lite topic. Source: gRPC sheet 3.16.
+pub fn lite_queue(parent: &str, lite: &str) -> String {
+    [LITE_PREFIX, parent, "$", lite].concat()
+}
+
+/// Parent and name of the lite topic whose queue this is.
+pub fn lite_parts(queue: &str) -> Option<(&str, &str)> {
+    queue.strip_prefix(LITE_PREFIX)?.split_once('$')
+}
+
+/// The characters of topics, and so few that the name of its queue can be a directory's.
+pub fn check_lite(parent: &str, lite: &str) -> Result<(), NameError> {
+    check_topic(parent)?;
+    check("lite topic", lite, TOPIC_BYTES_MAX.saturating_sub(LITE_PREFIX.len() + parent.len() + 1), false)
 }
 
 /// Whether messages of this topic may be in light queues, too. Source: store-format sheet 4.8. Of the broker's own topics none may: what waits

@@ -15,6 +15,7 @@ pub mod controller;
 pub mod filter;
 pub mod group;
 pub mod heartbeat;
+pub mod lite;
 pub mod lock;
 pub mod mapping;
 pub mod offset;

@@ -15,6 +15,7 @@ macro_rules! bodies {
         }
     )*};
 }
+pub(super) use bodies;
 
 bodies! {
     /// Body of the answers to 28, 219 and 103.

@@ -9,6 +9,7 @@ use thiserror::Error;
 pub mod admin;
 pub mod client;
 pub mod controller;
+pub mod lite;
 pub mod offset;
 pub mod pop;
 pub mod pull;

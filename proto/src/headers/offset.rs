@@ -23,6 +23,8 @@ header! {
         timestamp_ms: i64 = "timestamp",
         /// `LOWER` or `UPPER`, any case; absent means LOWER.
         boundary_type: Option<&'c str> = "boundaryType",
+        /// `topic` is its parent.
+        lite_topic: Option<&'c str> = "liteTopic",
     }
     /// 30.
     pub struct GetMaxOffset<'c> {

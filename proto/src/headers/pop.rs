@@ -28,6 +28,8 @@ header! {
         queue_id: i32 = "queueId",
         extra_info: &'c str = "extraInfo",
         offset: i64 = "offset",
+        /// `topic` is its parent.
+        lite_topic: Option<&'c str> = "liteTopic",
     }
     /// 200052.
     pub struct PeekMessage<'c> {
@@ -43,6 +45,8 @@ header! {
         queue_id: i32 = "queueId",
         extra_info: &'c str = "extraInfo",
         offset: i64 = "offset",
+        /// `topic` is its parent.
+        lite_topic: Option<&'c str> = "liteTopic",
         invisible_ms: i64 = "invisibleTime",
         /// 5.5.0.
         suspend: bool = "suspend" or false,

@@ -33,6 +33,8 @@ header! {
         /// -1 SDK, 0 proxy ordered, 1 proxy broadcast, 2 proxy stream.
         request_source: Option<i32> = "requestSource",
         proxy_forward_client_id: Option<&'c str> = "proxyFrowardClientId",
+        /// `topic` is its parent.
+        lite_topic: Option<&'c str> = "liteTopic",
     }
 }
 

@@ -147,6 +147,12 @@ public class GoldenMaker {
         request(200053, "change-invisible", ChangeInvisibleTimeRequestHeader.class);
         request(200054, "notification", NotificationRequestHeader.class);
         request(200055, "polling-info", PollingInfoRequestHeader.class);
+        request(200070, "pop-lite", PopLiteMessageRequestHeader.class);
+        request(200075, "parent-topic-info", GetParentTopicInfoRequestHeader.class);
+        request(200076, "lite-topic-info", GetLiteTopicInfoRequestHeader.class);
+        request(200077, "lite-client-info", GetLiteClientInfoRequestHeader.class);
+        request(200078, "lite-group-info", GetLiteGroupInfoRequestHeader.class);
+        request(200079, "trigger-lite-dispatch", TriggerLiteDispatchRequestHeader.class);
     }
 
     static void frames() throws Exception {

@@ -61,7 +61,7 @@ fn decoders() -> BTreeMap<i32, Decode> {
         104 => h::route::UnregisterBroker;
         105 => h::route::GetRouteInfo;
         201 => h::admin::GetAllSubscriptionGroup;
-        202 | 215 | 300 => h::topic::TopicOnly;
+        202 | 215 | 300 | 200075 => h::topic::TopicOnly;
         204 => h::client::ProducerGroupOnly;
         205 | 327 => h::route::BrokerNameOnly;
         207 => h::admin::DeleteSubscriptionGroup;
@@ -97,6 +97,11 @@ fn decoders() -> BTreeMap<i32, Decode> {
         200053 => h::pop::ChangeInvisibleTime;
         200054 => h::pop::Notification;
         200055 => h::pop::PollingInfo;
+        200070 => h::lite::PopLiteMessage;
+        200076 => h::lite::GetLiteTopicInfo;
+        200077 => h::lite::GetLiteClientInfo;
+        200078 => h::lite::GetLiteGroupInfo;
+        200079 => h::lite::TriggerLiteDispatch;
     }
     for code in [10, 310, 320] {
         all.insert(code, |cmd| h::send::SendMessage::decode(cmd).map(|header| owned(header.ext(cmd.code))));
