@@ -6,6 +6,7 @@ pub mod error;
 pub mod escape;
 pub mod half_message;
 pub mod handlers;
+pub mod lite;
 pub mod machine;
 pub mod mesh;
 pub mod placement;

@@ -6,6 +6,7 @@
 //! their own copy of the frame.
 use crate::error::BrokerError;
 use crate::handlers::{self as h};
+use crate::lite;
 use crate::shard::Shard;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -154,6 +155,15 @@ requests! {
     CHANGE_MESSAGE_INVISIBLETIME => Local, Write, task, h::ack::change_invisible_time;
     NOTIFICATION             => Local,   Read,  sync, h::pop::notification, main_only;
     POLLING_INFO             => Local,   Light, task, h::pop::polling_info;
+
+    POP_LITE_MESSAGE         => Control, Write, task, lite::pop::pop_lite_message, main_only;
+    LITE_SUBSCRIPTION_CTL    => Control, Light, task, lite::subscribe::change_subscriptions;
+    GET_BROKER_LITE_INFO     => Control, Read,  task, lite::info::broker_info;
+    GET_PARENT_TOPIC_INFO    => Control, Read,  task, lite::info::parent_info;
+    GET_LITE_TOPIC_INFO      => Control, Read,  task, lite::info::topic_info;
+    GET_LITE_CLIENT_INFO     => Control, Light, sync, lite::info::client_info;
+    GET_LITE_GROUP_INFO      => Control, Read,  task, lite::info::group_info;
+    TRIGGER_LITE_DISPATCH    => Control, Light, sync, lite::info::trigger_dispatch;
 
     END_TRANSACTION          => Control, Light, sync, h::transaction::end_transaction;
     RESUME_CHECK_HALF_MESSAGE => Control, Light, task, h::transaction::resume_check;

@@ -442,6 +442,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         half_messages: half_message::HalfMessages::default(),
         timer: timer::Timers::default(),
         pop: pop::Pop::default(),
+        lite: Default::default(),
         figures: stats::Figures::default(),
         control,
         index,
@@ -601,6 +602,7 @@ async fn open_doors(
     }
     timer::start(shard, parts.opened.end).await.map_err(|e| e.to_string())?;
     pop::revive::start(shard).await;
+    crate::lite::expiry::start(shard);
     glommio::spawn_local(pop::save_orders_periodically(shard.clone())).detach();
     glommio::spawn_local(stats::sample(shard.clone())).detach();
     glommio::spawn_local(shard::upkeep::checkpoint_periodically(shard.clone())).detach();

@@ -234,6 +234,16 @@ config_keys! {
     /// Most light queues, where enableLmqQuota is on.
     "maxLmqConsumeQueueNum" => lmq_queues_max: usize = 20_000, AtOnce;
     "enableLmqQuota" => lmq_quota: bool = false, AtOnce;
+    /// Most subscriptions of lite topics, and most clients that have some.
+    "maxLiteSubscriptionCount" => lite_subscriptions_max: usize = 100_000, AtOnce;
+    /// A client that neither subscribes nor pops for so long loses its lite topics.
+    "liteSubscriptionCheckTimeoutMills" => lite_client_expiry_ms: i64 = 180_000, AtOnce;
+    "liteSubscriptionCheckInterval" => lite_client_check_ms: u64 = 120_000, AtOnce;
+    /// No lite topic expires sooner after its last message, or after the broker's start.
+    "minLiteTTl" => lite_life_ms_min: i64 = 900_000, AtOnce;
+    "liteTtlCheckInterval" => lite_expiry_check_ms: u64 = 120_000, AtOnce;
+    /// 200078 lists a group's lite topics by the age of their oldest unread message, too.
+    "liteLagLatencyCollectEnable" => lite_lag_by_age: bool = false, AtOnce;
     "messageIndexEnable" => index_enabled: bool = true, Restart;
     "maxHashSlotNum" => index_slots: u32 = 5_000_000, Restart;
     "maxIndexNum" => index_items: u32 = 20_000_000, Restart;

@@ -246,6 +246,8 @@ impl BrokerConfig {
             ("transactionCheckInterval", self.transaction_check_ms),
             ("transactionOpBatchInterval", self.transaction_op_batch_ms),
             ("timerFlushIntervalMs", self.timer_flush_ms),
+            ("liteSubscriptionCheckInterval", self.lite_client_check_ms),
+            ("liteTtlCheckInterval", self.lite_expiry_check_ms),
             ("haSendHeartbeatInterval", self.ha_heartbeat_ms),
             ("haHousekeepingInterval", self.ha_housekeeping_ms),
             ("brokerHeartbeatInterval", self.broker_heartbeat_ms),

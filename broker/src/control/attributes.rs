@@ -33,6 +33,14 @@ const COMPACTION: &str = "COMPACTION";
 /// Of a hundred pops of a priority topic, how many look at its queues in the order of their priority.
 const PRIORITY_FACTOR: &str = "priority.factor";
 const PRIORITY_FACTOR_DEFAULT: u32 = 100;
+const LITE: &str = "LITE";
+const LITE_EXPIRATION: &str = "lite.topic.expiration";
+const LITE_PARENT: &str = "lite.bind.topic";
+const LITE_MODEL: &str = "lite.sub.model";
+const EXCLUSIVE: &str = "Exclusive";
+const LITE_RESET_ON_EVICTION: &str = "lite.sub.reset.offset.exclusive";
+const LITE_RESET_ON_LEAVING: &str = "lite.sub.reset.offset.unsubscribe";
+const LITE_WILDCARD: &str = "lite.sub.wildcard";
 
 const TOPIC_RULES: &[Rule] = &[
     Rule { key: QUEUE_TYPE, changeable: false, kind: Kind::OneOf(&[QUEUE_TYPE_BATCH, "SimpleCQ"]) },
@@ -40,22 +48,22 @@ const TOPIC_RULES: &[Rule] = &[
     Rule {
         key: MESSAGE_TYPE,
         changeable: true,
-        kind: Kind::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", PRIORITY, "LITE", MIXED]),
+        kind: Kind::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", PRIORITY, LITE, MIXED]),
     },
     Rule { key: "reserve.time", changeable: true, kind: Kind::Long(-1, i64::MAX) },
-    Rule { key: "lite.topic.expiration", changeable: true, kind: Kind::Long(-1, i64::MAX) },
+    Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Long(-1, i64::MAX) },
 ];
 
-/// Those of light topics (`lite.`) are kept and do nothing here.
+/// The two `lite.sub.client.` are only kept: the quota is a proxy's to enforce, and there is no list of events to limit.
 const GROUP_RULES: &[Rule] = &[
     Rule { key: PRIORITY_FACTOR, changeable: true, kind: Kind::Long(0, 100) },
-    Rule { key: "lite.bind.topic", changeable: true, kind: Kind::Text },
-    Rule { key: "lite.sub.model", changeable: true, kind: Kind::OneOf(&["Shared", "Exclusive"]) },
-    Rule { key: "lite.sub.reset.offset.exclusive", changeable: true, kind: Kind::Switch },
-    Rule { key: "lite.sub.reset.offset.unsubscribe", changeable: true, kind: Kind::Switch },
+    Rule { key: LITE_PARENT, changeable: true, kind: Kind::Text },
+    Rule { key: LITE_MODEL, changeable: true, kind: Kind::OneOf(&["Shared", EXCLUSIVE]) },
+    Rule { key: LITE_RESET_ON_EVICTION, changeable: true, kind: Kind::Switch },
+    Rule { key: LITE_RESET_ON_LEAVING, changeable: true, kind: Kind::Switch },
     Rule { key: "lite.sub.client.quota", changeable: true, kind: Kind::Long(-1, i64::MAX) },
     Rule { key: "lite.sub.client.max.event.cnt", changeable: true, kind: Kind::Long(10, i64::MAX) },
-    Rule { key: "lite.sub.wildcard", changeable: true, kind: Kind::Text },
+    Rule { key: LITE_WILDCARD, changeable: true, kind: Kind::Text },
 ];
 
 /// Whether its messages are to be popped in the order of their queues.
@@ -71,6 +79,47 @@ pub fn is_compaction(topic: &TopicConfig) -> bool {
 /// The group's share of pops by priority, of a hundred.
 pub fn priority_factor(group: &Attributes) -> u32 {
     group.get(PRIORITY_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(PRIORITY_FACTOR_DEFAULT)
+}
+
+/// Whether it is a parent of lite topics.
+pub fn is_lite(topic: &TopicConfig) -> bool {
+    topic.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == LITE)
+}
+
+/// How long its lite topics last without a message; for ever unless above 0.
+pub fn lite_minutes(topic: &TopicConfig) -> i32 {
+    topic.attributes.get(LITE_EXPIRATION).and_then(|text| text.parse().ok()).unwrap_or(-1)
+}
+
+/// The topic whose lite topics the group consumes.
+pub fn lite_parent(group: &Attributes) -> Option<&str> {
+    group.get(LITE_PARENT).map(String::as_str)
+}
+
+/// How a group subscribes lite topics.
+#[derive(Clone, Copy)]
+pub struct LiteRules {
+    /// A new subscriber takes a lite topic from the former one.
+    pub exclusive: bool,
+    /// And begins at its first message.
+    pub reset_on_eviction: bool,
+    /// Unsubscribing leads back to the first message.
+    pub reset_on_leaving: bool,
+    /// The group gets all lite topics of its parent.
+    pub wildcard: bool,
+}
+
+impl LiteRules {
+    /// As a group's attributes say.
+    pub fn of(group: &Attributes) -> Self {
+        let is = |key: &str, value| group.get(key).is_some_and(|text| text.eq_ignore_ascii_case(value));
+        LiteRules {
+            exclusive: is(LITE_MODEL, EXCLUSIVE),
+            reset_on_eviction: is(LITE_RESET_ON_EVICTION, "true"),
+            reset_on_leaving: is(LITE_RESET_ON_LEAVING, "true"),
+            wildcard: group.contains_key(LITE_WILDCARD),
+        }
+    }
 }
 
 /// Which kind of queues a topic with these attributes has.

@@ -4,7 +4,7 @@
 use crate::control::progress::Progress;
 use crate::control::{Change, persist};
 use crate::error::BrokerError;
-use crate::mesh::Forward;
+use crate::mesh::{Forward, Msg};
 use crate::shard::{Shard, upkeep};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
@@ -81,7 +81,10 @@ pub async fn bury(
     change: Option<Change>,
     next_lives: Option<PhyOffset>,
 ) -> Result<(), BrokerError> {
-    // Jobs come after the table that was pushed before them.
+    // Jobs come after the table that was pushed before them; on this shard only if they go by its lane, too.
+    let (taken, told) = flume::bounded(1);
+    shard.mesh.push(shard.id, Msg::Run(Box::new(move |_| _ = taken.send(()))));
+    let _ = told.recv_async().await; // fails only while the process stops
     shard.run_on_all(|s| async move { s.queues.deleted().await }).await;
     if let Some(change) = change {
         shard.control().settle(change).await?;

@@ -323,7 +323,8 @@ impl Topics {
         for topic in &gone {
             self.by_id[topic.id.0 as usize] = None;
         }
-        if !gone.is_empty() {
+        // Light queues are in no table that has a version.
+        if gone.iter().any(|topic| !(light && names::is_light_queue(&topic.name))) {
             self.step_version(now_ms);
         }
         gone
@@ -398,9 +399,11 @@ impl Topics {
     /// Makes the table its master's, version included: the names that changed or came, and those that went.
     pub fn copy(&mut self, table: TopicConfigSerializeWrapper) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
         let gone = self.listed.keys().filter(|name| !table.topic_config_table.contains_key(&***name)).cloned();
-        let gone: Vec<Arc<str>> = gone.collect();
+        let mut gone: Vec<Arc<str>> = gone.collect();
+        let lites: Vec<_> = gone.iter().flat_map(|name| self.lites_of(name)).map(|queue| queue.name.clone()).collect();
+        gone.extend(lites);
         for name in &gone {
-            let topic = self.listed.remove(name).expect("one of its keys");
+            let topic = self.listed.remove(name).or_else(|| self.unlisted.remove(name)).expect("one of their keys");
             self.by_id[topic.id.0 as usize] = None;
         }
         let mut changed: Vec<Arc<str>> = Vec::new();
@@ -441,6 +444,13 @@ impl Topics {
     fn lights(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Topic>)> {
         let from = (Bound::Included(names::LMQ_PREFIX), Bound::Unbounded);
         self.unlisted.range::<str, _>(from).take_while(|(name, _)| name.starts_with(names::LMQ_PREFIX))
+    }
+
+    /// The queues of a topic's lite topics.
+    pub fn lites_of(&self, parent: &str) -> impl Iterator<Item = &Arc<Topic>> {
+        let prefix = names::lite_queue(parent, "");
+        let from = self.unlisted.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+        from.map(|(_, queue)| queue).take_while(move |queue| queue.name.starts_with(&prefix))
     }
 
     fn insert_unlisted(&mut self, name: &str, queues: u32, form: Form) {

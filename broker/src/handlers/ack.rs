@@ -2,6 +2,7 @@
 //! sheet 9.5, wire-protocol sheet 6.3, checked against Apache's broker 5.5.0.
 use crate::error::BrokerError;
 use crate::handlers::offset::{bounds, stopping};
+use crate::lite;
 use crate::pop::log::Key;
 use crate::pop::order::Acked;
 use crate::requests::{Origin, Request};
@@ -43,6 +44,22 @@ impl Place {
             Source::RetryV2 => shard.topic(&names::pop_retry_topic(group, topic, true)),
         };
         Ok(Place { topic: retry.unwrap_or(named), queue_id })
+    }
+
+    /// The queue of its lite topic, where one is named.
+    fn or_lite(self, shard: &Shard, origin: Origin, lite: Option<&str>, handle: &str) -> Result<Self, BrokerError> {
+        let Some(lite) = lite else { return Ok(self) };
+        self.check_queue(origin)?;
+        let gone = || BrokerError::refused(code::NO_MESSAGE, format!("liteTopic[{lite}] has no message"));
+        let topic = shard.topic(&names::lite_queue(&self.topic.name, lite)).ok_or_else(gone)?;
+        match (self.queue_id, Receipt::parse(handle).map_err(bad_handle)?.revive_queue) {
+            (0, ORDER_REVIVE_QUEUE) => Ok(Place { topic, queue_id: 0 }),
+            other => {
+                let remark =
+                    format!("queueId and extraInfo's revive queue are {other:?}, not (0, {ORDER_REVIVE_QUEUE})");
+                Err(BrokerError::refused(code::INVALID_PARAMETER, remark))
+            }
+        }
     }
 
     fn check_queue(&self, origin: Origin) -> Result<QueueKey, BrokerError> {
@@ -96,8 +113,12 @@ pub async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     let h = AckMessage::decode(req.cmd)?;
     let source = Receipt::parse(h.extra_info).map_or(Source::Topic, |receipt| receipt.source);
     let place = Place::find(shard, h.topic, h.consumer_group, source, h.queue_id)?;
+    if h.lite_topic.is_some() {
+        lite::check_bound(shard, h.consumer_group, h.topic)?;
+    }
+    let place = place.or_lite(shard, req.origin, h.lite_topic, h.extra_info)?;
     let key = place.check_queue(req.origin)?;
-    place.check_offset(shard, key, h.offset, 1).await?;
+    place.check_offset(shard, key, h.offset, h.lite_topic.is_none().into()).await?;
     let receipt = Receipt::parse(h.extra_info).map_err(bad_handle)?;
     if receipt.revive_queue == ORDER_REVIVE_QUEUE {
         let (group, offset, pop_ms): (Arc<str>, _, _) = (h.consumer_group.into(), h.offset, receipt.pop_ms);
@@ -142,6 +163,9 @@ fn ack_ordered(shard: &Rc<Shard>, key: QueueKey, group: &Arc<str>, offset: i64, 
     let committed = shard.offsets.get(key, group);
     if committed.is_some_and(|committed| offset < committed) {
         return true; // settled before
+    }
+    if committed != Some(offset) && lite::is_lite(shard, key) && !shard.pop.orders.knows(key, group) {
+        return true; // popped before a restart or a reset: the messages before it may not be settled
     }
     match shard.pop.orders.ack(key, group, offset, pop_ms) {
         Acked::Next { offset: next, all } => {
@@ -240,10 +264,35 @@ impl Changed {
     const NOTHING: Changed = Changed { pop_ms: 0, invisible_ms: 0, revive_queue: 0 };
 }
 
+/// Of a message that an ordered pop gave at `pop_ms`; its handle keeps that time.
+async fn change_ordered(
+    shard: &Rc<Shard>,
+    queue: QueueKey,
+    h: &ChangeInvisibleTime<'_>,
+    pop_ms: i64,
+) -> Result<Changed, BrokerError> {
+    let (group, offset): (Arc<str>, _) = (h.consumer_group.into(), h.offset);
+    let (visible_ms, suspends) = (shard.now_ms().saturating_add(h.invisible_ms), h.suspend && h.lite_topic.is_some());
+    let changed = shard.run_on(shard.owner(queue), move |owner| async move {
+        if owner.offsets.get(queue, &group).is_some_and(|committed| offset < committed) {
+            return Changed::NOTHING;
+        }
+        if suspends {
+            owner.pop.orders.suspend(queue, &group, pop_ms, visible_ms);
+        } else {
+            owner.pop.orders.change(queue, &group, offset, pop_ms, visible_ms);
+        }
+        owner.ring_pollers(queue);
+        Changed { pop_ms, invisible_ms: visible_ms.saturating_sub(pop_ms), revive_queue: ORDER_REVIVE_QUEUE }
+    });
+    Ok(changed.await.ok_or_else(stopping)?)
+}
+
 async fn change(shard: &Rc<Shard>, req: &Request<'_>, h: &ChangeInvisibleTime<'_>) -> Result<Changed, BrokerError> {
     let receipt = Receipt::parse(h.extra_info);
     let source = receipt.as_ref().map_or(Source::Topic, |receipt| receipt.source);
     let place = Place::find(shard, h.topic, h.consumer_group, source, h.queue_id)?;
+    let place = place.or_lite(shard, req.origin, h.lite_topic, h.extra_info)?;
     let queue = place.check_queue(req.origin)?;
     place.check_offset(shard, queue, h.offset, 0).await?;
     let receipt = receipt.map_err(bad_handle)?;
@@ -253,24 +302,7 @@ async fn change(shard: &Rc<Shard>, req: &Request<'_>, h: &ChangeInvisibleTime<'_
     }
     let pop_ms = shard.now_ms();
     if receipt.revive_queue == ORDER_REVIVE_QUEUE {
-        let group: Arc<str> = h.consumer_group.into();
-        let (offset, was_ms, visible_ms) = (h.offset, receipt.pop_ms, pop_ms.saturating_add(h.invisible_ms));
-        let changed = shard.run_on(shard.owner(queue), move |owner| async move {
-            let settled = owner.offsets.get(queue, &group).is_some_and(|committed| offset < committed);
-            if !settled {
-                owner.pop.orders.change(queue, &group, offset, was_ms, visible_ms);
-                owner.ring_pollers(queue);
-            }
-            !settled
-        });
-        return Ok(match changed.await.ok_or_else(stopping)? {
-            true => Changed {
-                pop_ms: was_ms,
-                invisible_ms: visible_ms.saturating_sub(was_ms),
-                revive_queue: ORDER_REVIVE_QUEUE,
-            },
-            false => Changed::NOTHING,
-        });
+        return change_ordered(shard, queue, h, receipt.pop_ms).await;
     }
     let old = place.key(h.consumer_group, &receipt);
     let renewed = CheckPoint {

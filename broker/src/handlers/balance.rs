@@ -38,7 +38,7 @@ pub async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
 /// unknown topic.
 async fn queues_of(shard: &Rc<Shard>, topic: &str) -> Option<Vec<MessageQueue>> {
     if let Some(route) = shard.control().registration.route(topic).await {
-        return Some(queues_of_route(topic, &route));
+        return Some(queues_of_route(topic, &route, perm::READ));
     }
     let known = shard.topic(topic)?;
     let readable = if known.config.perm & perm::READ == 0 { 0 } else { known.config.read_queue_nums };
@@ -49,10 +49,13 @@ fn queues_on(topic: &str, broker: &str, count: i32) -> impl Iterator<Item = Mess
     (0..count).map(move |queue_id| MessageQueue { broker_name: broker.to_owned(), queue_id, topic: topic.to_owned() })
 }
 
-fn queues_of_route(topic: &str, route: &TopicRouteData) -> Vec<MessageQueue> {
-    let readable = route.queue_datas.iter().filter(|queues| queues.perm & perm::READ != 0);
-    let mut all: Vec<MessageQueue> =
-        readable.flat_map(|queues| queues_on(topic, &queues.broker_name, queues.read_queue_nums)).collect();
+/// Those that may be read, or written (`access`); sorted.
+pub fn queues_of_route(topic: &str, route: &TopicRouteData, access: i32) -> Vec<MessageQueue> {
+    let mut all = Vec::new();
+    for queues in route.queue_datas.iter().filter(|queues| queues.perm & access != 0) {
+        let count = if access == perm::WRITE { queues.write_queue_nums } else { queues.read_queue_nums };
+        all.extend(queues_on(topic, &queues.broker_name, count));
+    }
     all.sort_unstable();
     all
 }
@@ -166,7 +169,7 @@ mod tests {
             queue_datas: vec![data("b", 6, 1), data("a", 4, 2), data("c", 2, 8)],
             ..Default::default()
         };
-        let got = queues_of_route("t", &route);
+        let got = queues_of_route("t", &route, perm::READ);
         let got: Vec<_> = got.iter().map(|queue| (queue.broker_name.as_str(), queue.queue_id)).collect();
         assert_eq!(got, [("a", 0), ("a", 1), ("b", 0)]);
     }

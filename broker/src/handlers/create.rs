@@ -37,8 +37,13 @@ pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     match req.cmd.code {
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
             let h = PullMessage::decode(req.cmd)?;
-            if shard.config.borrow().light_queues() {
-                control::make_lights(shard, std::iter::once(h.topic))?;
+            let lite = h.lite_topic.map(|lite| names::lite_queue(h.topic, lite));
+            let read = lite.as_deref().unwrap_or(h.topic);
+            if shard.config.borrow().light_queues() && names::is_light_queue(read) {
+                if waits_for_deletions(shard, req) {
+                    return Ok(Answer::Later);
+                }
+                control::make_lights(shard, std::iter::once(read))?;
             }
             group(shard, h.consumer_group).map(|_| Answer::Retry)
         }
@@ -62,8 +67,12 @@ pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
         }
         _ => {
             let h = SendMessage::decode(req.cmd)?;
-            let lights = message::property(h.properties, prop::INNER_MULTI_DISPATCH);
+            let lite = message::property(h.properties, prop::LITE_TOPIC).map(|lite| names::lite_queue(h.topic, lite));
+            let lights = lite.as_deref().or_else(|| message::property(h.properties, prop::INNER_MULTI_DISPATCH));
             let lights = light::wanted(&shard.config(), h.topic, lights).unwrap_or_default();
+            if !lights.is_empty() && waits_for_deletions(shard, req) {
+                return Ok(Answer::Later);
+            }
             let lights = control::make_lights(shard, lights.split(','));
             let made = lights.and_then(|()| put::check_congestion(shard, h.properties)).and_then(|()| {
                 match h.topic.strip_prefix(names::RETRY_PREFIX) {
@@ -86,6 +95,20 @@ fn refused(e: topics::TopicError) -> BrokerError {
 
 fn forward_of(req: &Request<'_>) -> Forward {
     Forward { frame: req.frame.to_vec(), origin: req.origin }
+}
+
+/// While files of deleted topics are left nothing is made: true when the request comes to control again after that.
+fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
+    let pending = shard.control().deletions.pending();
+    if pending {
+        let (shard, again) = (shard.clone(), forward_of(req));
+        glommio::spawn_local(async move {
+            shard.control().deletions.over().await;
+            shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
+        })
+        .detach();
+    }
+    pending
 }
 
 /// A send to a topic that its connection's shard does not know.
@@ -122,13 +145,7 @@ fn with_topic(
     if control.topics.borrow().get(name).is_some() {
         return Ok(Answer::Retry);
     }
-    if control.deletions.pending() {
-        let (shard, again) = (shard.clone(), forward_of(req));
-        glommio::spawn_local(async move {
-            shard.control().deletions.over().await;
-            shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
-        })
-        .detach();
+    if waits_for_deletions(shard, req) {
         return Ok(Answer::Later);
     }
     let made = make(&mut control.topics.borrow_mut()).map_err(refused)?;

@@ -74,6 +74,7 @@ pub async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         let ticket = control.groups_changed(shard, &[h.group_name.into()]);
         control.groups_saved(ticket).await?;
         shard.taken_by_all().await;
+        crate::lite::forget_group(shard, h.group_name).await;
     }
     if h.clean_offset {
         offset::clean_group(shard, h.group_name).await;

@@ -3,6 +3,7 @@
 use crate::config::BrokerConfig;
 use crate::control;
 use crate::error::BrokerError;
+use crate::lite::expiry;
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use crate::snapshot::TopicTable;
@@ -12,6 +13,7 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
+use uringmq_store::StoreError;
 
 /// Light queues of one message.
 pub type LightKeys = SmallVec<[QueueKey; 2]>;
@@ -57,29 +59,37 @@ pub fn check_item(config: &BrokerConfig, properties: &str) -> Result<(), BrokerE
     Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark))
 }
 
-/// The queues that a checked list names; `None` when one is not known here yet.
-pub fn keys(topics: &TopicTable, lights: &str) -> Option<LightKeys> {
-    lights.split(',').map(|name| Some(QueueKey { topic: topics.get(name)?.id, queue: 0 })).collect()
+/// The queues that a checked list names; `None` when one is not known here yet, or about to expire.
+pub fn keys(shard: &Shard, topics: &TopicTable, lights: &str) -> Option<LightKeys> {
+    let open = |name| topics.get(name).filter(|queue| expiry::admit(shard, queue));
+    lights.split(',').map(|name| Some(QueueKey { topic: open(name)?.id, queue: 0 })).collect()
 }
 
 /// The light queues of a message that the broker stores itself: one that waited, when it comes to its own topic.
-pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> LightKeys {
+///
+/// # Errors
+/// One is to be made while queues are being deleted; a later try succeeds.
+pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
     let config = shard.config();
     if !config.light_queues() {
-        return LightKeys::new();
+        return Ok(LightKeys::new());
     }
     let lights = message::property(m.properties, prop::INNER_MULTI_DISPATCH);
     let Some(lights) = wanted(&config, &m.topic.name, lights).filter(|lights| check(lights).is_ok()) else {
-        return LightKeys::new();
+        return Ok(LightKeys::new());
     };
-    let known = keys(&shard.topics.borrow(), lights);
+    let known = keys(shard, &shard.topics.borrow(), lights);
     if known.is_none() && shard.control.is_some() {
+        if shard.control().deletions.pending() {
+            let source = std::io::ErrorKind::ResourceBusy.into();
+            return Err(StoreError::File { op: "make a light queue during a deletion", path: lights.into(), source });
+        }
         if let Err(e) = control::make_lights(shard, lights.split(',')) {
             warn!(error = %e, topic = %m.topic.name, lights, "a message is in none of its light queues");
         }
-        return keys(&shard.topics.borrow(), lights).unwrap_or_default();
+        return Ok(keys(shard, &shard.topics.borrow(), lights).unwrap_or_default());
     }
-    known.unwrap_or_default()
+    Ok(known.unwrap_or_default())
 }
 
 #[cfg(test)]

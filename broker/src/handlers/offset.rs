@@ -106,6 +106,7 @@ fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>)
     glommio::spawn_local(async move {
         let name = topic.clone();
         let made = shard.run_on(0, move |s| async move {
+            s.control().deletions.over().await;
             control::make_lights(&s, std::iter::once(name.as_str()))?;
             Ok::<_, BrokerError>(queue_key(&s, &name, 0))
         });
@@ -157,15 +158,22 @@ pub async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     Ok(Response::ok().with("timestamp", time_ms))
 }
 
-/// 29, on the owner.
+/// 29, on the owner; a lite topic's may be another than its parent's.
 pub async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = SearchOffset::decode(req.cmd)?;
     let boundary = Boundary::of(h.boundary_type)?;
-    let offset = match find_queue(shard, h.topic, h.queue_id) {
-        Some(queue) => offset_by_time(shard, &queue, h.timestamp_ms, boundary).await?,
-        None => 0,
+    let lite = h.lite_topic.map(|lite| names::lite_queue(h.topic, lite));
+    let Some(key) = queue_key(shard, lite.as_deref().unwrap_or(h.topic), h.queue_id) else {
+        return Ok(offset_answer(0));
     };
-    Ok(offset_answer(offset))
+    let timestamp_ms = h.timestamp_ms;
+    let found = shard.run_on(shard.owner(key), move |owner| async move {
+        match owner.queues.get(key) {
+            Some(queue) => offset_by_time(&owner, &queue, timestamp_ms, boundary).await,
+            None => Ok(0),
+        }
+    });
+    Ok(offset_answer(found.await.ok_or_else(stopping)??))
 }
 
 /// Which message a search by time is for.
@@ -357,6 +365,7 @@ async fn reset_queue(owner: Rc<Shard>, key: QueueKey, group: String, target: Tar
     owner.offsets.reset(key, &group, offset as i64);
     if let Some(queue) = owner.queues.get(key) {
         owner.release_held(&queue); // their next pulls find the reset
+        owner.ring_pollers_of(&queue);
     }
     Ok(Reset::To(offset))
 }

@@ -21,7 +21,7 @@ use uringmq_proto::headers::pop::{Notification, PeekMessage, PollingInfo, PopMes
 use uringmq_proto::names::perm;
 
 /// Messages of one pop at most: a check point has a bit for each.
-const MESSAGES_MAX: i32 = 32;
+pub const MESSAGES_MAX: i32 = 32;
 /// A request that is later than its own waiting time by more than this is not worth an answer.
 const LATE_MS: i64 = 500;
 
@@ -66,7 +66,23 @@ fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &Named<'_>) -> Result<Found
     Ok(Found::Both(topic, group))
 }
 
-fn readable(shard: &Shard, what: &str) -> Result<(), BrokerError> {
+/// Until when a pop may wait.
+///
+/// # Errors
+/// That is long past.
+pub fn until_ms(shard: &Shard, what: &str, born_ms: i64, poll_ms: i64) -> Result<i64, BrokerError> {
+    let now_ms = shard.now_ms();
+    let until_ms = poll_ms.saturating_add(if born_ms == 0 { now_ms } else { born_ms });
+    if now_ms.saturating_sub(until_ms) > LATE_MS {
+        let remark = format!("the broker[{}] {what} is timeout too much", shard.config.borrow().broker_ip1);
+        return Err(BrokerError::refused(code::POLLING_TIMEOUT, remark));
+    }
+    Ok(until_ms)
+}
+
+/// # Errors
+/// `brokerPermission` forbids reading.
+pub fn readable(shard: &Shard, what: &str) -> Result<(), BrokerError> {
     let config = shard.config.borrow();
     match config.broker_permission as i32 & perm::READ {
         0 => {
@@ -106,13 +122,7 @@ pub fn pop_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broke
 fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<Answer, BrokerError> {
     const WHAT: &str = "pop message";
     let config = shard.config();
-    let now_ms = shard.now_ms();
-    let born_ms = if h.born_ms == 0 { now_ms } else { h.born_ms };
-    let until_ms = born_ms.saturating_add(h.poll_ms);
-    if now_ms.saturating_sub(until_ms) > LATE_MS {
-        let remark = format!("the broker[{}] {WHAT} is timeout too much", config.broker_ip1);
-        return Err(BrokerError::refused(code::POLLING_TIMEOUT, remark));
-    }
+    let until_ms = until_ms(shard, WHAT, h.born_ms, h.poll_ms)?;
     readable(shard, WHAT)?;
     let invalid = |what: String| {
         let remark = format!("the broker[{}] {WHAT}'s {what}", config.broker_ip1);

@@ -6,7 +6,7 @@ use crate::requests::{Answer, Request};
 use crate::shard::Shard;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::pulls::{PullAsk, SysFlags, pull_refusal};
-use crate::snapshot::{Group, Sql, Subscription};
+use crate::snapshot::{Group, Sql, Subscription, Topic};
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG};
@@ -16,7 +16,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pull::{PullMessage, pull_flag};
 use uringmq_proto::message;
 use uringmq_proto::names::{self, perm};
-use uringmq_proto::types::QueueKey;
+use uringmq_proto::types::{QueueKey, TopicId};
 
 pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let mut h = PullMessage::decode(req.cmd)?;
@@ -52,14 +52,7 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     if !group.config.consume_enable {
         return forbidden(format!("subscription group no permission, {}", h.consumer_group), 2);
     }
-    let topic = match shard.topic(h.topic) {
-        Some(topic) => topic,
-        // It waits there for the first message.
-        None if !req.retried && config.light_queues() && names::is_light_queue(h.topic) => {
-            return shard.ask_control(req);
-        }
-        None => return Err(BrokerError::NoTopic(h.topic.into())),
-    };
+    let Some((topic, read)) = find_topic(shard, req, &h)? else { return shard.ask_control(req) };
     if topic.config.perm & perm::READ == 0 {
         return forbidden(format!("the topic[{}] pulling message is forbidden", h.topic), 3);
     }
@@ -83,7 +76,7 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
         (Some(sql), false) => PropertyFilter::Sql(sql.expression.clone()),
         (_, _) => PropertyFilter::None,
     };
-    let key = QueueKey { topic: topic.id, queue: h.queue_id as u32 };
+    let key = QueueKey { topic: read, queue: h.queue_id as u32 };
     let suspend_ms = if config.long_polling { h.suspend_timeout_ms.max(0) as u64 } else { config.short_polling_ms };
     let sys_flags = SysFlags { topic: topic.config.topic_sys_flag, group: group.config.group_sys_flag };
     let ask = PullAsk {
@@ -102,6 +95,26 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     let owner = shard.owner(key);
     shard.mesh.push(owner, Msg::Pull(Box::new(ask)));
     Ok(Answer::Later)
+}
+
+/// The topic whose rules count, and the one that is read: its lite topic, where one is named. `None` when control is to make a light queue
+/// first, at which the pull waits for the first message.
+fn find_topic(
+    shard: &Shard,
+    req: &Request<'_>,
+    h: &PullMessage<'_>,
+) -> Result<Option<(Arc<Topic>, TopicId)>, BrokerError> {
+    let find = |name: &str| match shard.topic(name) {
+        None if !req.retried && shard.config.borrow().light_queues() && names::is_light_queue(name) => Ok(None),
+        None => Err(BrokerError::NoTopic(name.into())),
+        found => Ok(found),
+    };
+    let Some(topic) = find(h.topic)? else { return Ok(None) };
+    let read = match h.lite_topic {
+        Some(lite) => find(&names::lite_queue(h.topic, lite))?.map(|queue| queue.id),
+        None => Some(topic.id),
+    };
+    Ok(read.map(|read| (topic, read)))
 }
 
 /// The filter of a pull: its own subscription, or the one that the group's heartbeats brought. The inner error is a refusal with

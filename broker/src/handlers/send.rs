@@ -34,8 +34,8 @@ struct SendProps<'a> {
     /// TRAN_MSG is true.
     half: bool,
     timer: Wish<'a>,
-    /// POP_CK, or something the broker sets itself: the text is copied without them.
-    to_drop: bool,
+    /// POP_CK, something the broker sets itself, or a lite topic: the text is [`rewritten`].
+    to_rewrite: bool,
     /// INNER_NUM.
     inner_num: Option<&'a str>,
     /// INNER_MULTI_DISPATCH: light queues that it is to be in, too; and those that it will be in.
@@ -87,7 +87,8 @@ impl<'a> SendProps<'a> {
                 }
                 prop::INNER_NUM => p.inner_num = Some(value),
                 prop::INNER_MULTI_DISPATCH => p.lights = Some(value),
-                name if SET_BY_BROKER.contains(&name) => p.to_drop = true,
+                prop::LITE_TOPIC => p.to_rewrite = true,
+                name if SET_BY_BROKER.contains(&name) => p.to_rewrite = true,
                 _ => {}
             }
         }
@@ -242,8 +243,8 @@ fn send_one(
     let cleaned;
     let mut text = h.properties;
     let mut props = SendProps::of(text, indexed);
-    if props.to_drop {
-        cleaned = message::without(text, SET_BY_BROKER);
+    if props.to_rewrite {
+        cleaned = rewritten(text, &topic.name)?;
         text = &cleaned;
         props = SendProps::of(text, indexed);
     }
@@ -330,6 +331,17 @@ fn send_one(
     store_one(shard, req, h, (&kept, &more), &props, place)
 }
 
+/// Properties without what only the broker sets; a lite topic's queue takes the place of other light queues.
+fn rewritten(text: &str, topic: &str) -> Result<String, BrokerError> {
+    let mut kept = message::without(text, SET_BY_BROKER);
+    if let Some(lite) = message::property(text, prop::LITE_TOPIC).filter(|_| names::may_dispatch(topic)) {
+        let queue = crate::lite::queue_name(topic, lite, (prop::LITE_TOPIC, code::MESSAGE_ILLEGAL))?;
+        kept = message::without(&kept, &[prop::INNER_MULTI_DISPATCH]);
+        message::push_property(&mut kept, prop::INNER_MULTI_DISPATCH, &queue);
+    }
+    Ok(kept)
+}
+
 /// The light queues that a message names; `None` when control makes those that are missing first, and has the request run again.
 fn light_keys(
     shard: &Shard,
@@ -338,8 +350,9 @@ fn light_keys(
     lights: &str,
 ) -> Result<Option<LightKeys>, BrokerError> {
     light::check(lights)?;
-    let keys = light::keys(topics, lights);
-    if keys.is_none() && req.retried {
+    let keys = light::keys(shard, topics, lights);
+    // A lite topic may have expired since control made it.
+    if keys.is_none() && req.retried && names::lite_parts(lights).is_none() {
         return Err(BrokerError::NoTopic(lights.to_owned()));
     }
     if keys.is_none() {

@@ -31,27 +31,38 @@ use uringmq_store::StoreError;
 
 /// What one queue's owner knows of it, with the store times (ms) that were asked for; `None` where there is no such message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Facts {
-    queue: u32,
-    min: u64,
-    max: u64,
-    committed: Option<i64>,
-    pulled: Option<i64>,
-    first_ms: Option<i64>,
-    last_ms: Option<i64>,
+pub struct Facts {
+    pub queue: u32,
+    pub min: u64,
+    pub max: u64,
+    pub committed: Option<i64>,
+    pub pulled: Option<i64>,
+    pub first_ms: Option<i64>,
+    pub last_ms: Option<i64>,
     /// Of the message before the committed offset.
-    before_ms: Option<i64>,
+    pub before_ms: Option<i64>,
     /// Of the message at the committed offset.
-    at_ms: Option<i64>,
+    pub at_ms: Option<i64>,
+}
+
+impl Facts {
+    /// The queue's row of 202.
+    pub fn topic_offset(&self) -> TopicOffset {
+        TopicOffset {
+            last_update_timestamp: self.last_ms.unwrap_or(0),
+            max_offset: self.max as i64,
+            min_offset: self.min as i64,
+        }
+    }
 }
 
 /// Which times to look up; each is a read of the log.
 #[derive(Clone, Copy, Default)]
-struct Wanted {
-    first: bool,
-    last: bool,
-    before: bool,
-    at: bool,
+pub struct Wanted {
+    pub first: bool,
+    pub last: bool,
+    pub before: bool,
+    pub at: bool,
 }
 
 /// Asks the owners about queues `0..queues` of a topic; in the order of queues.
@@ -62,16 +73,25 @@ async fn gather(
     group: Option<&str>,
     wanted: Wanted,
 ) -> Result<Vec<Facts>, StoreError> {
-    let (id, group): (_, Option<Arc<str>>) = (topic.id, group.map(Into::into));
+    let keys = (0..queues.max(0) as u32).map(|queue| QueueKey { topic: topic.id, queue }).collect();
+    Ok(facts_of(shard, keys, group, wanted).await?.into_iter().map(|(_, facts)| facts).collect())
+}
+
+/// Asks the owners about these queues; in the order of topic ids and queues.
+pub async fn facts_of(
+    shard: &Rc<Shard>,
+    keys: Arc<[QueueKey]>,
+    group: Option<&str>,
+    wanted: Wanted,
+) -> Result<Vec<(QueueKey, Facts)>, StoreError> {
+    let group: Option<Arc<str>> = group.map(Into::into);
     let answers = shard.run_on_all(move |owner| {
-        let group = group.clone();
+        let (keys, group) = (keys.clone(), group.clone());
         async move {
             let mut mine = Vec::new();
-            for queue in 0..queues.max(0) as u32 {
-                let key = QueueKey { topic: id, queue };
-                if owner.owner(key) == owner.id {
-                    mine.push(facts(&owner, key, group.as_deref(), wanted).await?);
-                }
+            for key in keys.iter().filter(|key| owner.owner(**key) == owner.id) {
+                mine.push((*key, facts(&owner, *key, group.as_deref(), wanted).await?));
+                glommio::yield_if_needed().await;
             }
             Ok::<_, StoreError>(mine)
         }
@@ -80,11 +100,11 @@ async fn gather(
     if answers.len() < shard.shards as usize {
         return Err(stopping());
     }
-    let mut all = Vec::with_capacity(queues.max(0) as usize);
+    let mut all = Vec::new();
     for mine in answers {
         all.extend(mine?);
     }
-    all.sort_unstable_by_key(|facts| facts.queue);
+    all.sort_unstable_by_key(|(key, _)| (key.topic, key.queue));
     Ok(all)
 }
 
@@ -123,21 +143,14 @@ pub async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
     let all = gather(shard, &topic, queues, None, Wanted { last: true, ..Wanted::default() }).await?;
     let broker = shard.config().broker_name.clone();
-    let rows = all.iter().map(|facts| {
-        let offsets = TopicOffset {
-            last_update_timestamp: facts.last_ms.unwrap_or(0),
-            max_offset: facts.max as i64,
-            min_offset: facts.min as i64,
-        };
-        (message_queue(&broker, &topic, facts.queue), offsets)
-    });
+    let rows = all.iter().map(|facts| (message_queue(&broker, &topic, facts.queue), facts.topic_offset()));
     let body = TopicStatsTable { offset_table: rows.collect(), topic_put_tps: 0.0 };
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
 /// A group's row of 208. A commit beyond the queue's end (of an older topic of that name) is shown as the end: lag is never negative
 /// (known fault F05).
-fn lag(facts: &Facts) -> OffsetWrapper {
+pub fn lag(facts: &Facts) -> OffsetWrapper {
     let broker_offset = facts.max as i64;
     let consumer_offset = facts.committed.unwrap_or(0).min(broker_offset);
     OffsetWrapper {

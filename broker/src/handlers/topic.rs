@@ -74,6 +74,8 @@ pub async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     if config.clear_retry_topic_with_topic {
         names.extend(pop_retry_topics(shard, h.topic).await);
     }
+    names.extend(control.topics.borrow().lites_of(h.topic).map(|queue| queue.name.clone()));
+    shard.lite.registry.borrow_mut().retain(|parent, _| parent != h.topic);
     let deleting = control.deletions.begin();
     let gone = control.topics.borrow_mut().delete(names.iter().map(|name| &**name), shard.now_ms());
     if gone.is_empty() {

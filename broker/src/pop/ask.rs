@@ -19,11 +19,12 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::receipt::{Infos, ORDER_REVIVE_QUEUE, Receipt, Source};
 use uringmq_proto::record::{self, Found, NewRecord, Record};
+use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-const FOUND: &str = "FOUND";
+pub const FOUND: &str = "FOUND";
 /// The remark of an answer without messages, whatever the reason.
-const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
+pub const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
 
 /// A pop as it was asked for.
 pub struct Job {
@@ -212,14 +213,8 @@ impl Job {
         for ((phy, bytes, _), offset) in part.positions.iter().zip(part.offsets()) {
             stored.clear();
             let out = if as_stored { &mut *body } else { &mut stored };
-            match shard.read_record(*phy, *bytes, out).await {
-                Ok(()) => {}
-                Err(StoreError::OutOfRange(_)) => continue,
-                Err(e @ StoreError::Corrupt { .. }) => {
-                    error!(error = %e, "damaged record stepped over");
-                    continue;
-                }
-                Err(e) => return Err(e.into()),
+            if !read_popped(shard, *phy, *bytes, out).await? {
+                continue;
             }
             if !as_stored && !self.write_retried(shard, ask, part, offset, &stored, body) {
                 continue;
@@ -257,6 +252,19 @@ impl Job {
             queue_offset: offset,
         };
         encode_retried(&record, &self.topic().name, &receipt.text(), body)
+    }
+}
+
+/// Appends a record to `out`; false when it is gone or damaged.
+pub async fn read_popped(shard: &Shard, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+    match shard.read_record(phy, bytes, out).await {
+        Ok(()) => Ok(true),
+        Err(StoreError::OutOfRange(_)) => Ok(false),
+        Err(e @ StoreError::Corrupt { .. }) => {
+            error!(error = %e, "damaged record stepped over");
+            Ok(false)
+        }
+        Err(e) => Err(e),
     }
 }
 

@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
+use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
 /// What was not touched for so long is forgotten.
@@ -131,6 +132,26 @@ impl Orders {
         true
     }
 
+    /// Has all of the last pop be visible again at this time; a repetition that it was does not count.
+    pub fn suspend(&self, key: QueueKey, group: &Arc<str>, pop_ms: i64, visible_ms: i64) {
+        let mut given = self.given.borrow_mut();
+        if let Some(last) = given.get_mut(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms) {
+            last.counts.values_mut().for_each(|count| *count = (*count - 1).max(0));
+            last.visible_ms.clear();
+            last.invisible_ms = visible_ms.saturating_sub(pop_ms);
+        }
+    }
+
+    /// Whether the group's last pop of this queue is known.
+    pub fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
+        self.given.borrow().contains_key(&(key, group.clone()))
+    }
+
+    /// Last pops of the queues that `counts` selects.
+    pub fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
+        self.given.borrow().keys().filter(|(key, _)| counts(*key)).count()
+    }
+
     /// The group goes on elsewhere: nothing is held back any more.
     pub fn forget(&self, key: QueueKey, group: &Arc<str>) {
         if self.given.borrow_mut().remove(&(key, group.clone())).is_some() {
@@ -166,7 +187,8 @@ impl Orders {
         };
         let row = |((key, group), last): (&(QueueKey, Arc<str>), &Given)| {
             let name = &topics.by_id(key.topic)?.name;
-            Some((format!("{name}@{group}"), key.queue, stored(last)))
+            // Those of lite topics are in memory only, as with Apache's.
+            names::lite_parts(name).is_none().then(|| (format!("{name}@{group}"), key.queue, stored(last)))
         };
         given.iter().filter_map(row).collect()
     }

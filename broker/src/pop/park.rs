@@ -138,6 +138,7 @@ impl Shard {
     }
 
     pub fn ring_pollers_of(&self, queue: &Queue) {
+        crate::lite::announce(self, queue);
         for to in queue.pollers.take() {
             let topic = queue.key.topic;
             if to == self.id {

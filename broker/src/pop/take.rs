@@ -138,6 +138,13 @@ impl Shard {
         }
     }
 
+    /// In how many ms an ordered pop may get more of this queue; `None` when the group is at its end.
+    pub fn pop_again_in_ms(&self, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+        let now_ms = self.now_ms();
+        let free_ms = self.pop.orders.blocked_to_ms(key, group, None, now_ms).unwrap_or(now_ms);
+        (self.behind(key, self.offsets.get(key, group).unwrap_or(0)) > 0).then_some(free_ms - now_ms)
+    }
+
     fn behind(&self, key: QueueKey, offset: i64) -> i64 {
         self.queues.get(key).map_or(0, |queue| (queue.cq.max().0 as i64 - offset).max(0))
     }

@@ -515,7 +515,7 @@ impl Shard {
             properties,
             more_properties: "",
         };
-        let lights = crate::handlers::light::keys_of(self, m);
+        let lights = crate::handlers::light::keys_of(self, m)?;
         let messages = dispatch::inner_count(m.sys_flag, m.properties).filter(|_| m.topic.form() == Form::Batch);
         let (tx, rx) = flume::bounded(1);
         let mut run = RunBuilder::new(self, key);

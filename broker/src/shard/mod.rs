@@ -135,6 +135,8 @@ pub struct Shard {
     pub timer: crate::timer::Timers,
     /// Pops that wait, and what is popped just now.
     pub pop: crate::pop::Pop,
+    /// Who subscribes lite topics, and who sends to them.
+    pub lite: crate::lite::Lite,
     /// What operators ask for beside the counters: samples, the configuration's version; shard 0 only.
     pub figures: crate::handlers::stats::Figures,
     /// Shard 0 only.

@@ -9,7 +9,9 @@ use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tracing::warn;
+use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_store::StoreConfig;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
@@ -22,6 +24,8 @@ pub struct Queue {
     pub held: RefCell<Vec<Held>>,
     /// Shards where pops wait for this queue; each is told once.
     pub pollers: RefCell<SmallVec<[placement::ShardId; 2]>>,
+    /// Of a lite topic: whether a notice to its subscribers is on its way to shard 0.
+    pub lite_notice: Option<Arc<AtomicBool>>,
     /// In the list of queues to wake already.
     touched: Cell<bool>,
 }
@@ -29,7 +33,8 @@ pub struct Queue {
 impl Queue {
     /// Notes that entries came, when someone waits for them.
     pub fn touch(&self, woken: &mut Vec<QueueKey>) {
-        let awaited = || !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty();
+        let awaited =
+            || !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty() || self.lite_notice.is_some();
         if !self.touched.get() && awaited() {
             self.touched.set(true);
             woken.push(self.key);
@@ -83,7 +88,16 @@ impl Queues {
 
     fn make(&self, key: QueueKey, topic: Arc<Topic>, form: Form, bounds: Bounds, pending: &[Entry]) -> Queue {
         let cq = self.store.queue(self.io.clone(), form, &topic.name, key.queue, bounds, pending);
-        Queue { key, topic, cq, held: RefCell::default(), pollers: RefCell::default(), touched: Cell::new(false) }
+        let lite_notice = names::lite_parts(&topic.name).map(|_| Arc::default());
+        Queue {
+            key,
+            topic,
+            cq,
+            lite_notice,
+            held: RefCell::default(),
+            pollers: RefCell::default(),
+            touched: Cell::new(false),
+        }
     }
 
     /// A queue that has, or had, entries; reads never make one (known fault S16).

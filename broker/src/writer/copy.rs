@@ -4,6 +4,7 @@
 //! A piece may end inside a record. Then the log's end is inside it too, while readers see whole records only: the readable mark, the
 //! shards' hints and the tail cache stop at the last whole one.
 use crate::control;
+use crate::lite::expiry;
 use crate::mesh::Msg;
 use crate::shard::Shard;
 use crate::shard::dispatch::entry_of;
@@ -18,6 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
+use uringmq_proto::names;
 use uringmq_proto::record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::consume_queue::Form;
@@ -36,6 +38,9 @@ pub struct Copier {
     /// Records below were handed on, to be shown once they are confirmed.
     handed_on: Cell<u64>,
 }
+
+/// Lite topics that begin another life in a piece, and where.
+type Anew = BTreeMap<Arc<str>, PhyOffset>;
 
 impl Copier {
     /// `end` of the log is where a record ends: recovery cut what was not whole.
@@ -88,8 +93,8 @@ impl Copier {
         }
         let (from, buffer) = self.take_partial(at, &bytes);
         let walked = self.look(shard, from, &buffer).await;
-        let to = match walked {
-            Ok(to) => to,
+        let (to, anew) = match walked {
+            Ok(walked) => walked,
             Err(e) => {
                 self.put_back(from, buffer, at);
                 return Err(e);
@@ -99,7 +104,7 @@ impl Copier {
             self.put_back(from, buffer, at);
             return Err(e);
         }
-        self.tell(shard, from, to, buffer);
+        self.tell(shard, from, to, buffer, &anew);
         let writer = shard.writer.as_ref().expect("runs on the writer shard");
         writer.tail_moved.set();
         await_checkpoint(shard, writer).await;
@@ -134,13 +139,19 @@ impl Copier {
     }
 
     /// Checks the whole records of `buffer` and sees that every topic they name is known; gives the end of the last one.
-    async fn look(&self, shard: &Rc<Shard>, from: u64, buffer: &[u8]) -> Result<u64, StoreError> {
+    async fn look(&self, shard: &Rc<Shard>, from: u64, buffer: &[u8]) -> Result<(u64, Anew), StoreError> {
+        let mut anew = Anew::new();
         let mut unknown: BTreeMap<String, (u32, Form)> = BTreeMap::new();
         let topics = shard.topics.borrow().clone();
         let light = shard.config.borrow().light_queues();
         let to = dispatch::walk(buffer, PhyOffset(from), shard.appends.delay_levels_ms(), true, |d| {
             let mut look = |d: Dispatch<'_>| {
-                if d.queued && topics.stored(d.topic).is_none() {
+                let known = topics.stored(d.topic);
+                let first = d.queue_offset == 0 && names::lite_parts(d.topic).is_some();
+                if first && (known.is_some() || unknown.contains_key(d.topic)) {
+                    anew.insert(d.topic.into(), d.phy);
+                }
+                if d.queued && (first || known.is_none_or(|topic| !expiry::admit(shard, topic))) {
                     let (queues, form) = unknown.entry(d.topic.to_owned()).or_default();
                     *queues = (*queues).max(d.queue.saturating_add(1));
                     // Until the master's table comes, an inner batch alone tells what the topic is.
@@ -152,11 +163,14 @@ impl Copier {
                 dispatch::light_places(&d, look);
             }
         })?;
+        for (queue, at) in anew.clone() {
+            shard.run_on(0, move |control| expiry::follow(control, queue, at)).await;
+        }
         if !unknown.is_empty() {
             let adopted = shard.run_on(0, move |control| async move { control::adopt_topics(&control, unknown).await });
             adopted.await.ok_or(StoreError::Poisoned { op: "append while stopping", at: to })?;
         }
-        Ok(to.0)
+        Ok((to.0, anew))
     }
 
     async fn write(&self, shard: &Rc<Shard>, log: &mut Log, at: PhyOffset, bytes: &[u8]) -> Result<(), StoreError> {
@@ -174,7 +188,7 @@ impl Copier {
     }
 
     /// Shows what is whole by now (`from..to`) to the shards and keeps the rest of the buffer.
-    fn tell(&self, shard: &Rc<Shard>, from: u64, to: u64, mut buffer: Vec<u8>) {
+    fn tell(&self, shard: &Rc<Shard>, from: u64, to: u64, mut buffer: Vec<u8>, anew: &Anew) {
         let end = from + buffer.len() as u64;
         let whole = (to.min(end) - from) as usize;
         self.partial.replace(buffer.split_off(whole));
@@ -195,7 +209,9 @@ impl Copier {
             if light {
                 dispatch::light_places(&d, |d| {
                     let Some(topic) = topics.stored(d.topic) else { return };
-                    entries.push(entry_of(&d, topic.id, 0, 0));
+                    if anew.get(d.topic).is_none_or(|at| *at <= d.phy) {
+                        entries.push(entry_of(&d, topic.id, 0, 0));
+                    }
                 });
             }
         });

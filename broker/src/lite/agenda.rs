@@ -1,0 +1,61 @@
+//! Queues that are worth a look, each from a moment on. A pop looks at these alone, however many its client subscribes.
+use hashbrown::HashMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Holds a queue once at most.
+#[derive(Default)]
+pub struct Agenda {
+    by_name: HashMap<Arc<str>, Instant>,
+    by_time: BTreeSet<(Instant, Arc<str>)>,
+}
+
+impl Agenda {
+    /// Of two moments for a queue the earlier counts.
+    pub fn put(&mut self, queue: &Arc<str>, at: Instant) {
+        if self.by_name.get(queue).is_none_or(|known| at < *known) {
+            self.remove(queue);
+            self.by_name.insert(queue.clone(), at);
+            self.by_time.insert((at, queue.clone()));
+        }
+    }
+
+    /// Takes a queue off, due or not.
+    pub fn remove(&mut self, queue: &str) {
+        if let Some((queue, at)) = self.by_name.remove_entry(queue) {
+            self.by_time.remove(&(at, queue));
+        }
+    }
+
+    /// When the first is due.
+    pub fn first_at(&self) -> Option<Instant> {
+        self.by_time.first().map(|(at, _)| *at)
+    }
+
+    /// Takes off the queue that has been due longest, if that was before `moment`.
+    pub fn take_before(&mut self, moment: Instant) -> Option<Arc<str>> {
+        let (_, queue) = self.by_time.first().filter(|(at, _)| *at < moment)?.clone();
+        self.remove(&queue);
+        Some(queue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_queue_comes_once_at_its_earliest_moment() {
+        let (mut agenda, start) = (Agenda::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (queue, seconds) in [("a", 5), ("b", 1), ("a", 2), ("b", 3), ("c", 9), ("d", 0)] {
+            agenda.put(&queue.into(), at(seconds));
+        }
+        agenda.remove("d");
+        let due: Vec<Arc<str>> = std::iter::from_fn(|| agenda.take_before(at(9))).collect();
+        assert_eq!(due, ["b".into(), "a".into()]);
+        assert_eq!(agenda.first_at(), Some(at(9)));
+    }
+}
