@@ -157,6 +157,7 @@ pub fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broke
 pub async fn group_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetLiteGroupInfo::decode(req.cmd)?;
     let mut info = LiteGroupInfo {
+        earliest_unconsumed_timestamp: -1,
         group: h.group.to_owned(),
         lite_topic: h.lite_topic.map(str::to_owned),
         parent_topic: parent_of(shard, h.group)?,
@@ -173,7 +174,7 @@ async fn add_one_lag(shard: &Rc<Shard>, lite: &str, info: &mut LiteGroupInfo) ->
     let wanted = Wanted { before: true, at: true, ..Wanted::default() };
     let facts = facts(shard, &names::lite_queue(&info.parent_topic, lite), Some(&info.group), wanted).await?;
     if facts.max == 0 {
-        (info.total_lag_count, info.earliest_unconsumed_timestamp) = (-1, -1);
+        info.total_lag_count = -1;
     } else if facts.committed.is_some() {
         let offsets = OffsetWrapper { pull_offset: 0, ..lag(&facts) };
         info.total_lag_count = offsets.broker_offset - offsets.consumer_offset;
