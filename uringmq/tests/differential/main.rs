@@ -20,8 +20,7 @@ const NAMESRV_KEY: &str = "DIFFERENTIAL_NAMESRV";
 const AREAS_KEY: &str = "DIFFERENTIAL_AREAS";
 
 /// What the servers of both sides are started with.
-const SETTINGS: &str =
-    "brokerName=broker-a\nshards=2\nenablePropertyFilter=true\nenableLmq=true\nenableMultiDispatch=true\n";
+const SETTINGS: &str = "brokerName=broker-a\nenablePropertyFilter=true\nenableLmq=true\nenableMultiDispatch=true\n";
 
 fn here() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential")
@@ -85,16 +84,31 @@ fn text_of(all: &[(Case, String)]) -> String {
     all.iter().map(|(case, answers)| format!("== {}\n{}\n\n", case.name, answers.trim_end())).collect()
 }
 
-/// Ours against Apache's answers as they were written. Ours go into `answers/` when `DIFFERENTIAL_WRITE` is set.
+/// Ours go into `answers/` when `DIFFERENTIAL_WRITE` is set.
 #[test]
 fn ours_answers_as_apaches() {
-    let server = Server::start("differential", SETTINGS);
+    compare(2, std::env::var_os("DIFFERENTIAL_WRITE").is_some());
+}
+
+#[test]
+fn so_it_does_with_one_shard() {
+    compare(1, false);
+}
+
+#[test]
+fn so_it_does_with_four_shards() {
+    compare(4, false);
+}
+
+/// Ours against Apache's answers as they were written.
+fn compare(shards: u16, write: bool) {
+    let server = Server::start(&format!("differential-{shards}"), &format!("{SETTINGS}shards={shards}\n"));
     let mut faults = Vec::new();
     let mut count = 0;
     for area in areas() {
         let ours = run_all(&area, Servers { broker: server.broker, namesrv: server.namesrv });
         let file = answers(&area, "ours");
-        if std::env::var_os("DIFFERENTIAL_WRITE").is_some() {
+        if write {
             std::fs::write(&file, text_of(&ours)).expect("the answers");
         }
         let apaches = written(&answers(&area, "apache"));

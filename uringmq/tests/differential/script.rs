@@ -8,13 +8,18 @@
 //! | `pull TOPIC QUEUE OFFSET [FIELD=VALUE]...` | 11, held for up to 15 s unless `sysFlag=4` |
 //! | `pop TOPIC GROUP [FIELD=VALUE]...` | 200050, of any queue, not held unless `pollTime` says so |
 //! | `beat GROUP TOPIC TYPE EXPRESSION [FROM_WHERE]` | 34 |
+//! | `bind GROUP TOPIC [ATTRIBUTE=VALUE]...` | makes a group for the topic's lite topics; must succeed |
+//! | `sub TOPIC GROUP CLIENT ACTION LITE,LITE... [TYPE:VALUE]` | 200071 |
+//! | `lpop TOPIC GROUP CLIENT [FIELD=VALUE]...` | 200070, held for up to 15 s unless `pollTime` says otherwise |
+//! | `lack TOPIC GROUP LITE OFFSET [FIELD=VALUE]...` | 200051 with the handle of the last `lpop` that gave something |
+//! | `notice` | waits for a request of the broker |
 //! | `settle TOPIC QUEUE MAX` | waits until the queue's end is MAX |
 //! | `> CODE [FIELD=VALUE]... [\| BODY]` | any request |
 //! | `keep NAME FIELD`, `keep NAME @FIELD` | `$NAME` is that field of the last answer, or the log offset in it |
 //! | `client NAME` | another connection; that of the name `namesrv` is to the NameServer |
 //!
 //! `@name` is a name of the case's own; `\s` in a value is a blank. A line `#` is a comment.
-use super::common::{Client, now_ms, send_ext};
+use super::common::{Client, lite, now_ms, send_ext};
 use super::shown::{self, Names};
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -110,6 +115,22 @@ impl Run {
             ["beat", group, topic, kind, expression, ref more @ ..] => {
                 let from = more.first().copied().unwrap_or("CONSUME_FROM_FIRST_OFFSET");
                 self.client().heartbeat(group, topic, (kind, expression), from);
+            }
+            ["bind", group, topic, ref more @ ..] => self.client().bind_group(group, topic, &pairs(more, '=')),
+            ["sub", topic, group, client, action, lites, ref option @ ..] => {
+                let body = lite::change((topic, group, client), action, lites, option.first().copied());
+                self.call(line, 200_071, &[], body.as_bytes());
+            }
+            ["lpop", topic, group, client, ref more @ ..] => self.pop_lite(line, (topic, group, client), more),
+            ["lack", topic, group, name, offset, ref more @ ..] => {
+                let handle = self.kept.get("handle").cloned().unwrap_or_default();
+                let mut fields = lite::ack_ext(topic, group, name, offset, &handle);
+                let code = overlaid(&mut fields, &pairs(more, '='), 200_051);
+                self.call(line, code, &fields, b"");
+            }
+            ["notice"] => {
+                let notice = self.client().receive().expect("a notice");
+                self.out += &format!("{line}\n{}", self.names.shortened(&shown::answer(notice.code, &notice)));
             }
             ["settle", topic, queue, max] => self.settle(topic, queue, max),
             [">", code, ref fields @ ..] => {
@@ -235,6 +256,15 @@ impl Run {
         ];
         let code = overlaid(&mut fields, &pairs(more, '='), 200_050);
         self.call(line, code, &fields, b"");
+    }
+
+    fn pop_lite(&mut self, line: &str, who: lite::Who<'_>, more: &[&str]) {
+        let mut fields = lite::pop_ext(who, "32", "60000", "15000");
+        let code = overlaid(&mut fields, &pairs(more, '='), 200_070);
+        self.call(line, code, &fields, b"");
+        if let Some(popped) = self.last.as_ref().filter(|answer| answer.code == 0) {
+            self.kept.insert("handle".to_owned(), lite::handle(popped));
+        }
     }
 
     fn settle(&mut self, topic: &str, queue: &str, max: &str) {

@@ -34,11 +34,12 @@ impl Names {
 }
 
 /// Requests whose answers hold records.
-const RECORDS: [i32; 6] = [11, 361, 12, 33, 200_050, 200_052];
+const RECORDS: [i32; 7] = [11, 361, 12, 33, 200_050, 200_052, 200_070];
 /// Fields that name a place in the log or a moment, different in every run.
 const IDS: [&str; 5] = ["msgId", "offsetMsgId", "transactionId", "indexLastUpdatePhyoffset", "recallHandle"];
 /// Members that count what happened before, or for how long.
-const COUNTERS: [&str; 6] = ["dataVersion", "delayTime", "counter", "stateVersion", "physicOffset", "physicSize"];
+const COUNTERS: [&str; 7] =
+    ["lmqNum", "dataVersion", "delayTime", "counter", "stateVersion", "physicOffset", "physicSize"];
 
 pub fn answer(code: i32, answer: &OwnedCommand) -> String {
     let mut ext: Vec<String> = answer

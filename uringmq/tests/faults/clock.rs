@@ -28,7 +28,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 "#;
 
 /// Sets the server's clock so many seconds beside the machine's.
-fn set(server: &Server, seconds: i64) {
+pub fn set(server: &Server, seconds: i64) {
     let mut file = std::fs::File::options().write(true).open(server.dir.join("clock")).expect("the clock");
     std::io::Write::write_all(&mut file, &seconds.to_ne_bytes()).expect("set");
 }
@@ -41,7 +41,7 @@ fn build(dir: &Path) -> String {
     library.display().to_string()
 }
 
-fn start(name: &str, settings: &str) -> Server {
+pub fn start(name: &str, settings: &str) -> Server {
     let mut server = Server::start(name, settings);
     assert!(server.stop().success());
     let library = build(&server.dir);

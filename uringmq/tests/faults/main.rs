@@ -14,6 +14,7 @@ mod filter;
 mod full_disk;
 mod inner_batch;
 mod late_writes;
+mod lite;
 mod lmq;
 mod namesrv;
 mod offsets;

@@ -11,7 +11,7 @@ const SETTINGS: &str =
 const DELIVERY_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until `queue` of `topic` ends at `end`.
-fn wait_for_end(client: &mut Client, topic: &str, queue: i32, end: i64) {
+pub fn wait_for_end(client: &mut Client, topic: &str, queue: i32, end: i64) {
     let began = Instant::now();
     while client.bounds(topic, queue).1 < end {
         assert!(began.elapsed() < DELIVERY_MAX, "queue {queue} of {topic} ends at {:?}", client.bounds(topic, queue));
@@ -21,7 +21,7 @@ fn wait_for_end(client: &mut Client, topic: &str, queue: i32, end: i64) {
 }
 
 /// Waits until the offset stands in the table on disk, which a kill leaves as it is.
-fn wait_for_persist(server: &Server, table: &str, text: &str) {
+pub fn wait_for_persist(server: &Server, table: &str, text: &str) {
     let began = Instant::now();
     let path = server.store().join("config").join(table);
     while !std::fs::read_to_string(&path).is_ok_and(|now| now.contains(text)) {

@@ -1,0 +1,46 @@
+//! The requests of a consumer of lite topics, as a proxy makes them.
+use super::Client;
+use serde_json::json;
+use uringmq_proto::command::OwnedCommand;
+
+/// Parent topic, group, client id.
+pub type Who<'a> = (&'a str, &'a str, &'a str);
+type Fields<'a> = Vec<(&'a str, &'a str)>;
+
+/// Body of 200071. `lites` are separated by commas; `option` is `TYPE:VALUE`.
+pub fn change((topic, group, client): Who<'_>, action: &str, lites: &str, option: Option<&str>) -> String {
+    let lites: Vec<&str> = lites.split(',').filter(|lite| !lite.is_empty()).collect();
+    let mut one = json!({"action": action, "clientId": client, "group": group, "topic": topic, "liteTopicSet": lites});
+    if let Some((kind, value)) = option.and_then(|option| option.split_once(':')) {
+        one["offsetOption"] = json!({"type": kind, "value": value.parse::<i64>().expect("a number")});
+    }
+    json!({"subscriptionSet": [one]}).to_string()
+}
+
+/// Header of 200070.
+pub fn pop_ext<'a>((topic, group, client): Who<'a>, max: &'a str, invisible: &'a str, poll: &'a str) -> Fields<'a> {
+    let who = [("topic", topic), ("consumerGroup", group), ("clientId", client), ("bornTime", "0")];
+    [&who[..], &[("maxMsgNum", max), ("invisibleTime", invisible), ("pollTime", poll)]].concat()
+}
+
+/// The handle for the messages of an answer to 200070.
+pub fn handle(popped: &OwnedCommand) -> String {
+    let field = |name| popped.get(name).expect("a field of every pop");
+    format!("0 {} {} {} 0 broker-a 0 0", field("popTime"), field("invisibleTime"), field("reviveQid"))
+}
+
+/// Header of 200051.
+pub fn ack_ext<'a>(topic: &'a str, group: &'a str, lite: &'a str, offset: &'a str, handle: &'a str) -> Fields<'a> {
+    let queue = [("topic", topic), ("liteTopic", lite), ("queueId", "0")];
+    [queue, [("consumerGroup", group), ("offset", offset), ("extraInfo", handle)]].concat()
+}
+
+impl Client {
+    /// 200: a group that is bound to a parent topic, with these further attributes.
+    pub fn bind_group(&mut self, group: &str, topic: &str, more: &[(&str, &str)]) {
+        let mut attributes = json!({"+lite.bind.topic": topic});
+        more.iter().for_each(|(key, value)| attributes[format!("+{key}")] = json!(value));
+        let config = json!({"groupName": group, "consumeEnable": true, "attributes": attributes});
+        self.ok(200, &[], config.to_string().as_bytes());
+    }
+}
