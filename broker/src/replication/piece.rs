@@ -4,8 +4,8 @@ use crate::shard::dispatch::entry_of;
 use crate::writer::committed::Entry;
 use std::collections::BTreeMap;
 use std::mem;
-use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, TopicId};
+use uringmq_proto::{names, record};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::dispatch::{self, Dispatch};
@@ -19,8 +19,32 @@ pub struct Piece {
     pub hashes: Vec<u32>,
 }
 
-/// Topics that records name and this broker does not have: how many queues at least, and of which kind.
-pub type UnknownTopics = BTreeMap<String, (u32, Form)>;
+/// What has to be done about topics before records can be entered.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Needs {
+    /// Topics to adopt: how many queues at least, and of which kind.
+    pub topics: BTreeMap<String, (u32, Form)>,
+    /// Those of them that are lite topics whose former life is over, and where the newest begins.
+    pub lives: BTreeMap<String, PhyOffset>,
+}
+
+impl Needs {
+    fn note(&mut self, d: &Dispatch<'_>, known: bool) {
+        let first = d.queue_offset == 0 && names::lite_parts(d.topic).is_some();
+        if !d.queued || (known && !first) {
+            return;
+        }
+        if first && (known || self.topics.contains_key(d.topic)) {
+            self.lives.insert(d.topic.to_owned(), d.phy);
+        }
+        let (queues, form) = self.topics.entry(d.topic.to_owned()).or_default();
+        *queues = (*queues).max(d.queue.saturating_add(1));
+        // Until the master's table comes, an inner batch alone tells what the topic is.
+        if d.count.is_some() {
+            *form = Form::Batch;
+        }
+    }
+}
 
 /// What records are read by.
 pub struct Rules<'a> {
@@ -28,8 +52,8 @@ pub struct Rules<'a> {
     pub delay_levels_ms: &'a [u64],
     pub light_queues: bool,
     pub segment_bytes: u64,
-    /// A record of an unknown topic is taken without an entry, instead of waiting for the topic.
-    pub pass_unknown: bool,
+    /// What the last check of these records gave, and was seen to. Those of a former life, or of a topic that is still unknown, get no entry.
+    pub met: Option<&'a Needs>,
 }
 
 /// Bytes of the log that were received and not handed on. They begin with a record and may end anywhere.
@@ -49,20 +73,24 @@ impl Received {
 
     /// Checks the records that have become whole; the bytes end at `end` of the log. When topics are given back nothing was taken: they
     /// are to be adopted first. Error: `Corrupt` when the bytes are no log.
-    pub fn check(&mut self, end: u64, rules: &Rules<'_>) -> Result<UnknownTopics, StoreError> {
+    pub fn check(&mut self, end: u64, rules: &Rules<'_>) -> Result<Needs, StoreError> {
         let fresh = &self.bytes[self.whole..];
         let from = end - fresh.len() as u64;
         let (entries, hashes) = (&mut self.entries, &mut self.hashes);
         let before = (entries.len(), hashes.len());
-        let (mut unknown, mut records_to) = (UnknownTopics::new(), from);
+        let (mut needs, mut records_to) = (Needs::default(), from);
         let walked = dispatch::walk(fresh, PhyOffset(from), rules.delay_levels_ms, true, |d| {
             records_to = d.phy.0 + u64::from(d.bytes);
             let hash_from = hashes.len();
             record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| hashes.push(hash));
-            let mut enter = |d: Dispatch<'_>, hash_count: usize| match (rules.topic_id)(d.topic) {
-                Some(topic) => entries.push(entry_of(&d, topic, hash_from as u32, hash_count as u16)),
-                None if d.queued && !rules.pass_unknown => note_unknown(&mut unknown, &d),
-                None => {}
+            let mut enter = |d: Dispatch<'_>, hash_count: usize| {
+                let topic = (rules.topic_id)(d.topic);
+                match rules.met {
+                    None => needs.note(&d, topic.is_some()),
+                    Some(met) if met.lives.get(d.topic).is_some_and(|at| d.phy < *at) => return,
+                    Some(_) => {}
+                }
+                entries.extend(topic.map(|topic| entry_of(&d, topic, hash_from as u32, hash_count as u16)));
             };
             enter(d, hashes.len() - hash_from);
             if rules.light_queues {
@@ -77,13 +105,13 @@ impl Received {
             }
         });
         match whole_to {
-            Ok(to) if unknown.is_empty() => self.whole += (to - from) as usize,
+            Ok(to) if needs.topics.is_empty() => self.whole += (to - from) as usize,
             _ => {
                 entries.truncate(before.0);
                 hashes.truncate(before.1);
             }
         }
-        whole_to.map(|_| unknown)
+        whole_to.map(|_| needs)
     }
 
     /// Takes what is checked; `end` as for [`Received::check`]. A full buffer goes with the piece and `spare` gives an empty one in its
@@ -105,15 +133,6 @@ impl Received {
 
 const BEYOND_SEGMENT: &str = "it reaches beyond its segment: mappedFileSizeCommitLog must be the master's";
 
-fn note_unknown(unknown: &mut UnknownTopics, d: &Dispatch<'_>) {
-    let (queues, form) = unknown.entry(d.topic.to_owned()).or_default();
-    *queues = (*queues).max(d.queue.saturating_add(1));
-    // Until the master's table comes, an inner batch alone tells what the topic is.
-    if d.count.is_some() {
-        *form = Form::Batch;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,7 +144,7 @@ mod tests {
         delay_levels_ms: &[],
         light_queues: false,
         segment_bytes: SEGMENT_BYTES as u64,
-        pass_unknown: false,
+        met: None,
     };
 
     /// Records of 100 bytes and one key each: two and a blank fill a segment.
@@ -157,7 +176,7 @@ mod tests {
             for bytes in log.chunks(cut) {
                 received.bytes.extend_from_slice(bytes);
                 end += bytes.len() as u64;
-                assert!(received.check(end, &RULES).unwrap().is_empty());
+                assert!(received.check(end, &RULES).unwrap().topics.is_empty());
                 let piece = received.take(end, Vec::new);
                 assert_eq!(piece.at.0, copy.len() as u64);
                 copy.extend(piece.bytes);
@@ -173,10 +192,10 @@ mod tests {
     #[test]
     fn records_wait_for_their_topic_and_are_entered_once() {
         let mut received = received(log(&["t", "u"]));
-        let unknown = received.check(200, &RULES).unwrap();
-        assert_eq!(unknown, UnknownTopics::from([("u".to_owned(), (1, Form::Plain))]));
+        let needs = received.check(200, &RULES).unwrap();
+        assert_eq!(needs.topics, BTreeMap::from([("u".to_owned(), (1, Form::Plain))]));
         assert!(!received.has_piece());
-        assert!(received.check(200, &Rules { pass_unknown: true, ..RULES }).unwrap().is_empty());
+        assert!(received.check(200, &Rules { met: Some(&needs), ..RULES }).unwrap().topics.is_empty());
         let piece = received.take(200, Vec::new);
         assert_eq!((piece.bytes.len(), piece.entries.len()), (200, 1));
     }

@@ -5,13 +5,14 @@
 //! A report says what is written here by direct writes (SYNC_FLUSH: durable), where Apache's slave reports what reached its page cache.
 use crate::config::HostPort;
 use crate::control;
+use crate::lite::expiry;
 use crate::mesh::Event;
 use crate::registration::Master;
 use crate::registration::resolve::resolve;
 use crate::replication::agree::{self, Disagreement};
 use crate::replication::link::Link;
 use crate::replication::master::Rate;
-use crate::replication::piece::{Received, Rules};
+use crate::replication::piece::{Needs, Received, Rules};
 use crate::replication::sync_set::Switch;
 use crate::replication::truncate;
 use crate::replication::{epoch_file, tables};
@@ -153,7 +154,9 @@ struct Intake {
     /// Where this log ends, as reported last.
     end: Cell<u64>,
     filled: Event,
+    /// The writer has taken a piece, or is done with it.
     emptied: Event,
+    writing: Cell<bool>,
     last_report: Cell<Instant>,
     /// Controller mode: epochs that frames brought and the file lacks; and the newest confirm offset.
     begun: RefCell<Vec<Epoch>>,
@@ -169,6 +172,7 @@ impl Intake {
             end: Cell::new(end),
             filled: Event::default(),
             emptied: Event::default(),
+            writing: Cell::new(false),
             last_report: Cell::new(Instant::now()),
             begun: RefCell::default(),
             confirm: Cell::new(0),
@@ -330,24 +334,40 @@ async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
 /// Checks the records that have become whole, and sees that every topic they name is known.
 async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     let Some(end) = intake.next.get() else { return Ok(()) };
-    let check = |pass_unknown| {
+    let check = |met: Option<&Needs>| {
         let (config, topics) = (shard.config.borrow(), shard.topics.borrow());
         let rules = Rules {
-            topic_id: &|name| topics.stored(name).map(|topic| topic.id),
+            topic_id: &|name| {
+                topics.stored(name).filter(|topic| expiry::admit(shard, topic) || met.is_some()).map(|topic| topic.id)
+            },
             delay_levels_ms: shard.appends.delay_levels_ms(),
             light_queues: config.light_queues(),
             segment_bytes: config.segment_bytes,
-            pass_unknown,
+            met,
         };
         intake.received.borrow_mut().check(end, &rules)
     };
-    let unknown = check(false)?;
-    if !unknown.is_empty() {
-        let adopted = shard.run_on(0, move |s| async move { control::adopt_topics(&s, unknown).await });
-        adopted.await.ok_or(Ended::Stopping)?;
-        check(true)?;
+    let needs = check(None)?;
+    if needs.topics.is_empty() {
+        return Ok(());
     }
+    // A former life ends behind what was checked of it.
+    while !needs.lives.is_empty() && (intake.received.borrow().has_piece() || intake.writing.get()) {
+        intake.emptied.wait().await;
+    }
+    let asked = needs.clone();
+    // A task of its own, for this one ends with its connection.
+    shard.run_on(0, move |s| glommio::spawn_local(meet(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
+    check(Some(&needs))?;
     Ok(())
+}
+
+/// On shard 0.
+async fn meet(shard: Rc<Shard>, needs: Needs) {
+    for (queue, at) in needs.lives {
+        expiry::follow(shard.clone(), queue.into(), at).await;
+    }
+    control::adopt_topics(&shard, needs.topics).await;
 }
 
 /// Hands to the writer what is there, and reports; also now and then when nothing comes.
@@ -373,9 +393,12 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
         let next = intake.next.get().expect("bytes came with an offset");
         let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
         let appended = copy::submit(shard, intake.received.borrow_mut().take(next, spare));
+        intake.writing.set(true);
         intake.emptied.set();
         let end = appended.recv_async().await.map_err(|_| Ended::Stopping)??;
         intake.end.set(end.0);
+        intake.writing.set(false);
+        intake.emptied.set();
         report(shard, link, intake).await?;
     }
 }
