@@ -1,11 +1,12 @@
 //! `bench cluster`: a group of three brokers under three controllers and two NameServers, each in a network namespace of its own on
-//! this machine, while nodes are killed, paused, cut off and slowed down. Producers and consumers write down what happened, and a checker
-//! decides: see [`check`]. It needs root and iproute2, for some faults mkfs.ext4 and loop devices.
+//! this machine, while nodes are killed, paused, cut off, slowed down and their clocks set. Producers and consumers write down what happened, and a checker
+//! decides: see [`check`]. It needs root and iproute2, for some faults mkfs.ext4 and loop devices, or a C compiler.
 //!
 //! The main thread makes the faults, one at a time; all clients run on one executor. A seed decides which faults come, not when what
 //! follows from them happens.
 mod check;
 mod client;
+mod clocks;
 mod disk;
 mod history;
 mod nemesis;
@@ -173,7 +174,7 @@ fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
     }
     let mut more = format!("allAckInSyncStateSet={}\n", !args.asynchronous);
     args.set.iter().for_each(|line| more += &format!("{line}\n"));
-    Nodes::new(Setting { bin, dir, more }, net, disks)
+    Nodes::new(Setting { bin, dir, more, clocks: args.nemesis.contains(&Kind::Clock) }, net, disks)
 }
 
 struct Run {

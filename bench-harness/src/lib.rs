@@ -3,6 +3,7 @@
 //!
 //! Latencies are measured with hdrhistogram. In the open loop they count from the time a message should have been sent, so a
 //! server that stalls does not hide the messages it kept from being sent ("coordinated omission").
+mod clock;
 mod cluster;
 mod compare;
 mod counters;
@@ -31,6 +32,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use clock::Clock;
 pub use ports::free_port;
 
 /// Measure a broker: load, drain, end-to-end latency, kill -9, comparison with Apache's

@@ -1,4 +1,5 @@
 //! What goes wrong, by the dice: which fault, whom it meets, how long it stays.
+use super::clocks;
 use super::net::{Cut, HOST};
 use super::nodes::{BROKERS, NodeId, Nodes, Role};
 use crate::error::BenchError;
@@ -23,6 +24,8 @@ pub(crate) enum Kind {
     DiskFull,
     /// A broker's writes are slow
     SlowDisk,
+    /// The clocks of all nodes step, some forward and some back, then the other way, and stay there
+    Clock,
 }
 
 impl Kind {
@@ -35,6 +38,7 @@ impl Kind {
             Kind::Slow => "slow",
             Kind::DiskFull => "disk-full",
             Kind::SlowDisk => "slow-disk",
+            Kind::Clock => "clock",
         }
     }
 
@@ -61,6 +65,7 @@ enum What {
     Slow { kbit: u32 },
     DiskFull,
     SlowDisk { bytes: u64 },
+    Clock { seconds: i64 },
 }
 
 /// A fault that was chosen.
@@ -121,11 +126,14 @@ impl Fault {
             Kind::Slow => (What::Slow { kbit: dice.pick(&[200, 1000, 4000]) }, false),
             Kind::DiskFull => (What::DiskFull, false),
             Kind::SlowDisk => (What::SlowDisk { bytes: dice.pick(&[64 << 10, 512 << 10]) }, false),
+            // Beyond a heartbeat's time; beyond every time limit; a day, so that both ways together stay within fileReservedTime.
+            Kind::Clock => (What::Clock { seconds: dice.pick(&[30, 3600, 86_400]) * dice.pick(&[1, -1]) }, false),
         };
         let of_master = costs && target == NodeId::broker(master);
         let hold = match (kind, of_master) {
             (Kind::Kill, _) | (_, true) => dice.below(3000),
             (Kind::Pause, _) => 2000 + dice.below(5000),
+            (Kind::Clock, _) => 6000 + dice.below(2000), // controllers and NameServers look for the dead every 5 s
             _ => 6000 + dice.below(14_000),
         };
         Fault { kind, what, target, of_master, hold: Duration::from_millis(hold) }
@@ -139,6 +147,7 @@ impl Fault {
             What::Slow { kbit } => nodes.net.slow(self.target.host(), Some(kbit))?,
             What::DiskFull => nodes.disks[self.target.index].fill()?,
             What::SlowDisk { bytes } => nodes.disks[self.target.index].slow(Some(bytes))?,
+            What::Clock { seconds } => clocks::step(nodes, self.target, seconds)?,
         }
         Ok(())
     }
@@ -151,6 +160,7 @@ impl Fault {
             What::Slow { .. } => nodes.net.slow(self.target.host(), None)?,
             What::DiskFull => nodes.disks[self.target.index].empty(),
             What::SlowDisk { .. } => nodes.disks[self.target.index].slow(None)?,
+            What::Clock { seconds } => clocks::step(nodes, self.target, -seconds)?,
         }
         Ok(())
     }
@@ -185,6 +195,7 @@ impl fmt::Display for Fault {
             }
             What::Slow { kbit } => write!(f, ", {kbit} kbit/s"),
             What::SlowDisk { bytes } => write!(f, ", {} KiB/s", bytes >> 10),
+            What::Clock { seconds } => write!(f, " and all others, {seconds:+} s"),
             _ => Ok(()),
         }
     }

@@ -1,6 +1,7 @@
 //! The nodes of the cluster: three brokers of one group, three controllers, two NameServers, each a process in a namespace of its own.
 use super::disk::Disk;
 use super::net::Net;
+use crate::Clock;
 use crate::error::BenchError;
 use crate::process::{Server, shown};
 use std::fmt;
@@ -91,6 +92,8 @@ pub(super) struct Setting {
     pub(super) dir: PathBuf,
     /// Lines of every broker's configuration, behind the harness's own.
     pub(super) more: String,
+    /// Each node has a clock of its own.
+    pub(super) clocks: bool,
 }
 
 struct Node {
@@ -105,18 +108,24 @@ pub(super) struct Nodes {
     pub(super) net: Net,
     /// Of the brokers, where a fault of the disk is among the faults.
     pub(super) disks: Vec<Disk>,
+    /// Of all nodes, where steps of the clock are among the faults.
+    pub(super) clocks: Vec<(NodeId, Clock)>,
 }
 
 impl Nodes {
     /// Writes the configurations; starts nothing.
     pub(super) fn new(setting: Setting, net: Net, disks: Vec<Disk>) -> Result<Nodes, BenchError> {
         let nodes = NodeId::everybody().into_iter().map(|id| Node { id, server: None }).collect();
-        let nodes = Nodes { nodes, setting, net, disks };
+        let mut nodes = Nodes { nodes, setting, net, disks, clocks: Vec::new() };
         for node in &nodes.nodes {
             let dir = nodes.dir(node.id);
             fs::create_dir_all(&dir).map_err(BenchError::io(dir.display().to_string()))?;
             let path = nodes.conf(node.id);
             fs::write(&path, nodes.configuration(node.id)).map_err(BenchError::io(path.display().to_string()))?;
+            if nodes.setting.clocks {
+                let clock = Clock::make(&dir.with_extension("clock"));
+                nodes.clocks.push((node.id, clock.map_err(BenchError::io(format!("the clock of {}", node.id)))?));
+            }
         }
         Ok(nodes)
     }
@@ -178,9 +187,12 @@ impl Nodes {
             return Ok(());
         }
         let log = self.setting.dir.join(format!("{}-{}.log", id.role.word(), id.index));
+        let through = self.clocks.iter().filter(|(of, _)| *of == id).flat_map(|(_, clock)| clock.through());
+        let through: Vec<String> = through.map(|word| shown(Path::new(&word))).collect();
         let command = format!(
-            "ip netns exec {} {} {} -c {} >>{} 2>&1",
+            "ip netns exec {} {} {} {} -c {} >>{} 2>&1",
             self.net.space(id.host()),
+            through.join(" "),
             shown(&self.setting.bin),
             id.role.word(),
             shown(&self.conf(id)),

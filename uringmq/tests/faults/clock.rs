@@ -1,55 +1,16 @@
 //! The clock of the machine is set while messages wait for their time. The broker's own view of it is moved by a library in front of libc's,
 //! so nothing else on the machine sees it.
 use crate::common::{Client, Message, Pull, Server, props};
-use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
+use uringmq_bench::Clock;
 
-/// Adds the seconds that stand in the file `CLOCK` to the time of day; all other clocks stay.
-const LIBRARY: &str = r#"
-#include <fcntl.h>
-#include <stdlib.h>
-#include <sys/mman.h>
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
-static volatile long *shift;
-__attribute__((constructor)) static void begin(void) {
-    int file = open(getenv("CLOCK"), O_RDONLY);
-    void *at = mmap(0, sizeof *shift, PROT_READ, MAP_SHARED, file, 0);
-    if (file < 0 || at == MAP_FAILED) abort();
-    shift = at;
-}
-int clock_gettime(clockid_t clock, struct timespec *time) {
-    int failed = syscall(SYS_clock_gettime, clock, time);
-    if (!failed && clock == CLOCK_REALTIME && shift) time->tv_sec += *shift;
-    return failed;
-}
-"#;
-
-/// Sets the server's clock so many seconds beside the machine's.
-fn set(server: &Server, seconds: i64) {
-    let mut file = std::fs::File::options().write(true).open(server.dir.join("clock")).expect("the clock");
-    std::io::Write::write_all(&mut file, &seconds.to_ne_bytes()).expect("set");
-}
-
-fn build(dir: &Path) -> String {
-    std::fs::write(dir.join("clock.c"), LIBRARY).expect("the source");
-    let library = dir.join("clock.so");
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(dir.join("clock.c")).status();
-    assert!(built.expect("a C compiler").success());
-    library.display().to_string()
-}
-
-fn start(name: &str, settings: &str) -> Server {
+fn start(name: &str, settings: &str) -> (Server, Clock) {
     let mut server = Server::start(name, settings);
     assert!(server.stop().success());
-    let library = build(&server.dir);
-    std::fs::write(server.dir.join("clock"), 0i64.to_ne_bytes()).expect("the clock");
-    let clock = server.dir.join("clock");
-    server.through = vec!["env".into(), format!("LD_PRELOAD={library}"), format!("CLOCK={}", clock.display())];
+    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
+    server.through = clock.through();
     server.start_again();
-    server
+    (server, clock)
 }
 
 fn send(client: &mut Client, topic: &str, property: &str, value: &str, body: &str) {
@@ -72,7 +33,7 @@ fn comes(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
 }
 
 fn a_clock_that_is_set_holds_up_nobody(name: &str, settings: &str) {
-    let server = start(name, settings);
+    let (server, clock) = start(name, settings);
     let mut client = server.client();
     client.create_topic("timed", 1);
     client.create_topic("level", 1);
@@ -81,18 +42,18 @@ fn a_clock_that_is_set_holds_up_nobody(name: &str, settings: &str) {
     send(&mut client, "timed", "TIMER_DELAY_SEC", "300", "five minutes");
     send(&mut client, "level", "DELAY", "5", "a minute");
     assert_eq!((client.bounds("timed", 0).1, client.bounds("level", 0).1), (0, 0));
-    set(&server, 120);
+    clock.set(120).expect("set");
     comes(&mut client, "timed", &["a minute"]);
     comes(&mut client, "level", &["a minute"]);
     // Set back: a timer keeps its time, a level never waits longer than it says, and what is sent now has the new time.
     send(&mut client, "timed", "TIMER_DELAY_MS", "1500", "before");
     send(&mut client, "level", "DELAY", "4", "at once"); // 30 s
-    set(&server, 0);
+    clock.set(0).expect("set");
     comes(&mut client, "level", &["a minute", "at once"]);
     send(&mut client, "timed", "TIMER_DELAY_MS", "2500", "after");
     comes(&mut client, "timed", &["a minute", "after"]);
     // And forward again, over all that waits.
-    set(&server, 400);
+    clock.set(400).expect("set");
     comes(&mut client, "timed", &["a minute", "after", "before", "five minutes"]);
     send(&mut client, "timed", "TIMER_DELAY_MS", "700", "last");
     send(&mut client, "level", "DELAY", "1", "last");

@@ -1,0 +1,69 @@
+//! The time of day of one process, set from outside while it runs: a library in front of libc's moves what the process reads, the io seam's
+//! clock included, so nothing else on the machine sees it and the binary is the one that users run. It needs a C compiler.
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The file `CLOCK` has two numbers of seconds: what is added to the time of day, and the time of day that was given last. All other clocks stay.
+const LIBRARY: &str = r#"
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+static volatile struct { int64_t shift, given; } *shared;
+__attribute__((constructor)) static void begin(void) {
+    int file = open(getenv("CLOCK"), O_RDWR);
+    void *at = mmap(0, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    if (at == MAP_FAILED) abort();
+    close(file);
+    shared = at;
+}
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    int failed = syscall(SYS_clock_gettime, clock, time);
+    if (!failed && clock == CLOCK_REALTIME && shared) shared->given = time->tv_sec += shared->shift;
+    return failed;
+}
+"#;
+
+/// The clock of a process that is started [`Clock::through`] it.
+pub struct Clock {
+    path: PathBuf,
+    file: File,
+}
+
+impl Clock {
+    /// One that goes as the machine's, in the file `path`; the library is built beside it.
+    pub fn make(path: &Path) -> io::Result<Clock> {
+        let (source, library) = (path.with_extension("c"), path.with_extension("so"));
+        fs::write(&source, LIBRARY)?;
+        let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([library, source]).status();
+        if !built.as_ref().is_ok_and(|status| status.success()) {
+            return Err(io::Error::other(format!("'cc' does not build the clock's library: {built:?}")));
+        }
+        fs::write(path, [0; 16])?;
+        Ok(Clock { path: path.to_owned(), file: File::options().read(true).write(true).open(path)? })
+    }
+
+    /// The words in front of the process's command.
+    pub fn through(&self) -> Vec<String> {
+        let library = self.path.with_extension("so");
+        vec!["env".into(), format!("LD_PRELOAD={}", library.display()), format!("CLOCK={}", self.path.display())]
+    }
+
+    /// Sets it so many seconds beside the machine's.
+    pub fn set(&self, seconds: i64) -> io::Result<()> {
+        self.file.write_all_at(&[seconds.to_ne_bytes(), [0; 8]].concat(), 0)
+    }
+
+    /// The time of day that the process has read last, in seconds since 1970; 0 when it has not since the clock was set.
+    pub fn read_last(&self) -> io::Result<i64> {
+        let mut given = [0; 8];
+        self.file.read_exact_at(&mut given, 8)?;
+        Ok(i64::from_ne_bytes(given))
+    }
+}
