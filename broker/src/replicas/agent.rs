@@ -1,14 +1,13 @@
 //! The agent's thread: finds the controller that leads, gets this broker's number, says that it is alive, and asks what there is to know.
-use super::call::{self, CallError, Line};
+use super::beats::Beats;
+use super::call::{CallError, Line};
 use super::identity::{self, Files, Identity, IdentityError};
-use super::{AlterError, Kept, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, Who};
+use super::{AlterError, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, Who};
 use crate::config::{BrokerConfig, HostPort};
 use crate::stop_signal::StopHandle;
 use flume::RecvTimeoutError;
-use std::collections::{BTreeSet, HashMap};
-use std::net::TcpStream;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 use tracing::{debug, info, warn};
@@ -17,13 +16,10 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::*;
-use uringmq_proto::headers::route::BrokerHeartbeat;
 use uringmq_proto::in_sync::{self, Change, Stamp};
 
 /// Without a role it is asked for so often.
 const LOOK_SOON: Duration = Duration::from_secs(1);
-/// A controller that takes no heartbeat is tried again after so long.
-const BEAT_RETRY: Duration = Duration::from_secs(5);
 /// Numbers that others were faster to take are given up on after so many tries, until the next look.
 const ID_TRIES: usize = 5;
 
@@ -52,7 +48,6 @@ enum AskError {
 
 /// The periods and limits of the configuration.
 struct Times {
-    heartbeat: Duration,
     look: Duration,
     leader: Duration,
 }
@@ -62,14 +57,10 @@ pub struct Agent {
     controllers: Vec<HostPort>,
     files: Files,
     times: Times,
-    alive_ms: i64,
-    priority: i32,
-    told: Arc<Told>,
     id: Option<i64>,
     registered: bool,
     leader: Option<Line>,
-    beats: HashMap<String, TcpStream>,
-    beat_again: HashMap<String, Instant>,
+    beats: Beats,
     view: View,
     /// The newest epoch of the log as it was found, until there is a role.
     own: Option<i32>,
@@ -95,7 +86,9 @@ impl Agent {
     ) -> Result<Option<(Role, Replicas)>, String> {
         let (orders, to_agent) = flume::bounded(ORDERS_MAX);
         let (to_shards, views) = flume::bounded(ORDERS_MAX);
-        let mut agent = Agent::new(config, who, told.clone(), to_agent, to_shards);
+        let beats =
+            Beats::start(config, who.clone(), told.clone()).map_err(|e| format!("threads of the heartbeats: {e}"))?;
+        let mut agent = Agent::new(config, who, beats, to_agent, to_shards);
         agent.own = own;
         let role = loop {
             if stop.requested() {
@@ -127,29 +120,20 @@ impl Agent {
     fn new(
         config: &BrokerConfig,
         who: Who,
-        told: Arc<Told>,
+        beats: Beats,
         orders: flume::Receiver<Order>,
         to_shards: flume::Sender<View>,
     ) -> Self {
         let ms = |ms: u64| Duration::from_millis(ms);
-        let kept = Kept::take_over().0.into_iter().map(|(at, stream)| (at.to_string(), stream));
         Agent {
             who,
             controllers: config.controller_addr.0.clone(),
             files: Files::of(&config.store_root),
-            times: Times {
-                heartbeat: ms(config.broker_heartbeat_ms),
-                look: ms(config.sync_broker_metadata_ms),
-                leader: ms(config.sync_controller_metadata_ms),
-            },
-            alive_ms: config.controller_heartbeat_timeout_ms as i64,
-            priority: config.election_priority,
-            told,
+            times: Times { look: ms(config.sync_broker_metadata_ms), leader: ms(config.sync_controller_metadata_ms) },
             id: None,
             registered: false,
             leader: None,
-            beats: kept.collect(),
-            beat_again: HashMap::new(),
+            beats,
             view: View::default(),
             own: None,
             unanswered: None,
@@ -170,14 +154,11 @@ impl Agent {
     }
 
     fn run(mut self, running: Role, stop: &StopHandle) {
+        self.beats.keep_on(self.id.expect("who runs has a number"));
         let now = Instant::now();
-        let (mut beat, mut look, mut leader) = (now, now + self.times.look, now + self.times.leader);
+        let (mut look, mut leader) = (now + self.times.look, now + self.times.leader);
         loop {
             let now = Instant::now();
-            if now >= beat {
-                self.beat();
-                beat = now + self.times.heartbeat;
-            }
             if now >= leader {
                 self.leader = None;
                 leader = now + self.times.leader;
@@ -186,7 +167,7 @@ impl Agent {
                 self.look_and_tell(&running, stop);
                 look = Instant::now() + if self.view.master.is_none() { LOOK_SOON } else { self.times.look };
             }
-            let wait = beat.min(look).saturating_duration_since(Instant::now());
+            let wait = look.saturating_duration_since(Instant::now());
             match self.orders.recv_timeout(wait) {
                 Ok(Order::Look) => look = Instant::now(),
                 Ok(Order::Alter { change, done }) => {
@@ -195,8 +176,7 @@ impl Agent {
                     let _ = done.send(altered); // nobody waits any more
                 }
                 Ok(Order::End(done)) => {
-                    let named = |(at, stream): (String, TcpStream)| Some((HostPort::read(&at).ok()?, stream));
-                    let _ = done.send(Kept(self.beats.drain().filter_map(named).collect()));
+                    let _ = done.send(self.beats.end());
                     return;
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -213,43 +193,9 @@ impl Agent {
     }
 
     /// One heartbeat to each controller: the next one that leads is to know who is alive.
-    fn beat(&mut self) {
-        let Some(id) = self.id.filter(|_| !self.lies_low()) else { return };
-        let (address, now) = (self.who.address.to_string(), Instant::now());
-        let header = BrokerHeartbeat {
-            cluster_name: &self.who.cluster,
-            broker_addr: &address,
-            broker_name: &self.who.broker,
-            broker_id: Some(id),
-            epoch: Some(self.told.epoch.load(Ordering::Relaxed) as i32),
-            max_offset: Some(self.told.max_offset.load(Ordering::Relaxed)),
-            confirm_offset: Some(self.told.confirm_offset.load(Ordering::Relaxed)),
-            heartbeat_timeout_ms: Some(self.alive_ms),
-            election_priority: Some(self.priority),
-        };
-        let ext = header.ext();
-        for at in &self.controllers {
-            let name = at.to_string();
-            if self.beat_again.get(&name).is_some_and(|again| *again > now) {
-                continue;
-            }
-            // A connection that the controller closed takes one more write; what is on the way back says so sooner.
-            let open = self.beats.remove(&name).filter(is_open);
-            let beaten = match open {
-                Some(stream) => Ok(stream),
-                None => call::connect(at),
-            }
-            .and_then(|mut stream| call::tell(&mut stream, request::BROKER_HEARTBEAT, &ext).map(|()| stream));
-            match beaten {
-                Ok(stream) => {
-                    self.beats.insert(name.clone(), stream);
-                    self.beat_again.remove(&name);
-                }
-                Err(e) => {
-                    debug!(controller = name, error = %e, "it takes no heartbeat");
-                    self.beat_again.insert(name, now + BEAT_RETRY);
-                }
-            }
+    fn beat(&self) {
+        if let Some(id) = self.id.filter(|_| !self.lies_low()) {
+            self.beats.once(id);
         }
     }
 
@@ -529,19 +475,6 @@ impl Agent {
         }
         Err(AskError::NoLeader(why))
     }
-}
-
-/// False when the peer has closed it; what it sends is not waited for.
-fn is_open(stream: &TcpStream) -> bool {
-    let mut byte = [0; 1];
-    if stream.set_nonblocking(true).is_err() {
-        return false;
-    }
-    let open = match stream.peek(&mut byte) {
-        Ok(bytes) => bytes > 0,
-        Err(e) => e.kind() == std::io::ErrorKind::WouldBlock,
-    };
-    stream.set_nonblocking(false).is_ok() && open
 }
 
 /// Whether a change that is answered so is made, or is refused for good. Others may be made all the same, as when a controller ceases to lead

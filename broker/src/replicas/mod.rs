@@ -5,6 +5,7 @@
 //! heartbeats' sockets are handed on to the next start ([`Kept`]). Shards know it by two channels: orders to it, views from it. Source:
 //! replication sheet 7 to 9.
 mod agent;
+mod beats;
 mod call;
 pub mod identity;
 mod kept;

@@ -2,7 +2,7 @@
 use super::*;
 use crate::config::Machine;
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use uringmq_proto::command::{Command, Response, write_response};
 use uringmq_proto::frame::{self, Split};
@@ -51,7 +51,7 @@ fn next(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Option<OwnedCommand> {
 }
 
 /// Broker 1, whose controller is at `at`.
-fn agent(at: &HostPort) -> Agent {
+fn agent(at: &impl std::fmt::Display) -> Agent {
     let machine = Machine {
         host_name: "h".to_owned(),
         home: PathBuf::from("/nowhere"),
@@ -60,11 +60,14 @@ fn agent(at: &HostPort) -> Agent {
         cpus: 1,
         resolve: |host| host.parse().map_err(std::io::Error::other),
     };
-    let text = format!("enableControllerMode=true\ncontrollerAddr={at}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\n");
+    let text = format!(
+        "enableControllerMode=true\ncontrollerAddr={at}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nbrokerHeartbeatInterval=100\n"
+    );
     let config = BrokerConfig::from_text(None, &text, None, &machine).unwrap().0;
     let who = Who { cluster: "c".to_owned(), broker: "g".to_owned(), address: ([127, 0, 0, 1], 1).into() };
     let (orders, shards) = (flume::bounded(1).1, flume::bounded(1).0);
-    let mut agent = Agent::new(&config, who, Arc::default(), orders, shards);
+    let beats = Beats::start(&config, who.clone(), Arc::default()).unwrap();
+    let mut agent = Agent::new(&config, who, beats, orders, shards);
     (agent.id, agent.registered) = (Some(1), true);
     agent
 }
@@ -181,10 +184,28 @@ fn who_has_just_started_gives_no_sign_before_another_epoch_than_its_own_has_begu
     for _ in 0..2 {
         assert!(matches!(agent.look(), Err(AskError::LiesLow(7))));
         agent.beat();
-        assert!(agent.beats.is_empty(), "no heartbeat");
+        let beats = std::mem::replace(&mut agent.beats, self::agent(&at).beats);
+        assert!(beats.end().0.is_empty(), "no heartbeat");
     }
     agent.look().unwrap();
     assert_eq!(agent.view.role_of(1), Some(Role::Master { epoch: 9 }));
     let asked: Vec<i32> = codes.drain().filter(|code| *code != request::BROKER_HEARTBEAT).collect();
     assert_eq!(asked, [1004, 1004, 1004, 1003, 1002]);
+}
+
+/// The agent's own thread does nothing here, as when it waits for a controller that takes connections and says nothing.
+#[test]
+fn heartbeats_go_on_without_the_agent_and_their_sockets_are_handed_on() {
+    let [silent, hearing] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let agent = agent(&format!("{};{}", silent.local_addr().unwrap(), hearing.local_addr().unwrap()));
+    agent.beat();
+    agent.beats.keep_on(1);
+    let (mut stream, mut bytes) = (hearing.accept().unwrap().0, Vec::new());
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    for _ in 0..3 {
+        let beat = next(&mut stream, &mut bytes).expect("a heartbeat");
+        assert_eq!((beat.code, beat.get("brokerId")), (request::BROKER_HEARTBEAT, Some("1")));
+    }
+    let kept = agent.beats.end().0;
+    assert!(kept.iter().any(|(_, ours)| ours.local_addr().unwrap() == stream.peer_addr().unwrap()));
 }

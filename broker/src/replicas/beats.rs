@@ -1,0 +1,142 @@
+//! Heartbeats, by a thread for each controller: neither a controller that takes nothing, nor a name that is slow to resolve, nor a
+//! question of the agent that waits for its answer keeps the others from hearing of this broker.
+use super::{Kept, Told, Who, call};
+use crate::config::{BrokerConfig, HostPort};
+use flume::RecvTimeoutError;
+use std::io;
+use std::net::TcpStream;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tracing::debug;
+use uringmq_proto::codes::request;
+use uringmq_proto::headers::route::BrokerHeartbeat;
+
+/// A controller that takes no heartbeat is tried again after so long.
+const RETRY: Duration = Duration::from_secs(5);
+/// How long the agent waits for the threads.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// What all heartbeats say.
+struct Content {
+    who: Who,
+    told: Arc<Told>,
+    alive_ms: i64,
+    priority: i32,
+    period: Duration,
+    /// This broker's number, from when the threads beat unasked.
+    steady: OnceLock<i64>,
+}
+
+/// One heartbeat under this number; the sender is dropped when it was tried.
+type Ask = (i64, flume::Sender<()>);
+
+/// The threads; they end with it.
+pub struct Beats {
+    content: Arc<Content>,
+    threads: Vec<flume::Sender<Ask>>,
+    /// What each leaves at its end.
+    sockets: flume::Receiver<(HostPort, TcpStream)>,
+}
+
+impl Beats {
+    /// Silent until asked. Goes on with the sockets of the start before.
+    pub fn start(config: &BrokerConfig, who: Who, told: Arc<Told>) -> io::Result<Self> {
+        let content = Arc::new(Content {
+            who,
+            told,
+            alive_ms: config.controller_heartbeat_timeout_ms as i64,
+            priority: config.election_priority,
+            period: Duration::from_millis(config.broker_heartbeat_ms),
+            steady: OnceLock::new(),
+        });
+        let (mut kept, mut threads) = (Kept::take_over().0, Vec::new());
+        let (leave, sockets) = flume::bounded(config.controller_addr.0.len());
+        for at in config.controller_addr.0.iter().cloned() {
+            let stream = kept.extract_if(.., |(of, _)| *of == at).next().map(|(_, stream)| stream);
+            let ((thread, asks), content, leave) = (flume::bounded(1), content.clone(), leave.clone());
+            std::thread::Builder::new().name("heartbeats".to_owned()).spawn(move || {
+                if let Some(stream) = content.run(&at, stream, &asks) {
+                    let _ = leave.send((at, stream)); // nobody starts over
+                }
+            })?;
+            threads.push(thread);
+        }
+        Ok(Beats { content, threads, sockets })
+    }
+
+    /// One heartbeat to each controller; returns when all are written, or after [`PATIENCE`].
+    pub fn once(&self, id: i64) {
+        let (tried, all_tried) = flume::bounded(0);
+        for thread in &self.threads {
+            let _ = thread.try_send((id, tried.clone())); // it is still busy with earlier ones
+        }
+        drop(tried);
+        let _ = all_tried.recv_timeout(PATIENCE);
+    }
+
+    /// From now on one every `brokerHeartbeatInterval`.
+    pub fn keep_on(&self, id: i64) {
+        self.content.steady.get_or_init(|| id);
+    }
+
+    /// Ends the threads; the sockets of those that do not hang.
+    pub fn end(self) -> Kept {
+        drop(self.threads);
+        let until = Instant::now() + PATIENCE;
+        Kept(std::iter::from_fn(|| self.sockets.recv_deadline(until).ok()).collect())
+    }
+}
+
+impl Content {
+    /// One controller's thread; gives its socket at the end.
+    fn run(&self, at: &HostPort, mut stream: Option<TcpStream>, asks: &flume::Receiver<Ask>) -> Option<TcpStream> {
+        let mut again = Instant::now();
+        loop {
+            let (id, _tried) = match asks.recv_timeout(self.period) {
+                Ok((id, tried)) => (Some(id), Some(tried)),
+                Err(RecvTimeoutError::Timeout) => (self.steady.get().copied(), None),
+                Err(RecvTimeoutError::Disconnected) => return stream,
+            };
+            let Some(id) = id.filter(|_| Instant::now() >= again) else { continue };
+            // A connection that the controller closed takes one more write; what is on the way back says so sooner.
+            let open = stream.take().filter(is_open).map_or_else(|| call::connect(at), Ok);
+            match open.and_then(|open| self.tell(id, open)) {
+                Ok(open) => stream = Some(open),
+                Err(e) => {
+                    debug!(controller = %at, error = %e, "it takes no heartbeat");
+                    again = Instant::now() + RETRY;
+                }
+            }
+        }
+    }
+
+    fn tell(&self, id: i64, mut stream: TcpStream) -> io::Result<TcpStream> {
+        let address = self.who.address.to_string();
+        let header = BrokerHeartbeat {
+            cluster_name: &self.who.cluster,
+            broker_addr: &address,
+            broker_name: &self.who.broker,
+            broker_id: Some(id),
+            epoch: Some(self.told.epoch.load(Ordering::Relaxed) as i32),
+            max_offset: Some(self.told.max_offset.load(Ordering::Relaxed)),
+            confirm_offset: Some(self.told.confirm_offset.load(Ordering::Relaxed)),
+            heartbeat_timeout_ms: Some(self.alive_ms),
+            election_priority: Some(self.priority),
+        };
+        call::tell(&mut stream, request::BROKER_HEARTBEAT, &header.ext()).map(|()| stream)
+    }
+}
+
+/// False when the peer has closed it; what it sends is not waited for.
+fn is_open(stream: &TcpStream) -> bool {
+    let mut byte = [0; 1];
+    if stream.set_nonblocking(true).is_err() {
+        return false;
+    }
+    let open = match stream.peek(&mut byte) {
+        Ok(bytes) => bytes > 0,
+        Err(e) => e.kind() == std::io::ErrorKind::WouldBlock,
+    };
+    stream.set_nonblocking(false).is_ok() && open
+}
