@@ -39,6 +39,8 @@ const SLAVES_MAX: usize = 64;
 /// One connection from a slave.
 pub struct Slave {
     pub link: Link,
+    /// Its first report: what it had before this connection.
+    pub brought: Cell<u64>,
     /// Its newest report.
     pub acked: Cell<u64>,
     /// Where the next byte for it stands in the log; known from its first report on.
@@ -138,6 +140,7 @@ async fn run(shard: Rc<Shard>, link: Link) {
         bell: Event::default(),
         sent: Rate::default(),
         replica: Cell::default(),
+        brought: Cell::default(),
         learner: Cell::default(),
         from_last_file: Cell::default(),
         goal: Cell::new((0, Instant::now())),
@@ -215,6 +218,7 @@ async fn hear(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
                 false => start_of(newest, written, shard.config().segment_bytes),
             };
             info!(peer = %slave.link.peer, asked = newest, start, written, "a slave is fed");
+            slave.brought.set(newest);
             slave.next.set(Some(start));
             slave.bell.set();
         }

@@ -68,8 +68,13 @@ impl Replication {
             }
             return;
         }
-        let acks = slaves.iter().map(|slave| slave.confirmed(shard)).collect();
-        let mark = replicated_mark(acks, config.in_sync_replicas);
+        let witness = |slave: &Rc<Slave>| Witness {
+            replica: slave.replica.get(),
+            brought: slave.brought.get(),
+            confirmed: slave.confirmed(shard),
+        };
+        let witnesses: SmallVec<[Witness; 8]> = slaves.iter().map(witness).collect();
+        let mark = replicated_mark(once_each(&witnesses), config.in_sync_replicas);
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {
             shard.mesh.push(shard.writer_shard, crate::mesh::Msg::Replicated);
         }
@@ -130,6 +135,25 @@ impl Replication {
     }
 }
 
+/// What one connection says of its slave.
+struct Witness {
+    replica: Option<i64>,
+    brought: u64,
+    confirmed: u64,
+}
+
+/// What the slaves have confirmed, by their connections in the order of coming. A slave that connects anew may leave an old connection
+/// open here, which must not count beside the new one. Without a controller slaves have no names: there a connection counts once it has
+/// confirmed more than any later one brought along, which a forsaken one never does.
+fn once_each(all: &[Witness]) -> SmallVec<[u64; 8]> {
+    let replaces = |later: &Witness, old: &Witness| match old.replica {
+        Some(_) => later.replica == old.replica,
+        None => later.brought >= old.confirmed,
+    };
+    let counts = |(index, old): &(usize, &Witness)| !all[index + 1..].iter().any(|later| replaces(later, old));
+    all.iter().enumerate().filter(counts).map(|(_, witness)| witness.confirmed).collect()
+}
+
 /// How far `replicas - 1` slaves are, by what each has confirmed; the master's own copy is the other one.
 fn replicated_mark(mut confirmed: SmallVec<[u64; 8]>, replicas: u32) -> u64 {
     confirmed.sort_unstable_by(|a, b| b.cmp(a));
@@ -145,6 +169,19 @@ mod tests {
     fn the_role_keeps_off_the_writer_where_it_can() {
         let at = |shards, writer| shard_of(shards, writer);
         assert_eq!([at(1, 0), at(2, 0), at(2, 1), at(3, 2), at(3, 0), at(8, 3)], [0, 1, 0, 1, 2, 7]);
+    }
+
+    #[test]
+    fn a_slave_with_two_connections_is_one_copy() {
+        let mark = |all: [(Option<i64>, u64, u64); 2], replicas| {
+            let all = all.map(|(replica, brought, confirmed)| Witness { replica, brought, confirmed });
+            replicated_mark(once_each(&all), replicas)
+        };
+        assert_eq!(mark([(None, 0, 7), (None, 7, 9)], 3), 0);
+        assert_eq!(mark([(None, 0, 7), (None, 7, 9)], 2), 9);
+        assert_eq!(mark([(None, 0, 8), (None, 7, 9)], 3), 8, "both were sent byte 7");
+        assert_eq!(mark([(Some(2), 0, 8), (Some(2), 7, 9)], 3), 0);
+        assert_eq!(mark([(Some(2), 0, 7), (Some(3), 7, 9)], 3), 7);
     }
 
     #[test]

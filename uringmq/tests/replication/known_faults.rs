@@ -94,6 +94,41 @@ fn what_a_replica_was_not_sent_counts_for_nothing() {
     until("the master's word", || pair.master.log().contains("its log is another one").then_some(()));
 }
 
+/// H01, the kind: a replica that connects anew, its old connection still open, is one copy; two that were both sent a message are two.
+#[test]
+fn three_copies_need_two_replicas_not_two_connections() {
+    let mut pair =
+        Pair::new("replication-h01-twice", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=3\nslaveTimeout=8000");
+    pair.master.start();
+    let (mut client, mut at_master) = (pair.master.client(), pair.master.client());
+    client.create_topic(TOPIC, 1);
+    let connect = |has| {
+        let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
+        report(&mut slave, has).expect("sent");
+        slave
+    };
+    let mut first = connect(0);
+    let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"one has it");
+    confirm_next(&mut first);
+    let mut second = connect(number_of(&mut at_master));
+    assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
+    let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"two have it");
+    confirm_next(&mut first);
+    confirm_next(&mut second);
+    assert_eq!(client.answer_to(opaque).code, 0);
+}
+
+/// Reads the next frame that is no heartbeat, and reports its end.
+fn confirm_next(slave: &mut TcpStream) {
+    let (mut at, mut bytes) = ([0; 8], [0; 4]);
+    while bytes == [0; 4] {
+        slave.read_exact(&mut at).and_then(|()| slave.read_exact(&mut bytes)).expect("a frame");
+    }
+    let bytes = u32::from_be_bytes(bytes);
+    slave.read_exact(&mut vec![0; bytes as usize]).expect("the log");
+    report(slave, i64::from_be_bytes(at) + i64::from(bytes)).expect("sent");
+}
+
 /// H03: an idle pair loses its connection every haHousekeepingInterval.
 #[test]
 fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
