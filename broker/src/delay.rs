@@ -9,14 +9,14 @@
 //! A level that was read to its end cannot have anything due before its delay has passed, so an empty queue is looked at rarely and a
 //! waiting head is waited for to the millisecond.
 use crate::control::persist::{self, Watch};
-use crate::escape::{self, EscapeError};
+use crate::escape::{self, EscapeError, Form};
 use crate::handlers::offset::stopping;
 use crate::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage};
 use crate::snapshot::Topic;
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::{Future, poll_fn};
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -42,8 +42,6 @@ use uringmq_store::json_table;
 const FETCH_ENTRIES: usize = 256;
 /// Copies under way at a time, per level; the bytes are counted without the first one.
 const BATCH_ENTRIES: usize = 128;
-/// An acting slave's messages on their way to another master, per level.
-const ESCAPES: usize = 16;
 const BATCH_BYTES: usize = 1 << 20;
 /// A waiting head is compared with the clock this often, should the clock be set.
 const CLOCK_CHECK_MS: i64 = 100;
@@ -94,6 +92,11 @@ impl Delay {
         self.delivered.get()
     }
 
+    /// Whether [`start`] has found how far the levels are.
+    pub fn is_loaded(&self) -> bool {
+        !self.levels.borrow().is_empty()
+    }
+
     fn offset(&self, level: usize) -> u64 {
         self.levels.borrow()[level - 1].offset
     }
@@ -111,10 +114,8 @@ impl Delay {
     pub fn copy(&self, table: &DelayOffsetTable) {
         let mut levels = self.levels.borrow_mut();
         for (level, now) in (1..).zip(levels.iter_mut()) {
-            let Some(offset) = table.offset_table.get(&level).and_then(|offset| u64::try_from(*offset).ok()) else {
-                continue;
-            };
-            let copied = Progress { offset, used: true };
+            let offset = table.offset_table.get(&level).and_then(|offset| u64::try_from(*offset).ok());
+            let copied = Progress { offset: offset.unwrap_or(0), used: offset.is_some() };
             if *now != copied {
                 *now = copied;
                 self.dirty.set(true);
@@ -160,34 +161,24 @@ pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
 }
 
 /// Reads how far the levels were and starts their tasks; they end when the shard's doors close. On shard 0, once every shard has its
-/// queues.
-pub async fn start(shard: &Rc<Shard>) -> Result<(), StoreError> {
+/// queues. `handed_over`: how far slaves brought each level.
+pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
     let config = shard.config();
     let parse = |text: &[u8]| fastjson::from_slice::<DelayOffsetTable>(text).map_err(|e| e.to_string());
     let stored = persist::read(&shard.io, &config, FILE, parse).await?.unwrap_or_default();
     shard.delay.watch.note(shard, FILE).await;
-    let handed_over = match config.broker_id == 0 && config.slave_acting_master && !config.controller_mode {
-        true => escape::handed_over(shard).await,
-        false => Default::default(),
-    };
     let mut levels = Vec::with_capacity(config.delay_levels.ms.len());
     for level in 1..=config.delay_levels.ms.len() {
-        let (min, max) = match queue_of(shard, level) {
-            Some((owner, key)) => {
-                let bounds = shard.run_on(owner, move |s| async move { crate::handlers::offset::bounds(&s, key) });
-                bounds.await.ok_or_else(stopping)?
-            }
-            None => (0, 0),
-        };
+        let (min, max) = bounds_of(shard, level).await?;
         let (number, own) = (level as i32, &stored.offset_table);
-        let found = own.get(&number).copied().max(handed_over.get(&number).copied());
+        let found = own.get(&number).copied().max(handed_over.get(&(level as u32)).map(|offset| *offset as i64));
         if found != own.get(&number).copied() {
             info!(level, own = own.get(&number), used = found, "a slave went on with this delay level");
             shard.delay.dirty.set(true);
         }
-        // A slave's queue may begin later than its master's: what lies before is not done.
+        // A slave's queue may begin later than its master's: what lies before is not done. Nor is what comes behind a cut.
         let offset = match shard.follows() {
-            true => found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0),
+            true => found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).min(max),
             false => clamp(found, min, max),
         };
         if let Some(found) = found
@@ -221,6 +212,12 @@ fn clamp(stored: Option<i64>, min: u64, max: u64) -> u64 {
 fn queue_of(shard: &Shard, level: usize) -> Option<(ShardId, QueueKey)> {
     let key = QueueKey { topic: shard.topic(names::SCHEDULE_TOPIC)?.id, queue: level as u32 - 1 };
     Some((shard.owner(key), key))
+}
+
+/// First and next offset of a level's queue.
+pub async fn bounds_of(shard: &Rc<Shard>, level: usize) -> Result<(u64, u64), StoreError> {
+    let Some((owner, key)) = queue_of(shard, level) else { return Ok((0, 0)) };
+    shard.run_on(owner, move |s| async move { crate::handlers::offset::bounds(&s, key) }).await.ok_or_else(stopping)
 }
 
 /// What a queue's owner says about it.
@@ -304,9 +301,6 @@ enum Unstored {
     Store(#[from] StoreError),
     #[error("{0}")]
     Escape(#[from] EscapeError),
-    /// What a master steps over.
-    #[error("{0}; the master is waited for")]
-    Odd(&'static str),
 }
 
 /// One level's task.
@@ -466,11 +460,11 @@ impl Level {
         failed.map(Unstored::Store)
     }
 
-    /// An acting slave's try of those that are not done: sends them to another master, [`ESCAPES`] at a time. The first error, if any.
+    /// An acting slave's try of those that are not done: sends them to another master, [`escape::AT_ONCE`] at a time. The first error, if any.
     async fn escape_open(&self, batch: &[Entry], done: &mut [bool]) -> Option<Unstored> {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let mut failed = None;
-        for some in open.chunks(ESCAPES) {
+        for some in open.chunks(escape::AT_ONCE) {
             let sent = run_all(some.iter().map(|index| self.escape(batch[*index])).collect()).await;
             for (index, sent) in some.iter().zip(sent) {
                 match sent {
@@ -488,12 +482,10 @@ impl Level {
     /// Sends one to another master. A slave steps over nothing: its master goes on where it stopped, and may have the record, or the topic,
     /// that is missing here.
     async fn escape(&self, entry: Entry) -> Result<(), Unstored> {
-        let bytes = self.read(entry).await?.map_err(Unstored::Odd)?;
-        let Ok(Found::Record(record)) = record::parse(&bytes, false) else {
-            return Err(Unstored::Odd("it leads to no record"));
-        };
-        let topic = real_topic(&record, names::SCHEDULE_TOPIC).map_err(Unstored::Odd)?;
-        Ok(escape::send(&self.shard, &record, topic).await?)
+        let bytes = escape::read(&self.shard, &entry).await?;
+        let record = escape::parsed(&bytes)?;
+        let topic = real_topic(&record, names::SCHEDULE_TOPIC).map_err(EscapeError::Odd)?;
+        Ok(escape::send(&self.shard, &record, topic, Form::Due).await?)
     }
 
     /// The bytes of an entry's record, or why there are none. An error is worth another try.
@@ -541,7 +533,7 @@ pub fn destination(
 }
 
 /// The name of the topic that a message waiting in the topic `waits_in` is for, or why it can never be delivered.
-fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'static str> {
+pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'static str> {
     if record.topic != waits_in {
         return Err("its record is of another topic");
     }

@@ -13,6 +13,7 @@ pub mod halves;
 
 use crate::control;
 use crate::delay::{self, Fetched};
+use crate::escape::{self, Item};
 use crate::handlers::offset::{bounds, stopping};
 use crate::mesh::Event;
 use crate::placement::ShardId;
@@ -93,67 +94,51 @@ pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
     }
 }
 
-/// Learns what was ended and what was put back before this start, then starts the tasks; they end when the shard's doors close. On shard 0
+/// Learns what was ended and what was put back before this start, and notes ends from now on, until the shard's doors close. On shard 0
 /// of a master, once every shard has its queues and offsets and before any client is served.
-pub async fn start(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    if shard.config().broker_id != 0 {
-        return Ok(());
+pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    if shard.config().broker_id == 0 {
+        shard.half_messages.halves.replace(read_halves(shard).await?);
+        glommio::spawn_local(write_ops(shard.clone())).detach();
     }
-    let (half, op) = (queue_of(shard, names::TRANS_HALF_TOPIC)?, queue_of(shard, names::TRANS_OP_HALF_TOPIC)?);
-    let half_at = stored_progress(shard, (half.1, half.2)).await?;
-    let op_at = stored_progress(shard, (op.1, op.2)).await?;
-    *shard.half_messages.halves.borrow_mut() = Halves::starting_at(half_at, op_at);
-    let ops = each_record(shard, (op.1, op.2), op_at, |halves, at, record| {
-        halves.written(at, &named_in(record.body));
-    })
-    .await?;
-    let halves = each_record(shard, (half.1, half.2), half_at, |halves, at, record| {
-        if let Some(first) = number_of(record, prop::TRAN_PREPARED_QUEUE_OFFSET) {
-            halves.found_copy(first, at);
-        }
-    })
-    .await?;
-    if ops + halves > 0 {
-        info!(from = half_at, halves, ops, "half messages looked through");
-    }
-    glommio::spawn_local(write_ops(shard.clone())).detach();
-    glommio::spawn_local(check_periodically(shard.clone())).detach();
     Ok(())
 }
 
-/// Where the service's group stands on a queue, brought into the queue's bounds; its first offset when nothing is stored.
-async fn stored_progress(shard: &Rc<Shard>, (owner, key): (ShardId, QueueKey)) -> Result<u64, StoreError> {
-    let asked = shard.run_on(owner, move |owner| async move {
-        let (min, max) = bounds(&owner, key);
-        let stored = owner.offsets.get(key, names::TRANS_CONSUMER).and_then(|offset| u64::try_from(offset).ok());
-        stored.map_or(min, |offset| offset.clamp(min, max))
-    });
-    asked.await.ok_or_else(stopping)
+/// Has a master ask producers, until the shard's doors close. Once it knows which halves its slaves brought elsewhere.
+pub fn start_checks(shard: &Rc<Shard>) {
+    if shard.config().broker_id == 0 {
+        glommio::spawn_local(check_periodically(shard.clone())).detach();
+    }
 }
 
-/// Hands every readable record of a queue from an offset on to `each`; how many entries there were.
-async fn each_record(
-    shard: &Rc<Shard>,
-    queue: (ShardId, QueueKey),
-    from: u64,
-    each: impl Fn(&mut Halves, u64, &Record<'_>),
-) -> Result<u64, StoreError> {
-    let mut at = from;
-    loop {
-        let fetched = fetch(shard, queue, at).await?;
-        if fetched.entries.is_empty() {
-            return Ok(at - from);
+/// Which halves are open, by the stored progress and by what both queues have behind it.
+async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
+    let (half, op) = (queue_of(shard, names::TRANS_HALF_TOPIC)?.2, queue_of(shard, names::TRANS_OP_HALF_TOPIC)?.2);
+    let half_at = shard.stored_progress(half, names::TRANS_CONSUMER).await?;
+    let op_at = shard.stored_progress(op, names::TRANS_CONSUMER).await?;
+    let mut found = Halves::starting_at(half_at, op_at);
+    let ops = shard.each_record(op, op_at, |at, _, record| found.written(at, &named_in(record.body))).await? - op_at;
+    let end = shard.each_record(half, half_at, |at, _, record| {
+        if let Some(first) = number_of(record, prop::TRAN_PREPARED_QUEUE_OFFSET) {
+            found.found_copy(first, at);
         }
-        for entry in &fetched.entries {
-            if !entry.is_hole()
-                && let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await?
-                && let Ok(Found::Record(record)) = record::parse(&bytes, false)
-            {
-                each(&mut shard.half_messages.halves.borrow_mut(), at, &record);
-            }
-            at += 1;
-        }
+    });
+    let halves = end.await? - half_at;
+    if ops + halves > 0 {
+        info!(from = half_at, halves, ops, "half messages looked through");
     }
+    Ok(found)
+}
+
+/// For a slave that acts for its dead master: offset and entry of each open half, but for those that the master would set aside.
+pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> Result<(), StoreError> {
+    let (halves, policy) = (read_halves(shard).await?, Policy::of(shard));
+    let walked = shard.each_record(queue_of(shard, names::TRANS_HALF_TOPIC)?.2, halves.next(), |at, entry, half| {
+        if halves.state(at) == State::Open && !matches!(need_of(half, shard.now_ms(), &policy), Need::Discard(_)) {
+            each(at, entry);
+        }
+    });
+    walked.await.map(drop)
 }
 
 /// The half offsets in the body of an op message: numbers with commas behind them. Anything else names none.
@@ -275,6 +260,17 @@ struct Policy {
     reserved_ms: i64,
 }
 
+impl Policy {
+    fn of(shard: &Shard) -> Self {
+        let config = shard.config.borrow();
+        Policy {
+            timeout_ms: config.transaction_timeout_ms as i64,
+            checks_max: config.transaction_checks_max.into(),
+            reserved_ms: i64::from(config.file_reserved_hours) * 3_600_000,
+        }
+    }
+}
+
 fn need_of(half: &Record<'_>, now_ms: i64, policy: &Policy) -> Need {
     let property = |name| message::property(half.properties, name);
     if property(prop::REAL_TOPIC).is_none_or(str::is_empty) || number_of(half, prop::REAL_QID).is_none() {
@@ -339,6 +335,8 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         _ if entry.is_hole() => return Ok(true),
         State::Settled => return Ok(true),
         State::Claimed => return Ok(false),
+        // Another master asks for it.
+        State::Open if escape::was_done(shard, &Item::Half(offset)) => return Ok(true),
         State::Open => {}
     }
     let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
@@ -349,16 +347,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
     if half.store_timestamp_ms > began_ms {
         return Ok(false);
     }
-    let need = {
-        let config = shard.config.borrow();
-        let policy = Policy {
-            timeout_ms: config.transaction_timeout_ms as i64,
-            checks_max: config.transaction_checks_max.into(),
-            reserved_ms: i64::from(config.file_reserved_hours) * 3_600_000,
-        };
-        need_of(&half, shard.now_ms(), &policy)
-    };
-    match need {
+    match need_of(&half, shard.now_ms(), &Policy::of(shard)) {
         // While it was read.
         _ if state() == State::Settled => {}
         _ if state() == State::Claimed => return Ok(false),

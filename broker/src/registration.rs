@@ -78,6 +78,15 @@ impl Registration {
         *self.master.borrow_mut() = Some(master);
     }
 
+    /// What a NameServer, or the master itself, says to a slave; nothing unless it has both addresses.
+    pub fn take_master(&self, ha: Option<&str>, broker: Option<&str>) {
+        let [Some(ha), Some(broker)] = [ha, broker].map(|given| given.filter(|text| !text.is_empty())) else { return };
+        let master = Some(Master { ha: ha.to_owned(), broker: broker.to_owned() });
+        if self.master.replace(master.clone()) != master {
+            info!(ha, broker, "the master is named");
+        }
+    }
+
     pub fn master_ha_address(&self) -> Option<String> {
         self.master().map(|master| master.ha)
     }
@@ -389,23 +398,12 @@ async fn register(shard: &Rc<Shard>, conn: &Conn, body: &[u8], timeout: Duration
     }
     let answer = expect_ok(conn.call(request::REGISTER_BROKER, &ext, body, timeout).await?)?;
     if shard.follows() && !config.controller_mode {
-        take_master(shard, &answer);
+        shard.control().registration.take_master(answer.get("haServerAddr"), answer.get("masterAddr"));
     }
     if !answer.body.is_empty() {
         take_order_config(shard, &answer.body);
     }
     Ok(())
-}
-
-/// A NameServer names the master to a slave, once it knows one.
-fn take_master(shard: &Shard, answer: &OwnedCommand) {
-    let given = |key| answer.get(key).filter(|text| !text.is_empty());
-    let (Some(ha), Some(broker)) = (given("haServerAddr"), given("masterAddr")) else { return };
-    let master = Master { ha: ha.to_owned(), broker: broker.to_owned() };
-    let before = shard.control().registration.master.replace(Some(master.clone()));
-    if before.as_ref() != Some(&master) {
-        info!(ha = master.ha, broker = master.broker, "the name server names the master");
-    }
 }
 
 /// Whether the NameServer knows another version of the topics than ours (code 322).

@@ -192,7 +192,8 @@ requests! {
     RESET_MASTER_FLUSH_OFFSET => Local,  Light, sync, h::admin::reset_master_flush_offset;
     GET_BROKER_EPOCH_CACHE   => Control, Light, task, h::replicas::epochs;
     NOTIFY_BROKER_ROLE_CHANGED => Local, Light, sync, h::replicas::role_changed;
-    EXCHANGE_BROKER_HA_INFO  => Local,   Light, sync, h::replicas::exchange_ha_info;
+    NOTIFY_MIN_BROKER_ID_CHANGE => Control, Light, sync, h::replicas::smallest_id_changed;
+    EXCHANGE_BROKER_HA_INFO  => Control, Light, sync, h::replicas::exchange_ha_info;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, h::cold::update_thresholds;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, h::cold::remove_threshold;
     GET_COLD_DATA_FLOW_CTR_INFO => Control, Light, sync, h::cold::thresholds;
@@ -200,7 +201,7 @@ requests! {
     CHECK_ROCKSDB_CQ_WRITE_PROGRESS => Control, Light, sync, h::rocksdb::check_progress;
     EXPORT_ROCKSDB_CONFIG_TO_JSON => Control, Light, task, h::rocksdb::export_config;
     POP_ROLLBACK             => Control, Light, sync, h::rocksdb::roll_back_pops;
-    GET_ALL_DELAY_OFFSET     => Control, Light, sync, h::admin::all_delay_offsets;
+    GET_ALL_DELAY_OFFSET     => Control, Light, task, h::admin::all_delay_offsets;
     GET_TIMER_CHECK_POINT    => Control, Light, sync, h::timer::check_point;
     GET_TIMER_METRICS        => Control, Light, sync, h::timer::metrics;
     RECALL_MESSAGE           => Local,   Write, task, h::timer::recall_message;

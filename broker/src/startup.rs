@@ -579,7 +579,7 @@ async fn open_doors(
     if !parts.opened.clean {
         pop::recover::restore(shard).await.map_err(|e| e.to_string())?;
     }
-    half_message::start(shard).await.map_err(|e| e.to_string())?;
+    half_message::load(shard).await.map_err(|e| e.to_string())?;
     if let Some(beside) = beside {
         beside(shard.gate.clone()).await?;
     }
@@ -589,7 +589,9 @@ async fn open_doors(
         glommio::spawn_local(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
     }
     control::start(shard).await;
-    delay::start(shard).await.map_err(|e| e.to_string())?;
+    let levels = escape::hand_over::take(shard).await.map_err(|e| e.to_string())?;
+    half_message::start_checks(shard);
+    delay::start(shard, &levels).await.map_err(|e| e.to_string())?;
     if shard.follows() {
         let following =
             |s: Rc<Shard>| async move { drop(glommio::spawn_local(replication::slave::follow(s)).detach()) };
@@ -642,6 +644,8 @@ async fn stop(shard: &Rc<Shard>, parts: &Parts) {
             }
         })
         .await;
+    escape::hand_over::lay_down(shard).await;
+    escape::hand_over::save(shard).await;
     control::unregister(shard).await;
     shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker stops")) }).await;
     if let Err(e) = half_message::flush_ops(shard).await {

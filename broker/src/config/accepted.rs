@@ -300,7 +300,6 @@ pub const ACCEPTED: &[(&str, &str)] = &[
     ("storePathDLedgerCommitLog", ""),
     ("storePathEpochFile", ""),
     ("storeType", "default"),
-    ("syncBrokerMemberGroupPeriod", "1000"),
     ("syncMasterFlushOffsetWhenStartup", "false"),
     ("timerCheckMetricsWhen", "05"),
     ("timerColdDataCheckIntervalMs", "60000"),

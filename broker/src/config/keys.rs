@@ -307,6 +307,8 @@ config_keys! {
     "enableSlaveActingMaster" => slave_acting_master: bool = false, Restart;
     /// With it: what an acting slave delivers goes to another master of the cluster; without, it waits for the master.
     "enableRemoteEscape" => remote_escape: bool = false, AtOnce;
+    /// How often a slave that may act asks who of its group is alive.
+    "syncBrokerMemberGroupPeriod" => member_group_period_ms: u64 = 1000, AtOnce;
     /// With it: a NameServer forgets this broker when it gave no sign for so long.
     "brokerNotActiveTimeoutMillis" => broker_not_active_ms: u64 = 10_000, Restart;
 

@@ -4,34 +4,40 @@
 //!
 //! A slave's own log is its master's, so nothing is written here. What cannot be sent waits: the duty's progress moves over what another
 //! master has acknowledged, no further.
-use crate::replication::tables;
+//!
+//! The delay levels run as on a master (`crate::delay`); timers, halves and pops by [`duties`]; [`hand_over`] tells the master of all four.
+mod done;
+mod duties;
+pub mod hand_over;
+
+pub use done::Item;
+
+use crate::delay::Quiet;
+use crate::mesh::Event;
 use crate::shard::Shard;
 use futures_lite::future;
-use glommio::timer::Timer;
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use thiserror::Error;
-use tracing::{info, warn};
-use uringmq_proto::body::offset::DelayOffsetTable;
+use tracing::info;
 use uringmq_proto::body::route::{BrokerMemberGroup, TopicRouteData};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, java_hash, prop, sys_flag};
 use uringmq_proto::names::perm;
-use uringmq_proto::record::Record;
+use uringmq_proto::record::{self, Found, Record};
 use uringmq_remoting::connection::CallError;
+use uringmq_store::StoreError;
+use uringmq_store::consume_queue::Entry;
 use uringmq_store::turn::Turn;
 
-/// Between two questions who of the group is alive; Apache's syncBrokerMemberGroupPeriod.
-const LOOK: Duration = Duration::from_secs(1);
 /// For one message at the other broker, as Apache's.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a route is good for an escape: shorter than for clients, since masters die just then.
 const ROUTE_LIFE: Duration = Duration::from_secs(2);
-/// How long a master that starts waits for its slaves' word.
-const HAND_OVER_MAX: Duration = Duration::from_secs(3);
+/// Messages of one duty, or one delay level, on their way to another master.
+pub const AT_ONCE: usize = 16;
 /// As which producer the messages come.
 const PRODUCER: &str = "CID_RMQ_SYS_INNER_PRODUCER";
 /// What was for this broker only: with it the other broker would delay the message again, or take it for a half.
@@ -46,6 +52,27 @@ const DROPPED: &[&str] = &[
     prop::TRAN_MSG,
     prop::CRC32,
 ];
+
+/// The same of a half, whose delay begins with its commit. Its checks are counted anew there.
+const DROPPED_OF_HALF: &[&str] = &[
+    prop::REAL_TOPIC,
+    prop::REAL_QID,
+    prop::TRAN_MSG,
+    prop::TRANSACTION_CHECK_TIMES,
+    prop::TRAN_PREPARED_QUEUE_OFFSET,
+    prop::CRC32,
+];
+
+/// As what a record goes to the other master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form<'t> {
+    /// For consumers at once.
+    Due,
+    /// A half again: that master asks the producer.
+    Half,
+    /// For a retry topic, which the send makes, at a master where this topic is popped.
+    Retry(&'t str),
+}
 
 /// Why a message did not escape. It may all the same be stored, when its answer did not come in time.
 #[derive(Debug, Error)]
@@ -62,9 +89,14 @@ pub enum EscapeError {
     Call(String, CallError),
     #[error("{broker} answered {code}: {remark}")]
     Refused { broker: String, code: i32, remark: String },
+    #[error("{0}")]
+    Store(#[from] StoreError),
+    /// What a master steps over. A slave does not: its master may have the record, or the topic, that is missing here.
+    #[error("{0}; the master is waited for")]
+    Odd(&'static str),
 }
 
-/// State of shard 0.
+/// State of shard 0; a master has `done` on every shard.
 #[derive(Default)]
 pub struct Escape {
     acting: Cell<bool>,
@@ -72,6 +104,20 @@ pub struct Escape {
     connecting: Turn,
     /// A target that fails is not the next try's.
     failures: Cell<usize>,
+    /// Sends that have no answer yet.
+    under_way: Cell<usize>,
+    done: RefCell<done::Done>,
+    /// It has more than its file.
+    unsaved: Cell<bool>,
+    saving: Turn,
+    save_failures: Quiet,
+    /// Set when the group may have changed: the NameServers are asked at once.
+    pub news: Event,
+}
+
+/// Whether an acting slave has brought this to another master.
+pub fn was_done(shard: &Shard, item: &Item) -> bool {
+    shard.escape.done.borrow().has(item)
 }
 
 /// Whether this broker has a master's background duties: it is one, or it acts as one. On shard 0.
@@ -90,8 +136,9 @@ pub fn may_act(shard: &Shard) -> bool {
     config.slave_acting_master && config.broker_id != 0 && !config.controller_mode && shard.follows()
 }
 
-/// Follows who of the group is alive, until the doors close. On shard 0 of a slave that may act.
+/// Follows who of the group is alive and does the duties that follow from it, until the doors close. On shard 0 of a slave that may act.
 pub async fn follow(shard: Rc<Shard>) {
+    glommio::spawn_local(duties::run(shard.clone())).detach();
     while !shard.doors.is_closed() {
         let (cluster, name, id) = {
             let config = shard.config.borrow();
@@ -101,14 +148,17 @@ pub async fn follow(shard: Rc<Shard>) {
             true => Vec::new(),
             false => shard.control().registration.groups(&cluster, &name).await,
         };
-        let acts = is_smallest(&groups, id);
-        if shard.escape.acting.replace(acts) != acts {
-            match acts {
-                true => info!(broker = name, id, "no master is alive: this slave takes over its duties"),
-                false => info!(broker = name, id, "this slave has no duties of a master any more"),
-            }
-        }
-        shard.sleep(LOOK).await;
+        set_acting(&shard, is_smallest(&groups, id));
+        let period = Duration::from_millis(shard.config().member_group_period_ms.max(1));
+        future::or(shard.sleep(period), shard.escape.news.wait()).await;
+    }
+}
+
+fn set_acting(shard: &Shard, acts: bool) {
+    match (shard.escape.acting.replace(acts), acts) {
+        (false, true) => info!("no master is alive: this slave takes over its duties"),
+        (true, false) => info!("this slave has no duties of a master any more"),
+        _ => {}
     }
 }
 
@@ -138,29 +188,49 @@ fn pick<'t, T>(targets: &'t [T], topic: &str, store_host: &str, failures: usize)
     (!targets.is_empty()).then(|| &targets[(hash.wrapping_add(failures)) % targets.len()])
 }
 
+/// The bytes of a record that is to be sent.
+pub async fn read(shard: &Shard, entry: &Entry) -> Result<Vec<u8>, EscapeError> {
+    shard.stored_record(entry.phy, entry.bytes).await?.ok_or(EscapeError::Odd("its record is gone or damaged"))
+}
+
+/// The record in what [`read`] gave.
+pub fn parsed(bytes: &[u8]) -> Result<Record<'_>, EscapeError> {
+    match record::parse(bytes, false) {
+        Ok(Found::Record(record)) => Ok(record),
+        _ => Err(EscapeError::Odd("it leads to no record")),
+    }
+}
+
 /// Sends what a record holds to another master, under `topic`; returns when that has acknowledged it. On shard 0; the caller bounds how many
 /// are under way.
 ///
 /// # Errors
 /// [`EscapeError`]: it is to be tried again later.
-pub async fn send(shard: &Shard, record: &Record<'_>, topic: &str) -> Result<(), EscapeError> {
-    let sent = try_send(shard, record, topic).await;
+pub async fn send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
+    let under_way = &shard.escape.under_way;
+    under_way.set(under_way.get() + 1);
+    let sent = try_send(shard, record, topic, form).await;
+    under_way.set(under_way.get() - 1);
     if sent.is_err() {
         shard.escape.failures.set(shard.escape.failures.get().wrapping_add(1));
     }
     sent
 }
 
-async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str) -> Result<(), EscapeError> {
+async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
     let config = shard.config();
     if !config.remote_escape {
         return Err(EscapeError::Off);
     }
-    let route = shard.control().registration.route_within(topic, ROUTE_LIFE).await;
+    let (routed, only_queue) = match form {
+        Form::Retry(popped) => (popped, Some(0)),
+        Form::Due | Form::Half => (topic, None),
+    };
+    let route = shard.control().registration.route_within(routed, ROUTE_LIFE).await;
     let all = route.map(|route| targets(&route, &config.cluster_name, &config.broker_name)).unwrap_or_default();
     let store_host = shard.store_host.to_string();
     let target = pick(&all, topic, &store_host, shard.escape.failures.get());
-    let (broker, addr, queue) = target.ok_or_else(|| EscapeError::NoTarget(topic.to_owned()))?;
+    let (broker, addr, queue) = target.ok_or_else(|| EscapeError::NoTarget(routed.to_owned()))?;
     let conn = {
         let _turn = shard.escape.connecting.take().await;
         // Asked after the turn: what waited for it may have waited for long.
@@ -170,14 +240,18 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str) -> Result<(),
         let connected = shard.control().peers.connect(broker, addr, TIMEOUT).await;
         connected.map_err(|e| EscapeError::Peer(broker.to_string(), e.to_string()))?
     };
-    let properties = message::without(record.properties, DROPPED);
+    let half = form == Form::Half;
+    let mut properties = message::without(record.properties, if half { DROPPED_OF_HALF } else { DROPPED });
+    if half {
+        message::push_property(&mut properties, prop::TRAN_MSG, "true");
+    }
     let header = SendMessage {
         producer_group: PRODUCER,
         topic,
         default_topic: "TBW102",
         default_topic_queue_nums: 4,
-        queue_id: *queue,
-        sys_flag: record.sys_flag & !sys_flag::OF_BROKER,
+        queue_id: only_queue.unwrap_or(*queue),
+        sys_flag: record.sys_flag & !sys_flag::OF_BROKER | if half { sys_flag::TRANSACTION_PREPARED } else { 0 },
         born_timestamp_ms: record.born_timestamp_ms,
         flag: record.flag,
         properties: &properties,
@@ -202,49 +276,6 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str) -> Result<(),
             Err(EscapeError::Refused { broker: broker.to_string(), code, remark })
         }
     }
-}
-
-/// How far a starting master's slaves brought its delay levels while it was away: the largest offset of each level. Empty when none answers in
-/// time: then what they delivered comes twice. On shard 0, before the levels start.
-pub async fn handed_over(shard: &Rc<Shard>) -> BTreeMap<i32, i64> {
-    let asked = async { ask_slaves(shard).await };
-    let late = async {
-        Timer::new(HAND_OVER_MAX).await;
-        warn!(
-            "the slaves do not say in time how far they brought the delay levels; what they delivered may come again"
-        );
-        BTreeMap::new()
-    };
-    future::or(asked, late).await
-}
-
-async fn ask_slaves(shard: &Rc<Shard>) -> BTreeMap<i32, i64> {
-    let config = shard.config();
-    let control = shard.control();
-    let mut levels = BTreeMap::new();
-    // No NameServer may have been reached yet.
-    while control.registration.up().0 == 0 && !config.namesrv_addr.0.is_empty() && !shard.doors.is_closed() {
-        shard.sleep(Duration::from_millis(50)).await;
-    }
-    for group in control.registration.groups(&config.cluster_name, &config.broker_name).await {
-        for (id, addr) in group.broker_addrs.0.iter().filter(|(id, _)| **id > 0) {
-            match ask_slave(shard, addr).await {
-                Ok(table) => {
-                    for (level, offset) in table.offset_table.0 {
-                        let known = levels.entry(level).or_insert(offset);
-                        *known = offset.max(*known);
-                    }
-                }
-                Err(why) => warn!(id, addr, why, "a slave does not say how far it brought the delay levels"),
-            }
-        }
-    }
-    levels
-}
-
-async fn ask_slave(shard: &Rc<Shard>, addr: &str) -> Result<DelayOffsetTable, String> {
-    let conn = shard.control().peers.connect("slave", addr, TIMEOUT).await.map_err(|e| e.to_string())?;
-    tables::ask(&conn, request::GET_ALL_DELAY_OFFSET, &[]).await.map_err(|e| e.to_string())
 }
 
 #[cfg(test)]

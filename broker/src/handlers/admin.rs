@@ -4,6 +4,7 @@
 use crate::config::{BrokerConfig, UpdateError};
 use crate::control::making;
 use crate::error::BrokerError;
+use crate::escape::hand_over;
 use crate::handlers::offset::{bounds, stopping};
 use crate::handlers::stats::{self, Totals};
 use crate::mesh::Msg;
@@ -151,8 +152,17 @@ pub fn reset_master_flush_offset(_: &Rc<Shard>, req: &Request<'_>) -> Result<Ans
 }
 
 /// 45, on control: how far the delay levels are.
-pub fn all_delay_offsets(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    Ok(Response::ok().body(delay::table_text(&shard.delay)).into())
+/// With the field `handOver` (ours) a master that starts asks for all that this slave did in its place.
+pub async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    if !shard.delay.is_loaded() {
+        // A slave would copy the empty table over what it has yet to hand over.
+        return Err(BrokerError::Busy("the broker starts: its delay offsets are not read yet".into()));
+    }
+    let body = match req.cmd.ext.get(hand_over::FIELD) {
+        Some(_) => hand_over::give(shard).await?,
+        None => delay::table_text(&shard.delay),
+    };
+    Ok(Response::ok().body(body))
 }
 
 /// 28, on control. With the field `resetStages=true` (ours) the stages' figures begin anew after this answer.

@@ -1,5 +1,6 @@
-//! What controllers, slaves and operators ask of a broker in controller mode. Source: replication sheet 6.2, 8.
+//! What controllers, NameServers, slaves and operators ask of a broker about its group. Source: replication sheet 6.2, 8.
 use crate::error::BrokerError;
+use crate::escape;
 use crate::handlers::offset::stopping;
 use crate::requests::{Answer, Request};
 use crate::shard::Shard;
@@ -10,6 +11,8 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::fastjson;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::ExchangeHaInfo;
 
 /// 1007: who wrote which part of this log.
 pub async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
@@ -53,9 +56,20 @@ pub fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, Broker
     Ok(Response::ok().into())
 }
 
-/// 906: where this broker's log is copied from, asked by its slaves. A slave says nothing of that.
-pub fn exchange_ha_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+/// 905, on control: a NameServer has another smallest id for the group. Whether this slave acts is asked of all of them, at once.
+pub fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    shard.escape.news.set();
+    Ok(Response::ok().into())
+}
+
+/// 906, on control: a master says where its log is copied from. A slave that may act is told so: Apache's master registers at no NameServer
+/// before its slaves follow it again.
+pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if shard.follows() {
+        let told = ExchangeHaInfo::decode(req.cmd)?;
+        if escape::may_act(shard) {
+            shard.control().registration.take_master(told.master_ha_address, told.master_address);
+        }
         return Ok(Response::ok().into());
     }
     let config = shard.config();

@@ -68,6 +68,10 @@ impl Key {
             broker_name: a.broker_name.clone(),
         }
     }
+    /// The UNIQ_KEY of the check point.
+    pub fn check_point_id(&self) -> String {
+        self.id(self.start_offset, CHECK_POINT_TAG)
+    }
     fn id(&self, offset: i64, tag: &str) -> String {
         let Key { topic, queue_id, group, pop_ms, broker_name, .. } = self;
         format!("{topic}@{queue_id}@{offset}@{group}@{pop_ms}@{broker_name}@{tag}")
@@ -98,7 +102,7 @@ impl Shard {
     /// # Errors
     /// A time that the timers do not hold, or a broker that stops.
     pub fn gather_check_point(&self, revive_queue: i32, c: &CheckPoint) -> Result<Gathered, BrokerError> {
-        let id = Key::of_check_point(c).id(c.start_offset, CHECK_POINT_TAG);
+        let id = Key::of_check_point(c).check_point_id();
         let deliver_ms = c.visible_ms().saturating_sub(LEAD_MS);
         self.gather_revive(revive_queue, CHECK_POINT_TAG, &id, deliver_ms, &fastjson::to_vec(c))
     }

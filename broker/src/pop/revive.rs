@@ -4,9 +4,12 @@
 //! A check point is ripe when every acknowledgement that was due by then is in the queue and read: the timers say how far they are. What is
 //! revived is acknowledged in the same group of records, so a start that reads the queue again revives it no second time. A kill has the timers
 //! repeat some records: check points that were settled shortly before the start are known by their keys.
+pub mod acting;
+
 use crate::control;
 use crate::delay;
 use crate::error::BrokerError;
+use crate::escape::{self, Item};
 use crate::handlers::offset::stopping;
 use crate::pop::log::{Entry, Key};
 use crate::pop::{REVIVE_GROUP, count};
@@ -49,11 +52,26 @@ pub async fn start(shard: &Rc<Shard>) {
 }
 
 /// A check point whose messages are not all settled.
-struct Open {
+pub struct Open {
     check_point: CheckPoint,
     key: Key,
     /// Messages that are not acknowledged.
     left: Vec<i64>,
+}
+
+impl Open {
+    /// Its name in the list of what an acting slave did.
+    pub fn item(&self) -> Item {
+        Item::Pop(self.key.check_point_id())
+    }
+
+    /// Where its messages are; `None` when nobody will pop them.
+    fn queue(&self, shard: &Shard) -> Option<QueueKey> {
+        let c = &self.check_point;
+        let known = shard.groups.borrow().get(&c.group).is_some();
+        let topic = shard.topic(&c.topic).filter(|_| known || !shard.config.borrow().pop_revive_needs_group)?;
+        Some(QueueKey { topic: topic.id, queue: u32::try_from(c.queue_id).ok()? })
+    }
 }
 
 /// What is known of one revive queue. Plain state; knows no files.
@@ -138,17 +156,22 @@ struct Follower {
     table: Table,
 }
 
-async fn run(shard: Rc<Shard>) {
-    let (name, queues) = {
-        let config = shard.config.borrow();
-        (names::revive_topic(&config.cluster_name), config.revive_queues)
+/// The queues of the revive topic.
+fn queue_keys(shard: &Shard) -> Vec<QueueKey> {
+    let config = shard.config();
+    let name = names::revive_topic(&config.cluster_name);
+    let Some(topic) = shard.topic(&name) else {
+        error!(name, "no revive topic: nothing popped comes back");
+        return Vec::new();
     };
-    let Some(topic) = shard.topic(&name) else { return error!(name, "no revive topic: nothing popped comes back") };
     // Of more queues before, too.
-    let queues = queues.max(topic.config.read_queue_nums.max(0) as u32);
-    let keys = (0..queues).map(|queue| QueueKey { topic: topic.id, queue });
+    let queues = config.revive_queues.max(topic.config.read_queue_nums.max(0) as u32);
+    (0..queues).map(|queue| QueueKey { topic: topic.id, queue }).collect()
+}
+
+async fn run(shard: Rc<Shard>) {
     let mut followers: Vec<Follower> = Vec::new();
-    for key in keys.filter(|key| shard.owner(*key) == shard.id) {
+    for key in queue_keys(&shard).into_iter().filter(|key| shard.owner(*key) == shard.id) {
         match Follower::start(&shard, key).await {
             Ok(follower) => followers.push(follower),
             Err(e) => {
@@ -319,13 +342,11 @@ impl Follower {
     /// Leaves copies of the messages that are left of a check point, and their acknowledgement, for the writer.
     async fn gather(&self, open: &Open) -> Result<Vec<Gathered>, BrokerError> {
         let (shard, c) = (&self.shard, &open.check_point);
-        let known = shard.groups.borrow().get(&c.group).is_some();
-        let Some(topic) = shard.topic(&c.topic).filter(|_| known || !shard.config.borrow().pop_revive_needs_group)
-        else {
-            return Ok(Vec::new()); // nobody will pop it
-        };
-        let Ok(queue) = u32::try_from(c.queue_id) else { return Ok(Vec::new()) };
-        let key = QueueKey { topic: topic.id, queue };
+        let Some(key) = open.queue(shard) else { return Ok(Vec::new()) };
+        let ack = || shard.gather_ack(self.queue, &open.key, &open.left, c.visible_ms());
+        if escape::was_done(shard, &open.item()) {
+            return Ok(vec![ack()?]);
+        }
         let left = open.left.clone();
         let entries = shard.run_on(shard.owner(key), move |owner| entries_at(owner, key, left)).await;
         let entries = entries.ok_or_else(stopping)??;
@@ -343,7 +364,7 @@ impl Follower {
                 Err(e) => return Err(e.into()),
             }
         }
-        gathered.push(shard.gather_ack(self.queue, &open.key, &open.left, c.visible_ms())?);
+        gathered.push(ack()?);
         Ok(gathered)
     }
 }
@@ -371,14 +392,17 @@ async fn entries_at(owner: Rc<Shard>, key: QueueKey, offsets: Vec<i64>) -> Resul
     Ok(found)
 }
 
-/// Where the group's retries of a topic go: one queue, made when missing, on stable storage and known to every shard when this returns. A
-/// message of a retry topic goes back there.
-async fn retry_topic(shard: &Rc<Shard>, topic: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
-    let v2 = shard.config.borrow().pop_retry_v2;
-    let name = match topic.starts_with(names::RETRY_PREFIX) {
+/// The name of the group's retry topic of a topic. A message of a retry topic goes back there.
+fn retry_name(shard: &Shard, topic: &str, group: &str) -> String {
+    match topic.starts_with(names::RETRY_PREFIX) {
         true => topic.to_owned(),
-        false => names::pop_retry_topic(group, topic, v2),
-    };
+        false => names::pop_retry_topic(group, topic, shard.config.borrow().pop_retry_v2),
+    }
+}
+
+/// Where the group's retries of a topic go: one queue, made when missing, on stable storage and known to every shard when this returns.
+async fn retry_topic(shard: &Rc<Shard>, topic: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
+    let name = retry_name(shard, topic, group);
     if let Some(topic) = shard.topic(&name) {
         return Ok(topic);
     }

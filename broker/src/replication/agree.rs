@@ -126,7 +126,7 @@ fn compare_ends(own: u64, there: Bounds) -> Result<(), Disagreement> {
 }
 
 /// The last record that this shard has dispatched, or that the checkpoint of the start names.
-async fn last_record(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
+pub async fn last_record(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let root = shard.config().store_root.clone();
     let noted = checkpoint::read(&shard.io, &root).await?.logics_phy;
     Ok(noted.max(shard.dispatch.last().0))

@@ -8,6 +8,7 @@ pub mod queues;
 pub mod requests_in;
 pub mod tail_cache;
 pub mod upkeep;
+mod walk;
 
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::control::Control;

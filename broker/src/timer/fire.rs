@@ -2,6 +2,7 @@
 use super::near::Waiting;
 use super::{count, follow, note_failure, note_skip, sleep, sleep_or, sweep};
 use crate::delay::{destination, run_all};
+use crate::escape::{self, Item};
 use crate::handlers::offset::stopping;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage};
@@ -124,7 +125,7 @@ fn counted(bytes: &[u8]) -> Option<&str> {
     property(prop::REAL_TOPIC).filter(|_| property(prop::TIMER_DEL_UNIQKEY).is_none())
 }
 
-/// Leaves the copy of a due message for the writer. `None`: it was taken back, or can never be delivered, and is done.
+/// Leaves the copy of a due message for the writer. `None`: it was taken back, a slave delivered it, or it can never be delivered.
 ///
 /// # Errors
 /// When another try may fare better.
@@ -137,6 +138,10 @@ fn gather(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> Res
     // A record that stands where another one stood must not be delivered for it.
     if let Err(why) = follow::times_of(&record, shard.timer.store().wheel.precision_ms()) {
         return give_up(why);
+    }
+    if escape::was_done(shard, &Item::Timer(record.queue_offset as u64)) {
+        shard.timer.near.borrow_mut().done(waiting.slot_ms, counted(bytes));
+        return Ok(None);
     }
     let gathered = if waiting.rolls {
         roll(shard, &record)

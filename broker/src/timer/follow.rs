@@ -3,6 +3,7 @@ use super::load;
 use super::near::Waiting;
 use super::put::Wish;
 use super::{count, fetch, note_failure, note_skip, sleep, sleep_or};
+use crate::config::BrokerConfig;
 use crate::delay::run_all;
 use crate::handlers::offset::stopping;
 use crate::shard::Shard;
@@ -113,6 +114,19 @@ fn slot_then(out_ms: i64, stored_ms: i64, window_ms: i64) -> i64 {
     slot_for(out_ms, stored_ms, stored_ms.saturating_add(LATE_MS), window_ms).0
 }
 
+/// Whether a master is done with a record, when it had enqueued those before a queue offset and all slots before a time were done.
+pub fn master_delivered(
+    config: &BrokerConfig,
+    (enqueued_to, done_ms): (i64, i64),
+    record: &Record<'_>,
+    times: &Times,
+) -> bool {
+    let slot = |ms| floor_ms(ms, config.timer_precision_ms);
+    let window_ms = config.timer_roll_window_slots.saturating_mul(config.timer_precision_ms);
+    record.queue_offset < enqueued_to
+        && slot_then(slot(times.out_ms), slot(record.store_timestamp_ms), window_ms) < done_ms
+}
+
 /// Some messages on their way to the wheel.
 struct Batch<'s> {
     shard: &'s Shard,
@@ -154,9 +168,7 @@ impl<'s> Batch<'s> {
         };
         let window_ms = self.shard.config.borrow().timer_roll_window_slots.saturating_mul(precision_ms);
         let out_ms = floor_ms(times.out_ms, precision_ms);
-        let (enqueued_to, done_ms) = timers.inherited.get();
-        let stored_ms = floor_ms(record.store_timestamp_ms, precision_ms);
-        if record.queue_offset < enqueued_to && slot_then(out_ms, stored_ms, window_ms) < done_ms {
+        if master_delivered(&self.shard.config.borrow(), timers.inherited.get(), &record, &times) {
             return; // delivered by the master whose slave this was
         }
         // Where the clock was set back and no sweep came since, slots before the read time are to be read again.

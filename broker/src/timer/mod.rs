@@ -11,6 +11,7 @@
 //! - a delay that cannot be represented is refused; there it is in the past and delivered at once (known fault D01);
 //! - what cannot be delivered is stepped over and counted, and what cannot be stored now is tried until it can be: neither holds up others;
 //! - a message that rolls says its very time in TIMER_DELIVER_MS.
+pub mod acting;
 mod counts;
 mod fire;
 mod follow;
@@ -287,6 +288,14 @@ pub async fn cut(io: &Io, files: &TimerFiles, opened: &Opened) -> Result<(), Sto
     files::cut(io, files, &persist::path(&files.root, CHECK_FILE), opened.end, queue_end).await
 }
 
+/// What a slave has kept of its master's progress.
+async fn copied_check(shard: &Shard) -> Result<TimerCheck, StoreError> {
+    match shard.timer.copied.get() {
+        true => Ok(shard.timer.saved.get()),
+        false => Ok(timer_check::read(&shard.io, &path(shard, CHECK_FILE)).await?.unwrap_or_default()),
+    }
+}
+
 /// A slave keeps how far its master's timers are, for the day when it leads: what they have delivered is not delivered again. Nothing where
 /// timers run here.
 pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
@@ -294,10 +303,7 @@ pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetri
     if timers.store.get().is_some() {
         return Ok(());
     }
-    let before = match timers.copied.get() {
-        true => timers.saved.get(),
-        false => timer_check::read(&shard.io, &path(shard, CHECK_FILE)).await?.unwrap_or_default(),
-    };
+    let before = copied_check(shard).await?;
     let next = TimerCheck {
         read_ms: theirs.read_ms,
         master_queue_offset: theirs.master_queue_offset,

@@ -2,6 +2,7 @@
 //! most tests need. Knows nothing of what the server is made of.
 #![allow(dead_code, unused_imports)] // each test binary uses its part
 mod client;
+pub mod halves;
 mod messages;
 mod pair;
 mod pop;

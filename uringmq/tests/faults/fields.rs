@@ -357,6 +357,7 @@ pub const BROKER: &[Request] = &[
     head(306, &[]),
     head(316, &[]),
     head(329, &[]),
+    head(905, &[]),
     head(906, &[]),
     head(907, &[]),
     head(908, &[must("masterFlushOffset", Long, "0")]),

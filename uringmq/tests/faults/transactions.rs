@@ -1,130 +1,16 @@
 //! Transactions: T01, T03, T04, and what a producer may rely on: all or nothing, once, across restarts and kill -9.
-use crate::common::{Client, Message, Pull, Server, props};
-use std::time::{SystemTime, UNIX_EPOCH};
-use uringmq_proto::command::OwnedCommand;
+use crate::common::halves::{
+    COMMIT, HALF, Half, ROLLBACK, end, end_ext, join, next_check, send_half, try_end, try_send_half,
+};
+use crate::common::{Client, Message, Pull, Server};
 
-const HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 const OP: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 const ASIDE: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
-const COMMIT: &str = "8";
-const ROLLBACK: &str = "12";
 /// Checks come soon, and three are enough.
 const QUICK: &str = "transactionTimeOut=500\ntransactionCheckInterval=300\ntransactionCheckMax=3\ntransactionOpBatchInterval=100\n\
                      flushConsumerOffsetInterval=1000";
 /// Nobody is asked while a test looks.
 const SLOW: &str = "transactionTimeOut=3600000\ntransactionOpBatchInterval=100";
-
-/// What a producer knows of its half: offsets in the half queue and the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Half {
-    offset: i64,
-    phy: i64,
-    key: String,
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
-}
-
-fn try_send_half(
-    client: &mut Client,
-    topic: &str,
-    queue: i32,
-    group: &str,
-    key: &str,
-    more: &[(&str, &str)],
-) -> OwnedCommand {
-    let mut pairs = vec![("UNIQ_KEY", key), ("TRAN_MSG", "true"), ("PGROUP", group), ("TAGS", "TagA")];
-    pairs.extend(more);
-    pairs.retain(|(_, value)| !value.is_empty());
-    let (queue, born, text) = (queue.to_string(), now_ms().to_string(), props(&pairs));
-    let ext = [
-        ("a", group),
-        ("b", topic),
-        ("c", "TBW102"),
-        ("d", "4"),
-        ("e", queue.as_str()),
-        ("f", "4"), // as Java: prepared
-        ("g", born.as_str()),
-        ("h", "7"),
-        ("i", text.as_str()),
-        ("j", "0"),
-        ("k", "false"),
-        ("m", "false"),
-    ];
-    client.call(310, &ext, key.as_bytes())
-}
-
-/// The body is the key.
-fn send_half(client: &mut Client, topic: &str, queue: i32, group: &str, key: &str, more: &[(&str, &str)]) -> Half {
-    let answer = try_send_half(client, topic, queue, group, key, more);
-    assert_eq!(answer.code, 0, "{key}: {:?}", answer.remark);
-    assert_eq!(answer.get("queueId"), Some(queue.to_string().as_str()), "the queue that was asked for");
-    assert_eq!(answer.get("transactionId"), Some(key));
-    let id = answer.get("msgId").expect("an offset id");
-    Half {
-        offset: answer.get("queueOffset").and_then(|text| text.parse().ok()).expect("an offset"),
-        phy: i64::from_str_radix(&id[16..], 16).expect("the log offset"),
-        key: key.to_owned(),
-    }
-}
-
-fn end_ext<'a>(
-    group: &'a str,
-    half: &'a Half,
-    how: &'a str,
-    from_check: &'a str,
-    numbers: &'a [String; 2],
-) -> Vec<(&'a str, &'a str)> {
-    vec![
-        ("producerGroup", group),
-        ("tranStateTableOffset", &numbers[0]),
-        ("commitLogOffset", &numbers[1]),
-        ("commitOrRollback", how),
-        ("fromTransactionCheck", from_check),
-        ("msgId", &half.key),
-        ("transactionId", &half.key),
-    ]
-}
-
-fn try_end(client: &mut Client, group: &str, half: &Half, how: &str, from_check: bool) -> OwnedCommand {
-    let numbers = [half.offset.to_string(), half.phy.to_string()];
-    client.call(37, &end_ext(group, half, how, if from_check { "true" } else { "false" }, &numbers), b"")
-}
-
-fn end(client: &mut Client, group: &str, half: &Half, how: &str) {
-    let answer = try_end(client, group, half, how, false);
-    assert_eq!(answer.code, 0, "{half:?}: {:?}", answer.remark);
-}
-
-fn join(client: &mut Client, group: &str) {
-    let body = format!(
-        "{{\"clientID\":\"producer-of-{group}\",\"producerDataSet\":[{{\"groupName\":\"{group}\"}}],\"consumerDataSet\":[]}}"
-    );
-    client.ok(34, &[], body.as_bytes());
-}
-
-/// The next check that reaches this producer: the half it is about, as its newest copy, and the message in it.
-fn next_check(client: &mut Client) -> (Half, Message) {
-    loop {
-        let got = client.receive().expect("a check");
-        if got.code != 39 || got.flag & 1 != 0 {
-            continue;
-        }
-        assert_eq!((got.flag & 2, got.get("topic"), got.get("bname").is_some()), (2, Some(HALF), true), "{got:?}");
-        let number = |key| got.get(key).and_then(|text| text.parse().ok()).expect("a number");
-        let half = Half {
-            offset: number("tranStateTableOffset"),
-            phy: number("commitLogOffset"),
-            key: got.get("msgId").expect("the unique key").to_owned(),
-        };
-        let message = Message::all(&got.body).remove(0);
-        assert_eq!(got.get("transactionId"), Some(half.key.as_str()));
-        assert!(got.get("offsetMsgId").is_some_and(|id| id.ends_with(&format!("{:016X}", half.phy))));
-        assert_eq!((message.queue_offset, message.phy_offset), (half.offset, half.phy));
-        return (half, message);
-    }
-}
 
 /// Reads checks until `key` was asked for `times` times; all keys in the order of asking.
 fn checks_until(client: &mut Client, key: &str, times: usize) -> Vec<String> {

@@ -580,3 +580,39 @@ fn a_slave_has_batch_queues_and_light_queues() {
         pair.slave.start();
     }
 }
+
+#[test]
+fn a_reader_that_is_far_behind_is_sent_to_the_slave_that_its_group_names() {
+    let mut pair = Pair::new("replication-suggestion", "", "slaveReadEnable=true");
+    pair.master.start();
+    let mut client = pair.master.client();
+    client.create_topic(TOPIC, 1);
+    client.sent(TOPIC, 0, "", b"to be read");
+    client.pull_all(TOPIC, 0, 0, 1);
+    client.ok(200, &[], br#"{"groupName":"slow","whichBrokerWhenConsumeSlowly":2}"#);
+    // With a share of 0 every message counts as far behind.
+    for (share, slave_reads, broker) in [(40, true, "0"), (0, true, "2"), (0, false, "0")] {
+        let settings = format!("accessMessageInMemoryMaxRatio={share}\nslaveReadEnable={slave_reads}");
+        client.ok(25, &[], settings.as_bytes());
+        until(&settings, || {
+            let asked = client.ask_pull(&Pull { group: "slow", ..Pull::at(TOPIC, 0, 0) });
+            let answer = client.answer_to(asked);
+            (answer.code == 0 && answer.get("suggestWhichBrokerId") == Some(broker)).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_slave_that_may_act_follows_a_master_that_only_itself_names() {
+    let mut pair = Pair::new("replication-told", "enableSlaveActingMaster=true", WAITING);
+    pair.master.set("namesrvAddr=", "#namesrvAddr=");
+    pair.master.start();
+    pair.slave.start();
+    let mut client = pair.master.client();
+    let said = client.ok(906, &[], b"");
+    let fields = ["masterHaAddress", "masterAddress", "masterFlushOffset"];
+    pair.slave.client().ok(906, &fields.map(|field| (field, said.get(field).expect(field))), b"");
+    client.create_topic(TOPIC, 1);
+    client.sent(TOPIC, 0, "", b"copied");
+    assert_eq!(pulled(&pair.slave, 0, 0, 1)[0].body, b"copied");
+}

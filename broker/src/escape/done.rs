@@ -1,0 +1,110 @@
+//! What an acting slave has brought to other masters, item by item. A place in a queue would not do: what the slave cannot send, or does
+//! not have, must stay its master's without holding up the rest. Plain state; knows no files.
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The list as text stays about within this, so that it fits one frame.
+pub const BYTES_MAX: usize = 4 << 20;
+/// Text of one word of [`Offsets`], at most: two numbers and their punctuation.
+const WORD_BYTES: usize = 42;
+
+/// One thing that is to be done once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// By its offset in the timer queue.
+    Timer(u64),
+    /// By its offset in the half queue.
+    Half(u64),
+    /// A check point by its unique key: it stands in the timer queue first, and in a revive queue later.
+    Pop(String),
+}
+
+/// Queue offsets as bits, 64 to a word.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Offsets(BTreeMap<u64, u64>);
+
+impl Offsets {
+    fn has(&self, offset: u64) -> bool {
+        self.0.get(&(offset / 64)).is_some_and(|word| word >> (offset % 64) & 1 == 1)
+    }
+
+    fn add(&mut self, offset: u64) {
+        *self.0.entry(offset / 64).or_default() |= 1 << (offset % 64);
+    }
+
+    fn merge(&mut self, other: Offsets) {
+        other.0.into_iter().for_each(|(index, word)| *self.0.entry(index).or_default() |= word);
+    }
+}
+
+/// A set of items.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Done {
+    timers: Offsets,
+    halves: Offsets,
+    pops: BTreeSet<String>,
+    /// Text of the keys that were added, as against read.
+    #[serde(skip)]
+    pop_bytes: usize,
+}
+
+impl Done {
+    pub fn has(&self, item: &Item) -> bool {
+        match item {
+            Item::Timer(offset) => self.timers.has(*offset),
+            Item::Half(offset) => self.halves.has(*offset),
+            Item::Pop(key) => self.pops.contains(key),
+        }
+    }
+
+    pub fn add(&mut self, item: Item) {
+        match item {
+            Item::Timer(offset) => self.timers.add(offset),
+            Item::Half(offset) => self.halves.add(offset),
+            Item::Pop(key) => {
+                self.pop_bytes += key.len() + 3;
+                self.pops.insert(key);
+            }
+        }
+    }
+
+    pub fn merge(&mut self, other: Done) {
+        self.timers.merge(other.timers);
+        self.halves.merge(other.halves);
+        other.pops.into_iter().for_each(|key| self.add(Item::Pop(key)));
+    }
+
+    /// Whether it has reached [`BYTES_MAX`].
+    pub fn is_full(&self) -> bool {
+        (self.timers.0.len() + self.halves.0.len()) * WORD_BYTES + self.pop_bytes >= BYTES_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_lists_together_have_what_each_had_and_no_neighbour() {
+        let items = [Item::Timer(0), Item::Timer(63), Item::Timer(64), Item::Half(1), Item::Pop("k".into())];
+        let (mut own, mut told) = (Done::default(), Done::default());
+        own.add(items[0].clone());
+        items[1..].iter().for_each(|item| told.add(item.clone()));
+        own.merge(serde_json::from_slice(&serde_json::to_vec(&told).unwrap()).unwrap());
+        assert!(items.iter().all(|item| own.has(item)));
+        for item in [Item::Timer(1), Item::Timer(127), Item::Half(0), Item::Pop("l".into())] {
+            assert!(!own.has(&item), "{item:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_list_is_no_longer_than_its_limit() {
+        let (mut done, mut offset) = (Done::default(), u64::MAX);
+        while !done.is_full() {
+            done.add(Item::Timer(offset));
+            done.add(Item::Pop(offset.to_string()));
+            offset -= 64;
+        }
+        assert!((BYTES_MAX / 2..=BYTES_MAX).contains(&serde_json::to_vec(&done).unwrap().len()));
+    }
+}
