@@ -155,7 +155,8 @@ fn copied(group: &Group) {
     let mut client = group.leader.client();
     client.create_topic("last", 1);
     client.sent("last", 0, "", b"behind all others");
-    client.commit("reader", "last", 0, 1);
+    client.ok(200, &[], br#"{"groupName":"reader"}"#);
+    assert_eq!(client.commit("reader", "last", 0, 1).code, 0);
     until("the tables", || (group.slave.client().committed("reader", "last", 0) == Some(1)).then_some(()));
 }
 
