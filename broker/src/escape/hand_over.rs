@@ -154,7 +154,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
             Err(why) => warn!(addr, why, "a slave does not say what it did; that may come again"),
         }
     }
-    shard.run_on_all(move |s| future::ready(s.escape.done.borrow_mut().clone_from(&done))).await;
+    shard.run_on_all(move |s| future::ready(s.escape.done.replace(done.clone()))).await;
     Ok(levels)
 }
 
