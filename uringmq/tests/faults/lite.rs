@@ -228,7 +228,7 @@ fn clients_that_share_lite_topics_get_each_message_once_and_in_order() {
 fn idle_lite_topics_expire_and_begin_anew() {
     for shards in [1, 2, 4] {
         let settings = format!("{SETTINGS}\nshards={shards}\nminLiteTTl=0\nliteTtlCheckInterval=20");
-        let mut server = clock::start(&format!("lite-expiry-{shards}"), &settings);
+        let (mut server, clock) = clock::start(&format!("lite-expiry-{shards}"), &settings);
         let mut client = prepare(&server);
         client.create_topic_with("Lasting", "1", "+message.type=LITE");
         client.sent("Lasting", 0, &of_lite("a"), b"stays");
@@ -236,9 +236,9 @@ fn idle_lite_topics_expire_and_begin_anew() {
         send(&mut client, LITES, 0);
         consume(&mut client, &["a0", "b0", "c0", "d0"]);
         send(&mut client, "a", 1);
-        clock::set(&server, 300);
+        clock.set(300).expect("set");
         send(&mut client, "d", 1);
-        clock::set(&server, 660);
+        clock.set(660).expect("set");
         wait_for_count(&mut client, "currentLmqNum", 2);
         send(&mut client, "a", 0);
         consume(&mut client, &["a0", "d1"]);
@@ -253,13 +253,14 @@ fn idle_lite_topics_expire_and_begin_anew() {
 
 #[test]
 fn a_silent_client_is_forgotten() {
-    let server = clock::start("lite-silent", &format!("{SETTINGS}\nshards=2\nliteSubscriptionCheckInterval=20"));
+    let (server, clock) =
+        clock::start("lite-silent", &format!("{SETTINGS}\nshards=2\nliteSubscriptionCheckInterval=20"));
     let mut client = prepare(&server);
     subscribe(&mut client, ME, "a");
     subscribe(&mut client, OTHER, "a,b");
-    clock::set(&server, 100);
+    clock.set(100).expect("set");
     pop(&mut client, ME, "0");
-    clock::set(&server, 200);
+    clock.set(200).expect("set");
     wait_for_count(&mut client, "liteSubscriptionCount", 1);
 }
 
