@@ -82,7 +82,7 @@ enum What {
     /// Every combination of some configuration keys' values, by throughput and latency
     Sweep(sweep::SweepArgs),
     /// Apache's broker and ours in turn on this machine, as a Markdown table
-    Compare(compare::CompareArgs),
+    Compare(Box<compare::CompareArgs>),
 }
 
 /// Where to and over how many connections.
@@ -155,7 +155,7 @@ pub fn main(args: BenchArgs) -> i32 {
         What::Cluster(args) => cluster::main(args),
         What::Null(args) => null::main(args),
         What::Sweep(args) => sweep::main(args),
-        What::Compare(args) => compare::main(args),
+        What::Compare(args) => compare::main(*args),
     };
     match outcome {
         Ok(()) => 0,
