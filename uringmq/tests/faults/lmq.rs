@@ -65,8 +65,8 @@ fn survives(clean: bool, shards: usize) {
             false => {
                 let table = server.store().join("config/lmqConsumerOffset.json");
                 let begun = Instant::now();
-                let saved =
-                    |text: String| text.contains(&format!("\"%LMQ%a@%LMQ%g\":{at}")) && text.contains("offsetTable");
+                let rows = [format!("\"%LMQ%a@%LMQ%g\":{at}"), format!("\"T@%LMQ%g\":{{1:{at}")];
+                let saved = |text: String| rows.iter().all(|row| text.contains(row));
                 while !std::fs::read_to_string(&table).is_ok_and(|text| saved(text.split_whitespace().collect())) {
                     assert!(begun.elapsed() < PATIENCE, "{} has not {at}", table.display());
                     std::thread::yield_now();
