@@ -252,6 +252,23 @@ fn idle_lite_topics_expire_and_begin_anew() {
 }
 
 #[test]
+fn a_send_that_meets_the_expiry_is_not_lost() {
+    for shards in [1, 4] {
+        let settings = format!("{SETTINGS}\nshards={shards}\nminLiteTTl=0\nliteTtlCheckInterval=1");
+        let server = clock::start(&format!("lite-race-{shards}"), &settings);
+        prepare(&server);
+        for round in 0..20 {
+            clock::set(&server, round * 660);
+            let mut client = server.client();
+            let bodies = ["a", "b", "c", "d"].map(|lite| format!("{lite}{round}"));
+            bodies.iter().for_each(|body| _ = client.sent("P", 0, &of_lite(&body[..1]), body.as_bytes()));
+            subscribe(&mut client, ME, LITES);
+            consume(&mut client, &bodies.each_ref().map(String::as_str));
+        }
+    }
+}
+
+#[test]
 fn a_silent_client_is_forgotten() {
     let server = clock::start("lite-silent", &format!("{SETTINGS}\nshards=2\nliteSubscriptionCheckInterval=20"));
     let mut client = prepare(&server);
