@@ -35,6 +35,8 @@ const PAUSE_MS: i64 = 50;
 const BLOCKED_MS_MAX: i64 = 60_000;
 /// No further queue is asked for an answer of this size: each may add a largest message, and a frame has 16 MiB.
 const BODY_BYTES_ENOUGH: usize = 1 << 20;
+/// A pop keeps its request while it waits.
+const REQUEST_BYTES_MAX: usize = 8192;
 
 type ByClient = HashMap<String, Vec<Rc<Event>>>;
 
@@ -93,6 +95,12 @@ struct Given {
 pub async fn pop_lite_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PopLiteMessage::decode(req.cmd)?;
     let refused = |e| responses::of_error(&e).with("popTime", 0).with("invisibleTime", 0).with("reviveQid", 0);
+    if req.frame.len() > REQUEST_BYTES_MAX {
+        return Ok(refused(super::invalid(format!(
+            "the request has {} bytes, limit {REQUEST_BYTES_MAX}",
+            req.frame.len()
+        ))));
+    }
     Ok(poll(shard, req.origin, &h).await.unwrap_or_else(refused))
 }
 

@@ -14,8 +14,11 @@ use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{Response, Value};
 use uringmq_proto::names;
 use uringmq_remoting::ConnId;
+use uringmq_remoting::turn::yield_to_io;
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
+/// Of one request, which others wait behind.
+const CHANGES_MAX: usize = 1024;
 
 type Queues = BTreeSet<Arc<str>>;
 
@@ -25,8 +28,15 @@ pub async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     if changes.subscription_set.is_empty() {
         return Err(BrokerError::refused(code::ILLEGAL_OPERATION, "the request body has no subscriptionSet"));
     }
+    if changes.subscription_set.len() > CHANGES_MAX {
+        return Err(invalid(format!(
+            "subscriptionSet has {} changes, limit {CHANGES_MAX}",
+            changes.subscription_set.len()
+        )));
+    }
     let _turn = shard.lite.subscribing.take().await;
     for change in &changes.subscription_set {
+        yield_to_io().await; // each goes through all groups
         if [&change.client_id, &change.group, &change.topic].iter().any(|name| name.trim().is_empty()) {
             continue;
         }

@@ -262,6 +262,8 @@ impl Shard {
             Msg::Respond(answer) => self.respond(answer.0, answer.1),
             Msg::Retry(f) => self.on_retry(*f),
             Msg::Topics(t) => {
+                // Control has the newest already: by an older one, what was made since would count as deleted.
+                let t = if self.control.is_some() { self.topics.borrow().clone() } else { t };
                 let gone = self.queues.drop_deleted(&t);
                 let rebuild = self.follows() && self.queues.drop_changed(&t);
                 self.offsets.drop_deleted(&t);

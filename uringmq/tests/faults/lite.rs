@@ -340,6 +340,11 @@ fn names_and_numbers_that_cannot_be_are_refused() {
     refused(&client.call(200_071, &[], before_all.as_bytes()), 29, "offsetOption");
     refused(&client.call(200_070, &lite::pop_ext(ME, "0", "1", "0"), b""), 29, "maxMsgNum");
     refused(&client.call(200_070, &lite::pop_ext(ME, "1", "-1", "0"), b""), 29, "invisibleTime");
+    refused(&client.call(200_070, &lite::pop_ext(ME, "1", "1", HELD), &[0; 8192]), 29, "limit 8192");
+    let many: Vec<Value> = (0..1025)
+        .map(|n| json!({"action": "COMPLETE_ADD", "clientId": n.to_string(), "group": "g", "topic": "P"}))
+        .collect();
+    refused(&client.call(200_071, &[], json!({"subscriptionSet": many}).to_string().as_bytes()), 29, "limit 1024");
     send(&mut client, &longest, 0);
     let mut client = restart(&mut server, true);
     subscribe(&mut client, ME, &longest);
@@ -347,4 +352,16 @@ fn names_and_numbers_that_cannot_be_are_refused() {
     let popped = client.call(200_070, &lite::pop_ext(ME, "1", &never, &never), b"");
     assert_eq!(ack(&mut client, &popped), [format!("{longest}0")]);
     server.check_healthy("odd lite topics");
+}
+
+#[test]
+fn each_change_of_a_request_keeps_its_offset() {
+    let (_server, mut client) = start("two-changes", 1, "");
+    let changes = ["a", "b"].map(|name| {
+        let body: Value = serde_json::from_str(&lite::change(ME, "PARTIAL_ADD", name, Some("OFFSET:1"))).expect("JSON");
+        body["subscriptionSet"][0].clone()
+    });
+    client.ok(200_071, &[], json!({"subscriptionSet": changes}).to_string().as_bytes());
+    (0..3).for_each(|offset| send(&mut client, "a,b", offset));
+    consume(&mut client, &["a1", "a2", "b1", "b2"]);
 }
