@@ -32,18 +32,17 @@ async fn write<I: Io>(io: &I, root: &Path, deleted: &Deleted) -> Result<(), Stor
     json_table::save(io, &path(root), &serde_json::to_vec(deleted).expect("strings and numbers")).await
 }
 
-/// The records of these topics before `below`, which must be durable, are in no queue any more. The log begins at `log_min`. One call at a
+/// The records of each topic before its position, which must be durable, are in no queue any more. The log begins at `log_min`. One call at a
 /// time.
 pub async fn note<'a, I: Io>(
     io: &I,
     root: &Path,
-    topics: impl IntoIterator<Item = &'a str>,
-    below: PhyOffset,
+    topics: impl IntoIterator<Item = (&'a str, PhyOffset)>,
     log_min: PhyOffset,
 ) -> Result<(), StoreError> {
     let mut deleted = read(io, root).await?;
     deleted.retain(|_, at| *at > log_min.0);
-    deleted.extend(topics.into_iter().map(|topic| (topic.to_owned(), below.0)));
+    deleted.extend(topics.into_iter().map(|(topic, below)| (topic.to_owned(), below.0)));
     write(io, root, &deleted).await
 }
 

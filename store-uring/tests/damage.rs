@@ -569,7 +569,7 @@ fn a_deleted_queue_stays_away_and_its_next_life_begins_at_0() {
                 store.sync().await.unwrap();
                 if deleted {
                     let (end, min) = (store.log.written(), store.opened.min);
-                    deleted_topics::note(&io, Path::new("/s"), ["B"], end, min).await.unwrap();
+                    deleted_topics::note(&io, Path::new("/s"), [("B", end)], min).await.unwrap();
                     store.forget("B", 1);
                     for n in 0..remade {
                         store.put("B", 1, &[body("B", 1, n)], true).await.unwrap();
@@ -603,7 +603,7 @@ fn positions_of_deleted_topics_never_lie_behind_the_end() {
         let mut store = Store::open(io.clone(), config()).await.unwrap();
         store.put("A", 0, &[body("A", 0, 0)], true).await.unwrap();
         let (end, min) = (store.log.written(), store.opened.min);
-        deleted_topics::note(&io, Path::new("/s"), ["B"], end + 5000, min).await.unwrap();
+        deleted_topics::note(&io, Path::new("/s"), [("B", end + 5000)], min).await.unwrap();
         let mut store = Store::open(io.after_kill(), config()).await.unwrap();
         store.put("B", 1, &[body("B", 1, 0)], true).await.unwrap();
         let store = Store::open(store.io.after_crash(), config()).await.unwrap();

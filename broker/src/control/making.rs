@@ -70,7 +70,7 @@ impl Deletions {
 
 /// Sees the deletion of topics that are out of the table and published so to its end: on return no shard holds a queue, a waiting pull or
 /// an offset of them, and what changed is on stable storage. What is stored under their names from then on is of their next lives, and so
-/// is, on a slave, what was already stored at `next_lives`.
+/// is, on a slave, what was already stored at a topic's `next_life`.
 ///
 /// # Errors
 /// When the table cannot be saved.
@@ -79,7 +79,7 @@ pub async fn bury(
     deleting: Deleting,
     gone: &[Arc<str>],
     change: Option<Change>,
-    next_lives: Option<PhyOffset>,
+    next_life: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), BrokerError> {
     // Jobs come after the table that was pushed before them; on this shard only if they go by its lane, too.
     let (taken, told) = flume::bounded(1);
@@ -92,7 +92,7 @@ pub async fn bury(
     if let Err(e) = persist::save_offsets(shard).await {
         warn!(error = %e, "the offsets of deleted topics are still in the file");
     }
-    if let Err(e) = note(shard, gone, next_lives).await {
+    if let Err(e) = note(shard, gone, next_life).await {
         warn!(error = %e, "a restart after a kill may build the queues of deleted topics again");
     }
     drop(deleting);
@@ -100,12 +100,15 @@ pub async fn bury(
 }
 
 /// So that no restart builds the queues again from the log, or takes its old records for those of a topic made anew.
-async fn note(shard: &Rc<Shard>, topics: &[Arc<str>], next_lives: Option<PhyOffset>) -> Result<(), StoreError> {
+async fn note(
+    shard: &Rc<Shard>,
+    topics: &[Arc<str>],
+    next_life: impl Fn(&str) -> Option<PhyOffset>,
+) -> Result<(), StoreError> {
     upkeep::write_checkpoint(shard).await?; // syncs the log
     let _turn = shard.control().deleted_turn.take().await;
-    let below = next_lives.unwrap_or_else(|| shard.marks.durable());
-    let names = topics.iter().map(|topic| &**topic);
-    deleted_topics::note(&shard.io, &shard.config().store_root, names, below, shard.marks.min()).await
+    let names = topics.iter().map(|topic| (&**topic, next_life(topic).unwrap_or_else(|| shard.marks.durable())));
+    deleted_topics::note(&shard.io, &shard.config().store_root, names, shard.marks.min()).await
 }
 
 impl Drop for Deleting {

@@ -123,7 +123,7 @@ pub async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<R
     if !gone.is_empty() {
         info!(topics = ?gone, "queues of unknown topics are removed");
         control.publish_topics(shard);
-        making::bury(shard, deleting, &gone, None, None).await?;
+        making::bury(shard, deleting, &gone, None, |_| None).await?;
     }
     Ok(Response::ok())
 }

@@ -87,7 +87,7 @@ pub async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         control.mappings_changed(shard).await?;
     }
     let change = control.topics_deleted(shard);
-    making::bury(shard, deleting, &gone, Some(change), None).await?;
+    making::bury(shard, deleting, &gone, Some(change), |_| None).await?;
     Ok(Response::ok())
 }
 

@@ -50,22 +50,31 @@ pub fn admit(shard: &Shard, queue: &Topic) -> bool {
     names::lite_parts(&queue.name).is_none() || shard.lite.sends.admit(queue.id, shard.now_ms())
 }
 
-/// On a slave's shard 0: a lite topic's next life begins at `at`, so it has expired at the master.
-pub async fn follow(shard: Rc<Shard>, queue: Arc<str>, at: PhyOffset) {
-    // A shard that reads the log goes by names, and would put old records into the new queue.
-    let readable = shard.marks.readable();
-    let dispatched = move |s: Rc<Shard>| async move {
-        while s.dispatch.at() < readable && !s.doors.is_closed() {
-            s.sleep(Duration::from_millis(1)).await;
-        }
+/// Lite topics that expired at the master, and where in the log their next lives begin.
+pub type Lives = HashMap<Arc<str>, PhyOffset>;
+
+/// Whether the record at `phy` is of a life of this queue that is over.
+pub fn is_former(lives: &Lives, queue: &str, phy: PhyOffset) -> bool {
+    lives.get(queue).is_some_and(|begins| phy < *begins)
+}
+
+/// On a slave's shard 0: ends the former lives.
+pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
+    let told = lives.clone();
+    let note = move |s: Rc<Shard>| {
+        let mut lives = s.lite.lives.borrow_mut();
+        lives.retain(|_, begins| *begins > s.marks.min());
+        lives.extend(told.clone());
+        std::future::ready(())
     };
-    shard.run_on_all(dispatched).await;
+    shard.run_on_all(note).await;
     let control = shard.control();
     control.deletions.over().await;
     let deleting = control.deletions.begin();
-    control.topics.borrow_mut().delete([&*queue], shard.now_ms());
-    control.publish_topics(&shard);
-    if let Err(e) = making::bury(&shard, deleting, &[queue], None, Some(at)).await {
+    let gone: Vec<Arc<str>> = lives.keys().cloned().collect();
+    control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
+    control.publish_topics(shard);
+    if let Err(e) = making::bury(shard, deleting, &gone, None, |queue| lives.get(queue).copied()).await {
         warn!(error = %e, "a lite topic that expired at the master is not gone here");
     }
 }
@@ -100,7 +109,9 @@ async fn expire_periodically(shard: Rc<Shard>) {
 async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.control();
     let (begun_ms, next_lives) = (shard.now_ms(), shard.follows().then(|| shard.dispatch.at()));
-    let mut idle = find_idle(shard, begun_ms).await?;
+    // A slave knows nothing of what its master stored after the last record here.
+    let known_ms = if shard.follows() { begun_ms.min(shard.dispatch.last().1) } else { begun_ms };
+    let mut idle = find_idle(shard, known_ms).await?;
     let deleting = (!idle.is_empty()).then(|| control.deletions.begin());
     let used = close_all(shard, idle.iter().map(|queue| queue.id).collect(), begun_ms).await?;
     let Some(deleting) = deleting else { return Ok(()) };
@@ -110,7 +121,7 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     control.publish_topics(shard);
     close_all(shard, HashSet::new(), begun_ms).await?;
     if !gone.is_empty() {
-        making::bury(shard, deleting, &gone, None, next_lives).await?;
+        making::bury(shard, deleting, &gone, None, |_| next_lives).await?;
         info!(count = gone.len(), "lite topics expired");
     }
     Ok(())

@@ -37,6 +37,8 @@ pub struct Lite {
     subscribing: Turn,
     /// Keeps this shard's sends and expiry apart.
     pub sends: expiry::Sends,
+    /// On a slave: a shard that reads the log goes by names, and must not put old records into a new queue.
+    pub lives: RefCell<expiry::Lives>,
 }
 
 /// On a queue's owner: if it is a lite topic's, its subscribers are to look at it. One notice of a queue is on its way at most.

@@ -1,5 +1,6 @@
 //! What a slave has received of its master's log, cut into pieces of whole records. Each record is read once, as it arrives and is still
 //! in the processor's cache: that checks it and gives its entries. Used by the follower; knows neither socket nor disk.
+use crate::lite::expiry::{self, Lives};
 use crate::shard::dispatch::entry_of;
 use crate::writer::committed::Entry;
 use std::collections::BTreeMap;
@@ -25,17 +26,17 @@ pub struct Needs {
     /// Topics to adopt: how many queues at least, and of which kind.
     pub topics: BTreeMap<String, (u32, Form)>,
     /// Those of them that are lite topics whose former life is over, and where the newest begins.
-    pub lives: BTreeMap<String, PhyOffset>,
+    pub lives: Lives,
 }
 
 impl Needs {
-    fn note(&mut self, d: &Dispatch<'_>, known: bool) {
+    fn note(&mut self, d: &Dispatch<'_>, known: Option<Known>) {
         let first = d.queue_offset == 0 && names::lite_parts(d.topic).is_some();
-        if !d.queued || (known && !first) {
+        if !d.queued || (known.is_some_and(|known| known.stays) && !first) {
             return;
         }
-        if first && (known || self.topics.contains_key(d.topic)) {
-            self.lives.insert(d.topic.to_owned(), d.phy);
+        if first && (known.is_some() || self.topics.contains_key(d.topic)) {
+            self.lives.insert(d.topic.into(), d.phy);
         }
         let (queues, form) = self.topics.entry(d.topic.to_owned()).or_default();
         *queues = (*queues).max(d.queue.saturating_add(1));
@@ -46,9 +47,17 @@ impl Needs {
     }
 }
 
+/// A topic that this broker has.
+#[derive(Clone, Copy)]
+pub struct Known {
+    pub id: TopicId,
+    /// False when it may expire just now.
+    pub stays: bool,
+}
+
 /// What records are read by.
 pub struct Rules<'a> {
-    pub topic_id: &'a dyn Fn(&str) -> Option<TopicId>,
+    pub topic: &'a dyn Fn(&str) -> Option<Known>,
     pub delay_levels_ms: &'a [u64],
     pub light_queues: bool,
     pub segment_bytes: u64,
@@ -84,13 +93,13 @@ impl Received {
             let hash_from = hashes.len();
             record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| hashes.push(hash));
             let mut enter = |d: Dispatch<'_>, hash_count: usize| {
-                let topic = (rules.topic_id)(d.topic);
+                let topic = (rules.topic)(d.topic);
                 match rules.met {
-                    None => needs.note(&d, topic.is_some()),
-                    Some(met) if met.lives.get(d.topic).is_some_and(|at| d.phy < *at) => return,
+                    None => needs.note(&d, topic),
+                    Some(met) if expiry::is_former(&met.lives, d.topic, d.phy) => return,
                     Some(_) => {}
                 }
-                entries.extend(topic.map(|topic| entry_of(&d, topic, hash_from as u32, hash_count as u16)));
+                entries.extend(topic.map(|topic| entry_of(&d, topic.id, hash_from as u32, hash_count as u16)));
             };
             enter(d, hashes.len() - hash_from);
             if rules.light_queues {
@@ -140,7 +149,7 @@ mod tests {
 
     const SEGMENT_BYTES: usize = 256;
     const RULES: Rules<'static> = Rules {
-        topic_id: &|name| (name == "t").then_some(TopicId(7)),
+        topic: &|name| (name == "t").then_some(Known { id: TopicId(7), stays: true }),
         delay_levels_ms: &[],
         light_queues: false,
         segment_bytes: SEGMENT_BYTES as u64,
@@ -198,6 +207,16 @@ mod tests {
         assert!(received.check(200, &Rules { met: Some(&needs), ..RULES }).unwrap().topics.is_empty());
         let piece = received.take(200, Vec::new);
         assert_eq!((piece.bytes.len(), piece.entries.len()), (200, 1));
+    }
+
+    #[test]
+    fn offset_0_ends_a_lite_topics_life_also_while_it_may_expire_here() {
+        const QUEUE: &str = "%LMQ%$P$a";
+        for (stays, ends) in [(Some(true), true), (Some(false), true), (None, false)] {
+            let topic = |_: &str| stays.map(|stays| Known { id: TopicId(7), stays });
+            let needs = received(log(&[QUEUE])).check(108, &Rules { topic: &topic, ..RULES }).unwrap();
+            assert_eq!((needs.topics.contains_key(QUEUE), needs.lives.contains_key(QUEUE)), (true, ends));
+        }
     }
 
     #[test]

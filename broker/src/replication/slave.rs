@@ -12,7 +12,7 @@ use crate::registration::resolve::resolve;
 use crate::replication::agree::{self, Disagreement};
 use crate::replication::link::Link;
 use crate::replication::master::Rate;
-use crate::replication::piece::{Needs, Received, Rules};
+use crate::replication::piece::{Known, Needs, Received, Rules};
 use crate::replication::sync_set::Switch;
 use crate::replication::truncate;
 use crate::replication::{epoch_file, tables};
@@ -154,9 +154,7 @@ struct Intake {
     /// Where this log ends, as reported last.
     end: Cell<u64>,
     filled: Event,
-    /// The writer has taken a piece, or is done with it.
     emptied: Event,
-    writing: Cell<bool>,
     last_report: Cell<Instant>,
     /// Controller mode: epochs that frames brought and the file lacks; and the newest confirm offset.
     begun: RefCell<Vec<Epoch>>,
@@ -172,7 +170,6 @@ impl Intake {
             end: Cell::new(end),
             filled: Event::default(),
             emptied: Event::default(),
-            writing: Cell::new(false),
             last_report: Cell::new(Instant::now()),
             begun: RefCell::default(),
             confirm: Cell::new(0),
@@ -337,9 +334,7 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     let check = |met: Option<&Needs>| {
         let (config, topics) = (shard.config.borrow(), shard.topics.borrow());
         let rules = Rules {
-            topic_id: &|name| {
-                topics.stored(name).filter(|topic| expiry::admit(shard, topic) || met.is_some()).map(|topic| topic.id)
-            },
+            topic: &|name| topics.stored(name).map(|topic| Known { id: topic.id, stays: expiry::admit(shard, topic) }),
             delay_levels_ms: shard.appends.delay_levels_ms(),
             light_queues: config.light_queues(),
             segment_bytes: config.segment_bytes,
@@ -351,10 +346,6 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     if needs.topics.is_empty() {
         return Ok(());
     }
-    // A former life ends behind what was checked of it.
-    while !needs.lives.is_empty() && (intake.received.borrow().has_piece() || intake.writing.get()) {
-        intake.emptied.wait().await;
-    }
     let asked = needs.clone();
     // A task of its own, for this one ends with its connection.
     shard.run_on(0, move |s| glommio::spawn_local(meet(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
@@ -364,8 +355,8 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
 
 /// On shard 0.
 async fn meet(shard: Rc<Shard>, needs: Needs) {
-    for (queue, at) in needs.lives {
-        expiry::follow(shard.clone(), queue.into(), at).await;
+    if !needs.lives.is_empty() {
+        expiry::follow(&shard, needs.lives).await;
     }
     control::adopt_topics(&shard, needs.topics).await;
 }
@@ -393,12 +384,9 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
         let next = intake.next.get().expect("bytes came with an offset");
         let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
         let appended = copy::submit(shard, intake.received.borrow_mut().take(next, spare));
-        intake.writing.set(true);
         intake.emptied.set();
         let end = appended.recv_async().await.map_err(|_| Ended::Stopping)??;
         intake.end.set(end.0);
-        intake.writing.set(false);
-        intake.emptied.set();
         report(shard, link, intake).await?;
     }
 }

@@ -304,7 +304,7 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
     }
     if !deleted.is_empty() {
         let change = control.topics_deleted(shard);
-        if let Err(e) = making::bury(shard, deleting, &deleted, Some(change), Some(stored)).await {
+        if let Err(e) = making::bury(shard, deleting, &deleted, Some(change), |_| Some(stored)).await {
             warn!(error = %e, "the master's topics are not saved yet");
         }
     } else if !changed.is_empty() {

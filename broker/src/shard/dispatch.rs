@@ -1,5 +1,6 @@
 //! The shard's cursor over the log (reput): consume-queue entries of its own queues, and on shard 0 the key index.
 //! The writer's hints carry what it needs; a gap between cursor and hint is read from the log.
+use crate::lite::expiry;
 use crate::mesh::Event;
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
@@ -259,7 +260,8 @@ impl Shard {
                 self.dispatch_one(&e, &hashes, Some(d.properties), &mut woken);
                 if light {
                     dispatch::light_places(&d, |d| {
-                        let Some(topic) = topics.stored(d.topic) else { return };
+                        let former = expiry::is_former(&self.lite.lives.borrow(), d.topic, d.phy);
+                        let Some(topic) = topics.stored(d.topic).filter(|_| !former) else { return };
                         self.dispatch_one(&entry_of(&d, topic.id, 0, 0), &[], Some(d.properties), &mut woken);
                     });
                 }

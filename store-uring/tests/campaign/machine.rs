@@ -275,7 +275,7 @@ impl Machine {
         }
         self.save_table(0, model).await?;
         let below = self.log.keeper().sync().await?;
-        deleted_topics::note(&self.io, &self.config.root, [topic], below, self.opened.min).await?;
+        deleted_topics::note(&self.io, &self.config.root, [(topic, below)], self.opened.min).await?;
         let mut model = model.borrow_mut();
         let count = model.log.len();
         model.deleted.insert(topic.to_owned(), count);
