@@ -45,6 +45,8 @@ const RETRY: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct HalfMessages {
     halves: RefCell<Halves>,
+    /// Older offsets of the halves that a slave brought to another master.
+    escaped: RefCell<hashbrown::HashSet<u64>>,
     /// Enough ended halves for an op message.
     full: Event,
     /// Spreads checks over the producers of a group.
@@ -107,8 +109,17 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Has a master ask producers, until the shard's doors close. Once it knows which halves its slaves brought elsewhere.
 pub fn start_checks(shard: &Rc<Shard>) {
     if shard.config().broker_id == 0 {
+        let halves = shard.half_messages.halves.borrow();
+        let escaped = halves.copies().filter(|(_, newest)| escape::was_done(shard, &Item::Half(*newest)));
+        shard.half_messages.escaped.replace(escaped.map(|(older, _)| older).collect());
+        drop(halves);
         glommio::spawn_local(check_periodically(shard.clone())).detach();
     }
+}
+
+/// Whether a slave brought this half, or a newer copy of it, to another master, whose check then decides.
+pub fn has_escaped(shard: &Shard, offset: u64) -> bool {
+    escape::was_done(shard, &Item::Half(offset)) || shard.half_messages.escaped.borrow().contains(&offset)
 }
 
 /// Which halves are open, by the stored progress and by what both queues have behind it.

@@ -77,6 +77,11 @@ impl Halves {
         self.ops.first_key_value().map_or(self.op_next, |(op, _)| *op)
     }
 
+    /// Each older offset of an open half, with its newest.
+    pub fn copies(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.newest.iter().map(|(older, newest)| (*older, *newest))
+    }
+
     fn newest(&self, offset: u64) -> u64 {
         self.newest.get(&offset).copied().unwrap_or(offset)
     }

@@ -72,7 +72,7 @@ async fn end(shard: &Rc<Shard>, group: &str, named: Named, commit: bool) -> Resu
     let timeout_ms = shard.config.borrow().transaction_timeout_ms as i64;
     check(&half, group, named, shard.now_ms(), timeout_ms)?;
     let offset = half.queue_offset as u64;
-    let claim = shard.half_messages.claim(offset);
+    let claim = if half_message::has_escaped(shard, offset) { Claim::Ended } else { shard.half_messages.claim(offset) };
     if claim == Claim::Ended {
         return Ok(Response::ok());
     }

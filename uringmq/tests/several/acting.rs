@@ -211,9 +211,8 @@ fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
         end(&mut client, "p", &half, how);
         until("its op message", || (client.bounds("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0).1 >= ops).then_some(()));
     }
-    for (topic, key) in [("only-here", "stays"), (DELAYED, "yes"), (DELAYED, "no")] {
-        send_half(&mut client, topic, 0, "p", key, &[]);
-    }
+    let [_, yes, _] = [("only-here", "stays"), (DELAYED, "yes"), (DELAYED, "no")]
+        .map(|(topic, key)| send_half(&mut client, topic, 0, "p", key, &[]));
     until("copies that were put back", || (client.bounds(HALF, 0).1 >= 8).then_some(()));
     client.ok(25, &[], b"transactionTimeOut=3600000"); // no copy is on its way to the slave when the master dies
     copied(&group);
@@ -236,6 +235,7 @@ fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
     for _ in 0..3 {
         assert_eq!(next_check(&mut producer).0.key, "stays", "the others are ended, or another master's");
     }
+    end(&mut group.leader.client(), "p", &yes, COMMIT); // its producer was slow
     exactly(&group.leader, &["committed"]);
     exactly(&group.other, &["yes"]);
     let stored = at_other.bounds(HALF, 0).1 as usize;
