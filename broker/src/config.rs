@@ -234,9 +234,25 @@ impl BrokerConfig {
         self.lmq && self.multi_dispatch
     }
 
-    /// Whether an acknowledgement waits for slaves.
-    pub fn awaits_slaves(&self) -> bool {
-        self.role == BrokerRole::SyncMaster && (self.in_sync_replicas > 1 || self.all_in_sync())
+    /// Whether an acknowledgement waits for slaves, while `in_sync` replicas are in step, the master counted.
+    pub fn awaits_slaves(&self, in_sync: u32) -> bool {
+        self.role == BrokerRole::SyncMaster && (self.copies(in_sync) > 1 || self.all_in_sync())
+    }
+
+    /// For how many copies it waits then. Source: replication sheet 3.
+    pub fn copies(&self, in_sync: u32) -> u32 {
+        match self.auto_in_sync_replicas && self.slave_acting_master && !self.controller_mode {
+            true => self.in_sync_replicas.min(in_sync).max(self.min_in_sync_replicas),
+            false => self.in_sync_replicas,
+        }
+    }
+
+    /// Whether nothing is stored with so few.
+    pub fn too_few(&self, in_sync: u32) -> bool {
+        match self.controller_mode {
+            true => in_sync < self.min_in_sync_replicas,
+            false => self.slave_acting_master && self.awaits_slaves(in_sync) && in_sync < self.copies(in_sync),
+        }
     }
 
     /// Whether acknowledgements, and what consumers may read, wait for every member of the SyncStateSet.

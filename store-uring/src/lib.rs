@@ -54,7 +54,7 @@ pub enum StoreError {
     #[error("the broker is a slave: nothing is stored here but what its master sends")]
     Slave,
     /// Controller mode: too few copies would be there.
-    #[error("the SyncStateSet has fewer replicas than minInSyncReplicas")]
+    #[error("too few replicas are in step (minInSyncReplicas, inSyncReplicas)")]
     TooFewReplicas,
     #[error("writes stopped after a failed {op} at {at}")]
     Poisoned { op: &'static str, at: PhyOffset },

@@ -105,7 +105,6 @@ pub const ACCEPTED: &[(&str, &str)] = &[
     ("duplicationEnable", "false"),
     ("enableAcceleratedRecovery", "false"),
     ("enableAsyncReput", "true"),
-    ("enableAutoInSyncReplicas", "false"),
     ("enableBatchPush", "false"),
     ("enableBroadcastOffsetStore", "true"),
     ("enableBuildConsumeQueueConcurrently", "false"),

@@ -306,6 +306,8 @@ config_keys! {
     "slaveTimeout" => slave_timeout_ms: u64 = 3_000, AtOnce;
     /// Copies of a message, the master's own counted, that SYNC_MASTER acknowledges by.
     "inSyncReplicas" => in_sync_replicas: u32 = 1, AtOnce;
+    /// With enableSlaveActingMaster: fewer do while slaves are missing, down to `minInSyncReplicas`.
+    "enableAutoInSyncReplicas" => auto_in_sync_replicas: bool = false, AtOnce;
     /// A slave: the master's `brokerIP2:haListenPort`. Blank: as the name servers say.
     "haMasterAddress" => ha_master_address: String = String::new(), Restart;
     /// A slave that is further behind does not count as in step.

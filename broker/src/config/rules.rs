@@ -45,7 +45,7 @@ impl BrokerConfig {
             warnings.push(format!("brokerId {} is not used: a master has 0", self.broker_id));
             self.broker_id = 0;
         }
-        if self.role == BrokerRole::SyncMaster && !self.awaits_slaves() && !self.controller_mode {
+        if self.role == BrokerRole::SyncMaster && self.in_sync_replicas <= 1 && !self.controller_mode {
             warnings.push(
                 "brokerRole is SYNC_MASTER, but with inSyncReplicas=1 no message waits for a slave; set inSyncReplicas=2 to have each \
                  on a slave before it is acknowledged"

@@ -205,9 +205,9 @@ fn own_address_must_resolve_and_loopback_is_loud() {
 #[test]
 fn roles_and_ids() {
     assert!(refusal("brokerRole=SLAVE").contains("brokerId = '0' must be above 0"));
-    assert!(!load("brokerRole=SLAVE\nbrokerId=1\ninSyncReplicas=2").awaits_slaves());
+    assert!(!load("brokerRole=SLAVE\nbrokerId=1\ninSyncReplicas=2").awaits_slaves(1));
     assert!(
-        !load("inSyncReplicas=2").awaits_slaves() && load("brokerRole=SYNC_MASTER\ninSyncReplicas=2").awaits_slaves()
+        !load("inSyncReplicas=2").awaits_slaves(1) && load("brokerRole=SYNC_MASTER\ninSyncReplicas=2").awaits_slaves(1)
     );
     assert!(warnings("brokerRole=SYNC_MASTER")[0].contains("set inSyncReplicas=2"));
     assert!(
@@ -234,7 +234,7 @@ fn roles_and_ids() {
     let led = load("enableControllerMode=true\ncontrollerAddr=h:1;h:2\nbrokerRole=SLAVE\nbrokerId=0");
     assert_eq!((led.role, led.controller_addr.0.len(), led.confirms()), (BrokerRole::SyncMaster, 2, false));
     let all = load("enableControllerMode=true\ncontrollerAddr=h:1\nallAckInSyncStateSet=true");
-    assert!(all.confirms() && all.awaits_slaves() && !load("allAckInSyncStateSet=true").awaits_slaves());
+    assert!(all.confirms() && all.awaits_slaves(1) && !load("allAckInSyncStateSet=true").awaits_slaves(1));
     for text in ["controllerAddr=h", "minInSyncReplicas=0", "checkSyncStateSetPeriod=0"] {
         assert!(refusal(text).contains(&text[..text.find('=').unwrap()]), "{text}");
     }

@@ -57,7 +57,8 @@ impl Replication {
     /// A slave reported, came or went: brings the replicated mark up to date, and rings the writer when it moved.
     fn settle(&self, shard: &Shard) {
         let config = shard.config.borrow();
-        if !config.awaits_slaves() {
+        self.count_in_step(shard);
+        if !config.awaits_slaves(shard.marks.in_sync()) {
             return;
         }
         let slaves = self.slaves.borrow();
@@ -75,9 +76,22 @@ impl Replication {
             confirmed: slave.confirmed(shard),
         };
         let witnesses: SmallVec<[Witness; 8]> = slaves.iter().map(witness).collect();
-        let mark = replicated_mark(once_each(&witnesses), config.in_sync_replicas);
+        let mark = replicated_mark(once_each(&witnesses), config.copies(shard.marks.in_sync()));
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {
             shard.mesh.push(shard.writer_shard, crate::mesh::Msg::Replicated);
+        }
+    }
+
+    /// Where no controller says it.
+    fn count_in_step(&self, shard: &Shard) {
+        if self.switch.is_none() {
+            let least =
+                shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.config.borrow().ha_gap_bytes_max);
+            let in_step = |slave: &&Rc<Slave>| slave.next.get().is_some() && slave.acked.get() >= least;
+            shard
+                .marks
+                .in_sync
+                .store(1 + self.slaves.borrow().iter().filter(in_step).count() as u64, Ordering::Relaxed);
         }
     }
 
@@ -93,6 +107,7 @@ impl Replication {
         {
             switch.note_gone(id);
         }
+        self.count_in_step(shard);
         shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
     }
 }

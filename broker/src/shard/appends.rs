@@ -141,7 +141,7 @@ pub enum Refusal {
     },
     DiskFull,
     Slave,
-    /// The SyncStateSet is smaller than minInSyncReplicas.
+    /// Too few replicas are in step.
     TooFewReplicas,
 }
 

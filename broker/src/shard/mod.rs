@@ -52,7 +52,7 @@ pub struct Marks {
     pub replicated: AtomicU64,
     /// Controller mode: up to there consumers may read a slave's log. Written by the replication shard.
     pub confirmed: AtomicU64,
-    /// Controller mode: members of the SyncStateSet. Written by the replication shard.
+    /// Replicas in step, this one counted; in controller mode the members of the SyncStateSet. Written by the replication shard.
     pub in_sync: AtomicU64,
     /// A slave: 1 while its master feeds it. Written by the replication shard.
     pub following: AtomicU64,
@@ -67,6 +67,9 @@ pub struct Marks {
 }
 
 impl Marks {
+    pub fn in_sync(&self) -> u32 {
+        self.in_sync.load(Ordering::Relaxed) as u32
+    }
     pub fn min(&self) -> PhyOffset {
         PhyOffset(self.min.load(Ordering::Acquire))
     }

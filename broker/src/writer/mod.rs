@@ -370,9 +370,7 @@ fn refused_now(shard: &Shard) -> Option<Refusal> {
     if shard.marks.disk_full.load(Ordering::Relaxed) != 0 {
         return Some(Refusal::DiskFull);
     }
-    let config = shard.config.borrow();
-    let few = || shard.marks.in_sync.load(Ordering::Relaxed) < config.min_in_sync_replicas.into();
-    (config.controller_mode && few()).then_some(Refusal::TooFewReplicas)
+    shard.config.borrow().too_few(shard.marks.in_sync()).then_some(Refusal::TooFewReplicas)
 }
 
 /// The loop of a slave's writer, whose log only [`Copier`] adds to: what else comes is refused. Ends when stopped.

@@ -257,7 +257,7 @@ impl Pipeline {
             }
             return;
         }
-        let slaves = shard.config.borrow().awaits_slaves().then_some(written.to);
+        let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(written.to);
         // Before the answers: whoever is told of a message may ask for it at once, on any shard (33, 37).
         marks.readable.store(written.to.0, Ordering::Release);
         waiting.acknowledge(&shard, OpKind::Acked, None, |run| slaves.is_none() || !run.wait_durable);
@@ -278,7 +278,7 @@ impl Pipeline {
             return writer.release(shard);
         }
         shard.marks.readable.store(to.0, Ordering::Release);
-        let slaves = shard.config.borrow().awaits_slaves().then_some(to);
+        let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(to);
         waiting.acknowledge(shard, kind, slaves, |run| run.wait_durable); // first: the hints can wait
         let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
         committed.since = Instant::now();

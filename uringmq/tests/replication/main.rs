@@ -665,6 +665,31 @@ fn a_slave_that_may_act_follows_a_master_that_only_itself_names() {
     let fields = ["masterHaAddress", "masterAddress", "masterFlushOffset"];
     pair.slave.client().ok(906, &fields.map(|field| (field, said.get(field).expect(field))), b"");
     client.create_topic(TOPIC, 1);
-    client.sent(TOPIC, 0, "", b"copied");
+    until("the slave in step", || (client.send(TOPIC, 0, "", b"copied").code == 0).then_some(()));
     assert_eq!(pulled(&pair.slave, 0, 0, 1)[0].body, b"copied");
+}
+
+#[test]
+fn where_slaves_may_act_a_master_without_them_refuses_or_does_with_fewer_copies() {
+    let of_master = "shards=1\nbrokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300";
+    let mut pair = Pair::new("replication-fewer", "enableSlaveActingMaster=true", of_master);
+    pair.master.start();
+    let mut client = pair.master.client();
+    client.create_topic(TOPIC, 1);
+    for settings in ["enableAutoInSyncReplicas=false", "enableAutoInSyncReplicas=true\nminInSyncReplicas=2"] {
+        client.ok(25, &[], settings.as_bytes());
+        let refused = client.send(TOPIC, 0, "", b"refused");
+        assert!(refused.code == 1 && refused.remark.contains("too few replicas"), "{refused:?}");
+    }
+    pair.slave.start();
+    let mut answers = |what: &str, code| {
+        until(what, || (client.send(TOPIC, 0, "", what.as_bytes()).code == code).then_some(()));
+    };
+    answers("two copies", 0);
+    assert_eq!(pulled(&pair.slave, 0, 0, 1)[0].body, b"two copies");
+    pair.master.client().ok(25, &[], b"minInSyncReplicas=1");
+    pair.slave.signal("STOP");
+    answers("a slave in step is waited for", FLUSH_SLAVE_TIMEOUT);
+    pair.slave.kill();
+    answers("one that is gone is not", 0);
 }
