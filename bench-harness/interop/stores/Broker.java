@@ -140,6 +140,12 @@ final class Broker {
         RUNNING.remove(process);
     }
 
+    /** SIGSTOP: its connections stay open and nothing comes over them, as behind a partition. */
+    void silence() throws Exception {
+        int code = new ProcessBuilder("sh", "-c", "kill -STOP " + process.pid()).start().waitFor();
+        Checks.that(code == 0, () -> "kill -STOP: " + code);
+    }
+
     void kill() throws InterruptedException {
         process.destroyForcibly().waitFor();
         RUNNING.remove(process);

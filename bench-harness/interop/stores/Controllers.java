@@ -33,6 +33,8 @@ public final class Controllers {
     private static final int QUEUES = 4;
     private static final int MESSAGES = 100;
     private static final int PATIENCE_SECONDS = 60;
+    /** The master falls silent, and is killed only once the other one is elected. */
+    private static final boolean SILENT = Boolean.getBoolean("silent");
 
     private final Broker.Programs programs;
     private final Path work;
@@ -132,7 +134,7 @@ public final class Controllers {
         });
         must("mqadmin updateControllerConfig, getControllerConfig", this::configuration);
         must("kill -9 of the controller that leads: another one leads", this::controllerDies);
-        must("kill -9 of the master under it: the other one leads", this::masterDies);
+        must((SILENT ? "silence" : "kill -9") + " of the master under it: the other one leads", this::masterDies);
         must("nothing acknowledged is lost", this::allThere);
         must("sends to the new master", () -> send("second"));
         int old = place(false);
@@ -302,11 +304,16 @@ public final class Controllers {
         // Slaves copy the tables every few seconds: a master that does not know a topic takes no message for it.
         Checks.await("the other one has the topic", PATIENCE_SECONDS, () -> admin.examineTopicConfig(address(1 - master), TOPIC) != null);
         long killed = System.nanoTime();
-        brokers[master].kill();
-        brokers[master] = null;
+        if (SILENT) {
+            brokers[master].silence();
+        } else {
+            brokers[master].kill();
+        }
         String other = address(1 - master);
         Checks.await("the other one is elected", PATIENCE_SECONDS, () -> other.equals(group().getMasterAddress()));
         long elected = System.nanoTime();
+        brokers[master].kill();
+        brokers[master] = null;
         Checks.that(group().getMasterEpoch() > epoch, () -> "the epoch stays " + epoch);
         Checks.await("it takes a message", PATIENCE_SECONDS, () -> one("after-" + killed + "-" + System.nanoTime()));
         return String.format("elected after %.1f s, first send after %.1f s", (elected - killed) / 1e9, (System.nanoTime() - killed) / 1e9);
