@@ -49,7 +49,7 @@ impl Fio {
         let read = ["--rw=read", "--time_based", "--runtime=600", "--exitall"];
         let said = self
             .run(&[&both[..], &read, &["--name=copy", "--rw=write", "--end_fsync=1", &file, &size], &both].concat())?;
-        figure(&said, "write", "bw_bytes")
+        Ok(figure(&said, "write", "bw_bytes")?.min(figure(&said, "read", "bw_bytes")?))
     }
 
     fn run(&self, more: &[&str]) -> Result<serde_json::Value, BenchError> {
