@@ -255,10 +255,10 @@ fn idle_lite_topics_expire_and_begin_anew() {
 fn a_send_that_meets_the_expiry_is_not_lost() {
     for shards in [1, 4] {
         let settings = format!("{SETTINGS}\nshards={shards}\nminLiteTTl=0\nliteTtlCheckInterval=1");
-        let server = clock::start(&format!("lite-race-{shards}"), &settings);
+        let (server, clock) = clock::start(&format!("lite-race-{shards}"), &settings);
         prepare(&server);
         for round in 0..20 {
-            clock::set(&server, round * 660);
+            clock.set(round * 660).expect("set");
             let mut client = server.client();
             let bodies = ["a", "b", "c", "d"].map(|lite| format!("{lite}{round}"));
             bodies.iter().for_each(|body| _ = client.sent("P", 0, &of_lite(&body[..1]), body.as_bytes()));
