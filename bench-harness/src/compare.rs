@@ -223,6 +223,7 @@ impl Bench<'_> {
     }
 
     fn work(&mut self, work: Work) -> Result<(), BenchError> {
+        let _names = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
         match work {
             Work::Session(flush) => {
                 let sends = loads::SENDS.iter().any(|s| s.flush == flush && self.wants(s.key));

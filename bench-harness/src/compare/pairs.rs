@@ -124,7 +124,7 @@ impl Bench<'_> {
     }
 
     /// Ours for every side: it has no part in what is measured.
-    fn name_server(&self, dir: &Path) -> Result<Server, BenchError> {
+    pub(super) fn name_server(&self, dir: &Path) -> Result<Server, BenchError> {
         std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
         let file = dir.join("namesrv.conf");
         let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", self.args.port + NAMES);
@@ -140,13 +140,18 @@ impl Bench<'_> {
         lines.extend([
             format!("listenPort={}", at.port()),
             format!("haListenPort={}", at.port() + 1),
-            format!("namesrvAddr={}", loopback(self.args.port + NAMES)),
+            name_server_line(self.args.port),
             "brokerIP2=127.0.0.1".to_owned(),
         ]);
         let server = Server::start(&self.side.command_with(dir, flush, &lines)?)?;
         first_answer(at, &server)?;
         Ok(server)
     }
+}
+
+/// For the configuration of a broker that is to register there; `port` is `--port`.
+pub(super) fn name_server_line(port: u16) -> String {
+    format!("namesrvAddr={}", loopback(port + NAMES))
 }
 
 fn loopback(port: u16) -> SocketAddr {

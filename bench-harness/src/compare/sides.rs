@@ -44,6 +44,11 @@ impl Side {
         matches!(self.kind, Kind::Apache | Kind::Ours)
     }
 
+    /// Whether it ends when it cannot register.
+    pub(super) fn needs_name_server(&self) -> bool {
+        self.kind == Kind::Rust
+    }
+
     pub(super) fn is_ours(&self) -> bool {
         self.kind == Kind::Ours
     }
@@ -143,7 +148,9 @@ pub(super) fn rust(args: &CompareArgs) -> Result<Side, BenchError> {
     };
     let binary = binary.canonicalize().map_err(BenchError::io(format!("finding {}", binary.display())))?;
     let command = pinned(args, [shown(&binary), "--config-format properties".to_owned()]);
-    Ok(Side { name: "rust", command, conf: conf(args), kind: Kind::Rust })
+    let mut conf = conf(args);
+    conf.push(super::pairs::name_server_line(args.port));
+    Ok(Side { name: "rust", command, conf, kind: Kind::Rust })
 }
 
 pub(super) fn apache(args: &CompareArgs) -> Result<Side, BenchError> {
