@@ -1,7 +1,7 @@
 //! A slave does its dead master's duties: what they produce goes to another master of the cluster.
 use super::common::halves::{COMMIT, HALF, ROLLBACK, end, join, next_check, send_half};
 use super::common::{Client, Message, Node, Pop, Pull, free_port, now_ms, props, test_dir};
-use super::{ALIVE, SYSTEM_BUSY, master, name_server, texts, until};
+use super::{ALIVE, SYSTEM_BUSY, master, name_server, texts, until, wait_for_slave};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use uringmq_store::timer_check::TimerCheck;
@@ -43,6 +43,7 @@ fn group(dir: &Path, escape: bool) -> Group {
     leader.start();
     slave.start();
     other.start();
+    wait_for_slave(&leader);
     for node in [&leader, &other] {
         node.client().create_topic(DELAYED, QUEUES);
     }
@@ -107,6 +108,7 @@ fn delayed_messages_of_a_dead_master_come_to_another_one_and_the_master_goes_on(
     );
 
     group.leader.start();
+    wait_for_slave(&group.leader);
     let mut at_leader = group.leader.client();
     due.append(&mut put(&mut at_leader, "second"));
     let seconds: BTreeSet<String> = due.keys().filter(|body| body.starts_with("second")).cloned().collect();
@@ -194,6 +196,7 @@ fn timers_come_once_by_the_slave_or_by_the_master() {
     none_early(&due, &exactly(&group.other, &["first", "second", "third"]));
 
     group.leader.start();
+    wait_for_slave(&group.leader);
     let mut client = group.leader.client();
     due.extend([timer(&mut client, DELAYED, "after", now_ms() + 3000)]);
     none_early(&due, &exactly(&group.leader, &["before", "after"]));
@@ -230,6 +233,7 @@ fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
     end(&mut at_other, "p", &asked["yes"], COMMIT);
 
     group.leader.start();
+    wait_for_slave(&group.leader);
     let mut producer = group.leader.client();
     join(&mut producer, "p");
     for _ in 0..3 {
@@ -286,6 +290,7 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
     }
 
     group.leader.start();
+    wait_for_slave(&group.leader);
     let mut client = group.leader.client();
     assert_eq!(pop(&mut client, &["after"], 3000)[0].body(), "after");
     assert_eq!(client.pop_all(&Pop::of(DELAYED, "g"), 1)[0].body(), "after");
@@ -321,6 +326,7 @@ fn a_notice_has_a_slave_ask_who_is_alive_before_its_period_is_over() {
     assert!(group.slave.stop().success());
     group.slave.set("brokerId=1", "brokerId=1\nsyncBrokerMemberGroupPeriod=3600000");
     group.slave.start();
+    wait_for_slave(&group.leader);
     copied(&group);
     group.leader.kill();
     // The NameServer's own notice may come before the slave misses its master.

@@ -238,6 +238,15 @@ fn a_dead_masters_routes_go_at_every_name_server_and_come_back_with_it() {
     everywhere(&[]);
 }
 
+/// Where slaves may act, a master that wants two copies stores nothing until it feeds one.
+fn wait_for_slave(leader: &Node) {
+    let mut client = leader.client();
+    until("a slave that is fed", || {
+        let status: serde_json::Value = serde_json::from_slice(&client.ok(907, &[], b"").body).expect("JSON");
+        status["haConnectionInfo"][0]["transferFromWhere"].as_u64()
+    });
+}
+
 /// With supportActingMaster the routes lead to the slave while its master is dead: for readers, not for writers.
 #[test]
 fn a_slave_stands_in_for_its_dead_master_in_routes() {
@@ -255,6 +264,7 @@ fn a_slave_stands_in_for_its_dead_master_in_routes() {
     slave.set("group/store", "slave/store");
     leader.start();
     slave.start();
+    wait_for_slave(&leader);
     let mut client = leader.client();
     client.create_topic(TOPIC, 1);
     for n in 0..10 {
