@@ -130,12 +130,13 @@ two_masters() { bench-harness/interop/run-two-masters; }
 
 dledger() { bench-harness/interop/run-dledger; }
 
-# Apache's brokers under our controllers, then one of ours beside one of Apache's, either first.
+# Apache's brokers under our controllers, then one of ours beside one of Apache's, either first; and the same under Apache's controllers.
 controller() {
   local brokers
   for brokers in apache,apache ours,apache apache,ours; do
     bench-harness/interop/run-controller --brokers "$brokers" || return
   done
+  bench-harness/interop/run-controller --make apache --brokers apache,ours
 }
 
 # kill_loop FLUSH_DISK_TYPE ROUNDS [chaos]: kill -9 under load and restart, over and over on one store; everything acknowledged must be
