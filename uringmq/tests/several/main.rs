@@ -293,5 +293,6 @@ fn a_slave_stands_in_for_its_dead_master_in_routes() {
     assert_eq!(at_slave.send(TOPIC, 0, "", b"never").code, SYSTEM_BUSY);
     leader.start();
     until("both again", || (led(&names) == of_both).then_some(()));
+    wait_for_slave(&leader);
     leader.client().sent(TOPIC, 0, "", b"after it");
 }
