@@ -482,7 +482,9 @@ impl<'a, I: Io> Recovery<'a, I> {
             return Ok(());
         }
         let entry = d.entry(q.found.form);
-        if d.queue_offset == q.max {
+        // The former life may have been just as long as the next one's first record.
+        let next_life = matches!(q.renumbered[..], [(0, first)] if first.count as u64 == d.queue_offset);
+        if d.queue_offset == q.max && !next_life {
             self.drop_renumbered(i);
             return self.append(i, d.queue_offset, entry).await;
         }
