@@ -566,7 +566,7 @@ async fn open_doors(
             let (topics, opened) = (topics.clone(), opened.clone());
             async move {
                 *s.topics.borrow_mut() = topics.clone();
-                s.queues.adopt(&opened.queues, &topics, s.id, s.shards);
+                s.queues.adopt(&opened.queues, opened.end, &topics, s.id, s.shards);
             }
         })
         .await;

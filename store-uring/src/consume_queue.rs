@@ -593,6 +593,12 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
+    /// Destroys the queue that had this directory before; from the first poll on this one's flushes wait for that. After an error its syncs
+    /// are `Poisoned`, since its files may hold entries of the other.
+    pub async fn succeed(&self, former: &Self) -> Result<(), StoreError> {
+        let _turn = self.turn.take().await;
+        former.destroy().await.inspect_err(|_| self.state.borrow_mut().failed = true)
+    }
     /// Removes all files (topic deleted). What is appended afterwards is never written.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.state.borrow_mut().destroyed = true;

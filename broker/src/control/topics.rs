@@ -453,11 +453,23 @@ impl Topics {
         from.map(|(_, queue)| queue).take_while(move |queue| queue.name.starts_with(&prefix))
     }
 
+    /// The id that the next new name gets.
+    pub fn next_id(&self) -> TopicId {
+        TopicId(self.by_id.len() as u32)
+    }
+
+    /// The queues, older than `before`, of lite topics whose parent is unlisted.
+    pub fn orphans(&self, before: TopicId) -> Vec<Arc<str>> {
+        let parents = self.unlisted.keys().filter(|name| !names::is_light_queue(name));
+        let queues = parents.flat_map(|parent| self.lites_of(parent)).filter(|queue| self.light && queue.id < before);
+        queues.map(|queue| queue.name.clone()).collect()
+    }
+
     fn insert_unlisted(&mut self, name: &str, queues: u32, form: Form) {
         if self.listed.contains_key(name) || self.unlisted.contains_key(name) {
             return;
         }
-        let id = TopicId(self.by_id.len() as u32);
+        let id = self.next_id();
         let mut config = TopicConfig::new(name, i32::try_from(queues).unwrap_or(i32::MAX));
         if form == Form::Batch {
             config.attributes.insert(QUEUE_TYPE.to_owned(), QUEUE_TYPE_BATCH.to_owned());

@@ -68,14 +68,19 @@ pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
         std::future::ready(())
     };
     shard.run_on_all(note).await;
-    let control = shard.control();
-    control.deletions.over().await;
-    let deleting = control.deletions.begin();
+    shard.control().deletions.over().await;
     let gone: Vec<Arc<str>> = lives.keys().cloned().collect();
+    end_as_master(shard, &gone, |queue| lives.get(queue).copied()).await;
+}
+
+/// On a slave's shard 0: deletes lite topics that ended at the master; `next_life` as for [`making::bury`].
+pub async fn end_as_master(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
+    let control = shard.control();
+    let deleting = control.deletions.begin();
     control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
     control.publish_topics(shard);
-    if let Err(e) = making::bury(shard, deleting, &gone, None, |queue| lives.get(queue).copied()).await {
-        warn!(error = %e, "a lite topic that expired at the master is not gone here");
+    if let Err(e) = making::bury(shard, deleting, gone, None, next_life).await {
+        warn!(error = %e, "a lite topic that ended at the master is not gone here");
     }
 }
 

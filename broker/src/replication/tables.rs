@@ -3,6 +3,7 @@
 //! Source: replication sheet 4.
 use crate::config::HostPort;
 use crate::control::{groups, making, modes, topics};
+use crate::lite::expiry;
 use crate::registration::resolve::resolve;
 use crate::shard::Shard;
 use crate::timer;
@@ -20,7 +21,7 @@ use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
-use uringmq_proto::types::PhyOffset;
+use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_remoting::Limits;
 use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
@@ -123,18 +124,21 @@ pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<R
 async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen) -> Result<(), SyncError> {
     let period = Duration::from_millis(shard.config().slave_tables_period_ms);
     let due = seen.all.is_none_or(|at| at.elapsed() >= period);
+    // Before the master answers: what it made or deleted afterwards is not in its answer.
+    let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire));
+    let met = shard.control().topics.borrow().next_id();
     if due || !seen.unpaged {
-        copy_versioned(shard, conn, seen).await?;
+        copy_versioned(shard, conn, seen, stored).await?;
     }
     if due {
+        end_orphans(shard, met, stored).await;
         copy_progress(shard, conn).await?;
         seen.all = Some(Instant::now());
     }
     Ok(())
 }
 
-async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen) -> Result<(), SyncError> {
-    let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire)); // before the master answers: what it deleted afterwards is not in its answer
+async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen, stored: PhyOffset) -> Result<(), SyncError> {
     if let Some(table) = fetch::<TopicConfigSerializeWrapper>(conn, seen.topics, &mut seen.unpaged).await? {
         seen.topics = Some(table.versions());
         copy_topics(shard, table, stored).await;
@@ -316,6 +320,14 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
         && let Err(e) = control.mappings_changed(shard).await
     {
         warn!(error = %e, "the master's mappings of static topics are not saved yet");
+    }
+}
+
+/// Ends the lite topics of parents that the log named and the master, asked afterwards, does not have: no change of its table tells of those.
+async fn end_orphans(shard: &Rc<Shard>, met: TopicId, stored: PhyOffset) {
+    let orphans = shard.control().topics.borrow().orphans(met);
+    if !orphans.is_empty() {
+        expiry::end_as_master(shard, &orphans, |_| Some(stored)).await;
     }
 }
 

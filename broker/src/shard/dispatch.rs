@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
-use tracing::{debug, error, warn};
+use tracing::{debug, error, info, warn};
 use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
@@ -146,12 +146,23 @@ impl Shard {
         if !e.numbered || self.owner(e.key) != self.id {
             return;
         }
-        let Some(queue) = self.queues.get_or_make(e.key, &self.topics.borrow()) else {
+        let Some(mut queue) = self.queues.get_or_make(e.key, &self.topics.borrow()) else {
             return; // the topic was deleted meanwhile
         };
-        if e.queue_offset.0 > 0 && self.follows() {
-            queue.cq.begin_at(e.queue_offset); // what was before is older than this slave's log
+        if e.phy < queue.known_to.get() {
+            return;
         }
+        match e.queue_offset.0 {
+            // All that tells a slave of a topic that was deleted and made again between two copies of the table.
+            0 if queue.cq.max().0 > 0 && self.follows() => {
+                info!(topic = %queue.topic.name, queue = e.key.queue, at = %e.phy, "numbered anew at the master");
+                self.offsets.remove_queue(e.key);
+                queue = self.queues.begin_anew(queue);
+            }
+            1.. if self.follows() => _ = queue.cq.begin_at(e.queue_offset), // what was before is older than this slave's log
+            _ => {}
+        }
+        queue.known_to.set(PhyOffset(e.phy.0 + 1));
         let entry = QueueEntry::new(e.phy, e.bytes, e.tags_code);
         let entry = match queue.cq.form() {
             Form::Plain => entry,

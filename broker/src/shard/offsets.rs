@@ -270,6 +270,13 @@ impl Offsets {
         }
     }
 
+    /// Forgets how far all groups are in a queue that is numbered anew.
+    pub fn remove_queue(&self, queue: QueueKey) {
+        if self.tables.borrow_mut().remove(|key, _| key == queue) {
+            self.note();
+        }
+    }
+
     /// Forgets all offsets of a group (code 207 with cleanOffset).
     pub fn remove_group(&self, group: &str) {
         let mut tables = self.tables.borrow_mut();

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tracing::warn;
 use uringmq_proto::names;
-use uringmq_proto::types::{QueueKey, QueueOffset};
+use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreConfig;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
@@ -21,6 +21,8 @@ pub struct Queue {
     pub key: QueueKey,
     pub topic: Arc<Topic>,
     pub cq: ConsumeQueue,
+    /// Its records that start below are dispatched.
+    pub known_to: Cell<PhyOffset>,
     pub held: RefCell<Vec<Held>>,
     /// Shards where pops wait for this queue; each is told once.
     pub pollers: RefCell<SmallVec<[placement::ShardId; 2]>>,
@@ -70,8 +72,15 @@ impl Queues {
         }
     }
 
-    /// Takes over what recovery found, as far as this shard owns it.
-    pub fn adopt(&self, states: &[QueueState], topics: &TopicTable, me: placement::ShardId, shards: u16) {
+    /// Takes over what recovery found in a log that ends at `end`, as far as this shard owns it.
+    pub fn adopt(
+        &self,
+        states: &[QueueState],
+        end: PhyOffset,
+        topics: &TopicTable,
+        me: placement::ShardId,
+        shards: u16,
+    ) {
         let mut table = self.table.borrow_mut();
         for s in states {
             let Some(topic) = topics.stored(&s.topic) else {
@@ -81,6 +90,7 @@ impl Queues {
             let key = QueueKey { topic: topic.id, queue: s.queue };
             if placement::owner(key, shards) == me {
                 let queue = self.make(key, topic.clone(), s.form, s.bounds, &s.pending);
+                queue.known_to.set(end);
                 table.insert(key, Rc::new(queue));
             }
         }
@@ -94,6 +104,7 @@ impl Queues {
             topic,
             cq,
             lite_notice,
+            known_to: Cell::new(PhyOffset(0)),
             held: RefCell::default(),
             pollers: RefCell::default(),
             touched: Cell::new(false),
@@ -115,6 +126,24 @@ impl Queues {
         let queue = Rc::new(self.make(key, topic, form, Bounds::empty(form, QueueOffset(0)), &[]));
         self.table.borrow_mut().insert(key, queue.clone());
         Some(queue)
+    }
+
+    /// Puts an empty queue in the place of `former`, whose files go.
+    pub fn begin_anew(&self, former: Rc<Queue>) -> Rc<Queue> {
+        let (key, form) = (former.key, former.cq.form());
+        let queue = Rc::new(self.make(key, former.topic.clone(), form, Bounds::empty(form, QueueOffset(0)), &[]));
+        queue.held.swap(&former.held);
+        queue.pollers.swap(&former.pollers);
+        self.table.borrow_mut().insert(key, queue.clone());
+        let next = queue.clone();
+        // A task runs up to its first wait when it is spawned, so no flush comes before it.
+        glommio::spawn_local(async move {
+            if let Err(e) = next.cq.succeed(&former.cq).await {
+                warn!(topic = %next.topic.name, queue = key.queue, error = %e, "files of a topic's former life stay");
+            }
+        })
+        .detach();
+        queue
     }
 
     pub fn all(&self) -> Vec<Rc<Queue>> {

@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod known_faults;
+mod lives;
 mod truncation;
 
 use common::{Client, Message, Node, Pair, Pull};
@@ -595,42 +596,6 @@ fn a_slave_has_batch_queues_and_light_queues() {
         records += 1;
         pair.slave.start();
     }
-}
-
-/// Only the log tells a slave that a lite topic ended at its master: while it follows, and several times in one piece.
-#[test]
-fn a_slave_follows_a_lite_topic_through_its_lives() {
-    const QUEUE: &str = "%LMQ%$P$a";
-    let mut pair = Pair::new("replication-lite", "enableLmq=true\nenableMultiDispatch=true", "brokerRole=ASYNC_MASTER");
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic_with("P", "1", "+message.type=LITE");
-    let mut live = |count: u8| {
-        client.delete_topic(QUEUE);
-        (0..count).for_each(|_| _ = client.sent("P", 0, &common::props(&[("__LITE_TOPIC", "a")]), &[count]));
-    };
-    let has = |slave: &Node, count: u8| {
-        let mut client = slave.client();
-        until("the last life at the slave", || {
-            let got = client.pull(&Pull::at(QUEUE, 0, 0).now()).messages;
-            (got.len() == usize::from(count) && got.iter().all(|m| m.body == [count])).then_some(())
-        });
-    };
-    pair.slave.start();
-    for count in [5, 4] {
-        live(count);
-        has(&pair.slave, count);
-    }
-    pair.slave.kill();
-    live(3);
-    live(2);
-    pair.slave.start();
-    has(&pair.slave, 2);
-    pair.slave.kill();
-    pair.slave.start();
-    has(&pair.slave, 2);
-    client.delete_topic("P");
-    has(&pair.slave, 0);
 }
 
 #[test]
