@@ -4,10 +4,10 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.Collections;
 import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
@@ -69,13 +69,13 @@ class Line5Test extends Interop {
         producer.setAutoBatch(true);
         producer.batchMaxDelayMs(50);
         producer.start();
-        List<Long> offsets = Collections.synchronizedList(new ArrayList<>());
+        Map<Long, String> told = new ConcurrentSkipListMap<>();
         CountDownLatch answered = new CountDownLatch(50);
         for (String text : numbered("m", 50)) {
             producer.send(message(topic, "TagA", text), queue(topic, 0), new SendCallback() {
                 @Override
                 public void onSuccess(SendResult result) {
-                    offsets.add(result.getQueueOffset());
+                    told.put(result.getQueueOffset(), text);
                     answered.countDown();
                 }
 
@@ -88,9 +88,11 @@ class Line5Test extends Interop {
         }
         assertTrue(answered.await(30, TimeUnit.SECONDS));
         List<MessageExt> stored = pullAll(clients.pull(group), queue(topic, 0), 50);
-        assertEquals(numbered("m", 50), texts(stored));
+        assertEquals(50, told.size());
+        // The client hands its batches to a pool of threads, so that one may leave before an earlier one.
+        assertEquals(List.copyOf(told.values()), texts(stored));
         long requests = stored.stream().map(MessageExt::getBornTimestamp).distinct().count(); // a batch has one time, and they were sent 2 ms apart
         assertTrue(requests < 25, requests + " requests");
-        assertEquals(stored.stream().map(MessageExt::getQueueOffset).toList(), offsets.stream().sorted().toList());
+        assertEquals(stored.stream().map(MessageExt::getQueueOffset).toList(), List.copyOf(told.keySet()));
     }
 }
