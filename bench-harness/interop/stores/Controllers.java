@@ -9,9 +9,11 @@ import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicReference;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendStatus;
 import org.apache.rocketmq.common.message.Message;
@@ -241,14 +243,24 @@ public final class Controllers {
         throw new AssertionError("no controller runs");
     }
 
+    /** A controller that has just started, or is in an election, names none. */
     private String leader() throws Exception {
-        return admin.getControllerMetaData(anyController()).getControllerLeaderAddress();
+        return once("a controller that leads", () -> admin.getControllerMetaData(anyController()).getControllerLeaderAddress());
     }
 
     /** The group as the leading controller has it. */
     private ReplicasInfo group() throws Exception {
-        BrokerReplicasInfo all = admin.getInSyncStateData(leader(), List.of(NAME));
-        return all.getReplicasInfoTable().get(NAME);
+        return once("the group at the leader", () -> admin.getInSyncStateData(leader(), List.of(NAME)).getReplicasInfoTable().get(NAME));
+    }
+
+    /** The first answer that is not null. */
+    private static <T> T once(String what, Callable<T> ask) throws Exception {
+        AtomicReference<T> answer = new AtomicReference<>();
+        Checks.await(what, PATIENCE_SECONDS, () -> {
+            answer.set(ask.call());
+            return answer.get() != null;
+        });
+        return answer.get();
     }
 
     private List<BrokerReplicasInfo.ReplicaIdentity> everyone() throws Exception {
@@ -341,7 +353,7 @@ public final class Controllers {
         long killed = System.nanoTime();
         controllers[n].kill();
         controllers[n] = null;
-        Checks.await("another leader", PATIENCE_SECONDS, () -> leader() != null && !leader().equals(leader) && group() != null);
+        Checks.await("another leader", PATIENCE_SECONDS, () -> !leader().equals(leader) && group() != null);
         String after = String.format("%s after %.1f s", leader(), (System.nanoTime() - killed) / 1e9);
         Checks.equal(epoch, group().getMasterEpoch(), () -> "master epoch under the new leader");
         Checks.that(one("under-" + killed), () -> "the master takes nothing while controllers change");

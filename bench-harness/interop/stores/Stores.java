@@ -23,6 +23,8 @@ import java.util.stream.Stream;
  * next one must serve all that is there. {@code ../run-stores} builds and starts this.
  */
 public final class Stores {
+    /** Ports that were handed out; their servers may not listen yet. */
+    private static final List<Integer> GIVEN = new ArrayList<>();
     /**
      * {@code v6}: the first leg speaks IPv6, and from then on the legs take turns, so that both kinds of host stand in one log.
      * {@code rivals}: in the middle legs the other broker is started on the open store, and has to refuse.
@@ -238,11 +240,16 @@ public final class Stores {
      * Its neighbours are free too: a broker binds port - 2 and port + 1 beside it. It is none that the kernel gives to outgoing
      * connections: a client that knocks while a broker is down could be given its very port.
      */
-    static int freePort() throws IOException {
-        int low = Integer.parseInt(Files.readString(Path.of("/proc/sys/net/ipv4/ip_local_port_range")).strip().split("\\s+")[0]);
+    static synchronized int freePort() throws IOException {
+        // Not readString: it reads one byte first, and a sysctl gives nothing after its first read.
+        int low = Integer.parseInt(Files.readAllLines(Path.of("/proc/sys/net/ipv4/ip_local_port_range")).get(0).strip().split("\\s+")[0]);
         int end = low > 20_000 ? low : 65_535;
         for (int tries = 0; tries < 1000; tries++) {
             int port = ThreadLocalRandom.current().nextInt(10_000, end - 1);
+            if (GIVEN.stream().anyMatch(given -> Math.abs(given - port) < 4)) {
+                continue;
+            }
+            GIVEN.add(port);
             List<ServerSocket> held = new ArrayList<>();
             try {
                 for (int each = port - 2; each <= port + 1; each++) {
