@@ -70,11 +70,11 @@ pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
     shard.run_on_all(note).await;
     shard.control().deletions.over().await;
     let gone: Vec<Arc<str>> = lives.keys().cloned().collect();
-    end_as_master(shard, &gone, |queue| lives.get(queue).copied()).await;
+    end_at_slave(shard, &gone, |queue| lives.get(queue).copied()).await;
 }
 
 /// On a slave's shard 0: deletes lite topics that ended at the master; `next_life` as for [`making::bury`].
-pub async fn end_as_master(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
+pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = shard.control();
     let deleting = control.deletions.begin();
     control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());

@@ -327,7 +327,7 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
 async fn end_orphans(shard: &Rc<Shard>, met: TopicId, stored: PhyOffset) {
     let orphans = shard.control().topics.borrow().orphans(met);
     if !orphans.is_empty() {
-        expiry::end_as_master(shard, &orphans, |_| Some(stored)).await;
+        expiry::end_at_slave(shard, &orphans, |_| Some(stored)).await;
     }
 }
 

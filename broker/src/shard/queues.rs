@@ -122,19 +122,21 @@ impl Queues {
             return Some(q.clone());
         }
         let topic = topics.by_id(key.topic)?.clone();
-        let form = topic.form();
+        Some(self.put_empty(key, topic.form(), topic))
+    }
+
+    fn put_empty(&self, key: QueueKey, form: Form, topic: Arc<Topic>) -> Rc<Queue> {
         let queue = Rc::new(self.make(key, topic, form, Bounds::empty(form, QueueOffset(0)), &[]));
         self.table.borrow_mut().insert(key, queue.clone());
-        Some(queue)
+        queue
     }
 
     /// Puts an empty queue in the place of `former`, whose files go.
     pub fn begin_anew(&self, former: Rc<Queue>) -> Rc<Queue> {
-        let (key, form) = (former.key, former.cq.form());
-        let queue = Rc::new(self.make(key, former.topic.clone(), form, Bounds::empty(form, QueueOffset(0)), &[]));
+        let key = former.key;
+        let queue = self.put_empty(key, former.cq.form(), former.topic.clone());
         queue.held.swap(&former.held);
         queue.pollers.swap(&former.pollers);
-        self.table.borrow_mut().insert(key, queue.clone());
         let next = queue.clone();
         // A task runs up to its first wait when it is spawned, so no flush comes before it.
         glommio::spawn_local(async move {
