@@ -60,10 +60,7 @@ public final class Controllers {
         this.work = work;
         this.make = make;
         while (controllerPorts.size() < controllers.length) {
-            int port = Stores.freePort();
-            if (!controllerPorts.contains(port)) {
-                controllerPorts.add(port);
-            }
+            controllerPorts.add(Stores.freePort());
         }
         brokerPorts.add(Stores.freePort());
         brokerPorts.add(Stores.freePort());
