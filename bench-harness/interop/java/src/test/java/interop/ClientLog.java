@@ -33,7 +33,9 @@ final class ClientLog {
         // a client that stops
         "has shutdown|executor not accepting a task|didn't terminate|Polling thread was interrupted|Pull Task is cancelled",
         "receive response.* not matched any request|RemotingCommand \\[code=.*, serializeTypeCurrentRPC=\\w+\\]$",
-        "java.util.concurrent.RejectedExecutionException: .*(Shutting down|Terminated)",
+        "java.util.concurrent.RejectedExecutionException: .*(Shutting down|[Tt]erminated)",
+        // names the peer alone; the line after it has the exception, and is judged
+        "PIPELINE: exceptionCaught [0-9.:]*$",
         // Its timer asks for routes while the client is being stopped (at once, when it could not start): the connection is gone, or a new one.
         "ScheduledTask updateTopicRouteInfoFromNameServer exception .*(connect to \\[[0-9.:]+\\]|send request to <[0-9.:]+>) failed",
         "the consumer message queue is dropped|the message queue not be able to consume",
