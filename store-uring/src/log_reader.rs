@@ -191,6 +191,16 @@ impl<I: Io> LogReader<I> {
         Ok(out)
     }
 
+    /// As [`LogReader::read_range`] from the start of a record, and with all of that record where it is longer than `bytes`.
+    pub async fn read_records(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> Result<Vec<u8>, StoreError> {
+        let read = self.read_range(at, bytes, limit).await?;
+        let first = read.first_chunk().map_or(0, |size| u32::from_be_bytes(*size)) as usize;
+        match first > bytes && matches!(record::parse(&read, false), Err(RecordError::Short { .. })) {
+            true => self.read_range(at, first, limit).await,
+            false => Ok(read),
+        }
+    }
+
     /// Forgets everything below `min` (segments were removed). To be called before or right after the removal.
     pub fn trim(&self, min: PhyOffset) {
         self.min.set(self.min.get().max(min.0));

@@ -234,14 +234,13 @@ impl Logs {
 
     /// Calls `each` with place and size of the whole records in `from..to`, which lies in one segment and begins with a record.
     async fn walk(&self, from: u64, to: u64, mut each: impl FnMut(u64, u32)) -> Result<(), StoreError> {
-        let (mut at, mut want) = (from, READ_BYTES);
+        let mut at = from;
         while at < to {
-            let bytes = self.reader.read_range(PhyOffset(at), want, PhyOffset(to)).await?;
+            let bytes = self.reader.read_records(PhyOffset(at), READ_BYTES, PhyOffset(to)).await?;
             let walked = dispatch::walk(&bytes, PhyOffset(at), &self.levels, false, |d| each(d.phy.0, d.bytes))?.0;
-            if walked == at && bytes.len() < want {
+            if walked == at {
                 break; // what is left is not whole
             }
-            want = if walked == at { want * 2 } else { READ_BYTES };
             at = walked;
         }
         Ok(())

@@ -247,7 +247,7 @@ impl Shard {
             if at >= limit {
                 return;
             }
-            let bytes = match self.reader.read_range(at, CATCH_UP_BYTES, limit).await {
+            let bytes = match self.reader.read_records(at, CATCH_UP_BYTES, limit).await {
                 Ok(bytes) => bytes,
                 Err(e) => {
                     error!(shard = self.id, %at, error = %e, "catch-up read failed");

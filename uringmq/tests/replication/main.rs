@@ -598,6 +598,24 @@ fn a_slave_has_batch_queues_and_light_queues() {
     }
 }
 
+/// The dispatcher reads the log in pieces of 1 MiB when it has missed hints or, as here, makes a queue anew.
+#[test]
+fn queues_are_made_from_a_log_with_a_record_longer_than_a_read() {
+    let mut pair = Pair::new("replication-reput-long", "mappedFileSizeCommitLog=8388608", WAITING);
+    pair.master.start();
+    pair.slave.start();
+    let mut client = pair.master.client();
+    client.create_topic(TOPIC, 1);
+    client.sent(TOPIC, 0, "", &vec![7; 3 << 20]);
+    pulled(&pair.slave, 0, 0, 1);
+    client.create_batch_topic("late", "1");
+    client.sent("late", 0, "", b"before its topic's kind is known");
+    let mut at_slave = pair.slave.client();
+    until("the batch queue", || (at_slave.pull(&Pull::at("late", 0, 0).now()).code == 0).then_some(()));
+    client.sent(TOPIC, 0, "", b"behind");
+    assert_eq!(pulled(&pair.slave, 0, 1, 2)[0].body, b"behind");
+}
+
 #[test]
 fn a_reader_that_is_far_behind_is_sent_to_the_slave_that_its_group_names() {
     let mut pair = Pair::new("replication-suggestion", "", "slaveReadEnable=true");
