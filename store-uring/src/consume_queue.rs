@@ -663,6 +663,13 @@ impl<I: Io> ConsumeQueue<I> {
         s.chunks = VecDeque::new();
         self.extension.iter().for_each(Extension::shrink);
     }
+    pub(crate) fn has_recent(&self) -> bool {
+        !self.state.borrow().recent.is_empty()
+    }
+    /// Keeps no more than `entries` in memory, beside those that are in no file yet.
+    pub(crate) fn keep_recent(&self, entries: usize) {
+        self.state.borrow_mut().trim_recent(entries);
+    }
     /// Closes the files of a queue that nobody uses; they are opened again when needed.
     pub fn close_idle(&self) {
         let mut s = self.state.borrow_mut();

@@ -16,6 +16,9 @@ use std::cell::Cell;
 use std::path::Path;
 use uringmq_proto::types::PhyOffset;
 
+/// Flushed entries that the queues of a shard keep in memory for hot pulls, all together: 14 MiB.
+const RECENT_ENTRIES_MAX: usize = 256 * 1024;
+
 /// How far one shard's queues are synced: all entries of its queues up to and with the record at `last`. 0: it dispatched nothing yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Synced {
@@ -34,7 +37,10 @@ pub async fn flush_queues<I: Io>(
     held.skip(files_max).for_each(|queue| queue.close_idle());
     let held = Cell::new(queues.iter().filter(|queue| queue.holds_files()).count());
     let due = queues.iter().filter(|queue| queue.dirty() && queue.unflushed() >= entries);
-    together::all(due.map(|queue| flush_one(queue, &held, files_max))).await
+    let flushed = together::all(due.map(|queue| flush_one(queue, &held, files_max))).await;
+    let share = RECENT_ENTRIES_MAX / queues.iter().filter(|queue| queue.has_recent()).count().max(1);
+    queues.iter().for_each(|queue| queue.keep_recent(share));
+    flushed
 }
 
 async fn flush_one<I: Io>(queue: &ConsumeQueue<I>, held: &Cell<usize>, files_max: usize) -> Result<(), StoreError> {

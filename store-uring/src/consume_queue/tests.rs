@@ -369,3 +369,17 @@ fn what_is_synced_has_its_names_up_to_the_stores_root() {
         }
     }
 }
+
+#[test]
+fn many_busy_queues_share_the_memory_for_recent_entries() {
+    let io = disk();
+    let make = |n| ConsumeQueue::new(io.clone(), format!("{DIR}{n}").into(), 20_000, QueueOffset(0), QueueOffset(0));
+    let queues: Vec<_> = (0..2000).map(make).collect();
+    queues[..511].iter().for_each(|q| fill(q, 0..700));
+    fill(&queues[511], 0..600);
+    block_on(crate::derived::flush_queues(&queues.iter().collect::<Vec<_>>(), 700, 8)).unwrap();
+    let recent = |n: usize| queues[n].state.borrow().recent.len();
+    assert_eq!([recent(0), recent(510)], [512, 512], "idle queues take no share");
+    assert_eq!(recent(511), 600, "what is in no file stays");
+    assert_eq!(drain(&queues[0]), (0..700).map(entry).collect::<Vec<_>>());
+}
