@@ -247,6 +247,11 @@ impl<I: Io> ConsumeQueue<I> {
         }
         fresh
     }
+    /// Has the processor fetch what [`ConsumeQueue::append`] touches. Done for many queues in a row, their cache misses overlap.
+    pub fn prefetch(&self) {
+        let s = self.state.borrow();
+        std::hint::black_box((self.form, self.makes_units(), s.used, s.max_offset, s.recent.back().map(|e| e.count)));
+    }
     /// Appends the entry of the record whose first message has the offset `at`.
     pub fn append(&self, at: QueueOffset, entry: Entry) -> Appended {
         assert!(entry.count == 1 || self.form == Form::Batch && entry.count > 0, "{} messages", entry.count);

@@ -112,6 +112,13 @@ impl<I: Io> Index<I> {
             table.put(hash, phy.0, store_timestamp_ms);
         }
     }
+    /// Has the processor fetch the slots of hashes that are about to be put, all at once and not one after the other.
+    pub fn prefetch(&self, hashes: &[u32]) {
+        if let Some(table) = self.state.borrow().newest.as_ref().filter(|_| self.enabled) {
+            let slots = hashes.iter().map(|hash| table.slots[table.layout.slot_of(*hash) as usize]);
+            std::hint::black_box(slots.fold(0, |all, slot| all ^ slot));
+        }
+    }
     fn roll(&self, s: &mut State) {
         let header = s.header().map_or(Header::after(0, 0), |h| Header::after(h.end_ms, h.end_phy));
         let name = name_at(self.io.now_ms(), s.last_name());

@@ -116,6 +116,8 @@ impl Shard {
             cursor.waiting.borrow_mut().push_back(c.clone());
             return;
         }
+        self.index.iter().for_each(|index| index.prefetch(&c.hashes));
+        self.queues.prefetch(c.entries.iter().map(|e| e.key));
         let mut woken = self.queues.touched();
         for e in &c.entries {
             let hashes = &c.hashes[e.hash_from as usize..][..e.hash_count as usize];

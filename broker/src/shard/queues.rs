@@ -17,6 +17,9 @@ use uringmq_store::StoreConfig;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
 
+/// About so many queues stay in a core's cache while they are sent to.
+const CACHED_QUEUES_MAX: usize = 256;
+
 pub struct Queue {
     pub key: QueueKey,
     pub topic: Arc<Topic>,
@@ -123,6 +126,19 @@ impl Queues {
         }
         let topic = topics.by_id(key.topic)?.clone();
         Some(self.put_empty(key, topic.form(), topic))
+    }
+
+    /// Has the processor fetch queues that are about to get entries, where there are more than its cache holds.
+    pub fn prefetch(&self, keys: impl Iterator<Item = QueueKey>) {
+        let table = self.table.borrow();
+        if table.len() > CACHED_QUEUES_MAX {
+            // In passes: the loads of one do not depend on each other.
+            let queues: SmallVec<[&Rc<Queue>; 256]> = keys.filter_map(|key| table.get(&key)).collect();
+            for queue in &queues {
+                std::hint::black_box((Rc::strong_count(queue), queue.known_to.get(), queue.held.borrow().len()));
+            }
+            queues.iter().for_each(|queue| queue.cq.prefetch());
+        }
     }
 
     fn put_empty(&self, key: QueueKey, form: Form, topic: Arc<Topic>) -> Rc<Queue> {
