@@ -221,6 +221,11 @@ impl<I: Io> LogReader<I> {
         self.ahead.borrow().front().map(|ahead| PhyOffset(ahead.at))
     }
 
+    /// Forgets the blocks noted, for a reader that fetches each when it gets there.
+    pub fn forgo_ahead(&self) {
+        self.ahead.borrow_mut().clear();
+    }
+
     /// Fetches the block noted first. An error is left for the reader who comes there.
     pub async fn read_ahead(&self) {
         let Some(Ahead { at, limit }) = self.ahead.borrow_mut().pop_front() else { return };

@@ -7,6 +7,7 @@ use crate::LogReader;
 use crate::mesh::Event;
 use crate::replication::Replication;
 use crate::replication::link::Link;
+use crate::replication::pace::{Pace, Precedence};
 use crate::replication::sync_set::{self, Switch};
 use crate::shard::Shard;
 use crate::shard::tail_cache::TailCache;
@@ -88,25 +89,6 @@ impl Rate {
             self.last.set((bytes as f64 / past.as_secs_f64()) as u64);
             self.since.set(Instant::now());
         }
-    }
-}
-
-/// Flow control: spreads what is sent evenly, where Apache's sends a second's worth at once and then rests.
-struct Pace {
-    /// When all that was sent has had its time.
-    due: Instant,
-}
-
-impl Pace {
-    /// Unused time counts back to here, and time owed up to here: a limit that is raised takes effect soon.
-    const SAVED_MAX: Duration = Duration::from_millis(5);
-    const OWED_MAX: Duration = Duration::from_secs(1);
-
-    /// How long to rest after `bytes` were sent.
-    fn after(&mut self, bytes: usize, bytes_per_s: u64, now: Instant) -> Option<Duration> {
-        let takes = Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s);
-        self.due = (self.due.max(now - Self::SAVED_MAX) + takes).min(now + Self::OWED_MAX);
-        self.due.checked_duration_since(now)
     }
 }
 
@@ -281,9 +263,7 @@ fn start_of(asked: u64, written: u64, segment_bytes: u64) -> u64 {
 async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     let config = shard.config();
     let heartbeat = Duration::from_millis(config.ha_heartbeat_ms);
-    let mut store = config.to_store_config();
-    store.read_cache_bytes = READ_CACHE_BYTES;
-    let reader = Rc::new(LogReader::new(shard.io.clone(), &store));
+    let mut backlog = Backlog::new(shard);
     let mut out = Vec::with_capacity(OUT_BYTES + config.ha_transfer_bytes + HEAD_BYTES);
     let mut last = Instant::now();
     let mut stalled = false;
@@ -303,7 +283,7 @@ async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
                 warn!(peer = %slave.link.peer, asked = at, min, written, "a slave asks for what is not in the log, and gets nothing");
             }
         }
-        let next = if inside { gather(shard, &reader, at, written, &mut out).await? } else { at };
+        let next = if inside { gather(shard, &mut backlog, at, written, &mut out).await? } else { at };
         if out.is_empty() {
             let quiet = last.elapsed();
             let more_confirmed = replication(shard).switch.is_some() && confirm_of(shard) > confirm_sent;
@@ -335,7 +315,7 @@ async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
 /// Fills `out` with frames from `at` on, up to what is written or a good write's worth; gives the offset behind them.
 async fn gather(
     shard: &Rc<Shard>,
-    reader: &Rc<LogReader>,
+    backlog: &mut Backlog,
     at: u64,
     written: u64,
     out: &mut Vec<u8>,
@@ -349,17 +329,48 @@ async fn gather(
     if next > at || at == written {
         return Ok(next);
     }
-    reader.trim(shard.marks.min());
-    let bytes = match reader.read_range(PhyOffset(at), OUT_BYTES, PhyOffset(written)).await {
-        Ok(bytes) => bytes,
-        Err(StoreError::OutOfRange(_)) => return Ok(at), // retention took it away just now
-        Err(e) => return Err(e),
-    };
-    if reader.wants_ahead().is_some() {
-        let reader = reader.clone();
-        glommio::spawn_local(async move { reader.read_ahead().await }).detach();
+    match backlog.read(shard, at, written).await {
+        Ok(bytes) => Ok(frames.of_bytes(&bytes, at, out)),
+        Err(StoreError::OutOfRange(_)) => Ok(at), // retention took it away just now
+        Err(e) => Err(e),
     }
-    Ok(frames.of_bytes(&bytes, at, out))
+}
+
+/// What a slave lacks and the tail cache does not hold.
+struct Backlog {
+    reader: Rc<LogReader>,
+    precedence: Precedence,
+}
+
+impl Backlog {
+    fn new(shard: &Shard) -> Self {
+        let mut store = shard.config().to_store_config();
+        store.read_cache_bytes = READ_CACHE_BYTES;
+        Backlog {
+            reader: Rc::new(LogReader::new(shard.io.clone(), &store)),
+            precedence: Precedence::new(shard.marks.written.load(Ordering::Acquire), Instant::now()),
+        }
+    }
+
+    /// The next bytes from `at` on. Beside producers by one read at a time and a rest after it, unless they wait for these very bytes.
+    async fn read(&mut self, shard: &Shard, at: u64, written: u64) -> Result<Vec<u8>, StoreError> {
+        let (marks, begun) = (&shard.marks, Instant::now());
+        let gives_way = self.precedence.gives_way(OUT_BYTES, written, begun) && {
+            let config = shard.config.borrow();
+            let awaited = config.awaits_slaves(marks.in_sync()) && marks.replicated.load(Ordering::Acquire) <= at;
+            config.ha_producers_first && !awaited
+        };
+        self.reader.trim(marks.min());
+        let bytes = self.reader.read_range(PhyOffset(at), OUT_BYTES, PhyOffset(written)).await?;
+        if gives_way {
+            self.reader.forgo_ahead();
+            sleep(Precedence::rest(begun.elapsed())).await;
+        } else if self.reader.wants_ahead().is_some() {
+            let reader = self.reader.clone();
+            glommio::spawn_local(async move { reader.read_ahead().await }).detach();
+        }
+        Ok(bytes)
+    }
 }
 
 /// Up to where the SyncStateSet has the log.
@@ -554,18 +565,6 @@ mod tests {
             }
             assert_eq!(at, to);
         }
-    }
-
-    #[test]
-    fn flow_control_spreads_bytes_evenly_and_saves_up_little() {
-        let (begun, ms) = (Instant::now(), Duration::from_millis);
-        let mut pace = Pace { due: begun };
-        let mut after = |bytes, at_ms| pace.after(bytes, 1_000_000, begun + ms(at_ms));
-        assert_eq!(after(20_000, 0), Some(ms(20)));
-        assert_eq!(after(20_000, 23), Some(ms(17)), "the time of reading and sending counts");
-        assert_eq!(after(1000, 60_000), None, "a slave in step does not wait");
-        assert_eq!(after(20_000, 60_000), Some(ms(16)));
-        assert_eq!(after(50_000_000, 61_000), Some(ms(1000)));
     }
 
     #[test]

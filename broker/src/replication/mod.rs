@@ -6,6 +6,7 @@ pub mod agree;
 pub mod epoch_file;
 pub mod link;
 pub mod master;
+mod pace;
 pub mod piece;
 pub mod slave;
 pub mod sync_set;
