@@ -1,7 +1,7 @@
 //! `bench compare`: Apache's broker and ours in turn, on the same machine, disk and cores, under the same load generator (`rmqload`,
 //! which is neither's own). Prints the measured table as Markdown.
 //!
-//! A round is, for each side: a fresh store with ASYNC_FLUSH, then one with SYNC_FLUSH, and the loads of each. After each timed send the
+//! A round is, for each side: a fresh store, a warm-up, and the loads of one [`Work`]. After each timed send the
 //! topic is read back: as many records as acknowledged, CRCs right, keys found. A server that stores nothing goes along: its figures are
 //! the generator's and the machine's own. Starts are measured at last, on a filled store. `--loads pairs` measures a master with its slave.
 mod calm;
@@ -21,7 +21,7 @@ use crate::on_executor;
 use crate::peer::Caller;
 use crate::process::Server;
 use clap::Args;
-use fio::Fio;
+use fio::{Fio, Log};
 use glommio::timer::Timer;
 use loads::{Figure, Row, Sends, Work};
 use rmqload::{Load, RECORD_BYTES};
@@ -37,6 +37,7 @@ const STOP_MAX: Duration = Duration::from_secs(120);
 const START_MAX: Duration = Duration::from_secs(600); // Apache with many queues
 /// The first seconds after a start.
 const FIRST_SECS: f64 = 8.0;
+const WARM_UP_SECS_MAX: f64 = 120.0;
 const IDLE_CONNECTIONS: usize = 5000;
 /// Of /proc/PID/stat: 100 ticks a second on every architecture (sysconf _SC_CLK_TCK).
 const US_PER_TICK: f64 = 10_000.0;
@@ -81,6 +82,9 @@ pub(crate) struct CompareArgs {
     /// Seconds of each load
     #[arg(long, default_value_t = 10.0, value_parser = crate::seconds)]
     secs: f64,
+    /// Messages that a broker is sent, and gives back, between its start and its loads (but `first`)
+    #[arg(long, default_value_t = 400_000)]
+    warm_up: u64,
     /// Which loads, with commas: short, all, pairs, or names as in the list that a wrong name brings up
     #[arg(long, default_value = "short", value_parser = loads::chosen)]
     loads: std::vec::Vec<&'static str>,
@@ -126,6 +130,7 @@ pub(crate) struct CompareArgs {
 struct Bench<'a> {
     args: &'a CompareArgs,
     side: &'a Side,
+    fio: Option<&'a Fio>,
     measured: &'a mut Measured,
 }
 
@@ -152,20 +157,18 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
             failures.push(format!("{}: {e}", side.name()));
         }
     };
-    for round in 1..=args.rounds {
-        for side in &sides {
-            eprintln!("round {round} of {}: {}", args.rounds, side.name());
-            for work in loads::WORKS {
-                let mut bench = Bench { args: &args, side, measured: &mut measured };
+    // All rounds of one work before the next: the gigabytes of the last ones disturb a machine for minutes.
+    for work in loads::WORKS.iter().filter(|work| work.is_among(&args.loads)) {
+        for round in 1..=args.rounds {
+            for side in &sides {
+                eprintln!("{work:?}, round {round} of {}: {}", args.rounds, side.name());
+                let mut bench = Bench { args: &args, side, fio: fio.as_ref(), measured: &mut measured };
                 judge(side, bench.work(*work));
             }
         }
-        if let Some(fio) = &fio {
-            disk(&args, fio, &mut measured)?;
-        }
     }
     for side in sides.iter().filter(|side| side.fills()) {
-        let mut bench = Bench { args: &args, side, measured: &mut measured };
+        let mut bench = Bench { args: &args, side, fio: None, measured: &mut measured };
         judge(side, bench.all_starts());
     }
     let names: Vec<&'static str> = sides.iter().map(Side::name).chain(fio.is_some().then_some(table::FIO)).collect();
@@ -186,32 +189,6 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
     }
 }
 
-/// What the disk gives where a figure of ours is to come near it, as messages a second.
-fn disk(args: &CompareArgs, fio: &Fio, measured: &mut Measured) -> Result<(), BenchError> {
-    let wants = |load| args.loads.contains(&load);
-    let row_of = |key| loads::SENDS.iter().find(|s| s.key == key).map(|s| s.rows[0]).expect("a load of the list");
-    calm::wait(&args.dir);
-    if wants("sync-1x1") {
-        measured.note(row_of("sync-1x1"), table::FIO, fio.synced_writes_per_s(4096)?);
-    }
-    if let Some(group_kb) = measured.last(loads::GROUP, "uringmq").filter(|_| wants("sync-8x32")) {
-        let bytes = (group_kb * 1024.0 / 4096.0).ceil().max(1.0) * 4096.0;
-        let groups = fio.synced_writes_per_s(bytes as u64)?;
-        measured.note(row_of("sync-8x32"), table::FIO, groups * group_kb * 1024.0 / RECORD_BYTES);
-    }
-    if wants("cold") {
-        measured.note(loads::COLD[1], table::FIO, fio.read_bytes_per_s()? / RECORD_BYTES);
-    }
-    if wants(loads::CATCH_UP_KEY) {
-        measured.note(
-            loads::CATCH_UP[0],
-            table::FIO,
-            fio.copied_bytes_per_s(args.slave_dir.as_ref().unwrap_or(&args.dir), args.cold_gb / 2.0)? / 1e6,
-        );
-    }
-    Ok(())
-}
-
 impl Bench<'_> {
     fn wants(&self, load: &str) -> bool {
         self.args.loads.contains(&load)
@@ -222,30 +199,48 @@ impl Bench<'_> {
         self.measured.note(row, self.side.name(), value);
     }
 
+    /// What the disk gives where a figure of ours is to come near it. Right after that figure: a shared disk changes within minutes.
+    fn note_disk(&mut self, row: Row, measure: impl FnOnce(&Fio) -> Result<f64, BenchError>) -> Result<(), BenchError> {
+        if let Some(fio) = self.fio.filter(|_| self.side.is_ours()) {
+            calm::wait(&self.args.dir);
+            let value = measure(fio)?;
+            eprintln!("  {}{}, by fio: {value:.3}", row.load, row.figure.told());
+            self.measured.note(row, table::FIO, value);
+        }
+        Ok(())
+    }
+
+    /// Has a JVM compile its paths of sends and pulls before they are measured. Ours gets the same messages.
+    fn warm_up(&self) -> Result<(), BenchError> {
+        if !self.side.fills() || self.args.warm_up == 0 {
+            return Ok(());
+        }
+        let load = Load { args: self.args, topic: "warm-up", conns: 8 };
+        let count = self.args.warm_up.to_string();
+        load.create()?;
+        load.send(WARM_UP_SECS_MAX, &["--size", "100", "--inflight", "32", "--warm", "0", "--count", &count])?;
+        load.drain().map(drop)
+    }
+
     fn work(&mut self, work: Work) -> Result<(), BenchError> {
         let _names = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
         match work {
-            Work::Session(flush) => {
-                let sends = loads::SENDS.iter().any(|s| s.flush == flush && self.wants(s.key));
-                match sends || (flush == Flush::Async && self.side.stores()) {
-                    true => self.session(flush),
-                    false => Ok(()),
-                }
-            }
-            Work::Spinning if self.wants(loads::SPINNING.key) => {
+            Work::Session(flush) => self.session(flush),
+            Work::Spinning => {
                 let server = started(self.args, self.side, Flush::Async, true, loads::SPINNING_CONF)?;
+                self.warm_up()?;
                 self.sends(&loads::SPINNING, server.pid())?;
                 stop(server, libc::SIGTERM)
             }
-            Work::Topics if self.wants("topics") && self.side.fills() => self.topics(),
-            Work::Cold if self.wants("cold") && self.side.fills() => self.cold(),
-            Work::Pairs if self.side.fills() => {
+            _ if !self.side.fills() => Ok(()),
+            Work::Topics => self.topics(),
+            Work::Cold => self.cold(),
+            Work::Pairs => {
                 let wanted = self.args;
                 let mut pairings = loads::PAIRINGS.iter().filter(|pairing| wanted.loads.contains(&pairing.key));
                 pairings.try_for_each(|pairing| self.pair(pairing))
             }
-            Work::CatchUp if self.wants(loads::CATCH_UP_KEY) && self.side.fills() => self.catch_up(),
-            Work::Spinning | Work::Topics | Work::Cold | Work::Pairs | Work::CatchUp => Ok(()),
+            Work::CatchUp => self.catch_up(),
         }
     }
 
@@ -261,6 +256,7 @@ impl Bench<'_> {
         if all_kinds && self.wants("idle") {
             self.idle_connections(server.pid())?;
         }
+        self.warm_up()?;
         for sends in loads::SENDS.iter().filter(|s| s.flush == flush && self.args.loads.contains(&s.key)) {
             self.sends(sends, server.pid())?;
         }
@@ -321,7 +317,13 @@ impl Bench<'_> {
             }
         }
         if grouped && let Some(syncs) = stage(&stages(self.args)?, "5-sync", "count=").filter(|syncs| *syncs > 0.0) {
-            self.note(loads::GROUP, messages * RECORD_BYTES / syncs / 1024.0);
+            let bytes = messages * RECORD_BYTES / syncs;
+            self.note(loads::GROUP, bytes / 1024.0);
+            let blocks = (bytes as u64).max(1).next_multiple_of(4096);
+            self.note_disk(sends.rows[0], |fio| Ok(fio.synced_writes_per_s(blocks)? * messages / syncs))?;
+        }
+        if sends.key == "sync-1x1" {
+            self.note_disk(sends.rows[0], |fio| fio.synced_writes_per_s(4096))?;
         }
         if sends.key == "closed" && self.wants("drain") {
             self.note(loads::DRAIN, load.drain()?.msg_per_s);
@@ -366,19 +368,19 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Sends to one topic and to many, each time on an empty store.
+    /// Sends to one topic, then to many.
     fn topics(&mut self) -> Result<(), BenchError> {
+        let server = started(self.args, self.side, Flush::Async, true, &[])?;
+        self.warm_up()?;
         for (topics, [open, closed]) in loads::TOPICS {
-            let server = started(self.args, self.side, Flush::Async, true, &[])?;
             let count = topics.to_string();
             let send = ["send", "--topic", "topics", "--topics", &count, "--queues", "4", "--conns", "8"];
             let p999 = self.bench(&[&send[..], &["--rate", "10000"]].concat(), "p999_ms")?;
             self.note(open, p999);
             let msg_per_s = self.bench(&[&send[..], &["--inflight", "32"]].concat(), "msg_per_s")?;
             self.note(closed, msg_per_s);
-            stop(server, libc::SIGTERM)?;
         }
-        Ok(())
+        stop(server, libc::SIGTERM)
     }
 
     fn bench(&self, what: &[&str], figure: &str) -> Result<f64, BenchError> {
@@ -425,6 +427,7 @@ impl Bench<'_> {
         let _ = std::fs::write("/proc/sys/vm/drop_caches", "1"); // needs root; else the page cache helps Apache
         let server = started(self.args, self.side, Flush::Async, false, &[])?;
         answered_after(self.args, &server)?;
+        self.warm_up()?;
         let load = Load { args: self.args, topic: "paced", conns: 8 };
         load.create()?;
         calm::wait(&self.args.dir);
@@ -436,7 +439,9 @@ impl Bench<'_> {
         let [latency, drain] = loads::COLD;
         self.note(latency, paced?.p999_ms);
         self.note(drain, drained?.msg_per_s);
-        stop(server, libc::SIGTERM)
+        stop(server, libc::SIGTERM)?;
+        let log = Log { dir: self.args.dir.join(self.side.name()), gb: self.args.cold_gb };
+        self.note_disk(drain, |_| Ok(log.read_bytes_per_s()? / RECORD_BYTES))
     }
 
     fn all_starts(&mut self) -> Result<(), BenchError> {

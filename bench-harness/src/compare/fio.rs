@@ -33,39 +33,59 @@ impl Fio {
         figure(&said, "write", "iops")
     }
 
+    fn run(&self, more: &[&str]) -> Result<serde_json::Value, BenchError> {
+        let (file, size) = (format!("--filename={}", self.file.display()), format!("--size={FILE_BYTES}"));
+        run(&[&["--name=disk", &file, &size], more].concat())
+    }
+}
+
+/// The first `gb` of the log of a broker that ran in `dir`. fio reads the bytes that the broker read: a small file of its own would come
+/// from a cache under the filesystem.
+pub(super) struct Log {
+    pub(super) dir: PathBuf,
+    pub(super) gb: f64,
+}
+
+impl Log {
     /// Direct reads of 1 MiB in order, four under way: bytes a second.
     pub(super) fn read_bytes_per_s(&self) -> Result<f64, BenchError> {
-        let seconds = format!("--runtime={SECS}");
-        let said = self.run(&["--rw=read", "--bs=1m", "--iodepth=4", "--time_based", &seconds])?;
-        figure(&said, "read", "bw_bytes")
+        figure(&self.read(&[])?, "read", "bw_bytes")
     }
 
-    /// The same reads, and in step with them direct writes of so many GB to a new file in `to` and its sync, as a slave makes them: bytes
-    /// written a second.
-    pub(super) fn copied_bytes_per_s(&self, to: &Path, gb: f64) -> Result<f64, BenchError> {
+    /// The same reads, and in step with them direct writes to a new file in `to`, and one sync at the end: bytes written a second.
+    pub(super) fn copied_bytes_per_s(&self, to: &Path) -> Result<f64, BenchError> {
         let copy = Fio { file: to.join("fio.copy") };
-        let (file, size) = (format!("--filename={}", copy.file.display()), format!("--size={:.0}m", gb * 1e3 + 1.0));
-        let both = ["--ioengine=io_uring", "--direct=1", "--bs=1m", "--iodepth=4", "--flow=1", "--group_reporting"];
-        let read = ["--rw=read", "--time_based", "--runtime=600", "--exitall"];
-        let said = self
-            .run(&[&both[..], &read, &["--name=copy", "--rw=write", "--end_fsync=1", &file, &size], &both].concat())?;
+        let (file, size) = (format!("--filename={}", copy.file.display()), format!("--size={}", self.bytes()));
+        let said = self.read(&["--name=copy", "--rw=write", "--end_fsync=1", &file, &size])?;
         Ok(figure(&said, "write", "bw_bytes")?.min(figure(&said, "read", "bw_bytes")?))
     }
 
-    fn run(&self, more: &[&str]) -> Result<serde_json::Value, BenchError> {
-        let output = Command::new("fio")
-            .args(["--name=disk", "--ioengine=io_uring", "--direct=1", "--output-format=json"])
-            .arg(format!("--filename={}", self.file.display()))
-            .arg(format!("--size={FILE_BYTES}"))
-            .args(more)
-            .stdin(Stdio::null())
-            .output()
-            .map_err(BenchError::io("running fio"))?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        let json = text.find('{').and_then(|at| serde_json::from_str(&text[at..]).ok());
-        json.filter(|_| output.status.success())
-            .ok_or_else(|| BenchError::Process(format!("fio: {text}{}", String::from_utf8_lossy(&output.stderr))))
+    fn bytes(&self) -> u64 {
+        ((self.gb * 1e9) as u64).next_multiple_of(1 << 20)
     }
+
+    fn read(&self, beside: &[&str]) -> Result<serde_json::Value, BenchError> {
+        let dir = self.dir.join("store/commitlog");
+        let found = std::fs::read_dir(&dir).map_err(BenchError::io(format!("listing {}", dir.display())))?;
+        let mut segments: Vec<String> = found.flatten().map(|entry| entry.path().display().to_string()).collect();
+        segments.sort();
+        let (files, size) = (format!("--filename={}", segments.join(":")), format!("--io_size={}", self.bytes()));
+        let all = ["--bs=1m", "--iodepth=4", "--flow=1", "--group_reporting"];
+        run(&[&all[..], &["--name=log", "--rw=read", "--file_service_type=sequential", &files, &size], beside].concat())
+    }
+}
+
+fn run(jobs: &[&str]) -> Result<serde_json::Value, BenchError> {
+    let output = Command::new("fio")
+        .args(["--ioengine=io_uring", "--direct=1", "--output-format=json"])
+        .args(jobs)
+        .stdin(Stdio::null())
+        .output()
+        .map_err(BenchError::io("running fio"))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let json = text.find('{').and_then(|at| serde_json::from_str(&text[at..]).ok());
+    json.filter(|_| output.status.success())
+        .ok_or_else(|| BenchError::Process(format!("fio: {text}{}", String::from_utf8_lossy(&output.stderr))))
 }
 
 impl Drop for Fio {

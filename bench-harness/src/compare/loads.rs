@@ -442,7 +442,7 @@ pub(super) const OTHERS: &[&str] = &[
     "start-queues",
 ];
 
-/// What a round of a side is made of, each with servers of its own.
+/// Loads that share their servers, and whose rounds follow each other.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Work {
     Session(Flush),
@@ -461,6 +461,23 @@ pub(super) const WORKS: &[Work] = &[
     Work::Pairs,
     Work::CatchUp,
 ];
+
+impl Work {
+    /// Whether it makes one of these loads.
+    pub(super) fn is_among(self, loads: &[&str]) -> bool {
+        loads.iter().any(|&load| match self {
+            Work::Session(flush) => {
+                SENDS.iter().any(|sends| sends.key == load && sends.flush == flush)
+                    || (flush == Flush::Async && ["transactions", "e2e", "first", "idle", "memory"].contains(&load))
+            }
+            Work::Spinning => load == SPINNING.key,
+            Work::Topics => load == "topics",
+            Work::Cold => load == "cold",
+            Work::Pairs => PAIRINGS.iter().any(|pairing| pairing.key == load),
+            Work::CatchUp => load == CATCH_UP_KEY,
+        })
+    }
+}
 
 /// All rows in the order of the table.
 pub(super) fn rows() -> Vec<Row> {
@@ -546,6 +563,15 @@ mod tests {
             [Times(4.5), Part(10.0), AtMost(0.25), Said("as warm")].iter().map(|w| w.told(P50)).collect();
         assert_eq!(told, [">= 4.5x", "<= 1/10", "<= 0.25 ms", "as warm"]);
         assert_eq!((AtMost(2.3).told(Amplification), AtMost(0.0).told(Refused)), ("<= 2.3x".into(), "none".into()));
+    }
+
+    #[test]
+    fn each_load_is_made_by_one_work() {
+        for load in [chosen("all").unwrap(), chosen("pairs").unwrap()].concat() {
+            // Starts come after all works, and what is drained is what `closed` sent.
+            let works = usize::from(!load.starts_with("start") && load != "drain");
+            assert_eq!(WORKS.iter().filter(|work| work.is_among(&[load])).count(), works, "{load}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `--loads pairs`: a master and its slave on this machine, by Apache's HA protocol over loopback, under a NameServer of ours. What was
 //! acknowledged is read back from the master, and the slave's log must end where the master's does. At last the master is killed under load,
 //! and what it acknowledged is looked for on the slave.
+use super::fio::Log;
 use super::loads::{self, Pairing};
 use super::rmqload::Load;
 use super::sides::Flush;
@@ -104,13 +105,16 @@ impl Bench<'_> {
         self.note(disturbed, paced.p999_ms);
         self.note(beside, mb_per_s(begun, halfway));
         self.note(alone, mb_per_s(halfway, ended));
-        [slave, master, names].into_iter().try_for_each(|server| stop(server, libc::SIGTERM))
+        [slave, master, names].into_iter().try_for_each(|server| stop(server, libc::SIGTERM))?;
+        let (log, to) = (Log { dir: self.pair_dir().join("master"), gb: self.args.cold_gb }, self.slave_dir());
+        self.note_disk(alone, |_| Ok(log.copied_bytes_per_s(&to)? / 1e6))
     }
 
     pub(super) fn pair(&mut self, pairing: &'static Pairing) -> Result<(), BenchError> {
         eprintln!("  {}", pairing.key);
         let [master_at, slave_at] = self.addresses();
         let [names, master, slave] = self.in_step(pairing.flush, pairing.master)?;
+        self.warm_up()?;
         for sends in &pairing.sends {
             self.sends(sends, master.pid())?;
         }

@@ -32,10 +32,6 @@ impl Measured {
         self.plots.entry((load, side)).or_default().push(figures);
     }
 
-    pub(super) fn last(&self, row: Row, side: &'static str) -> Option<f64> {
-        self.figures.get(&(row.load, row.figure, side))?.last().copied()
-    }
-
     /// Sorted; `None` when it was not measured.
     fn rounds(&self, row: Row, side: &'static str) -> Option<Vec<f64>> {
         let mut rounds = self.figures.get(&(row.load, row.figure, side))?.clone();
