@@ -355,7 +355,8 @@ impl Backlog {
     /// The next bytes from `at` on. Beside producers by one read at a time and a rest after it, unless they wait for these very bytes.
     async fn read(&mut self, shard: &Shard, at: u64, written: u64) -> Result<Vec<u8>, StoreError> {
         let (marks, begun) = (&shard.marks, Instant::now());
-        let gives_way = self.precedence.gives_way(OUT_BYTES, written, begun) && {
+        let behind = written - at > OUT_BYTES as u64; // else it is in step, and the writer's hint is late
+        let gives_way = behind && self.precedence.gives_way(OUT_BYTES, written, begun) && {
             let config = shard.config.borrow();
             let awaited = config.awaits_slaves(marks.in_sync()) && marks.replicated.load(Ordering::Acquire) <= at;
             config.ha_producers_first && !awaited
