@@ -157,7 +157,7 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
             failures.push(format!("{}: {e}", side.name()));
         }
     };
-    // All rounds of one work before the next: the gigabytes of the last ones disturb a machine for minutes.
+    // All rounds of one work before the next: the sides follow each other closely, and the backlogs of gigabytes come last.
     for work in loads::WORKS.iter().filter(|work| work.is_among(&args.loads)) {
         for round in 1..=args.rounds {
             for side in &sides {

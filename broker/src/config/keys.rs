@@ -380,7 +380,7 @@ config_keys! {
     /// Ours: most bytes of one write of the log; rounded up to a multiple of 4096. With its three extra blocks the default fills one
     /// 512 KiB piece of the runtime's registered memory.
     "batchBytesMax" => batch_bytes_max: usize = 125 * 4096, Restart;
-    /// A master's reads for a slave that is behind give way to its producers.
+    /// Ours: a master's reads for a slave that is behind give way to its producers.
     "haProducersFirst" => ha_producers_first: bool = true, AtOnce;
     /// Ours, for experiments: the file to which an orderly stop writes what the log's writer did, a line an operation: each write,
     /// sync and acknowledgement in order, up to a million. Empty records nothing.
