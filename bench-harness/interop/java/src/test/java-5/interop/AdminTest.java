@@ -120,7 +120,7 @@ class AdminTest extends Interop {
         sendAll(producer, topic, "m", 20);
         received.assertExactly("m", numbered("m", 20));
         Await.until("no backlog", () -> diff() == 0, this::diffOrError);
-        stop(consumer);
+        stop(consumer::shutdown);
         sendAll(producer, topic, "n", 7);
         Await.until("a backlog of 7", () -> diff() == 7, this::diffOrError);
         OffsetWrapper queue = admin.examineConsumeStats(group).getOffsetTable().get(queue(topic, 0));

@@ -164,7 +164,9 @@ class BigJobTest extends Interop {
         for (int q = 0; q < QUEUES; q++) {
             queues[q] = new QueueSeen();
         }
+        ClientLog.workFor(null); // this producer may complain of its stop
         producerFor(topic, QUEUES).shutdown(); // an idle connection would be closed after two minutes, with a warning
+        ClientLog.workFor(name);
         List<DefaultMQPushConsumer> consumers = new ArrayList<>();
         for (int i = 0; i < 3; i++) {
             consumers.add(startConsumer(orderly));
@@ -184,8 +186,8 @@ class BigJobTest extends Interop {
             }
         }
         awaitReceived(MESSAGES / 3, producing);
-        ClientLog.assertSilent(begun, null);
-        stop(consumers.get(0));
+        ClientLog.assertSilent(name, begun, null);
+        stop(consumers.get(0)::shutdown);
         awaitReceived(MESSAGES / 2, producing);
         startConsumer(orderly);
         int all = MESSAGES / LANES * LANES;
@@ -201,7 +203,7 @@ class BigJobTest extends Interop {
             repeats += queues[q].repeats;
         }
         assertEquals(all, count);
-        ClientLog.assertSilent(begun, expected);
+        ClientLog.assertSilent(name, begun, expected);
         System.out.printf("big job, %s listener: %d messages in %.1f s, %d delivered again%n", orderly ? "orderly" : "concurrent",
             all, (System.nanoTime() - first) / 1e9, repeats);
         assertTrue(repeats < all / 5, repeats + " messages were delivered again");

@@ -9,10 +9,22 @@ import org.junit.jupiter.api.Assertions;
 
 /**
  * What the clients of this JVM logged. A warning or error that names a test by its topic or group fails this test; one that
- * names none fails each test that was running, if it looks like an answer of the broker that no client should get.
+ * names none fails the test whose client logged it, if it looks like an answer of the broker that no client should get.
  */
 final class ClientLog {
-    private record Line(long at, boolean warning, String text) {}
+    private record Line(long at, boolean warning, String test, String text) {}
+
+    /** The test that a thread works for. Clients share no threads, and each inherits this from the one that makes it. */
+    private static final InheritableThreadLocal<String> TEST = new InheritableThreadLocal<>();
+
+    /**
+     * What a client logs of the work that it has in hand when it is stopped, with Apache's broker too. Each of its timers has its own
+     * words, so this goes by the exception where there is one. A request whose connection closes is reported as timed out, at once.
+     */
+    static final String OF_STOPPING = String.join("|",
+        "Remoting(SendRequest|Connect|Timeout)Exception|ClosedChannelException|InterruptedException|RejectedExecutionException",
+        "send request failed to|invokeSync: (wait response timeout|close socket)|service state not OK|consumer not running",
+        "No matched consumer for the|Compute consume offset exception|add new mq failed");
 
     private static final Queue<Line> LINES = new ConcurrentLinkedQueue<>();
 
@@ -36,8 +48,6 @@ final class ClientLog {
         "java.util.concurrent.RejectedExecutionException: .*(Shutting down|[Tt]erminated)",
         // names the peer alone; the line after it has the exception, and is judged
         "PIPELINE: exceptionCaught [0-9.:]*$",
-        // Its timer asks for routes while the client is being stopped (at once, when it could not start): the connection is gone, or a new one.
-        "ScheduledTask updateTopicRouteInfoFromNameServer exception .*(connect to \\[[0-9.:]+\\]|send request to <[0-9.:]+>) failed",
         "the consumer message queue is dropped|the message queue not be able to consume",
         "unlock messageQueue|add a new mq failed, .* because lock failed",
         // a consumer that has not told the broker of itself yet, or starts before its topic
@@ -54,6 +64,11 @@ final class ClientLog {
 
     private ClientLog() {}
 
+    /** What this thread logs from now on, and each that it starts, is of the test {@code name}. */
+    static void workFor(String name) {
+        TEST.set(name);
+    }
+
     static void add(boolean warning, String logger, String message, Throwable cause) {
         boolean notice = message.contains("rebalance immediately");
         if (!warning && !notice) {
@@ -63,7 +78,7 @@ final class ClientLog {
         for (Throwable t = cause; t != null; t = t.getCause()) {
             text.append(" | ").append(t);
         }
-        LINES.add(new Line(System.nanoTime(), warning, text.toString()));
+        LINES.add(new Line(System.nanoTime(), warning, TEST.get(), text.toString()));
     }
 
     /** How often the broker told a client of this JVM that the members of {@code group} changed. */
@@ -73,16 +88,16 @@ final class ClientLog {
 
     /** Fails if since {@code since} (nanoTime) a line was logged that concerns the test {@code name} and is not {@code expected}. */
     static void assertQuiet(String name, long since, Pattern expected) {
-        assertNone(since, line -> line.contains(name) || !line.contains(Interop.PREFIX) && ALARMING.matcher(line).find(), expected);
+        assertNone(since, l -> l.text.contains(name) || name.equals(l.test) && !l.text.contains(Interop.PREFIX) && ALARMING.matcher(l.text).find(), expected);
     }
 
-    /** For a test that runs alone: no line at all but the harmless and the expected ones. */
-    static void assertSilent(long since, Pattern expected) {
-        assertNone(since, line -> true, expected);
+    /** No line at all from the clients of the test {@code name} but the harmless and the expected ones. */
+    static void assertSilent(String name, long since, Pattern expected) {
+        assertNone(since, l -> name.equals(l.test), expected);
     }
 
-    private static void assertNone(long since, Predicate<String> concerns, Pattern expected) {
-        List<String> bad = LINES.stream().filter(l -> l.warning && l.at >= since).map(Line::text).filter(concerns)
+    private static void assertNone(long since, Predicate<Line> concerns, Pattern expected) {
+        List<String> bad = LINES.stream().filter(l -> l.warning && l.at >= since).filter(concerns).map(Line::text)
             .filter(l -> !HARMLESS.matcher(l).find())
             .filter(l -> expected == null || !expected.matcher(l).find())
             .distinct().toList();

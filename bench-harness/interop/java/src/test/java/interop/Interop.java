@@ -53,6 +53,7 @@ abstract class Interop {
         name = name.substring(0, Math.min(name.length(), 90)) + "-";
         topic = name + "t";
         group = name + "g";
+        ClientLog.workFor(name);
         begun = System.nanoTime();
     }
 
@@ -67,13 +68,15 @@ abstract class Interop {
 
     /** Client warnings that match are what this test provokes. */
     void expectWarnings(String regex) {
-        expected = Pattern.compile(expected == null ? regex : expected + "|" + regex);
+        if (expected == null || !expected.pattern().contains(regex)) {
+            expected = Pattern.compile(expected == null ? regex : expected + "|" + regex);
+        }
     }
 
-    /** Stops a consumer in the middle of a test; the pulls that it still had in hand complain of its closed connection. */
-    void stop(DefaultMQPushConsumer consumer) {
-        expectWarnings("RemotingSendRequestException|RemotingConnectException|send request failed to|No matched consumer for the PullRequest");
-        consumer.shutdown();
+    /** Stops a client in the middle of a test; the requests that it still has in hand complain of its closed connections. */
+    void stop(Runnable shutdown) {
+        expectWarnings(ClientLog.OF_STOPPING);
+        shutdown.run();
     }
 
     /** Creates the topic and waits until the NameServer tells of it. */

@@ -65,7 +65,7 @@ class LitePullTest extends Interop {
         for (MessageQueue queue : next.keySet()) {
             assertEquals(25, consumer.committed(queue));
         }
-        consumer.shutdown();
+        stop(consumer::shutdown);
 
         sendAll(producer, topic, "second-", 40);
         DefaultLitePullConsumer later = clients.litePull(group);
@@ -88,7 +88,7 @@ class LitePullTest extends Interop {
             consumer.poll(10);
             return stored(producer, 0) == 15 && stored(producer, 1) == 15;
         }, () -> stored(producer, 0) + " and " + stored(producer, 1));
-        consumer.shutdown();
+        stop(consumer::shutdown);
         sendAll(producer, topic, "second-", 10);
         DefaultLitePullConsumer later = clients.litePull(group);
         later.subscribe(topic, "*");

@@ -74,7 +74,7 @@ class OrderlyTest extends Interop {
         together.awaitAll(numbered("m", 400));
         assertEquals(100, byB.get());
 
-        stop(a);
+        stop(a::shutdown);
         awaitQueuesHeld(b, topic, 4);
         sendOrdered(producer, topic, 4, 400, 600);
         together.awaitAll(numbered("m", 600));

@@ -181,7 +181,7 @@ class PullTest extends Interop {
         assertEquals(20, first.pull(queue, "*", 0, 32).getNextBeginOffset());
         first.updateConsumeOffset(queue, 13);
         first.getOffsetStore().persist(queue);
-        first.shutdown();
+        stop(first::shutdown);
         DefaultMQPullConsumer second = clients.pull(group);
         Await.until("offset 13", () -> second.fetchConsumeOffset(queue, true) == 13, () -> "another");
     }

@@ -48,7 +48,7 @@ class PushTest extends Interop {
         assertEquals(200, byB.textsStarting("two-").size());
 
         long noticesWithB = ClientLog.noticesOfChange(group);
-        stop(b);
+        stop(b::shutdown);
         awaitQueuesHeld(a, topic, 8);
         Await.until("notice of b's leaving", () -> ClientLog.noticesOfChange(group) > noticesWithB, () -> "none");
         sendAll(producer, topic, "one-", 200);
@@ -147,7 +147,7 @@ class PushTest extends Interop {
         sendAll(producer, topic, "unwanted", 100);
         received.assertExactly("", List.of("wanted"));
         DefaultMQPullConsumer puller = clients.pull(group + "-reader");
-        stop(consumer);
+        stop(consumer::shutdown);
         assertEquals(201, maxOffset(puller, queue(topic, 0)));
 
         Received later = new Received();
@@ -165,7 +165,7 @@ class PushTest extends Interop {
         sendOk(producer, message(topic, "TagA", "a1"));
         sendOk(producer, message(topic, "TagB", "b1"));
         received.assertExactly("", List.of("a1"));
-        stop(consumer);
+        stop(consumer::shutdown);
         start("TagB", received.concurrently());
         sendOk(producer, message(topic, "TagA", "a2"));
         sendOk(producer, message(topic, "TagB", "b2"));

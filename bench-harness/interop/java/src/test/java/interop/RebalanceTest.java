@@ -74,7 +74,7 @@ class RebalanceTest extends Interop {
         awaitShared(first, second, third);
         sendAll(producer, topic, "three-", 60);
         received.assertExactly("three-", numbered("three-", 60));
-        stop(third);
+        stop(third::shutdown);
         awaitShared(first, second);
         sendAll(producer, topic, "two-", 60);
         received.assertExactly("two-", numbered("two-", 60));
@@ -125,7 +125,7 @@ class RebalanceTest extends Interop {
         DefaultMQPushConsumer roomed = start(strategy, none);
         sendAll(producer, topic, "m", 10);
         awaitQueuesHeld(roomed, "%RETRY%" + group, 0);
-        stop(roomed);
+        stop(roomed::shutdown);
         start(new AllocateMessageQueueAveragely(), all);
         all.assertExactly("", numbered("m", 10));
         assertEquals(0, none.count());

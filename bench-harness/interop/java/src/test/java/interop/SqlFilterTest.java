@@ -141,14 +141,14 @@ class SqlFilterTest extends Interop {
     @Test
     void badExpressionKeepsTheConsumerFromStarting() throws Exception {
         producerFor(topic, 1);
-        expectWarnings("Start the consumer .* fail|fetchConsumeOffsetFromBroker exception|Compute consume offset exception|add new mq failed");
+        expectWarnings("Start the consumer .* fail");
         for (String bad : List.of("n >", "n > 'x'", "n BETWEEN 5 AND 1", "5")) {
             DefaultMQPushConsumer consumer = clients.push(group);
             consumer.subscribe(topic, MessageSelector.bySql(bad));
             consumer.registerMessageListener(new Received().concurrently());
             MQClientException refused = assertThrows(MQClientException.class, consumer::start, bad);
             assertTrue(refused.getMessage().contains("CODE: 23"), refused::toString);
-            consumer.shutdown();
+            stop(consumer::shutdown);
         }
     }
 
@@ -183,7 +183,7 @@ class SqlFilterTest extends Interop {
                 consumer.getOffsetStore().persistAll(java.util.Set.of(queue(topic, 0)));
                 return stored(producer, 0) == from + 10;
             }, () -> stored(producer, 0));
-            stop(consumer);
+            stop(consumer::shutdown);
         }
     }
 }

@@ -86,7 +86,7 @@ class StartOffsetTest extends Interop {
         consumer.start();
         sendAll(producer, topic, "before-", 100);
         first.assertExactly("", numbered("before-", 100));
-        stop(consumer);
+        stop(consumer::shutdown);
 
         sendAll(producer, topic, "after-", 50);
         Received second = new Received();

@@ -122,7 +122,7 @@ class TransactionTest extends Interop {
         String txGroup = name + "tx";
         TransactionMQProducer first = transactional(txGroup, m -> LocalTransactionState.UNKNOW, m -> LocalTransactionState.UNKNOW);
         first.sendMessageInTransaction(message(topic, "TagA", "m0"), null);
-        first.shutdown();
+        stop(first::shutdown);
         Received seen = consume();
         TransactionMQProducer second = transactional(txGroup, m -> LocalTransactionState.UNKNOW, m -> LocalTransactionState.COMMIT_MESSAGE);
         sendOk(second, message(topic, "TagA", "n0")); // a client tells those brokers of itself whose topics it used
