@@ -22,6 +22,8 @@ stage() {
   count "$LOGS/$name.log"
   if [ "$code" -ne 0 ]; then
     if [ "$FAILED" -eq 0 ]; then FAILED=1; fi
+    echo "=== what failed, once more" # who is shown only the end of a long output finds it here
+    grep -E -A4 '\bFAIL(ED|URE)?\b|panicked at|^error' "$LOGS/$name.log" | cut -c1-400 | head -n 40
     echo "=== $name FAILED after $((SECONDS - begun)) s (exit code $code)"
     echo "$PASSED passed, $FAILED failed"
     exit 1

@@ -246,8 +246,7 @@ final class Checking {
             equal(1, counts(pending.topic(), from).get(pending.text()), () -> "deliveries of '" + pending.text() + "'");
             for (byte[] record : clients.wire.pull(pending.topic(), 0, from)) {
                 MessageExt message = Wire.decode(record);
-                that(!Arrays.equals(message.getBody(), Writing.text(pending.text()))
-                        || message.getStoreTimestamp() >= pending.dueMillis() - 1000, // noted after the answer, so up to that late
+                that(!Arrays.equals(message.getBody(), Writing.text(pending.text())) || message.getStoreTimestamp() >= pending.dueMillis(),
                     () -> "'" + pending.text() + "' came too early");
             }
             judged++;

@@ -15,7 +15,6 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /**
@@ -131,7 +130,9 @@ public final class Stores {
         Broker broker = Broker.start(programs, make, conf, dir.resolve("leg" + leg + ".log"), dir.resolve("home"));
         checks.say("      " + where + ": serves");
         String address = speaksIpv6(chain, leg) ? "[::1]:" + port : "127.0.0.1:" + port;
-        try (Clients clients = new Clients(nameServer, address, leg)) {
+        // The broker ends before its clients, which take up to ten seconds for it: the delays for the next leg would come due meanwhile, and
+        // those delivered in the half second before a kill come again.
+        try (Clients clients = new Clients(nameServer, address, leg); AutoCloseable end = chain.kill ? broker::kill : broker::stop) {
             if (leg > 1) {
                 new Checking(ledger, clients, address, leg, chain.kill, chain.extended).all(checks, where);
                 if (chain.extended && !chain.kill && make == Broker.Make.OURS) {
@@ -149,12 +150,6 @@ public final class Stores {
                 boolean burst = chain.kill && make == Broker.Make.OURS;
                 new Writing(ledger, clients, BROKER_NAME, address, store, leg, bulk, burst, chain.extended).all(checks, where);
             }
-        } finally {
-            if (chain.kill) {
-                broker.kill();
-            } else {
-                broker.stop();
-            }
         }
         checks.check(where, chain.kill ? "killed" : "stopped", () -> {
             boolean abort = Files.exists(store.resolve("abort"));
@@ -166,14 +161,21 @@ public final class Stores {
         }
     }
 
-    /** What it says itself, on its console or in its log; and it must have left the store as it was, tables included. */
+    /**
+     * What it says itself, on its console or in its log; and it must have left the store as it was, tables included. A running Apache
+     * broker saves a table by moving it away, syncing the directory and writing it anew, so one look may find none.
+     */
     private void rival(Broker.Make make, String where, Path dir, Path store, String nameServer) {
         checks.check(where, "the rival has to refuse", () -> {
             Path conf = dir.resolve("rival.conf");
             Files.writeString(conf, conf(make, "127.0.0.1", store, nameServer, freePort(), false));
             Path home = dir.resolve("rival-home");
             Set<Path> before = files(store);
-            Set<String> levels = delayLevels(store);
+            Set<String> levels = new TreeSet<>();
+            Checks.await("delayOffset.json", 60, () -> {
+                levels.addAll(delayLevels(store));
+                return true;
+            });
             String said = Broker.refused(programs, make, conf, dir.resolve("rival-" + make + ".log"), home);
             if (make == Broker.Make.APACHE) {
                 said += Files.readString(home.resolve("logs/rocketmqlogs/store.log"));
@@ -181,9 +183,11 @@ public final class Stores {
             String told = said;
             String wanted = make == Broker.Make.OURS ? "has this store open; stop it" : "uringmq-has-this-store-open";
             Checks.that(told.contains(wanted), () -> "refused, but does not say '" + wanted + "': " + told);
-            Set<Path> lost = new TreeSet<>(before); // but for its own database of other things
-            lost.removeAll(files(store));
-            Checks.that(lost.isEmpty(), () -> "removed " + lost);
+            Checks.await("all files of before", 60, () -> {
+                before.removeIf(Files::exists);
+                Checks.that(before.isEmpty(), () -> "removed " + before);
+                return true;
+            });
             // It empties this one as it ends, which would deliver all delayed messages again.
             Checks.await("the levels " + levels + " in delayOffset.json", 60, () -> delayLevels(store).equals(levels));
             return told.lines().filter(line -> line.contains(wanted)).findFirst().orElse("");
@@ -194,10 +198,16 @@ public final class Stores {
         return JSON.parseObject(Files.readString(store.resolve("config/delayOffset.json"))).getJSONObject("offsetTable").keySet();
     }
 
-    private static Set<Path> files(Path store) throws IOException {
-        try (Stream<Path> all = Files.walk(store)) {
-            return all.filter(path -> !path.toString().endsWith(".tmp") && !path.startsWith(store.resolve("rocksdbstore"))).collect(Collectors.toCollection(TreeSet::new));
+    /** But for Apache's database of other things. Not by {@code Files.walk}, which fails when a file goes while it walks. */
+    private static Set<Path> files(Path dir) {
+        Set<Path> all = new TreeSet<>();
+        for (String name : dir.toFile().list((any, each) -> !each.endsWith(".tmp") && !each.equals("rocksdbstore"))) {
+            all.add(dir.resolve(name));
+            if (Files.isDirectory(dir.resolve(name))) {
+                all.addAll(files(dir.resolve(name)));
+            }
         }
+        return all;
     }
 
     private static String extension(Chain chain, int leg) {

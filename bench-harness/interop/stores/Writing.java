@@ -288,16 +288,17 @@ final class Writing {
         later.setDelayTimeLevel(LONG);
         clients.producer.send(later);
         ledger.longDelayed.add(new Ledger.Pending(DELAY, "much later " + leg, leg, Long.MAX_VALUE));
+        long earliest = System.currentTimeMillis() + NEXT_LEG_MILLIS;
         for (int i = 0; i < 3; i++) {
             Message next = message(DELAY, "Next", List.of("next" + leg), "next leg " + leg + " " + i);
             next.setDelayTimeLevel(NEXT_LEG);
             clients.producer.send(next);
-            ledger.delayed.add(new Ledger.Pending(DELAY, "next leg " + leg + " " + i, leg, System.currentTimeMillis() + NEXT_LEG_MILLIS));
+            ledger.delayed.add(new Ledger.Pending(DELAY, "next leg " + leg + " " + i, leg, earliest));
         }
         Message retried = message(KINDS, "Back", List.of("back"), "sent back " + leg);
         SendResult result = send(retried, 0);
         clients.wire.sendBack(GROUP, clients.wire.view(KINDS, result.getOffsetMsgId()), NEXT_LEG);
-        ledger.delayed.add(new Ledger.Pending(RETRY, "sent back " + leg, leg, System.currentTimeMillis() + NEXT_LEG_MILLIS));
+        ledger.delayed.add(new Ledger.Pending(RETRY, "sent back " + leg, leg, earliest));
         long due = System.currentTimeMillis() + NEXT_LEG_MILLIS;
         for (int i = 0; i < 3; i++) {
             Message timed = message(DELAY, "Timed", List.of("timed" + leg), "timed " + leg + " " + i);
