@@ -22,7 +22,7 @@ final class ClientLog {
      * words, so this goes by the exception where there is one. A request whose connection closes is reported as timed out, at once.
      */
     static final String OF_STOPPING = String.join("|",
-        "Remoting(SendRequest|Connect|Timeout)Exception|ClosedChannelException|InterruptedException|RejectedExecutionException",
+        "Remoting(SendRequest|Connect|Timeout)Exception|ClosedChannelException|RejectedExecutionException",
         "send request failed to|invokeSync: (wait response timeout|close socket)|service state not OK|consumer not running",
         "No matched consumer for the|Compute consume offset exception|add new mq failed");
 
@@ -42,6 +42,8 @@ final class ClientLog {
         // two threads of one client at once, and clients that only ask
         "lock heartBeat, but failed",
         "no consumer and no producer",
+        // a client interrupts its own threads, at a seek and at its stop
+        "java.lang.InterruptedException",
         // a client that stops
         "has shutdown|executor not accepting a task|didn't terminate|Polling thread was interrupted|Pull Task is cancelled",
         "receive response.* not matched any request|RemotingCommand \\[code=.*, serializeTypeCurrentRPC=\\w+\\]$",
