@@ -1,6 +1,7 @@
 //! The broker: shards, a writer, a control role. One process, one executor a core, no locks.
 pub mod config;
 pub mod control;
+mod cores;
 pub mod delay;
 pub mod error;
 pub mod escape;

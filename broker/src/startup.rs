@@ -1,6 +1,7 @@
 //! From a configuration to a serving broker, and back: which role runs on which core, in what order things open and close.
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
 use crate::control::{self, Control};
+use crate::cores::Cores;
 use crate::handlers::{offset, stats};
 use crate::mesh::{Mesh, Wires};
 use crate::placement::ShardId;
@@ -135,7 +136,7 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
         _ => Some(bind_ha(&mut config)?),
     };
     store.topic_forms.clear(); // recovery's
-    let cores = place(&config, &cpus, shards);
+    let cores = Cores::place(&config, &cpus, shards);
     let (outcome, outcomes) = flume::unbounded();
     let spread = spread(&config, shards, cores.writer as usize);
     let parts = Parts {
@@ -269,12 +270,6 @@ fn bind_ha(config: &mut BrokerConfig) -> Result<Bound, String> {
     Ok(bound)
 }
 
-/// Which core each shard runs on.
-struct Cores {
-    cpus: Vec<usize>,
-    writer: ShardId,
-}
-
 /// Who gets the connections: with many cores the log alone keeps the writer's busy, with few every one is needed.
 fn spread(config: &BrokerConfig, shards: usize, writer: usize) -> impl Fn() -> Spread + use<> {
     let serves = match config.writer_connections {
@@ -286,22 +281,6 @@ fn spread(config: &BrokerConfig, shards: usize, writer: usize) -> impl Fn() -> S
 
 fn allowed_cpus(config: &BrokerConfig) -> Vec<usize> {
     if config.cpu_set.0.is_empty() { machine::usable_cpus() } else { config.cpu_set.0.clone() }
-}
-
-/// The writer goes to the core that takes the disk's interrupt: there it makes room for the kernel's completion worker whenever it
-/// waits, while a busy stranger would delay that worker by a scheduler tick.
-fn place(config: &BrokerConfig, cpus: &[usize], shards: usize) -> Cores {
-    let wanted = match config.writer_cpu {
-        cpu if cpu >= 0 => Some(cpu as usize),
-        _ => start_checks::disk_interrupt_cpu(&config.commit_log_dir),
-    };
-    let on: Vec<usize> = match (shards, wanted) {
-        (1, Some(cpu)) if cpus.contains(&cpu) || config.writer_cpu >= 0 => vec![cpu],
-        _ => (0..shards).map(|i| cpus[i % cpus.len()]).collect(),
-    };
-    let writer = on.iter().position(|c| Some(*c) == wanted).unwrap_or(shards - 1);
-    info!(cores = ?on, writer_core = on[writer], "roles placed");
-    Cores { writer: writer as ShardId, cpus: on }
 }
 
 /// Recovery, on an executor of its own that ends with it.
