@@ -103,6 +103,8 @@ struct Shared<I: Io> {
     warm_at: Cell<u64>,
     /// A refill of the warm stretch is going on.
     warm_refill: Cell<bool>,
+    /// Nothing was appended since [`Keeper::note_lull`].
+    lull: Cell<bool>,
     /// Moving average of the lengths of the log's writes.
     write_bytes_mean: Cell<u64>,
     warming: Cell<Option<(u64, u64)>>,
@@ -410,6 +412,7 @@ impl<I: Io> Shared<I> {
             busy_to: Cell::new(align_up(end)),
             warm_at: Cell::new(align_up(end)),
             warm_refill: Cell::new(false),
+            lull: Cell::new(false),
             write_bytes_mean: Cell::new(0),
             warming: Cell::new(None),
             warmed: Event::default(),
@@ -595,6 +598,7 @@ impl<I: Io> Shared<I> {
         synced: bool,
     ) -> Result<(), StoreError> {
         let (from, to) = (part.from, part.written_to());
+        self.lull.set(false);
         while self.warming.get().is_some_and(|(warm_from, warm_to)| warm_from < to && from < warm_to) {
             self.warmed.next().await;
         }

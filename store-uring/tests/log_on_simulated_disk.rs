@@ -804,6 +804,15 @@ fn warming_syncs_its_zeros_and_rests_while_the_log_streams() {
             }
             assert_eq!(warmed().await.0 > 0, warms);
         }
+        for _ in 0..2 {
+            for seed in 0..40 {
+                place_one(&mut log, 0, seed, 16_000).unwrap();
+                log.write(false).await.unwrap();
+            }
+            assert_eq!(warmed().await.0, 0, "more than half of the stretch is left");
+            keeper.note_lull();
+            assert_eq!(warmed().await.0, 2, "a lull makes up for what was used");
+        }
     });
 }
 

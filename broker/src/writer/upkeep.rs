@@ -13,6 +13,8 @@ use uringmq_store::{StoreError, checkpoint};
 
 /// A failed step of the keeper (no space) is tried again after so long, unless the tail moves first.
 const RETRY_MS: u64 = 1000;
+/// A log that has not grown for so long leaves the disk to warming.
+const LULL: Duration = Duration::from_millis(100);
 /// Warming pauses for as long as its last piece took, which leaves half of the disk to the log; but no longer than this.
 const WARM_PAUSE_MAX: Duration = Duration::from_millis(10);
 /// From the start of one sync to the next, in times the shortest one so far: what a disk takes for a flush however little there is to flush
@@ -25,7 +27,7 @@ fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
 
 /// Keeps the next segment ready and the stretch ahead of the tail warm.
 pub async fn keep_segments(shard: Rc<Shard>) {
-    let mut failing = false;
+    let (mut failing, mut lull_at) = (false, None);
     while !shard.gate.is_closed() {
         let begun = Instant::now();
         match writer(&shard).keeper.step().await {
@@ -44,8 +46,14 @@ pub async fn keep_segments(shard: Rc<Shard>) {
                 }
             }
         }
+        let (keeper, before) = (&writer(&shard).keeper, writer(&shard).keeper.written());
+        let pause = if failing || lull_at == Some(before) { Duration::from_millis(RETRY_MS) } else { LULL };
         future::or(writer(&shard).tail_moved.wait(), async {
-            sleep(Duration::from_millis(RETRY_MS)).await;
+            sleep(pause).await;
+            if keeper.written() == before {
+                lull_at = Some(before);
+                keeper.note_lull();
+            }
         })
         .await;
     }

@@ -45,6 +45,11 @@ impl<I: Io> Keeper<I> {
         self.warm().await
     }
 
+    /// Says that nothing was appended for a while. Until the next append, steps make the warm stretch whole: nobody waits behind them now.
+    pub fn note_lull(&self) {
+        self.shared.lull.set(true);
+    }
+
     /// Writes one piece of zeros ahead of the tail. A refill begins when half of the stretch is used up and goes on until it is
     /// whole, so that between refills no sync of the log finds the journal busy with blocks that warming touched.
     async fn warm(&self) -> Result<bool, StoreError> {
@@ -68,7 +73,8 @@ impl<I: Io> Keeper<I> {
             shared.warm_refill.set(true);
         }
         let streaming = shared.write_bytes_mean.get() >= STREAMING_BYTES;
-        if streaming || !shared.warm_refill.get() || shared.warming.get().is_some() {
+        let due = (shared.warm_refill.get() && !streaming) || (shared.lull.get() && to - from >= WARM_PIECE_BYTES);
+        if !due || shared.warming.get().is_some() {
             return Ok(false);
         }
         let Some(segment) = shared.segment(from) else { return Ok(false) };
