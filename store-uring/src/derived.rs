@@ -18,6 +18,8 @@ use uringmq_proto::types::PhyOffset;
 
 /// Flushed entries that the queues of a shard keep in memory for hot pulls, all together: 14 MiB.
 const RECENT_ENTRIES_MAX: usize = 256 * 1024;
+/// Queues that are flushed and synced at a time. Each has a page at least to write.
+const PORTION_QUEUES: usize = crate::UNSYNCED_BYTES_MAX as usize / crate::io::ALIGN;
 
 /// How far one shard's queues are synced: all entries of its queues up to and with the record at `last`. 0: it dispatched nothing yet.
 #[derive(Clone, Copy, Debug)]
@@ -33,14 +35,19 @@ pub async fn flush_queues<I: Io>(
     entries: u64,
     files_max: usize,
 ) -> Result<(), StoreError> {
-    let held = queues.iter().filter(|queue| queue.holds_files());
-    held.skip(files_max).for_each(|queue| queue.close_idle());
-    let held = Cell::new(queues.iter().filter(|queue| queue.holds_files()).count());
+    let held = files_held(queues, files_max);
     let due = queues.iter().filter(|queue| queue.dirty() && queue.unflushed() >= entries);
     let flushed = together::all(due.map(|queue| flush_one(queue, &held, files_max))).await;
     let share = RECENT_ENTRIES_MAX / queues.iter().filter(|queue| queue.has_recent()).count().max(1);
     queues.iter().for_each(|queue| queue.keep_recent(share));
     flushed
+}
+
+/// How many queues hold files, once those beyond `files_max` have closed theirs.
+fn files_held<I: Io>(queues: &[&ConsumeQueue<I>], files_max: usize) -> Cell<usize> {
+    let holders = || queues.iter().filter(|queue| queue.holds_files());
+    holders().skip(files_max).for_each(|queue| queue.close_idle());
+    Cell::new(holders().count())
 }
 
 async fn flush_one<I: Io>(queue: &ConsumeQueue<I>, held: &Cell<usize>, files_max: usize) -> Result<(), StoreError> {
@@ -62,11 +69,16 @@ pub async fn sync_queues<I: Io>(
     queues: &[&ConsumeQueue<I>],
     files_max: usize,
 ) -> Result<(), StoreError> {
-    flush_queues(queues, 1, files_max).await?;
-    if bug(Bug::CheckpointBeforeQueueSync) {
-        return Ok(());
+    let held = files_held(queues, files_max);
+    let due: Vec<_> = queues.iter().copied().filter(|queue| queue.dirty() || queue.unsynced()).collect();
+    for portion in due.chunks(PORTION_QUEUES) {
+        let dirty = portion.iter().filter(|queue| queue.dirty());
+        together::all(dirty.map(|queue| flush_one(queue, &held, files_max))).await?;
+        if !bug(Bug::CheckpointBeforeQueueSync) {
+            ConsumeQueue::sync_many(io, root, portion).await?;
+        }
     }
-    ConsumeQueue::sync_many(io, root, queues).await
+    Ok(())
 }
 
 /// Writes the headers of an index whose `prepare` gave `index_ms`, and first, should they be later than it, a checkpoint that says so. `now`

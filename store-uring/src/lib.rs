@@ -100,7 +100,7 @@ fn file_failed(op: &'static str, path: &std::path::Path, source: std::io::Error)
     StoreError::File { op, path: path.to_owned(), source }
 }
 
-/// Bulk beside the log (zeros ahead of it, the index) is synced in portions of this size. A disk with a write cache holds up the log's
+/// Bulk beside the log (zeros ahead of it, index, queues) is synced in portions of this size. A disk with a write cache holds up the log's
 /// writes while it flushes, for as long as all that it has cached takes.
 pub(crate) const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 

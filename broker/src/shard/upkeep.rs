@@ -24,7 +24,8 @@ const FLUSH_MS: i64 = 1000;
 /// A page of a queue's file. A queue that has less than this to flush waits for the checkpoint, which flushes all, or for [`FLUSH_ALL_MS`]:
 /// thousands of queues with a handful of entries each would cost more than their messages.
 const FLUSH_ENTRIES: u64 = 200;
-const FLUSH_ALL_MS: i64 = 10_000;
+/// For when checkpoints do not get to them.
+const FLUSH_ALL_MS: i64 = 60_000;
 /// Queues of a shard that may hold files in any case.
 const FILES_MIN: usize = 512;
 /// A queue that nobody used for so long gives back its files and its memory.
@@ -33,6 +34,7 @@ const REST_MS: i64 = 10_000;
 /// The shard's timer.
 pub async fn tick(shard: Rc<Shard>) {
     let seen = Cell::new((PhyOffset(0), PhyOffset(0)));
+    let mut checkpointed = 0;
     let (mut flushed_ms, mut flushed_all_ms, mut rested_ms) = (shard.now_ms(), shard.now_ms(), shard.now_ms());
     while !shard.gate.is_closed() {
         sleep(Duration::from_millis(TICK_MS)).await;
@@ -44,6 +46,10 @@ pub async fn tick(shard: Rc<Shard>) {
         }
         if now - flushed_ms >= FLUSH_MS {
             flushed_ms = now;
+            let covered = shard.marks.checkpointed.load(Ordering::Relaxed);
+            if std::mem::replace(&mut checkpointed, covered) != covered {
+                flushed_all_ms = now;
+            }
             let all = now - flushed_all_ms >= FLUSH_ALL_MS;
             if all {
                 flushed_all_ms = now;

@@ -383,3 +383,23 @@ fn many_busy_queues_share_the_memory_for_recent_entries() {
     assert_eq!(recent(511), 600, "what is in no file stays");
     assert_eq!(drain(&queues[0]), (0..700).map(entry).collect::<Vec<_>>());
 }
+
+#[test]
+fn a_checkpoint_syncs_many_queues_in_portions_and_leaves_none_out() {
+    let io = disk();
+    let make = |io: &SimIo, n, max| {
+        ConsumeQueue::new(io.clone(), format!("{DIR}{n}").into(), 200, QueueOffset(0), QueueOffset(max))
+    };
+    let queues: Vec<_> = (0..1000).map(|n| make(&io, n, 0)).collect();
+    queues[..768].iter().for_each(|q| fill(q, 0..3));
+    queues[..300].iter().for_each(|q| block_on(q.flush()).unwrap());
+    let before = io.counts().syncs;
+    block_on(crate::derived::sync_queues(&io, Path::new("/s"), &queues.iter().collect::<Vec<_>>(), 8)).unwrap();
+    assert_eq!(io.counts().syncs - before, 3);
+    assert_eq!(queues.iter().filter(|q| q.holds_files()).count(), 8);
+    assert!(!queues.iter().any(|q| q.dirty() || q.unsynced()));
+    let after = io.after_crash_of(0);
+    for n in 0..768 {
+        assert_eq!(drain(&make(&after, n, 3)), [0, 1, 2].map(entry), "queue {n}");
+    }
+}
