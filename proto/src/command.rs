@@ -1,6 +1,7 @@
 //! The RemotingCommand value, borrowed from its frame, and the writing of requests and responses.
 //! Source: wire-protocol sheet 1.2 to 1.6.
 use crate::frame::{FRAME_BYTES_MAX, Frame, HEADER_BYTES_MAX, PREFIX_BYTES, Serialize};
+pub use crate::header_json::ExtWriter;
 use crate::{header_binary, header_json};
 use std::borrow::Cow;
 use thiserror::Error;
@@ -170,7 +171,12 @@ pub struct Head<'a> {
 /// is replaced by a SYSTEM_ERROR that says so.
 pub fn write_frame(out: &mut Vec<u8>, head: &Head<'_>, body: &[&[u8]]) {
     let ids = (head.code, head.flag, head.opaque);
-    write_parts(out, ids, head.remark, head.ext.iter().map(|(key, value)| (key.as_ref(), value)), body);
+    write_parts(out, ids, head.remark, |ext| head.ext.iter().for_each(|(key, value)| ext.field(key, value)), body);
+}
+
+/// As [`write_frame`] for a response of nothing but the fields that `ext` writes: for the answers of which every message has one.
+pub fn write_fields(out: &mut Vec<u8>, code: i32, opaque: i32, ext: impl FnOnce(&mut ExtWriter<'_>)) {
+    write_parts(out, (code, FLAG_RESPONSE, opaque), None, ext, &[]);
 }
 
 /// Appends the frame of `response` to the request `opaque`.
@@ -194,14 +200,20 @@ pub fn write_response(out: &mut Vec<u8>, opaque: i32, response: &Response) {
 /// When the header needs more than 24 bits for its length: a caller's bug, ext fields are small.
 pub fn write_request(out: &mut Vec<u8>, code: i32, opaque: i32, oneway: bool, ext: &[(&str, Value<'_>)], body: &[u8]) {
     let flag = if oneway { FLAG_ONEWAY } else { 0 };
-    write_parts(out, (code, flag, opaque), None, ext.iter().map(|(key, value)| (*key, value)), &[body]);
+    write_parts(
+        out,
+        (code, flag, opaque),
+        None,
+        |to| ext.iter().for_each(|(key, value)| to.field(key, value)),
+        &[body],
+    );
 }
 
-fn write_parts<'e>(
+fn write_parts(
     out: &mut Vec<u8>,
     ids: (i32, i32, i32),
     remark: Option<&str>,
-    ext: impl Iterator<Item = (&'e str, &'e Value<'e>)>,
+    ext: impl FnOnce(&mut ExtWriter<'_>),
     body: &[&[u8]],
 ) {
     let start = out.len();

@@ -457,21 +457,26 @@ fn is_number(word: &[u8]) -> bool {
         && digits.iter().all(|b| matches!(b, b'0'..=b'9' | b'.' | b'e' | b'E' | b'+' | b'-'))
 }
 
-/// Appends the header object, its keys in Java's (alphabetical) order. Nothing is written for no remark and no ext fields.
-pub(crate) fn write<'e>(
-    out: &mut Vec<u8>,
-    (code, flag, opaque): (i32, i32, i32),
-    remark: Option<&str>,
-    ext: impl Iterator<Item = (&'e str, &'e Value<'e>)>,
-) {
-    out.reserve(512); // most headers
-    out.extend_from_slice(b"{\"code\":");
-    push_int(out, code);
-    let mut open = false;
-    for (key, value) in ext {
-        out.extend_from_slice(if open { b"," } else { b",\"extFields\":{" });
-        open = true;
-        push_text(out, key);
+/// The `extFields` of a header that is being written.
+pub struct ExtWriter<'o> {
+    out: &'o mut Vec<u8>,
+    open: bool,
+}
+
+impl ExtWriter<'_> {
+    /// Adds one field. Inlined, so that of a literal key and a known kind of value little more than a copy is left.
+    #[inline(always)]
+    pub fn field(&mut self, key: &str, value: &Value<'_>) {
+        let out = &mut *self.out;
+        match std::mem::replace(&mut self.open, true) {
+            true => out.push(b','),
+            false => out.extend_from_slice(b",\"extFields\":{"),
+        }
+        if key.bytes().any(needs_escape) {
+            push_text(out, key)
+        } else {
+            push_quoted(out, key)
+        }
         out.push(b':');
         match value {
             Value::Str(text) => push_text(out, text),
@@ -480,7 +485,24 @@ pub(crate) fn write<'e>(
             Value::Bool(b) => push_quoted(out, if *b { "true" } else { "false" }),
         }
     }
-    out.extend_from_slice(if open { b"},\"flag\":" } else { b",\"flag\":" });
+}
+
+/// Appends the header object, its keys in Java's (alphabetical) order. Nothing is written for no remark and no ext fields.
+pub(crate) fn write(
+    out: &mut Vec<u8>,
+    (code, flag, opaque): (i32, i32, i32),
+    remark: Option<&str>,
+    ext: impl FnOnce(&mut ExtWriter<'_>),
+) {
+    out.reserve(512); // most headers
+    out.extend_from_slice(b"{\"code\":");
+    push_int(out, code);
+    let mut fields = ExtWriter { out, open: false };
+    ext(&mut fields);
+    if fields.open {
+        out.push(b'}');
+    }
+    out.extend_from_slice(b",\"flag\":");
     push_int(out, flag);
     out.extend_from_slice(b",\"language\":\"JAVA\",\"opaque\":");
     push_int(out, opaque);
@@ -498,6 +520,7 @@ fn push_int(out: &mut Vec<u8>, n: i32) {
 }
 
 /// For text that needs no escape.
+#[inline(always)]
 fn push_quoted(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     out.extend_from_slice(text.as_bytes());
@@ -529,7 +552,12 @@ fn next_escape(bytes: &[u8], mut at: usize) -> Option<usize> {
         at += WORD_BYTES;
     }
     let rest = bytes.get(at..)?;
-    rest.iter().position(|&b| b < 0x20 || b == b'"' || b == b'\\').map(|n| at + n)
+    rest.iter().position(|&b| needs_escape(b)).map(|n| at + n)
+}
+
+#[inline(always)]
+fn needs_escape(byte: u8) -> bool {
+    byte < 0x20 || byte == b'"' || byte == b'\\'
 }
 
 fn push_escape(out: &mut Vec<u8>, byte: u8) {

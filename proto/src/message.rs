@@ -147,11 +147,11 @@ pub fn tags_code(tags: Option<&str>) -> i64 {
 
 const HEX: &[u8; 16] = b"0123456789ABCDEF";
 
+#[inline(always)]
 fn push_hex(out: &mut String, bytes: &[u8]) {
-    for b in bytes {
-        out.push(HEX[(b >> 4) as usize] as char);
-        out.push(HEX[(b & 15) as usize] as char);
-    }
+    let digits = bytes.iter().flat_map(|b| [HEX[(b >> 4) as usize], HEX[(b & 15) as usize]]);
+    // SAFETY: hex digits are ASCII, so the text stays UTF-8.
+    unsafe { out.as_mut_vec() }.extend(digits);
 }
 
 fn push_ip_hex(out: &mut String, ip: IpAddr) {

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::body::topic::TopicFilterType;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value, write_frame};
+use uringmq_proto::command::{ExtWriter, Response, write_fields};
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, UniqKeys, prop, sys_flag};
@@ -651,26 +651,24 @@ pub fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, Ref
             }
             let config = shard.config.borrow();
             let uniq = std::str::from_utf8(&send.uniq_key).unwrap_or("");
-            let ext: [(Cow<'_, str>, Value<'_>); 7] = [
-                (Cow::Borrowed("msgId"), Value::Str(Cow::Borrowed(&ids))),
-                (Cow::Borrowed("queueId"), Value::U64(send.queue_id as u64)),
-                (Cow::Borrowed("queueOffset"), Value::I64(receipt.queue_offset.0 as i64 + send.offset_delta)),
-                (Cow::Borrowed(prop::MSG_REGION), Value::Str(Cow::Borrowed(&config.region_id))),
-                (Cow::Borrowed(prop::TRACE_ON), Value::Bool(config.trace_on)),
-                (Cow::Borrowed("transactionId"), Value::Str(Cow::Borrowed(uniq))),
-                match send.batch_key {
-                    true => (Cow::Borrowed("batchUniqId"), Value::Str(Cow::Borrowed(uniq))),
-                    false => (Cow::Borrowed("recallHandle"), Value::Str(Cow::Borrowed(&send.recall))),
-                },
-            ];
-            let ext = match (uniq.is_empty(), send.recall.is_empty() && !send.batch_key) {
-                (true, _) => &ext[..5],
-                (false, true) => &ext[..6],
-                (false, false) => &ext[..],
-            };
             let code = if receipt.replicated { code::SUCCESS } else { code::FLUSH_SLAVE_TIMEOUT };
-            let head = Head { code, opaque: send.opaque, flag: FLAG_RESPONSE, remark: None, ext };
-            send.conn.write(|out| write_frame(out, &head, &[]));
+            let fields = |ext: &mut ExtWriter<'_>| {
+                ext.field("msgId", &ids.as_str().into());
+                ext.field("queueId", &send.queue_id.into());
+                ext.field("queueOffset", &(receipt.queue_offset.0 as i64 + send.offset_delta).into());
+                ext.field(prop::MSG_REGION, &config.region_id.as_str().into());
+                ext.field(prop::TRACE_ON, &config.trace_on.into());
+                if uniq.is_empty() {
+                    return;
+                }
+                ext.field("transactionId", &uniq.into());
+                if send.batch_key {
+                    ext.field("batchUniqId", &uniq.into());
+                } else if !send.recall.is_empty() {
+                    ext.field("recallHandle", &(*send.recall).into());
+                }
+            };
+            send.conn.write(|out| write_fields(out, code, send.opaque, fields));
         }
         Err(refusal) => {
             shard.counters.put_failed.set(shard.counters.put_failed.get() + 1);
