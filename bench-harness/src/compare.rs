@@ -88,8 +88,8 @@ pub(crate) struct CompareArgs {
     /// Which loads, with commas: short, all, pairs, or names as in the list that a wrong name brings up
     #[arg(long, default_value = "short", value_parser = loads::chosen)]
     loads: std::vec::Vec<&'static str>,
-    /// Who is measured, of apache, uringmq, rust (rocketmq-rust) and null (which stores nothing)
-    #[arg(long, value_delimiter = ',', default_values = ["apache", "uringmq", "null"], value_parser = ["apache", "uringmq", "rust", "null"])]
+    /// Who is measured, of apache, uringmq, rust (rocketmq-rust), null (which stores nothing) and writing (null with a direct write)
+    #[arg(long, value_delimiter = ',', default_values = ["apache", "uringmq", "null"], value_parser = ["apache", "uringmq", "rust", "null", "writing"])]
     sides: Vec<String>,
     /// The binary rocketmq-broker-rust, for the side rust
     #[arg(long)]
@@ -118,6 +118,9 @@ pub(crate) struct CompareArgs {
     /// Cores of the servers, as taskset takes them
     #[arg(long)]
     server_cpus: Option<String>,
+    /// Core of the side writing: the one that our broker names as its writer_core
+    #[arg(long)]
+    writing_cpu: Option<usize>,
     /// Cores of the load generator
     #[arg(long)]
     load_cpus: Option<String>,
@@ -141,6 +144,7 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
             "apache" => sides::apache(&args)?,
             "uringmq" => sides::ours(&args)?,
             "rust" => sides::rust(&args)?,
+            "writing" => sides::writing(&args)?,
             _ => sides::null(&args)?,
         });
     }
@@ -250,7 +254,7 @@ impl Bench<'_> {
         if all_kinds && self.wants("memory") {
             self.note(loads::MEMORY_IDLE, memory_kb(server.pid(), "VmRSS")? / 1024.0);
         }
-        if all_kinds && self.wants("first") {
+        if flush == Flush::Async && self.wants("first") {
             self.first()?;
         }
         if all_kinds && self.wants("idle") {
@@ -292,10 +296,7 @@ impl Bench<'_> {
         }
         self.measured.plot(sends.key, self.side.name(), &sent);
         if !self.side.stores() {
-            if sends.key == "closed" && self.wants("drain") {
-                self.note(loads::DRAIN, load.drain()?.msg_per_s);
-            }
-            return Ok(());
+            return self.drain_after(sends, &load);
         }
         let (after, messages) = (Costs::of(pid), (sent.acknowledged * batch).max(1) as f64);
         let calls = counters.as_mut().and_then(Counters::system_calls).map(|calls| calls as f64 / messages);
@@ -325,14 +326,21 @@ impl Bench<'_> {
         if sends.key == "sync-1x1" {
             self.note_disk(sends.rows[0], |fio| fio.synced_writes_per_s(4096))?;
         }
-        if sends.key == "closed" && self.wants("drain") {
-            self.note(loads::DRAIN, load.drain()?.msg_per_s);
-        }
+        self.drain_after(sends, &load)?;
         match sends.key {
             "delayed" => Ok(()),               // its messages come later, under another key
             _ if !self.side.fills() => Ok(()), // its figures are told, its store is not ours to judge
             _ => verify::check(self.args, &load, &sent, batch),
         }
+    }
+
+    /// Of what the closed loop has sent.
+    fn drain_after(&mut self, sends: &Sends, load: &Load<'_>) -> Result<(), BenchError> {
+        if sends.key == "closed" && self.wants("drain") {
+            calm::wait(&self.args.dir);
+            self.note(loads::DRAIN, load.drain()?.msg_per_s);
+        }
+        Ok(())
     }
 
     fn first(&mut self) -> Result<(), BenchError> {
@@ -375,7 +383,8 @@ impl Bench<'_> {
         for (topics, [open, closed]) in loads::TOPICS {
             let count = topics.to_string();
             let send = ["send", "--topic", "topics", "--topics", &count, "--queues", "4", "--conns", "8"];
-            let p999 = self.bench(&[&send[..], &["--rate", "10000"]].concat(), "p999_ms")?;
+            // The files of new queues are made once, by ours at its first checkpoint: that is over before anything is measured.
+            let p999 = self.bench(&[&send[..], &["--rate", "10000", "--warmup", "20"]].concat(), "p999_ms")?;
             self.note(open, p999);
             let msg_per_s = self.bench(&[&send[..], &["--inflight", "32"]].concat(), "msg_per_s")?;
             self.note(closed, msg_per_s);
@@ -509,6 +518,7 @@ fn clear(args: &CompareArgs, dir: &Path) -> Result<(), BenchError> {
     if dir.exists() {
         std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display())))?;
     }
+    calm::wait_for_memory();
     calm::wait(&args.dir);
     Ok(())
 }

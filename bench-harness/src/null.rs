@@ -1,11 +1,15 @@
 //! `bench null`: a server that answers at once and stores nothing: what the generator, the sockets and the machine cost by themselves.
 //! A broker's figures are worth reading only beside its.
+mod log;
+
 use crate::error::BenchError;
 use crate::{on_executor, resolve};
 use clap::Args;
+use log::Log;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::rc::Rc;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{Command, Response};
@@ -33,14 +37,27 @@ pub(crate) struct NullArgs {
     /// Run on this processor core only
     #[arg(long)]
     cpu: Option<usize>,
+    /// Answer a send after a direct write of its bytes to this file, which is made
+    #[arg(long, value_name = "FILE")]
+    write: Option<PathBuf>,
+    /// Size of that file, which is written round and round
+    #[arg(long, default_value_t = 8192, requires = "write", value_parser = clap::value_parser!(u32).range(32..))]
+    write_mib: u32,
+    /// Each of these writes goes to stable storage
+    #[arg(long, requires = "write")]
+    sync: bool,
 }
 
 pub(crate) fn main(args: NullArgs) -> Result<(), BenchError> {
     let addr = resolve(&args.listen)?;
     on_executor(args.cpu, move || async move {
+        let mut null = Null::new(args.messages, args.size as usize);
+        if let Some(path) = &args.write {
+            null.log = Some(Log::make(path, args.write_mib, args.sync).await?);
+        }
         let bound = listener::bind(addr).map_err(BenchError::io(format!("listening on {addr}")))?;
         println!("uringmq ready: null server at {}", bound.addr);
-        serve(bound, Null::new(args.messages, args.size as usize)).await;
+        serve(bound, null).await;
         Ok(())
     })
 }
@@ -57,6 +74,27 @@ pub(crate) struct Null {
     sent: RefCell<HashMap<i32, u64>>,
     record: Vec<u8>,
     messages: u64,
+    log: Option<Rc<Log>>,
+}
+
+/// What the answer to a send is made of.
+struct Sent {
+    opaque: i32,
+    queue_id: i32,
+    offset: u64,
+}
+
+impl Sent {
+    fn answer(&self, conn: &Conn, failed: Option<&std::io::Error>) {
+        let answer = match failed {
+            Some(e) => Response::err(response::SYSTEM_ERROR, format!("write: {e}")),
+            None => Response::ok()
+                .with("msgId", "7F000001000000000000000000000000")
+                .with("queueId", self.queue_id)
+                .with("queueOffset", self.offset as i64),
+        };
+        conn.respond(self.opaque, &answer);
+    }
 }
 
 impl Null {
@@ -78,7 +116,7 @@ impl Null {
         };
         let mut record = Vec::new();
         record::encode(&mut record, &new).expect("a small record");
-        Null { sent: RefCell::default(), record, messages }
+        Null { sent: RefCell::default(), record, messages, log: None }
     }
 
     fn send(&self, conn: &Rc<Conn>, cmd: &Command<'_>) {
@@ -88,13 +126,12 @@ impl Null {
         let count = if header.batch { batch_items(cmd.body).count() as u64 } else { 1 };
         let mut sent = self.sent.borrow_mut();
         let next = sent.entry(header.queue_id).or_default();
-        let first = *next;
+        let sent = Sent { opaque: cmd.opaque, queue_id: header.queue_id, offset: *next };
         *next += count;
-        let answer = Response::ok()
-            .with("msgId", "7F000001000000000000000000000000")
-            .with("queueId", header.queue_id)
-            .with("queueOffset", first as i64);
-        conn.respond(cmd.opaque, &answer);
+        match &self.log {
+            Some(log) => log.append(conn, sent, [cmd.body, header.properties.as_bytes()]),
+            None => sent.answer(conn, None),
+        }
     }
 
     fn pull(&self, conn: &Rc<Conn>, cmd: &Command<'_>) {

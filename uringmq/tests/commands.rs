@@ -283,6 +283,24 @@ fn every_load_of_the_bench_runs() {
 }
 
 #[test]
+fn the_writing_null_server_has_the_bytes_in_its_file() {
+    for (sync, size) in [(&[][..], 100_000), (&["--sync"][..], 100)] {
+        let dir = Dir::new("bench-writing");
+        let (at, file) = (format!("127.0.0.1:{}", free_port().unwrap()), dir.0.join("log"));
+        let _server = Server::start(
+            uringmq().args(["bench", "null", "--listen", &at, "--write-mib", "32", "--write"]).arg(&file).args(sync),
+        );
+        let lines = benched(&format!(
+            "send --topic T --conns 2 --inflight 4 --size {size} --warmup 0.1 --secs 0.3 --json --broker {at}"
+        ));
+        assert_eq!(lines[0]["errors"], 0, "{lines:?}");
+        let bytes = std::fs::read(&file).unwrap();
+        let used = [0, 1 << 20].map(|from| bytes[from..][..4096].iter().any(|byte| *byte != 0));
+        assert_eq!((bytes.len(), used), (32 << 20, [size == 100, size > 100]), "short writes first, long ones behind");
+    }
+}
+
+#[test]
 fn a_sweep_tells_every_combination() {
     let dir = Dir::new("bench-sweep");
     let (stores, page) = (dir.0.join("stores"), dir.0.join("sweep.html"));

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 /// The device is calm when it was busy for at most a tenth of this time.
 const LOOK_MS: u64 = 200;
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// The kernel reports free pages every 2 s while there are some.
+const REPORTS_PAUSE_MAX: Duration = Duration::from_millis(3500);
 
 /// Syncs the filesystem of `dir` and waits until its device is calm, where the kernel tells that.
 pub(super) fn wait(dir: &Path) {
@@ -29,7 +31,38 @@ pub(super) fn wait(dir: &Path) {
     eprintln!("  the disk is still busy after {} s; measuring all the same", WAIT_MAX.as_secs());
 }
 
+/// Waits until a virtual machine has told its host of the memory that a server left when it ended (virtio's free page reporting). For a JVM's
+/// 6 GB that goes on for 20 s, and meanwhile the disk stands still for up to 200 ms at a time.
+pub(super) fn wait_for_memory() {
+    let look = || reports(&std::fs::read_to_string("/proc/interrupts").ok()?);
+    let begun = Instant::now();
+    while begun.elapsed() < 2 * WAIT_MAX {
+        let Some(before) = look() else { return };
+        std::thread::sleep(REPORTS_PAUSE_MAX);
+        if look() == Some(before) {
+            return;
+        }
+    }
+    eprintln!("  memory still goes back to the host after {} s; measuring all the same", 2 * WAIT_MAX.as_secs());
+}
+
+/// How often the host has answered a report of free pages; `None` on a machine that makes none.
+fn reports(interrupts: &str) -> Option<u64> {
+    let line = interrupts.lines().find(|line| line.ends_with("-reporting_vq"))?;
+    Some(line.split_whitespace().skip(1).map_while(|of_core| of_core.parse::<u64>().ok()).sum())
+}
+
 /// `io_ticks`, the tenth field of a block device's `stat`.
 fn busy_ms(stat: &str) -> Option<u64> {
     stat.split_whitespace().nth(9)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn reports_of_free_pages_are_counted_over_all_cores() {
+        let disk = " 36:   0  30312  PCI-MSIX-0000:00:02.0    1-edge      virtio1-req.0\n";
+        let balloon = " 32:   9     12  PCI-MSIX-0000:00:01.0    4-edge      virtio0-reporting_vq\n";
+        assert_eq!((super::reports(disk), super::reports(&format!("{balloon}{disk}"))), (None, Some(21)));
+    }
 }

@@ -28,6 +28,8 @@ enum Kind {
     Rust,
     /// Stores nothing and reads no configuration.
     Null,
+    /// The same, but it answers a send after a direct write.
+    Writing,
 }
 
 impl Side {
@@ -36,7 +38,7 @@ impl Side {
     }
 
     pub(super) fn stores(&self) -> bool {
-        self.kind != Kind::Null
+        !matches!(self.kind, Kind::Null | Kind::Writing)
     }
 
     /// Whether gigabytes can be sent to it in minutes.
@@ -70,6 +72,10 @@ impl Side {
         }
         std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
         let dir = dir.canonicalize().map_err(BenchError::io(format!("finding {}", dir.display())))?;
+        if self.kind == Kind::Writing {
+            let sync = if flush == Flush::Sync { " --sync" } else { "" };
+            return Ok(format!("{} --write {}{sync}", self.command.join(" "), shown(&dir.join("log"))));
+        }
         let flush = match flush {
             Flush::Async => "ASYNC_FLUSH",
             Flush::Sync => "SYNC_FLUSH",
@@ -92,7 +98,7 @@ impl Side {
                 command = command.replacen("java ", &format!("java -Drocketmq.home.dir={home} -Duser.home={home} "), 1);
             }
             Kind::Rust => command = format!("env ROCKETMQ_HOME={home} HOME={home} {command}"),
-            Kind::Ours | Kind::Null => {}
+            Kind::Ours | Kind::Null | Kind::Writing => {}
         }
         Ok(format!("{command} -c {}", shown(&file)))
     }
@@ -130,6 +136,12 @@ pub(super) fn binary(args: &CompareArgs) -> Result<PathBuf, BenchError> {
 pub(super) fn null(args: &CompareArgs) -> Result<Side, BenchError> {
     let words = [shown(&binary(args)?), "bench null --listen".to_owned(), broker(args).to_string()];
     Ok(Side { name: "null", command: pinned(args, words), conf: Vec::new(), kind: Kind::Null })
+}
+
+pub(super) fn writing(args: &CompareArgs) -> Result<Side, BenchError> {
+    let mut side = Side { name: "writing", kind: Kind::Writing, ..null(args)? };
+    side.command.extend(args.writing_cpu.map(|cpu| format!("--cpu {cpu}")));
+    Ok(side)
 }
 
 pub(super) fn ours(args: &CompareArgs) -> Result<Side, BenchError> {
