@@ -254,7 +254,7 @@ config_keys! {
     "flushDiskType" => flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, Restart;
     "flushIntervalCommitLog" => flush_interval_ms: u64 = 500, Restart;
     /// Ours: with ASYNC_FLUSH the log is also synced when it has grown by so much, which keeps each flush of the disk short; 0 switches it off.
-    "flushBytesCommitLog" => flush_bytes: u64 = 1 << 20, Restart;
+    "flushBytesCommitLog" => flush_bytes: u64 = 256 << 10, Restart;
     "syncFlushTimeout" => sync_flush_timeout_ms: u64 = 5_000, AtOnce;
 
     // -- store: retention

@@ -17,9 +17,32 @@ const RETRY_MS: u64 = 1000;
 const LULL: Duration = Duration::from_millis(100);
 /// Warming pauses for as long as its last piece took, which leaves half of the disk to the log; but no longer than this.
 const WARM_PAUSE_MAX: Duration = Duration::from_millis(10);
-/// From the start of one sync to the next, in times the shortest one so far: what a disk takes for a flush however little there is to flush
-/// stays a small part of its time.
-const SYNC_SPACING: u32 = 4;
+
+/// Keeps syncs apart, so that what a disk takes for a flush however little there is to flush stays a small part of its time.
+struct Spacing {
+    shortest: Duration,
+    syncs: u64,
+}
+
+impl Spacing {
+    /// From the start of one sync to the next, in times the shortest one so far.
+    const TIMES: u32 = 4;
+    /// One of so many follows at once, and so has little to flush. Else a broker that is busy from its start (a slave that catches up) sees
+    /// long syncs alone, and the rest after each makes the next as long.
+    const PROBE_EVERY: u64 = 16;
+
+    /// For syncs that are `interval` apart at most.
+    fn new(interval: Duration) -> Self {
+        Spacing { shortest: interval / Self::TIMES, syncs: 0 }
+    }
+
+    /// How long to rest after a sync that `took` so long.
+    fn after(&mut self, took: Duration) -> Duration {
+        let probes = self.syncs.is_multiple_of(Self::PROBE_EVERY);
+        (self.shortest, self.syncs) = (self.shortest.min(took), self.syncs + 1);
+        if probes { Duration::ZERO } else { (self.shortest * Self::TIMES).saturating_sub(took) }
+    }
+}
 
 fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
     shard.writer.as_ref().expect("runs on the writer shard")
@@ -27,7 +50,7 @@ fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
 
 /// Keeps the next segment ready and the stretch ahead of the tail warm.
 pub async fn keep_segments(shard: Rc<Shard>) {
-    let (mut failing, mut lull_at) = (false, None);
+    let mut failing = false;
     while !shard.gate.is_closed() {
         let begun = Instant::now();
         match writer(&shard).keeper.step().await {
@@ -47,11 +70,10 @@ pub async fn keep_segments(shard: Rc<Shard>) {
             }
         }
         let (keeper, before) = (&writer(&shard).keeper, writer(&shard).keeper.written());
-        let pause = if failing || lull_at == Some(before) { Duration::from_millis(RETRY_MS) } else { LULL };
+        let pause = if failing || keeper.in_lull() { Duration::from_millis(RETRY_MS) } else { LULL };
         future::or(writer(&shard).tail_moved.wait(), async {
             sleep(pause).await;
             if keeper.written() == before {
-                lull_at = Some(before);
                 keeper.note_lull();
             }
         })
@@ -62,7 +84,7 @@ pub async fn keep_segments(shard: Rc<Shard>) {
 /// ASYNC_FLUSH: the log is synced every `flushIntervalCommitLog`, and sooner when it has grown by `flushBytesCommitLog`.
 pub async fn sync_periodically(shard: Rc<Shard>) {
     let pause = Duration::from_millis(shard.config().flush_interval_ms.max(10));
-    let mut shortest = pause / SYNC_SPACING;
+    let mut spacing = Spacing::new(pause);
     while !shard.gate.is_closed() {
         future::or(sleep(pause), async {
             while !writer(&shard).wants_sync(&shard) {
@@ -80,8 +102,7 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
             }
         }
         if needed {
-            shortest = shortest.min(begun.elapsed());
-            sleep((shortest * SYNC_SPACING).saturating_sub(begun.elapsed())).await;
+            sleep(spacing.after(begun.elapsed())).await;
         }
     }
 }
@@ -213,4 +234,32 @@ pub fn local_hour(now_ms: i64) -> u8 {
     // SAFETY: both pointers are to live values of this frame; localtime_r keeps neither.
     unsafe { libc::localtime_r(&seconds, &mut tm) };
     tm.tm_hour as u8
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The last 100 of 200 syncs, and the rests after them (ms), on a disk that takes `fixed_ms` for a flush and half as long again as the
+    /// rest before it, during which the log grew.
+    fn under_load(fixed_ms: f64) -> Vec<(f64, f64)> {
+        let (mut spacing, mut rest_ms) = (Spacing::new(Duration::from_millis(500)), 100.0);
+        let sync = |_| {
+            let took_ms = fixed_ms + rest_ms / 2.0;
+            rest_ms = spacing.after(Duration::from_secs_f64(took_ms / 1e3)).as_secs_f64() * 1e3;
+            (took_ms, rest_ms)
+        };
+        (0..200).map(sync).collect::<Vec<_>>().split_off(100)
+    }
+
+    #[test]
+    fn syncs_become_short_also_when_the_first_were_long() {
+        assert!(under_load(0.3).iter().all(|(took_ms, _)| *took_ms < 1.0), "{:?}", under_load(0.3));
+    }
+
+    #[test]
+    fn a_disk_whose_flush_is_slow_spends_little_of_its_time_on_that() {
+        let all_ms: f64 = under_load(8.0).iter().map(|(took_ms, rest_ms)| took_ms + rest_ms).sum();
+        assert!(100.0 * 8.0 / all_ms < 0.3, "{all_ms}");
+    }
 }

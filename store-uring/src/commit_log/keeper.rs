@@ -50,6 +50,11 @@ impl<I: Io> Keeper<I> {
         self.shared.lull.set(true);
     }
 
+    /// Whether a lull was noted since the last append.
+    pub fn in_lull(&self) -> bool {
+        self.shared.lull.get()
+    }
+
     /// Writes one piece of zeros ahead of the tail. A refill begins when half of the stretch is used up and goes on until it is
     /// whole, so that between refills no sync of the log finds the journal busy with blocks that warming touched.
     async fn warm(&self) -> Result<bool, StoreError> {
