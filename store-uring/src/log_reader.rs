@@ -14,6 +14,7 @@ use crate::{StoreConfig, StoreError};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 use uringmq_proto::record::{self, Found, RECORD_BYTES_MIN, RecordError};
 use uringmq_proto::types::PhyOffset;
@@ -44,6 +45,18 @@ pub struct LogReader<I: Io> {
     cached_bytes: Cell<usize>,
     spare: RefCell<Vec<Vec<u8>>>,
     ahead: RefCell<VecDeque<Ahead>>,
+}
+
+/// Bytes of the log in the buffer of their read.
+pub struct Stretch<I: Io> {
+    buf: <I::File as File>::Buf,
+    range: Range<usize>,
+}
+
+impl<I: Io> Stretch<I> {
+    pub fn bytes(&self) -> &[u8] {
+        &self.buf.as_ref()[self.range.clone()]
+    }
 }
 
 struct Opened<F> {
@@ -179,7 +192,7 @@ impl<I: Io> LogReader<I> {
         }
     }
 
-    /// Raw bytes of a range (catch-up, recovery), up to `bytes`, cut at the segment's end and at `limit`.
+    /// Raw bytes of a range (a dispatcher that is behind, recovery), up to `bytes`, cut at the segment's end and at `limit`.
     /// Errors: `OutOfRange`, `Corrupt` (the file ends early), `Io`.
     pub async fn read_range(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> Result<Vec<u8>, StoreError> {
         if at.0 < self.min.get() || at >= limit {
@@ -201,6 +214,36 @@ impl<I: Io> LogReader<I> {
         }
     }
 
+    /// How far one read of `bytes` (whole blocks) gets that is to have `at`: not beyond the segment's end or `limit`.
+    pub fn stretch_end(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> PhyOffset {
+        PhyOffset((align_down(at.0) + bytes as u64).min(self.segment_end(at.0)).min(limit.0))
+    }
+
+    /// Raw bytes from `at` to a [`LogReader::stretch_end`] by one read, beside the cache: for who wants each byte once.
+    /// Errors: `OutOfRange`, `Corrupt` (the file ends early), `Io`.
+    pub async fn read_stretch(&self, at: PhyOffset, to: PhyOffset) -> Result<Stretch<I>, StoreError> {
+        if at.0 < self.min.get() || at >= to {
+            return Err(StoreError::OutOfRange(at));
+        }
+        let (segment, from) = (self.segment_start(at.0), align_down(at.0));
+        let file = self.file(segment, at.0).await?;
+        let read = file.read_at(from - segment, (align_up(to.0) - from) as usize).await;
+        let buf = read.map_err(|e| store_error("read", from, e))?;
+        let range = (at.0 - from) as usize..(to.0 - from) as usize;
+        match buf.as_ref().len() < range.end {
+            true => Err(self.ends_before(at.0)),
+            false => Ok(Stretch { buf, range }),
+        }
+    }
+
+    /// Why a read was short: a segment being removed shrinks while it is open.
+    fn ends_before(&self, at: u64) -> StoreError {
+        match self.min.get() > at {
+            true => StoreError::OutOfRange(PhyOffset(at)),
+            false => StoreError::Corrupt { at: PhyOffset(at), what: "the segment's file ends before it" },
+        }
+    }
+
     /// Forgets everything below `min` (segments were removed). To be called before or right after the removal.
     pub fn trim(&self, min: PhyOffset) {
         self.min.set(self.min.get().max(min.0));
@@ -219,11 +262,6 @@ impl<I: Io> LogReader<I> {
     /// The next block that a sequential reader will want and that is not here yet; have a task run [`LogReader::read_ahead`] then.
     pub fn wants_ahead(&self) -> Option<PhyOffset> {
         self.ahead.borrow().front().map(|ahead| PhyOffset(ahead.at))
-    }
-
-    /// Forgets the blocks noted, for a reader that fetches each when it gets there.
-    pub fn forgo_ahead(&self) {
-        self.ahead.borrow_mut().clear();
     }
 
     /// Fetches the block noted first. An error is left for the reader who comes there.
@@ -331,11 +369,7 @@ impl<I: Io> LogReader<I> {
         let read = buf.as_ref();
         let read = &read[..read.len().min((to - from) as usize)];
         if at >= from + read.len() as u64 {
-            // A segment being removed shrinks while it is open.
-            return Err(match self.min.get() > at {
-                true => StoreError::OutOfRange(PhyOffset(at)),
-                false => StoreError::Corrupt { at: PhyOffset(at), what: "the segment's file ends before it" },
-            });
+            return Err(self.ends_before(at));
         }
         self.keep(key, from, read);
         drop(loading);

@@ -276,6 +276,9 @@ fn removed_segments_are_out_of_range() {
         let gone = read(&held, placed[0].0, 8_000, limit).await.unwrap_err();
         assert!(matches!(gone, StoreError::OutOfRange(_)), "{gone}");
         assert!(matches!(held.read_range(PhyOffset(0), 10, limit).await, Err(StoreError::OutOfRange(_))));
+        for reader in [&held, &fresh] {
+            assert!(matches!(reader.read_stretch(PhyOffset(0), PhyOffset(10)).await, Err(StoreError::OutOfRange(_))));
+        }
         let (at, bytes) = placed.iter().find(|(at, _)| *at >= min).unwrap();
         assert_eq!(read(&held, *at, 8_000, limit).await.unwrap(), *bytes);
     });
@@ -297,5 +300,33 @@ fn ranges_are_cut_at_the_segment_and_the_limit() {
         let rest = reader.read_range(PhyOffset(SEGMENT_BYTES), usize::MAX, limit).await.unwrap();
         assert_eq!(rest.len() as u64, limit.0 - SEGMENT_BYTES);
         assert!(matches!(reader.read_range(limit, 1, limit).await, Err(StoreError::OutOfRange(_))));
+    });
+}
+
+#[test]
+fn stretches_from_anywhere_are_the_log_by_one_read_each() {
+    block_on(async {
+        let config = config("/store");
+        let disk = SimIo::new(1, Faults::none());
+        let (log, _) = filled(&disk, &config, (0..12).map(|_| 8_000)).await;
+        let (limit, reader) = (log.written(), LogReader::new(disk.clone(), &config));
+        let mut whole = reader.read_range(PhyOffset(0), usize::MAX, limit).await.unwrap();
+        whole.extend(reader.read_range(PhyOffset(SEGMENT_BYTES), usize::MAX, limit).await.unwrap());
+        for (from, first_end) in [(0, 12_288), (4_095, 12_288), (4_096, 16_384), (SEGMENT_BYTES - 1, SEGMENT_BYTES)] {
+            let mut at = PhyOffset(from);
+            assert_eq!(reader.stretch_end(at, 12_288, limit), PhyOffset(first_end));
+            while at < limit {
+                let (to, before) = (reader.stretch_end(at, 12_288, limit), disk.counts().reads);
+                let stretch = reader.read_stretch(at, to).await.unwrap();
+                assert!(stretch.bytes() == &whole[at.0 as usize..to.0 as usize], "{at} to {to}");
+                assert_eq!(disk.counts().reads, before + 1);
+                at = to;
+            }
+            assert_eq!(at, limit);
+        }
+        assert!(matches!(reader.read_stretch(limit, limit).await, Err(StoreError::OutOfRange(_))));
+        disk.plant(&segment(&config, 0), &whole[..8_192]);
+        let short = LogReader::new(disk.clone(), &config).read_stretch(PhyOffset(100), PhyOffset(12_288)).await;
+        assert!(matches!(short, Err(StoreError::Corrupt { at: PhyOffset(100), .. })));
     });
 }

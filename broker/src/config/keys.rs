@@ -381,7 +381,7 @@ config_keys! {
     /// 512 KiB piece of the runtime's registered memory.
     "batchBytesMax" => batch_bytes_max: usize = 125 * 4096, Restart;
     /// Ours: a master's reads for a slave that is behind give way to its producers.
-    "haProducersFirst" => ha_producers_first: bool = true, AtOnce;
+    "haProducersFirst" => ha_producers_first: bool = false, AtOnce;
     /// Ours, for experiments: the file to which an orderly stop writes what the log's writer did, a line an operation: each write,
     /// sync and acknowledgement in order, up to a million. Empty records nothing.
     "operationLogPath" => operation_log_path: String = String::new(), Restart;

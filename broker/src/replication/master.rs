@@ -1,13 +1,13 @@
 //! The master's side: each slave that connects says where its log ends and is fed from there: from the tail cache when it is in step, by
-//! direct reads through a small cache of its own when it is behind. A slave costs two buffers, however far behind it is.
+//! direct reads ([`super::backlog`]) when it is behind. A slave costs three buffers at most, however far behind it is.
 //!
 //! The bounds are Apache's: what is gone from the log stalls with heartbeats, an empty slave gets the last segment on, a slave that says
 //! nothing for haHousekeepingInterval is dropped. One that reports what it cannot have is dropped too.
-use crate::LogReader;
 use crate::mesh::Event;
 use crate::replication::Replication;
+use crate::replication::backlog::Backlog;
 use crate::replication::link::Link;
-use crate::replication::pace::{Pace, Precedence};
+use crate::replication::pace::Pace;
 use crate::replication::sync_set::{self, Switch};
 use crate::shard::Shard;
 use crate::shard::tail_cache::TailCache;
@@ -27,10 +27,8 @@ use uringmq_remoting::listener::{Accepting, Bound};
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
-/// Gathered for one write to the socket.
+/// Gathered from the tail cache for one write to the socket.
 const OUT_BYTES: usize = 256 * 1024;
-/// Cache of a slave that is behind: the block being read and the ones ahead of it.
-const READ_CACHE_BYTES: usize = 4 << 20;
 /// Without a hint the log is looked at again so often.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// Reports read at a time; the newest of them counts.
@@ -327,50 +325,13 @@ async fn gather(
     let frames = Frames { segment_bytes, body_max, written, heads: heads(shard) };
     let next = frames.of_tail(&shard.tail.borrow(), at, out);
     if next > at || at == written {
+        backlog.forget();
         return Ok(next);
     }
-    match backlog.read(shard, at, written).await {
-        Ok(bytes) => Ok(frames.of_bytes(&bytes, at, out)),
+    match backlog.read(shard, PhyOffset(at), PhyOffset(written)).await {
+        Ok(stretch) => Ok(frames.of_bytes(stretch.bytes(), at, out)),
         Err(StoreError::OutOfRange(_)) => Ok(at), // retention took it away just now
         Err(e) => Err(e),
-    }
-}
-
-/// What a slave lacks and the tail cache does not hold.
-struct Backlog {
-    reader: Rc<LogReader>,
-    precedence: Precedence,
-}
-
-impl Backlog {
-    fn new(shard: &Shard) -> Self {
-        let mut store = shard.config().to_store_config();
-        store.read_cache_bytes = READ_CACHE_BYTES;
-        Backlog {
-            reader: Rc::new(LogReader::new(shard.io.clone(), &store)),
-            precedence: Precedence::new(shard.marks.written.load(Ordering::Acquire), Instant::now()),
-        }
-    }
-
-    /// The next bytes from `at` on. Beside producers by one read at a time and a rest after it, unless they wait for these very bytes.
-    async fn read(&mut self, shard: &Shard, at: u64, written: u64) -> Result<Vec<u8>, StoreError> {
-        let (marks, begun) = (&shard.marks, Instant::now());
-        let behind = written - at > OUT_BYTES as u64; // else it is in step, and the writer's hint is late
-        let gives_way = behind && self.precedence.gives_way(OUT_BYTES, written, begun) && {
-            let config = shard.config.borrow();
-            let awaited = config.awaits_slaves(marks.in_sync()) && marks.replicated.load(Ordering::Acquire) <= at;
-            config.ha_producers_first && !awaited
-        };
-        self.reader.trim(marks.min());
-        let bytes = self.reader.read_range(PhyOffset(at), OUT_BYTES, PhyOffset(written)).await?;
-        if gives_way {
-            self.reader.forgo_ahead();
-            sleep(Precedence::rest(begun.elapsed())).await;
-        } else if self.reader.wants_ahead().is_some() {
-            let reader = self.reader.clone();
-            glommio::spawn_local(async move { reader.read_ahead().await }).detach();
-        }
-        Ok(bytes)
     }
 }
 

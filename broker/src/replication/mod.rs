@@ -3,6 +3,7 @@
 //! shard, not the writer's where there is a choice. To the master it is one more reader of the log and one more condition before an
 //! acknowledgement; to a slave it is the writer's only source. Source: replication sheet 2, 3, 4.
 pub mod agree;
+mod backlog;
 pub mod epoch_file;
 pub mod link;
 pub mod master;

@@ -1,5 +1,5 @@
 //! How fast a master feeds a slave: the operator's limit, and the precedence of producers over a slave that is behind. Used by
-//! [`super::master`]; knows neither socket nor disk.
+//! [`super::master`] and [`super::backlog`]; knows neither socket nor disk.
 use std::time::{Duration, Instant};
 
 /// Flow control: spreads what is sent evenly, where Apache's sends a second's worth at once and then rests.

@@ -170,6 +170,48 @@ fn a_slave_copies_the_log_to_the_byte_in_step_behind_and_after_a_kill() {
     assert_eq!((code, by_key.len()), (0, 32), "the slave has an index of its own");
 }
 
+/// Most of the backlog is read from the log; the slave is killed on its way.
+fn catches_up_beside_a_producer(name: &str, settings: &str) {
+    let mut pair = Pair::new(name, &format!("tailCacheBytes=1048576\n{settings}"), "");
+    pair.master.start();
+    pair.slave.start();
+    let mut client = pair.master.client();
+    client.create_topic(TOPIC, 1);
+    let body = |n: usize| vec![n as u8; 1 + n * 7919 % 30_000];
+    let mut sent = 0;
+    let mut send = || {
+        client.sent(TOPIC, 0, "", &body(sent));
+        sent += 1;
+        sent as i64
+    };
+    pulled(&pair.slave, 0, 0, send());
+    pair.slave.kill();
+    let backlog = (0..1000).map(|_| send()).last().unwrap();
+    for reached in [backlog / 3, backlog] {
+        pair.slave.start();
+        let mut at_slave = pair.slave.client();
+        until("the slave gains", || {
+            send();
+            (at_slave.bounds(TOPIC, 0).1 >= reached).then_some(())
+        });
+        pair.slave.kill();
+    }
+    pair.slave.start();
+    let all = send();
+    assert!(pulled(&pair.slave, 0, 0, all).into_iter().map(|m| m.body).eq((0..all as usize).map(body)));
+    same_logs(&pair, 0, number(&mut client, 907, "masterCommitLogMaxOffset") as u64);
+}
+
+#[test]
+fn a_slave_catches_up_beside_a_producer() {
+    catches_up_beside_a_producer("replication-gains", "");
+}
+
+#[test]
+fn a_slave_that_syncs_each_piece_catches_up_beside_a_producer_that_comes_first() {
+    catches_up_beside_a_producer("replication-gives-way", "haProducersFirst=true\nflushDiskType=SYNC_FLUSH");
+}
+
 #[test]
 fn an_empty_slave_begins_with_the_last_segment() {
     let mut pair = Pair::new("replication-late", "", WAITING);
