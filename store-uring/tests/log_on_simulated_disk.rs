@@ -2,17 +2,12 @@
 #![cfg(feature = "sim")]
 mod log_files;
 
+use log_files::refusing::Refusing;
 use log_files::{Random, SEGMENT_BYTES, config, join, key, queue_offset, record, scan, seeds};
-use std::cell::Cell;
-use std::future::poll_fn;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::task::Poll;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::commit_log::Appender;
+use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
-use uringmq_store::io::{File, Io, Metadata, Open, Space};
 use uringmq_store::{StoreConfig, StoreError};
 
 async fn open_empty<I: Io>(io: &I, config: &StoreConfig) -> Appender<I> {
@@ -607,115 +602,6 @@ fn segments_have_their_full_length_whenever_they_are_in_the_log() {
                 assert_eq!(bytes.len() as u64, SEGMENT_BYTES, "{}, crash at {crash_at}", path.display());
             }
         }
-    }
-}
-
-/// A disk that answers the next writes (after `left` good ones) with an error.
-#[derive(Clone)]
-struct Refusing {
-    disk: SimIo,
-    fault: Rc<Cell<Option<(u32, i32)>>>,
-    /// For how many turns a write of zeros alone (warming) is in flight.
-    zeros_take: Rc<Cell<u32>>,
-    /// A directory that is a filesystem of its own.
-    mount: Option<PathBuf>,
-}
-
-impl Refusing {
-    fn new(disk: SimIo) -> Self {
-        Refusing { disk, fault: Rc::default(), zeros_take: Rc::default(), mount: None }
-    }
-}
-
-struct RefusingFile {
-    file: <SimIo as Io>::File,
-    io: Refusing,
-}
-
-impl Io for Refusing {
-    type File = RefusingFile;
-    async fn open(&self, path: &Path, how: Open) -> io::Result<RefusingFile> {
-        Ok(RefusingFile { file: self.disk.open(path, how).await?, io: self.clone() })
-    }
-    async fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
-        self.disk.list(dir).await
-    }
-    async fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.disk.metadata(path).await
-    }
-    async fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.create_dir(path).await
-    }
-    async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if let Some(mount) = &self.mount
-            && from.starts_with(mount) != to.starts_with(mount)
-        {
-            return Err(io::ErrorKind::CrossesDevices.into());
-        }
-        self.disk.rename(from, to).await
-    }
-    async fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path).await
-    }
-    async fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_dir(path).await
-    }
-    async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.sync_dir(dir).await
-    }
-    async fn sync_all(&self, dir: &Path) -> io::Result<()> {
-        self.disk.sync_all(dir).await
-    }
-    async fn space(&self, path: &Path) -> io::Result<Space> {
-        self.disk.space(path).await
-    }
-    fn now_ms(&self) -> i64 {
-        self.disk.now_ms()
-    }
-}
-
-/// Pending once.
-async fn turn() {
-    let mut first = true;
-    poll_fn(|_| if std::mem::take(&mut first) { Poll::Pending } else { Poll::Ready(()) }).await;
-}
-
-impl File for RefusingFile {
-    type Buf = <<SimIo as Io>::File as File>::Buf;
-    fn buffer(&self, bytes: usize) -> Self::Buf {
-        self.file.buffer(bytes)
-    }
-    async fn write_at(&self, at: u64, buf: Self::Buf) -> (io::Result<usize>, Self::Buf) {
-        let bytes: &[u8] = buf.as_ref();
-        if bytes.iter().all(|byte| *byte == 0) {
-            for _ in 0..self.io.zeros_take.get() {
-                turn().await;
-            }
-        }
-        match self.io.fault.get() {
-            Some((0, number)) => return (Err(io::Error::from_raw_os_error(number)), buf),
-            Some((left, number)) => self.io.fault.set(Some((left - 1, number))),
-            None => {}
-        }
-        self.file.write_at(at, buf).await
-    }
-    async fn read_at(&self, at: u64, bytes: usize) -> io::Result<Self::Buf> {
-        self.file.read_at(at, bytes).await
-    }
-    async fn allocate(&self, bytes: u64) -> io::Result<()> {
-        self.file.allocate(bytes).await
-    }
-    async fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.file.set_len(bytes).await
-    }
-    async fn len(&self) -> io::Result<u64> {
-        self.file.len().await
-    }
-    async fn datasync(&self) -> io::Result<()> {
-        self.file.datasync().await
-    }
-    async fn sync(&self) -> io::Result<()> {
-        self.file.sync().await
     }
 }
 

@@ -1,6 +1,9 @@
 //! What the tests of the log share: records, a configuration of small files, and a judge that scans files by itself.
 #![allow(dead_code)] // each test binary uses its part
 
+#[cfg(feature = "sim")]
+pub mod refusing;
+
 use std::future::{Future, poll_fn};
 use std::path::PathBuf;
 use std::pin::pin;
