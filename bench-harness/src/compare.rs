@@ -504,7 +504,7 @@ impl Bench<'_> {
 fn started(args: &CompareArgs, side: &Side, flush: Flush, fresh: bool, more: &[&str]) -> Result<Server, BenchError> {
     let dir = args.dir.join(side.name());
     if fresh {
-        clear(args, &dir)?;
+        clear(args, &[&dir])?;
     }
     let server = Server::start(&side.command(&dir, flush, more)?)?;
     if fresh {
@@ -514,8 +514,8 @@ fn started(args: &CompareArgs, side: &Side, flush: Flush, fresh: bool, more: &[&
 }
 
 /// Removes what an earlier load left in `dir`.
-fn clear(args: &CompareArgs, dir: &Path) -> Result<(), BenchError> {
-    if dir.exists() {
+fn clear(args: &CompareArgs, dirs: &[&Path]) -> Result<(), BenchError> {
+    for dir in dirs.iter().filter(|dir| dir.exists()) {
         std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display())))?;
     }
     calm::wait_for_memory();

@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 /// Larger than a drive's own cache would like, small enough to be written anew in a second or two.
 const FILE_BYTES: u64 = 512 << 20;
 const SECS: u32 = 4;
+/// Long requests, several under way; reads and writes in step.
+const FLAT_OUT: &[&str] = &["--bs=1m", "--iodepth=4", "--flow=1"];
 
 /// `fio` and the file that it works on.
 pub(super) struct Fio {
@@ -49,29 +51,39 @@ pub(super) struct Log {
 impl Log {
     /// Direct reads of 1 MiB in order, four under way: bytes a second.
     pub(super) fn read_bytes_per_s(&self) -> Result<f64, BenchError> {
-        figure(&self.read(&[])?, "read", "bw_bytes")
+        figure(&self.read(FLAT_OUT, &[])?, "read", "bw_bytes")
     }
 
     /// The same reads, and in step with them direct writes to a new file in `to`, and one sync at the end: bytes written a second.
     pub(super) fn copied_bytes_per_s(&self, to: &Path) -> Result<f64, BenchError> {
+        let said = self.copy(to, FLAT_OUT, "--end_fsync=1")?;
+        Ok(figure(&said, "write", "bw_bytes")?.min(figure(&said, "read", "bw_bytes")?))
+    }
+
+    /// A copy that disturbs others as little as it can at that rate: one short read and one short write at a time, and short flushes.
+    pub(super) fn copy_gently(&self, to: &Path, bytes_per_s: f64, secs: f64) -> Result<(), BenchError> {
+        let (rate, runtime) = (format!("--rate={bytes_per_s:.0}"), format!("--runtime={:.0}", secs.ceil()));
+        self.copy(to, &["--bs=256k", &rate, &runtime], "--fdatasync=2").map(drop)
+    }
+
+    fn copy(&self, to: &Path, how: &[&str], syncs: &str) -> Result<serde_json::Value, BenchError> {
         let copy = Fio { file: to.join("fio.copy") };
         let (file, size) = (format!("--filename={}", copy.file.display()), format!("--size={}", self.bytes()));
-        let said = self.read(&["--name=copy", "--rw=write", "--end_fsync=1", &file, &size])?;
-        Ok(figure(&said, "write", "bw_bytes")?.min(figure(&said, "read", "bw_bytes")?))
+        self.read(how, &["--name=copy", "--rw=write", syncs, &file, &size])
     }
 
     fn bytes(&self) -> u64 {
         ((self.gb * 1e9) as u64).next_multiple_of(1 << 20)
     }
 
-    fn read(&self, beside: &[&str]) -> Result<serde_json::Value, BenchError> {
+    fn read(&self, how: &[&str], beside: &[&str]) -> Result<serde_json::Value, BenchError> {
         let dir = self.dir.join("store/commitlog");
         let found = std::fs::read_dir(&dir).map_err(BenchError::io(format!("listing {}", dir.display())))?;
         let mut segments: Vec<String> = found.flatten().map(|entry| entry.path().display().to_string()).collect();
         segments.sort();
         let (files, size) = (format!("--filename={}", segments.join(":")), format!("--io_size={}", self.bytes()));
-        let all = ["--bs=1m", "--iodepth=4", "--flow=1", "--group_reporting"];
-        run(&[&all[..], &["--name=log", "--rw=read", "--file_service_type=sequential", &files, &size], beside].concat())
+        let log = ["--group_reporting", "--name=log", "--rw=read", "--file_service_type=sequential", &files, &size];
+        run(&[how, &log, beside].concat())
     }
 }
 

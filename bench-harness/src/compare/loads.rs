@@ -400,10 +400,12 @@ pub(super) const COLD: [Row; 2] = [
     row("that drain of a cold backlog", MsgPerS, Times(1.5)),
 ];
 pub(super) const CATCH_UP_KEY: &str = "catch-up";
+/// Of the rate at which fio copies.
+pub(super) const CATCH_UP_SHARE: f64 = 0.8;
 const IN_STEP: Row = row("open loop 2 k msg/s, the slave in step", P999, Nothing);
 pub(super) const CATCH_UP: [Row; 4] = [
-    row("a slave catches up", MbPerS, Disk(0.8)),
-    row("a slave catches up beside a producer", MbPerS, Nothing),
+    row("a slave catches up", MbPerS, Disk(CATCH_UP_SHARE)),
+    row("a slave catches up beside a producer", MbPerS, Disk(CATCH_UP_SHARE)),
     IN_STEP,
     row("open loop 2 k msg/s while it catches up", P999, Own(2.0, IN_STEP.load, "<= 2x in step")),
 ];

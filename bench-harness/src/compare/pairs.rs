@@ -23,6 +23,10 @@ const NAMES: u16 = 20;
 /// How long a slave may take to be in step, or to have the rest of the log.
 const IN_STEP_MAX: Duration = Duration::from_secs(120);
 
+/// The producer beside a catch-up.
+const PACED: &[&str] = &["--size", "1024", "--rate", "2000", "--warm", "0"];
+const FIO_STARTS: Duration = Duration::from_millis(500);
+
 /// Sends in flight when the master is killed, and for how long they have gone on by then.
 const IN_FLIGHT: u32 = 64;
 const BEFORE_KILL: Duration = Duration::from_secs(3);
@@ -61,8 +65,7 @@ impl Bench<'_> {
     /// NameServer, master and slave on empty stores, once the slave is in step.
     fn in_step(&self, flush: Flush, role: &[&str]) -> Result<[Server; 3], BenchError> {
         let (dir, [master_at, _]) = (self.pair_dir(), self.addresses());
-        clear(self.args, &self.slave_dir())?;
-        clear(self.args, &dir)?;
+        clear(self.args, &[&self.slave_dir(), &dir])?;
         let names = self.name_server(&dir)?;
         let master =
             self.member(&dir.join("master"), flush, master_at, role.iter().map(ToString::to_string).collect())?;
@@ -76,7 +79,6 @@ impl Bench<'_> {
 
     /// A slave that was away while its master took a backlog: the first part of its way beside a producer, the rest alone.
     pub(super) fn catch_up(&mut self) -> Result<(), BenchError> {
-        const PACED: &[&str] = &["--size", "1024", "--rate", "2000", "--warm", "0"];
         let ([alone, beside, quiet, disturbed], [master_at, slave_at]) = (loads::CATCH_UP, self.addresses());
         let reaches = |at: u64| {
             until("the slave catches up", slave_at, async move |caller| Ok(caller.log_end().await? >= at))?;
@@ -105,9 +107,30 @@ impl Bench<'_> {
         self.note(disturbed, paced.p999_ms);
         self.note(beside, mb_per_s(begun, halfway));
         self.note(alone, mb_per_s(halfway, ended));
-        [slave, master, names].into_iter().try_for_each(|server| stop(server, libc::SIGTERM))?;
+        stop(slave, libc::SIGTERM)?;
+        self.catch_up_by_fio(&load)?;
+        [master, names].into_iter().try_for_each(|server| stop(server, libc::SIGTERM))
+    }
+
+    /// What the disks give to a copy of the master's log, and what the wanted share of that costs a producer when fio does the copying.
+    fn catch_up_by_fio(&mut self, load: &Load<'_>) -> Result<(), BenchError> {
+        let ([alone, beside, _, disturbed], secs) = (loads::CATCH_UP, self.args.secs);
         let (log, to) = (Log { dir: self.pair_dir().join("master"), gb: self.args.cold_gb }, self.slave_dir());
-        self.note_disk(alone, |_| Ok(log.copied_bytes_per_s(&to)? / 1e6))
+        let mut bytes_per_s = 0.0;
+        calm::wait(&to);
+        self.note_disk(alone, |_| {
+            log.copied_bytes_per_s(&to).inspect(|rate| bytes_per_s = *rate).map(|rate| rate / 1e6)
+        })?;
+        self.note_disk(beside, |_| Ok(bytes_per_s / 1e6))?;
+        calm::wait(&to);
+        self.note_disk(disturbed, |_| {
+            std::thread::scope(|scope| {
+                let copying = scope.spawn(|| log.copy_gently(&to, bytes_per_s * loads::CATCH_UP_SHARE, secs + 1.0));
+                std::thread::sleep(FIO_STARTS);
+                let paced = load.send(secs, PACED)?;
+                copying.join().expect("the copy does not panic").map(|()| paced.p999_ms)
+            })
+        })
     }
 
     pub(super) fn pair(&mut self, pairing: &'static Pairing) -> Result<(), BenchError> {
