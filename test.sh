@@ -115,7 +115,7 @@ PY
 }
 
 # The store on the simulated disk, crashed at each of its I/O operations; SEEDS=n or MINUTES=n for another length than CI's.
-campaign() { cargo test -p uringmq-store --features seeded-bugs --test campaign --quiet -- --nocapture "$@"; }
+campaign() { cargo test --test integration --quiet -- --nocapture "campaign::${1:-}"; }
 
 interop() { bench-harness/interop/run --target ours "$@"; }
 
@@ -197,7 +197,7 @@ run_stage() {
     format) stage format cargo fmt --all --check ;;
     clippy) stage clippy cargo clippy --workspace --all-targets --features uringmq-store/seeded-bugs --quiet -- -D warnings ;;
     tree) stage tree tree ;;
-    unit) stage unit cargo test --workspace --features uringmq-store/sim --quiet ;;
+    unit) stage unit cargo test --workspace --quiet -- --skip campaign:: ;;
     campaign) stage campaign campaign ;;
     campaign-30) MINUTES=30 stage campaign-30 campaign no_crash ;;
     build) stage build cargo build --workspace --bins ;;

@@ -1,0 +1,367 @@
+//! Lite topics: order and offsets through stops and kill -9 with any number of shards, pops that wait, expiry, clean-up, limits.
+use super::clock;
+use super::restart::{wait_for_end, wait_for_persist};
+use crate::common::lite::{self, Who};
+use crate::common::{Client, Message, Server, props, send_ext};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::names::lite_queue;
+
+const SETTINGS: &str = "enableLmq=true\nenableMultiDispatch=true\nflushConsumerOffsetInterval=100";
+const PATIENCE: Duration = Duration::from_secs(60);
+const ME: Who<'_> = ("P", "g", "me");
+const OTHER: Who<'_> = ("P", "g", "other");
+/// As many as make every shard an owner.
+const LITES: &str = "a,b,c,d";
+const AN_HOUR: &str = "3600000";
+const HELD: &str = "50000";
+const NOTHING: i32 = 210;
+
+/// Makes the parent topic and its group.
+fn prepare(server: &Server) -> Client {
+    let mut client = server.client();
+    client.create_topic_with("P", "1", "+message.type=LITE,+lite.topic.expiration=10");
+    client.bind_group("g", "P", &[]);
+    client
+}
+
+fn start(name: &str, shards: u16, more: &str) -> (Server, Client) {
+    let server = Server::start(&format!("lite-{name}-{shards}"), &format!("{SETTINGS}\nshards={shards}\n{more}"));
+    let client = prepare(&server);
+    (server, client)
+}
+
+fn of_lite(lite: &str) -> String {
+    props(&[("__LITE_TOPIC", lite)])
+}
+
+/// Sends the message that is to get this offset to each of `lites`.
+fn send(client: &mut Client, lites: &str, offset: i64) {
+    for lite in lites.split(',') {
+        client.sent("P", 0, &of_lite(lite), format!("{lite}{offset}").as_bytes());
+        wait_for_end(client, &lite_queue("P", lite), 0, offset + 1);
+    }
+}
+
+fn change(client: &mut Client, who: Who<'_>, action: &str, lites: &str) -> OwnedCommand {
+    client.call(200_071, &[], lite::change(who, action, lites, None).as_bytes())
+}
+
+fn subscribe(client: &mut Client, who: Who<'_>, lites: &str) {
+    assert_eq!(change(client, who, "COMPLETE_ADD", lites).code, 0);
+}
+
+fn pop(client: &mut Client, who: Who<'_>, poll: &str) -> OwnedCommand {
+    client.call(200_070, &lite::pop_ext(who, "32", AN_HOUR, poll), b"")
+}
+
+/// Acknowledges all of a pop; the bodies.
+fn ack(client: &mut Client, popped: &OwnedCommand) -> Vec<String> {
+    assert_eq!(popped.code, 0, "{popped:?}");
+    let one = |message: &Message| {
+        let [name, offset] = ["__LITE_TOPIC", "INNER_MULTI_QUEUE_OFFSET"].map(|key| message.prop(key).expect(key));
+        client.ok(200_051, &lite::ack_ext("P", "g", name, offset, &lite::handle(popped)), b"");
+        String::from_utf8_lossy(&message.body).into_owned()
+    };
+    Message::all(&popped.body).iter().map(one).collect()
+}
+
+/// Pops and acknowledges these and no more; by lite topic, each in the order in which it came.
+fn consume(client: &mut Client, expected: &[&str]) {
+    let mut bodies = Vec::new();
+    while bodies.len() < expected.len() {
+        let popped = pop(client, ME, HELD);
+        bodies.extend(ack(client, &popped));
+    }
+    bodies.sort_by_key(|body| body.as_bytes()[0]);
+    assert_eq!(bodies, expected);
+    assert_eq!(pop(client, ME, "0").code, NOTHING);
+}
+
+fn broker_info(client: &mut Client) -> Value {
+    serde_json::from_slice(&client.ok(200_074, &[], b"").body).expect("JSON")
+}
+
+fn wait_for_count(client: &mut Client, member: &str, count: usize) {
+    let begun = Instant::now();
+    while broker_info(client)[member] != count {
+        assert!(begun.elapsed() < PATIENCE, "{member} is not {count}: {}", broker_info(client));
+        std::thread::yield_now();
+    }
+}
+
+/// Until all offsets so far are on disk: the second save begins after them.
+fn wait_for_save(server: &Server, client: &mut Client) {
+    for mark in [777_777_001, 777_777_002] {
+        client.commit("g", "P", 0, mark);
+        wait_for_persist(server, "lmqConsumerOffset.json", &mark.to_string());
+    }
+}
+
+fn restart(server: &mut Server, clean: bool) -> Client {
+    match clean {
+        true => assert!(server.stop().success()),
+        false => server.kill(),
+    }
+    server.start_again();
+    server.client()
+}
+
+fn refused(answer: &OwnedCommand, code: i32, text: &str) {
+    assert!(answer.code == code && answer.remark.as_ref().is_some_and(|remark| remark.contains(text)), "{answer:?}");
+}
+
+#[test]
+fn what_is_acknowledged_stays_so_and_the_rest_comes_again() {
+    for (clean, shards, then) in [(true, 2, 4), (false, 1, 2), (false, 2, 4), (false, 4, 1)] {
+        let (mut server, mut client) = start(&format!("restart-{clean}"), shards, "");
+        subscribe(&mut client, ME, LITES);
+        send(&mut client, LITES, 0);
+        consume(&mut client, &["a0", "b0", "c0", "d0"]);
+        send(&mut client, LITES, 1);
+        client.ok(200_070, &lite::pop_ext(ME, "2", "200", HELD), b"");
+        if !clean {
+            wait_for_save(&server, &mut client);
+        }
+        server.settings = format!("{SETTINGS}\nshards={then}");
+        let mut client = restart(&mut server, clean);
+        assert_eq!(client.committed("g", &lite_queue("P", "a"), 0), Some(1));
+        send(&mut client, "a", 2);
+        subscribe(&mut client, ME, LITES);
+        consume(&mut client, &["a1", "a2", "b1", "c1", "d1"]);
+        server.check_healthy("a restart with lite topics");
+    }
+}
+
+#[test]
+fn an_acknowledgement_from_before_a_restart_passes_over_nothing() {
+    let (mut server, mut client) = start("late-ack", 2, "");
+    subscribe(&mut client, ME, "a");
+    (0..3).for_each(|offset| send(&mut client, "a", offset));
+    let handle = lite::handle(&pop(&mut client, ME, HELD));
+    let mut client = restart(&mut server, true);
+    for offset in ["0", "2"] {
+        client.ok(200_051, &lite::ack_ext("P", "g", "a", offset, &handle), b"");
+    }
+    subscribe(&mut client, ME, "a");
+    consume(&mut client, &["a1", "a2"]);
+}
+
+#[test]
+fn a_reset_reaches_subscribers_and_outlives_a_kill() {
+    for shards in [1, 2, 4] {
+        let (mut server, mut client) = start("reset", shards, "");
+        let reset = |client: &mut Client, offset| {
+            let whose = [("topic", "%LMQ%$P$a"), ("group", "g"), ("queueId", "0")];
+            client.ok(222, &[whose, [("timestamp", "-1"), ("isForce", "true"), ("offset", offset)]].concat(), b"");
+        };
+        subscribe(&mut client, ME, "a");
+        (0..3).for_each(|offset| send(&mut client, "a", offset));
+        consume(&mut client, &["a0", "a1", "a2"]);
+        reset(&mut client, "2");
+        consume(&mut client, &["a2"]);
+        reset(&mut client, "1");
+        wait_for_save(&server, &mut client);
+        let mut client = restart(&mut server, false);
+        subscribe(&mut client, ME, "a");
+        consume(&mut client, &["a1", "a2"]);
+    }
+}
+
+#[test]
+fn a_pop_waits_for_a_subscription_a_message_or_an_acknowledgement() {
+    for shards in [1, 2, 4] {
+        let (server, mut client) = start("held", shards, "popPollingSize=0");
+        let mut waiter = server.client();
+        let mut woken_by = |client: &mut Client, event: &dyn Fn(&mut Client)| {
+            // One of two is told that the other waits.
+            (0..2).for_each(|_| _ = waiter.ask(200_070, 0, &lite::pop_ext(ME, "1", AN_HOUR, HELD), b""));
+            assert_eq!(waiter.receive().expect("an answer").code, 209);
+            event(client);
+            waiter.receive().expect("an answer")
+        };
+        send(&mut client, "a", 0);
+        let first = woken_by(&mut client, &|client| subscribe(client, ME, LITES));
+        send(&mut client, "a", 1);
+        let second = woken_by(&mut client, &|client| assert_eq!(ack(client, &first), ["a0"]));
+        assert_eq!(ack(&mut client, &second), ["a1"]);
+        for lite in ["b", "c", "d"] {
+            let popped = woken_by(&mut client, &|client| send(client, lite, 0));
+            assert_eq!(ack(&mut client, &popped), [format!("{lite}0")]);
+        }
+        server.check_healthy("held pops of lite topics");
+    }
+}
+
+#[test]
+fn clients_that_share_lite_topics_get_each_message_once_and_in_order() {
+    const EACH: usize = 50;
+    for (shards, attributes) in [(1, &[][..]), (2, &[("lite.sub.wildcard", "*")]), (4, &[])] {
+        let (server, mut client) = start("shared", shards, "");
+        client.bind_group("g", "P", attributes);
+        let (seen, begun) = (std::sync::Mutex::new(Vec::new()), Instant::now());
+        std::thread::scope(|scope| {
+            for who in [ME, OTHER] {
+                let (mut client, seen) = (server.client(), &seen);
+                scope.spawn(move || {
+                    subscribe(&mut client, who, LITES);
+                    while seen.lock().unwrap().len() < 4 * EACH && begun.elapsed() < PATIENCE {
+                        let popped = client.call(200_070, &lite::pop_ext(who, "3", AN_HOUR, "100"), b"");
+                        if popped.code != NOTHING {
+                            seen.lock().unwrap().extend(Message::all(&popped.body).into_iter().map(|m| m.body));
+                            ack(&mut client, &popped);
+                        }
+                    }
+                });
+            }
+            (0..EACH).for_each(|offset| send(&mut client, LITES, offset as i64));
+        });
+        let mut seen = seen.into_inner().unwrap();
+        seen.sort_by_key(|body| body[0]);
+        let sent = LITES.split(',').flat_map(|lite| (0..EACH).map(move |n| format!("{lite}{n}").into_bytes()));
+        assert_eq!(seen, sent.collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn idle_lite_topics_expire_and_begin_anew() {
+    for shards in [1, 2, 4] {
+        let settings = format!("{SETTINGS}\nshards={shards}\nminLiteTTl=0\nliteTtlCheckInterval=20");
+        let (mut server, clock) = clock::start(&format!("lite-expiry-{shards}"), &settings);
+        let mut client = prepare(&server);
+        client.create_topic_with("Lasting", "1", "+message.type=LITE");
+        client.sent("Lasting", 0, &of_lite("a"), b"stays");
+        subscribe(&mut client, ME, LITES);
+        send(&mut client, LITES, 0);
+        consume(&mut client, &["a0", "b0", "c0", "d0"]);
+        send(&mut client, "a", 1);
+        clock.set(300).expect("set");
+        send(&mut client, "d", 1);
+        clock.set(660).expect("set");
+        wait_for_count(&mut client, "currentLmqNum", 2);
+        send(&mut client, "a", 0);
+        consume(&mut client, &["a0", "d1"]);
+        server.settings = format!("{SETTINGS}\nshards={shards}");
+        let mut client = restart(&mut server, false);
+        let ends = ["a", "b", "c", "d"].map(|lite| client.bounds(&lite_queue("P", lite), 0).1);
+        assert_eq!((ends, client.bounds(&lite_queue("Lasting", "a"), 0).1), ([1, 0, 0, 2], 1));
+        assert_eq!(client.committed("g", &lite_queue("P", "b"), 0), None);
+        server.check_healthy("expiry");
+    }
+}
+
+#[test]
+fn a_send_that_meets_the_expiry_is_not_lost() {
+    for shards in [1, 4] {
+        let settings = format!("{SETTINGS}\nshards={shards}\nminLiteTTl=0\nliteTtlCheckInterval=1");
+        let (server, clock) = clock::start(&format!("lite-race-{shards}"), &settings);
+        prepare(&server);
+        for round in 0..20 {
+            clock.set(round * 660).expect("set");
+            let mut client = server.client();
+            let bodies = ["a", "b", "c", "d"].map(|lite| format!("{lite}{round}"));
+            bodies.iter().for_each(|body| _ = client.sent("P", 0, &of_lite(&body[..1]), body.as_bytes()));
+            subscribe(&mut client, ME, LITES);
+            consume(&mut client, &bodies.each_ref().map(String::as_str));
+        }
+    }
+}
+
+#[test]
+fn a_silent_client_is_forgotten() {
+    let (server, clock) =
+        clock::start("lite-silent", &format!("{SETTINGS}\nshards=2\nliteSubscriptionCheckInterval=20"));
+    let mut client = prepare(&server);
+    subscribe(&mut client, ME, "a");
+    subscribe(&mut client, OTHER, "a,b");
+    clock.set(100).expect("set");
+    pop(&mut client, ME, "0");
+    clock.set(200).expect("set");
+    wait_for_count(&mut client, "liteSubscriptionCount", 1);
+}
+
+#[test]
+fn nothing_stays_of_a_deleted_group_or_parent() {
+    for shards in [1, 2, 4] {
+        let (mut server, mut client) = start("deleted", shards, "");
+        let counts = |client: &mut Client| {
+            let info = broker_info(client);
+            ["currentLmqNum", "liteSubscriptionCount", "orderInfoCount"].map(|name| info[name].as_u64().expect(name))
+        };
+        send(&mut client, LITES, 0);
+        subscribe(&mut client, ME, LITES);
+        consume(&mut client, &["a0", "b0", "c0", "d0"]);
+        assert_eq!(counts(&mut client), [4, 4, 4]);
+        let info = broker_info(&mut client);
+        assert_eq!((&info["groupMeta"], &info["topicMeta"]), (&json!({"P": ["g"]}), &json!({"P": 10})));
+        client.ok(207, &[("groupName", "g"), ("cleanOffset", "true")], b"");
+        assert_eq!(counts(&mut client), [4, 0, 0]);
+        client.bind_group("g", "P", &[]);
+        subscribe(&mut client, ME, LITES);
+        consume(&mut client, &["a0", "b0", "c0", "d0"]);
+        client.delete_topic("P");
+        assert_eq!(counts(&mut client), [0, 0, 0]);
+        assert!(!server.store().join("consumequeue").join(lite_queue("P", "a")).exists());
+        send(&mut prepare(&server), "b", 0);
+        let mut client = restart(&mut server, false);
+        subscribe(&mut client, ME, LITES);
+        consume(&mut client, &["b0"]);
+    }
+}
+
+#[test]
+fn quotas_hold() {
+    let (_server, mut client) =
+        start("quota", 2, "maxLiteSubscriptionCount=2\nenableLmqQuota=true\nmaxLmqConsumeQueueNum=2");
+    subscribe(&mut client, ME, "a,b");
+    for (action, lites) in [("PARTIAL_ADD", "c"), ("COMPLETE_ADD", "a,b,c")] {
+        refused(&change(&mut client, ME, action, lites), 2018, "3 lite subscriptions, limit 2");
+    }
+    subscribe(&mut client, ME, "b,c");
+    subscribe(&mut client, OTHER, "");
+    refused(&change(&mut client, ("P", "g", "third"), "COMPLETE_ADD", ""), 2018, "3 lite clients, limit 2");
+    send(&mut client, "a,b", 0);
+    refused(&client.call(310, &send_ext("P", "0", &of_lite("c"), "0"), b"x"), 1, "maxLmqConsumeQueueNum");
+    consume(&mut client, &["b0"]);
+}
+
+#[test]
+fn names_and_numbers_that_cannot_be_are_refused() {
+    let (mut server, mut client) = start("odd", 2, "");
+    let longest = "x".repeat(255 - lite_queue("P", "").len());
+    for lite in ["../../x", "a$b", "a@g", "a b", &format!("{longest}x")] {
+        refused(&client.call(310, &send_ext("P", "0", &of_lite(lite), "0"), b"x"), 13, "__LITE_TOPIC");
+        refused(&change(&mut client, ME, "PARTIAL_ADD", lite), 29, "liteTopicSet");
+    }
+    refused(&change(&mut client, ("P", "g", &"c".repeat(256)), "PARTIAL_ADD", "a"), 29, "limit 255");
+    refused(&change(&mut client, ME, "SOME_ADD", "a"), 1, "SOME_ADD");
+    let before_all = lite::change(ME, "PARTIAL_ADD", "a", Some("OFFSET:-1"));
+    refused(&client.call(200_071, &[], before_all.as_bytes()), 29, "offsetOption");
+    refused(&client.call(200_070, &lite::pop_ext(ME, "0", "1", "0"), b""), 29, "maxMsgNum");
+    refused(&client.call(200_070, &lite::pop_ext(ME, "1", "-1", "0"), b""), 29, "invisibleTime");
+    refused(&client.call(200_070, &lite::pop_ext(ME, "1", "1", HELD), &[0; 8192]), 29, "limit 8192");
+    let many: Vec<Value> = (0..1025)
+        .map(|n| json!({"action": "COMPLETE_ADD", "clientId": n.to_string(), "group": "g", "topic": "P"}))
+        .collect();
+    refused(&client.call(200_071, &[], json!({"subscriptionSet": many}).to_string().as_bytes()), 29, "limit 1024");
+    send(&mut client, &longest, 0);
+    let mut client = restart(&mut server, true);
+    subscribe(&mut client, ME, &longest);
+    let never = i64::MAX.to_string();
+    let popped = client.call(200_070, &lite::pop_ext(ME, "1", &never, &never), b"");
+    assert_eq!(ack(&mut client, &popped), [format!("{longest}0")]);
+    server.check_healthy("odd lite topics");
+}
+
+#[test]
+fn each_change_of_a_request_keeps_its_offset() {
+    let (_server, mut client) = start("two-changes", 1, "");
+    let changes = ["a", "b"].map(|name| {
+        let body: Value = serde_json::from_str(&lite::change(ME, "PARTIAL_ADD", name, Some("OFFSET:1"))).expect("JSON");
+        body["subscriptionSet"][0].clone()
+    });
+    client.ok(200_071, &[], json!({"subscriptionSet": changes}).to_string().as_bytes());
+    (0..3).for_each(|offset| send(&mut client, "a,b", offset));
+    consume(&mut client, &["a1", "a2", "b1", "b2"]);
+}

@@ -1,0 +1,11 @@
+//! Tests of the `uringmq` binary: each starts its own server processes. They form one binary, so that shared code is compiled and linked once.
+mod commands;
+mod common;
+mod controllers;
+mod differential;
+mod failover;
+mod faults;
+mod kill;
+mod replication;
+mod several;
+mod store_tools;

@@ -1,0 +1,95 @@
+//! Topics that end and begin anew at a master, as its slave has them.
+use super::*;
+
+/// Waits until the queue is the life of `count` messages, each of which has that number as its body.
+fn has(slave: &Node, topic: &str, count: u8) {
+    let mut client = slave.client();
+    until(&format!("the life of {count} messages at the slave"), || {
+        let got = client.pull(&Pull::at(topic, 0, 0).now()).messages;
+        (got.len() == usize::from(count) && got.iter().all(|m| m.body == [count])).then_some(())
+    });
+}
+
+/// Only the log tells a slave that a lite topic ended at its master: while it follows, and several times in one piece.
+#[test]
+fn a_slave_follows_a_lite_topic_through_its_lives() {
+    const QUEUE: &str = "%LMQ%$P$a";
+    let mut pair = Pair::new("replication-lite", "enableLmq=true\nenableMultiDispatch=true", "brokerRole=ASYNC_MASTER");
+    pair.master.start();
+    let mut client = pair.master.client();
+    client.create_topic_with("P", "1", "+message.type=LITE");
+    let mut live = |count: u8| {
+        client.delete_topic(QUEUE);
+        (0..count).for_each(|_| _ = client.sent("P", 0, &crate::common::props(&[("__LITE_TOPIC", "a")]), &[count]));
+    };
+    pair.slave.start();
+    for count in [5, 4] {
+        live(count);
+        has(&pair.slave, QUEUE, count);
+    }
+    pair.slave.kill();
+    live(3);
+    live(2);
+    pair.slave.start();
+    has(&pair.slave, QUEUE, 2);
+    pair.slave.kill();
+    pair.slave.start();
+    has(&pair.slave, QUEUE, 2);
+    client.delete_topic("P");
+    has(&pair.slave, QUEUE, 0);
+}
+
+#[test]
+fn lite_topics_end_at_a_slave_that_never_saw_their_parent_in_a_table() {
+    let both = "enableLmq=true\nenableMultiDispatch=true\nslaveTablesPeriodMs=1000";
+    let mut pair = Pair::new("replication-orphans", both, "brokerRole=ASYNC_MASTER");
+    pair.master.start();
+    let mut client = pair.master.client();
+    for parent in ["gone", "kept"] {
+        client.create_topic_with(parent, "1", "+message.type=LITE");
+        client.sent(parent, 0, &crate::common::props(&[("__LITE_TOPIC", "a")]), b"x");
+    }
+    client.delete_topic("gone");
+    pair.slave.start();
+    let noted = pair.slave.store().join("config/deletedTopics.json");
+    until("the deletion noted", || std::fs::read_to_string(&noted).ok().filter(|text| text.contains("$gone$a")));
+    let mut slave = pair.slave.client();
+    let mut count = |queue| slave.pull(&Pull::at(queue, 0, 0).now()).messages.len();
+    until("the other one", || (count("%LMQ%$kept$a") == 1).then_some(()));
+    assert_eq!(count("%LMQ%$gone$a"), 0);
+}
+
+/// The master's table is the same before and after, so that only the offsets in the log tell.
+#[test]
+fn a_slave_serves_the_new_messages_of_a_topic_that_was_made_anew_while_it_was_away() {
+    let mut pair = Pair::new("replication-anew", "slaveTablesPeriodMs=1000", "brokerRole=ASYNC_MASTER");
+    pair.master.start();
+    let mut client = pair.master.client();
+    let live = |client: &mut Client, count: u8| {
+        client.delete_topic(TOPIC);
+        client.create_topic(TOPIC, 1);
+        (0..count).for_each(|_| _ = client.sent(TOPIC, 0, "", &[count]));
+    };
+    live(&mut client, 5);
+    client.heartbeat("readers", TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    assert_eq!(client.commit("readers", TOPIC, 0, 2).code, 0);
+    pair.slave.start();
+    has(&pair.slave, TOPIC, 5);
+    let mut slave = pair.slave.client();
+    until("the offset at the slave", || slave.committed("readers", TOPIC, 0).filter(|offset| *offset == 2));
+    pair.slave.stop();
+    [7, 1, 3].into_iter().for_each(|count| live(&mut client, count));
+    pair.slave.start();
+    has(&pair.slave, TOPIC, 3);
+    assert_eq!(pair.slave.client().committed("readers", TOPIC, 0).unwrap_or(0), 0, "it would skip new messages");
+    pair.slave.kill();
+    pair.slave.start();
+    has(&pair.slave, TOPIC, 3);
+    pair.slave.stop();
+    pair.slave.start();
+    has(&pair.slave, TOPIC, 3);
+    pair.slave.kill();
+    std::fs::remove_dir_all(pair.slave.store().join("consumequeue")).expect("the queues");
+    pair.slave.start();
+    has(&pair.slave, TOPIC, 3);
+}

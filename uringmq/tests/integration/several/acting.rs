@@ -1,0 +1,337 @@
+//! A slave does its dead master's duties: what they produce goes to another master of the cluster.
+use super::{ALIVE, SYSTEM_BUSY, master, name_server, texts, until, wait_for_slave};
+use crate::common::halves::{COMMIT, HALF, ROLLBACK, end, join, next_check, send_half};
+use crate::common::{Client, Message, Node, Pop, Pull, free_port, now_ms, props, test_dir};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use uringmq_store::timer_check::TimerCheck;
+
+const DELAYED: &str = "delayed";
+const QUEUES: i32 = 2;
+const MESSAGES: usize = 40;
+/// What `delayLevels` says below.
+const LEVELS: &str = "messageDelayLevel=1s 12s 14s";
+const LEVEL_MS: [i64; 3] = [1_000, 12_000, 14_000];
+const CHECKS: &str =
+    "transactionTimeOut=500\ntransactionCheckInterval=2000\ntransactionCheckMax=1000\ntransactionOpBatchInterval=50";
+
+struct Group {
+    names: Node,
+    leader: Node,
+    slave: Node,
+    other: Node,
+}
+
+/// A master with a slave, and a master of another name; all run.
+fn group(dir: &Path, escape: bool) -> Group {
+    let mut names = name_server(dir, "names", [127, 0, 0, 1], free_port());
+    names.set(
+        "scanNotActiveBrokerInterval=200",
+        "scanNotActiveBrokerInterval=200\nsupportActingMaster=true\nnotifyMinBrokerIdChanged=true",
+    );
+    names.start();
+    let addrs = texts([&names.addr]);
+    let both = format!("{ALIVE}\n{LEVELS}\n{CHECKS}\nslaveTablesPeriodMs=500\nenableRemoteEscape={escape}");
+    let role = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
+    let mut leader = master(dir, "broker-a", &addrs, &format!("{both}\n{role}"));
+    let role = "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true";
+    let mut slave = master(dir, "broker-a", &addrs, &format!("{both}\n{role}"));
+    slave.dir = dir.join("slave");
+    std::fs::create_dir_all(&slave.dir).expect("a directory for the slave");
+    slave.set("broker-a/store", "slave/store");
+    let mut other = master(dir, "other", &addrs, CHECKS);
+    leader.start();
+    slave.start();
+    other.start();
+    wait_for_slave(&leader);
+    for node in [&leader, &other] {
+        node.client().create_topic(DELAYED, QUEUES);
+    }
+    Group { names, leader, slave, other }
+}
+
+/// Body to the times (ms) when it was stored, of all that a broker has of the topic.
+fn arrived(client: &mut Client) -> BTreeMap<String, Vec<i64>> {
+    let mut all: BTreeMap<String, Vec<i64>> = BTreeMap::new();
+    for queue in 0..QUEUES {
+        let (mut at, max) = client.bounds(DELAYED, queue);
+        while at < max {
+            let got = client.pull(&Pull::at(DELAYED, queue, at).now());
+            assert_eq!(got.code, 0, "{got:?}");
+            for message in &got.messages {
+                let body = String::from_utf8(message.body.clone()).expect("a text");
+                all.entry(body).or_default().push(message.store_timestamp_ms);
+            }
+            at = got.next;
+        }
+    }
+    all
+}
+
+/// Sends them at level 2 or 3; body to when it is due at the earliest, ms.
+fn put(client: &mut Client, name: &str) -> BTreeMap<String, i64> {
+    let mut due = BTreeMap::new();
+    for n in 0..MESSAGES {
+        let level = 2 + n % 2;
+        let body = format!("{name}/{n}");
+        let before_ms = now_ms();
+        client.sent(DELAYED, 0, &props(&[("DELAY", &level.to_string()), ("UNIQ_KEY", &body)]), body.as_bytes());
+        due.insert(body, before_ms + LEVEL_MS[level - 1]);
+    }
+    due
+}
+
+fn none_early(due: &BTreeMap<String, i64>, got: &BTreeMap<String, Vec<i64>>) {
+    for (body, times) in got {
+        let due_ms = due.get(body).unwrap_or_else(|| panic!("{body} was never put"));
+        times.iter().for_each(|at_ms| assert!(at_ms >= due_ms, "{body} came {} ms early", due_ms - at_ms));
+    }
+}
+
+#[test]
+fn delayed_messages_of_a_dead_master_come_to_another_one_and_the_master_goes_on() {
+    let dir = test_dir("several-escape");
+    let mut group = group(&dir, true);
+    let mut due = put(&mut group.leader.client(), "first");
+    group.leader.kill();
+    let mut at_other = group.other.client();
+    let all: BTreeSet<String> = due.keys().cloned().collect();
+    let got = until("all of them at the other master", || {
+        let got = arrived(&mut at_other);
+        (got.keys().cloned().collect::<BTreeSet<_>>() == all).then_some(got)
+    });
+    none_early(&due, &got);
+    assert_eq!(
+        group.slave.client().send(DELAYED, 0, "", b"never").code,
+        SYSTEM_BUSY,
+        "a slave takes no client's message"
+    );
+
+    group.leader.start();
+    wait_for_slave(&group.leader);
+    let mut at_leader = group.leader.client();
+    due.append(&mut put(&mut at_leader, "second"));
+    let seconds: BTreeSet<String> = due.keys().filter(|body| body.starts_with("second")).cloned().collect();
+    let got = until("what was put after it at the master", || {
+        let got = arrived(&mut at_leader);
+        seconds.iter().all(|body| got.contains_key(body)).then_some(got)
+    });
+    none_early(&due, &got);
+    let again: Vec<_> = got.keys().filter(|body| !seconds.contains(*body)).collect();
+    assert!(again.is_empty(), "what the slave delivered is not delivered again: {again:?}");
+    let there = arrived(&mut at_other);
+    assert!(there.keys().all(|body| !seconds.contains(body)), "the slave stopped: {there:?}");
+    drop(group.names);
+}
+
+/// Without enableRemoteEscape nothing leaves: the master delivers it when it is back.
+#[test]
+fn without_the_escape_delayed_messages_wait_for_their_master() {
+    let dir = test_dir("several-no-escape");
+    let mut group = group(&dir, false);
+    let due = put(&mut group.leader.client(), "kept");
+    group.leader.kill();
+    until("the slave's try", || group.slave.log().contains("enableRemoteEscape is off").then_some(()));
+    assert!(arrived(&mut group.other.client()).is_empty());
+    group.leader.start();
+    let mut at_leader = group.leader.client();
+    let got = until("all of them at the master", || {
+        let got = arrived(&mut at_leader);
+        due.keys().all(|body| got.contains_key(body)).then_some(got)
+    });
+    none_early(&due, &got);
+    assert!(got.values().all(|times| times.len() == 1), "once each: {got:?}");
+}
+
+/// Waits until a broker has all these bodies in the topic, and has them once each and nothing else.
+fn exactly(node: &Node, bodies: &[&str]) -> BTreeMap<String, Vec<i64>> {
+    let mut client = node.client();
+    let whole = |got: &BTreeMap<String, _>| bodies.iter().all(|body| got.contains_key(*body));
+    let got = until(&format!("{bodies:?}"), || Some(arrived(&mut client)).filter(whole));
+    assert_eq!(got.values().flatten().count(), bodies.len(), "{got:?} for {bodies:?}");
+    got
+}
+
+/// What the master has stored so far is at the slave afterwards, with its topics and groups.
+fn copied(group: &Group) {
+    let mut client = group.leader.client();
+    client.create_topic("last", 1);
+    client.sent("last", 0, "", b"behind all others");
+    client.ok(200, &[], br#"{"groupName":"reader"}"#);
+    assert_eq!(client.commit("reader", "last", 0, 1).code, 0);
+    until("the tables", || (group.slave.client().committed("reader", "last", 0) == Some(1)).then_some(()));
+}
+
+fn timer(client: &mut Client, topic: &str, body: &str, due_ms: i64) -> (String, i64) {
+    client.sent(topic, 0, &props(&[("UNIQ_KEY", body), ("TIMER_DELIVER_MS", &due_ms.to_string())]), body.as_bytes());
+    (body.to_owned(), due_ms)
+}
+
+#[test]
+fn timers_come_once_by_the_slave_or_by_the_master() {
+    let mut group = group(&test_dir("several-timers"), true);
+    let mut client = group.leader.client();
+    client.create_topic("only-here", 1);
+    let mut due = BTreeMap::from([timer(&mut client, DELAYED, "before", now_ms() + 500)]);
+    let past_ms = exactly(&group.leader, &["before"])["before"][0] + 11_000;
+    until("the master's progress at the slave", || {
+        let answer = group.slave.client().call(60, &[], b"");
+        (answer.code == 0 && TimerCheck::decode(&answer.body).read_ms > past_ms).then_some(())
+    });
+    client.ok(25, &[], b"timerStopDequeue=true"); // it delivers no more, however slow this test is
+    let at_ms = now_ms() + 8000;
+    timer(&mut client, DELAYED, "recalled", at_ms);
+    let recall = props(&[("TIMER_DEL_UNIQKEY", "recalled"), ("TIMER_DELIVER_MS", &at_ms.to_string())]);
+    client.sent(DELAYED, 0, &recall, b"a recall");
+    timer(&mut client, "only-here", "holds up nobody", at_ms);
+    for (body, after_ms) in [("far", 3_600_000), ("third", 6000), ("second", 700), ("first", 0)] {
+        due.extend([timer(&mut client, DELAYED, body, at_ms + after_ms)]);
+    }
+    copied(&group);
+    group.leader.kill();
+    until("two at the other master", || arrived(&mut group.other.client()).remove("second"));
+    // The slave remembers what it did.
+    assert!(group.slave.stop().success());
+    group.slave.start();
+    none_early(&due, &exactly(&group.other, &["first", "second", "third"]));
+
+    group.leader.start();
+    wait_for_slave(&group.leader);
+    let mut client = group.leader.client();
+    due.extend([timer(&mut client, DELAYED, "after", now_ms() + 3000)]);
+    none_early(&due, &exactly(&group.leader, &["before", "after"]));
+    assert_eq!(client.bounds("only-here", 0), (0, 1), "what the slave could not send was left to the master");
+    exactly(&group.other, &["first", "second", "third"]);
+}
+
+#[test]
+fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
+    let mut group = group(&test_dir("several-halves"), true);
+    let mut client = group.leader.client();
+    client.create_topic("only-here", 1);
+    for (ops, (key, how)) in (1..).zip([("committed", COMMIT), ("rolled back", ROLLBACK)]) {
+        let half = send_half(&mut client, DELAYED, 0, "p", key, &[]);
+        end(&mut client, "p", &half, how);
+        until("its op message", || (client.bounds("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0).1 >= ops).then_some(()));
+    }
+    let [_, yes, _] = [("only-here", "stays"), (DELAYED, "yes"), (DELAYED, "no")]
+        .map(|(topic, key)| send_half(&mut client, topic, 0, "p", key, &[]));
+    until("copies that were put back", || (client.bounds(HALF, 0).1 >= 8).then_some(()));
+    client.ok(25, &[], b"transactionTimeOut=3600000"); // no copy is on its way to the slave when the master dies
+    copied(&group);
+    group.leader.kill();
+
+    let (mut producer, mut asked) = (group.other.client(), BTreeMap::new());
+    join(&mut producer, "p");
+    while !(asked.contains_key("yes") && asked.contains_key("no")) {
+        let (half, _) = next_check(&mut producer);
+        asked.insert(half.key.clone(), half);
+    }
+    exactly(&group.other, &[]);
+    let mut at_other = group.other.client();
+    end(&mut at_other, "p", &asked["no"], ROLLBACK);
+    end(&mut at_other, "p", &asked["yes"], COMMIT);
+
+    group.leader.start();
+    wait_for_slave(&group.leader);
+    let mut producer = group.leader.client();
+    join(&mut producer, "p");
+    for _ in 0..3 {
+        assert_eq!(next_check(&mut producer).0.key, "stays", "the others are ended, or another master's");
+    }
+    end(&mut group.leader.client(), "p", &yes, COMMIT); // its producer was slow
+    exactly(&group.leader, &["committed"]);
+    exactly(&group.other, &["yes"]);
+    let stored = at_other.bounds(HALF, 0).1 as usize;
+    let mut escaped = at_other.pull_all(HALF, 0, 0, stored);
+    escaped.retain(|half| half.prop("TRANSACTION_CHECK_TIMES").is_none());
+    assert_eq!(bodies(&escaped), ["no", "yes"]);
+}
+
+/// Sorted.
+fn bodies(messages: &[Message]) -> Vec<&str> {
+    let mut all: Vec<&str> = messages.iter().map(|one| str::from_utf8(&one.body).expect("a text")).collect();
+    all.sort_unstable();
+    all
+}
+
+#[test]
+fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
+    const RETRIES: &str = "%RETRY%g_delayed";
+    let mut group = group(&test_dir("several-pops"), true);
+    let mut client = group.leader.client();
+    let pop = |client: &mut Client, bodies: &[&str], invisible_ms| {
+        bodies.iter().for_each(|body| drop(client.sent(DELAYED, 0, "", body.as_bytes())));
+        client.pop_all(&Pop { invisible_ms, ..Pop::of(DELAYED, "g") }, bodies.len())
+    };
+    // The master revives one itself; its retry is in hand when the master dies.
+    pop(&mut client, &["retried"], 1500);
+    until("the retry", || (client.call(351, &[("topic", RETRIES)], b"").code == 0).then_some(()));
+    client.ok(25, &[], b"timerStopDequeue=true"); // it revives no more, however slow this test is
+    let visible_ms = now_ms() + 8000;
+    client.pop_all(&Pop { invisible_ms: 8000, ..Pop::of(DELAYED, "g") }, 1);
+    let popped = pop(&mut client, &["acknowledged", "prolonged", "forgotten", "too late"], 8000);
+    client.acked("g", &popped[0]);
+    client.change_invisible("g", &popped[1], 3_600_000);
+    copied(&group);
+    group.leader.kill();
+    assert_eq!(group.slave.client().ack("g", &popped[3]).code, SYSTEM_BUSY);
+
+    let (mut at_other, mut again) = (group.other.client(), Vec::new());
+    until("three at the other master", || {
+        let asked = at_other.ask_pop(&Pop { init_mode: 1, invisible_ms: 3_600_000, ..Pop::of(DELAYED, "g") });
+        again.extend(Message::all(&at_other.answer_to(asked).body));
+        (again.len() >= 3).then_some(())
+    });
+    assert_eq!(bodies(&again), ["forgotten", "retried", "too late"]);
+    for one in &again {
+        assert!(one.store_timestamp_ms >= visible_ms, "early: {one:?}");
+        assert_eq!(one.reconsume_times, if one.body == b"retried" { 2 } else { 1 });
+    }
+
+    group.leader.start();
+    wait_for_slave(&group.leader);
+    let mut client = group.leader.client();
+    assert_eq!(pop(&mut client, &["after"], 3000)[0].body(), "after");
+    assert_eq!(client.pop_all(&Pop::of(DELAYED, "g"), 1)[0].body(), "after");
+    assert_eq!((client.bounds(RETRIES, 0).1, at_other.bounds(RETRIES, 0).1), (2, 3), "none was revived twice");
+}
+
+/// The master comes back with an empty disk, and new messages stand at the offsets that the slave is done with.
+#[test]
+fn a_slave_with_another_log_hands_nothing_over() {
+    let mut group = group(&test_dir("several-other-log"), true);
+    let fill = |node: &Node, name: &str| {
+        let mut due = put(&mut node.client(), name);
+        due.extend([timer(&mut node.client(), DELAYED, name, now_ms() + LEVEL_MS[1])]);
+        due.into_keys().collect::<Vec<String>>()
+    };
+    let old = fill(&group.leader, "old");
+    group.leader.kill();
+    exactly(&group.other, &old.iter().map(String::as_str).collect::<Vec<_>>());
+    std::fs::remove_dir_all(group.leader.store()).expect("the master's store");
+    group.leader.set("inSyncReplicas=2", "inSyncReplicas=1");
+    group.leader.start();
+    group.leader.client().create_topic(DELAYED, QUEUES);
+    let new = fill(&group.leader, "new");
+    assert!(group.leader.stop().success());
+    group.leader.start();
+    exactly(&group.leader, &new.iter().map(String::as_str).collect::<Vec<_>>());
+    assert!(group.leader.log().contains("a slave's log is not this one"));
+}
+
+#[test]
+fn a_notice_has_a_slave_ask_who_is_alive_before_its_period_is_over() {
+    let mut group = group(&test_dir("several-notice"), true);
+    assert!(group.slave.stop().success());
+    group.slave.set("brokerId=1", "brokerId=1\nsyncBrokerMemberGroupPeriod=3600000");
+    group.slave.start();
+    wait_for_slave(&group.leader);
+    copied(&group);
+    group.leader.kill();
+    // The NameServer's own notice may come before the slave misses its master.
+    until("the slave's taking over", || {
+        group.slave.client().ok(905, &[("minBrokerId", "1"), ("brokerName", "broker-a")], b"");
+        group.slave.log().contains("takes over its duties").then_some(())
+    });
+}
