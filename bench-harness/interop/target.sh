@@ -9,34 +9,37 @@ READY_SECONDS=${READY_SECONDS:-60}
 
 # Prints a NameServer port and a broker port. The broker's neighbours are free too: Apache binds port-2 and port+1 beside it. Neither is
 # one that the kernel gives to outgoing connections: a client that knocks while a broker is down could be given its very port.
+# A child holds the claim on their range until the calling script ends; bench-harness/src/ports.rs describes the scheme.
 free_ports() {
-  python3 - <<'PY'
-import random
+  python3 - "$$" <<'PY'
+import os
 import socket
+import sys
+import time
 
 with open("/proc/sys/net/ipv4/ip_local_port_range") as f:
     end = int(f.read().split()[0])
 if end <= 20000:
     end = 65535
 
-def bind(port):
-    s = socket.socket()
-    s.bind(("127.0.0.1", port))
-    return s
-
-while True:
-    namesrv, broker = random.sample(range(10000, end - 1), 2)
-    held = []
+for first in range(10000, end - 128, 128):
+    claim = socket.socket(type=socket.SOCK_DGRAM)
     try:
-        held += [bind(port) for port in (namesrv, broker - 2, broker - 1, broker, broker + 1)]
+        claim.bind(("127.0.0.1", first))
+        for port in range(first, first + 8):
+            socket.create_server(("127.0.0.1", port)).close()
     except OSError:
+        claim.close()
         continue
+    if os.fork() == 0:
+        os.closerange(0, 3)
+        while os.path.exists(f"/proc/{sys.argv[1]}"):
+            time.sleep(1)
     else:
-        print(namesrv, broker)
-        break
-    finally:
-        for s in held:
-            s.close()
+        print(first + 2, first + 6)
+    break
+else:
+    sys.exit(f"no free range of ports from 10000 to {end}")
 PY
 }
 

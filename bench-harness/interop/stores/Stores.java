@@ -3,6 +3,7 @@ package stores;
 import com.alibaba.fastjson.JSON;
 import java.io.IOException;
 import java.net.BindException;
+import java.net.DatagramSocket;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
@@ -14,7 +15,6 @@ import java.util.TreeSet;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Stream;
 
 /**
@@ -22,8 +22,11 @@ import java.util.stream.Stream;
  * next one must serve all that is there. {@code ../run-stores} builds and starts this.
  */
 public final class Stores {
-    /** Ports that were handed out; their servers may not listen yet. */
-    private static final List<Integer> GIVEN = new ArrayList<>();
+    private static final int RANGE_PORTS = 128;
+    /** The claims on ranges of ports, held until this JVM ends; bench-harness/src/ports.rs describes the scheme. */
+    private static final List<DatagramSocket> CLAIMS = new ArrayList<>();
+    /** The first of the next four ports to hand out. */
+    private static int nextBlock = 10_000;
     /**
      * {@code v6}: the first leg speaks IPv6, and from then on the legs take turns, so that both kinds of host stand in one log.
      * {@code rivals}: in the middle legs the other broker is started on the open store, and has to refuse.
@@ -254,12 +257,17 @@ public final class Stores {
         // Not readString: it reads one byte first, and a sysctl gives nothing after its first read.
         int low = Integer.parseInt(Files.readAllLines(Path.of("/proc/sys/net/ipv4/ip_local_port_range")).get(0).strip().split("\\s+")[0]);
         int end = low > 20_000 ? low : 65_535;
-        for (int tries = 0; tries < 1000; tries++) {
-            int port = ThreadLocalRandom.current().nextInt(10_000, end - 1);
-            if (GIVEN.stream().anyMatch(given -> Math.abs(given - port) < 4)) {
-                continue;
+        while (nextBlock + RANGE_PORTS <= end) {
+            if ((nextBlock - 10_000) % RANGE_PORTS == 0) {
+                try {
+                    CLAIMS.add(new DatagramSocket(nextBlock, InetAddress.getByName("127.0.0.1")));
+                } catch (BindException e) {
+                    nextBlock += RANGE_PORTS; // another process has this range
+                    continue;
+                }
             }
-            GIVEN.add(port);
+            int port = nextBlock + 2;
+            nextBlock += 4;
             List<ServerSocket> held = new ArrayList<>();
             try {
                 for (int each = port - 2; each <= port + 1; each++) {
