@@ -26,6 +26,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -305,11 +306,7 @@ fn save_text(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Serves until `stop` resolves, which is no error, or until the controller has failed: why.
-async fn serve(
-    config: ControllerConfig,
-    stop: impl Future<Output = ()>,
-    ready: impl FnOnce(SocketAddr),
-) -> Result<Option<String>, StartError> {
+async fn serve(config: ControllerConfig, stop: Stop<'_>, ready: Ready<'_>) -> Result<Option<String>, StartError> {
     let mut listeners = Vec::new();
     for addr in config.listen_addrs() {
         listeners.push(TcpListener::bind(addr).await.map_err(|source| StartError::Bind { addr, source })?);
@@ -343,6 +340,15 @@ async fn serve(
 /// Runs a controller on threads of its own until `stop` resolves; the process's exit code. `ready` is called once it serves, with the
 /// address that it listens on.
 pub fn run(config: ControllerConfig, stop: impl Future<Output = ()>, ready: impl FnOnce(SocketAddr)) -> i32 {
+    run_boxed(config, Box::pin(stop), Box::new(ready))
+}
+
+type Stop<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+type Ready<'a> = Box<dyn FnOnce(SocketAddr) + 'a>;
+
+/// Not generic and never inlined, so that openraft is compiled once, here, and not again for each caller in the caller's crate.
+#[inline(never)]
+fn run_boxed(config: ControllerConfig, stop: Stop<'_>, ready: Ready<'_>) -> i32 {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("controller")

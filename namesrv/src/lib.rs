@@ -18,6 +18,7 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -278,6 +279,16 @@ pub fn run(
     config: NamesrvConfig,
     stop: impl Future<Output = ()> + Send + 'static,
     ready: impl FnOnce(SocketAddr) + Send + 'static,
+) -> i32 {
+    run_boxed(config, Box::pin(stop), Box::new(ready))
+}
+
+/// Not generic and never inlined, so that the server is compiled here and not again in the caller's crate.
+#[inline(never)]
+fn run_boxed(
+    config: NamesrvConfig,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ready: Box<dyn FnOnce(SocketAddr) + Send>,
 ) -> i32 {
     let executor = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
         .name("namesrv")

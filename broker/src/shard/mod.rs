@@ -24,9 +24,11 @@ use crate::writer::Writer;
 use crate::{Index, Io, LogReader};
 use futures_lite::future;
 use glommio::timer::Timer;
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -157,6 +159,9 @@ pub struct Shard {
     pub replication: Option<Replication>,
 }
 
+type AnyResult = Box<dyn Any + Send>;
+type RemoteJob = Box<dyn FnOnce(Rc<Shard>) -> Pin<Box<dyn Future<Output = AnyResult>>> + Send>;
+
 impl Shard {
     pub fn config(&self) -> Arc<BrokerConfig> {
         self.config.borrow().clone()
@@ -200,6 +205,13 @@ impl Shard {
         if to == self.id {
             return Some(job(self.clone()).await);
         }
+        let result =
+            self.run_remote(to, Box::new(|shard| Box::pin(async move { Box::new(job(shard).await) as AnyResult })));
+        Some(*result.await?.downcast().expect("the job's own result type"))
+    }
+
+    /// The part of `run_on` that crosses cores. Its types are erased, so that the channel and the task are compiled once for all callers.
+    async fn run_remote(&self, to: ShardId, job: RemoteJob) -> Option<AnyResult> {
         let (tx, rx) = flume::bounded(1);
         self.mesh.push(
             to,
