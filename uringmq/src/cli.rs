@@ -2,9 +2,12 @@
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
+/// The commit comes from `build.rs`.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("URINGMQ_COMMIT"), ")");
+
 /// A message broker that speaks RocketMQ's protocol and writes with direct I/O through io_uring
 #[derive(Parser, Debug)]
-#[command(name = "uringmq", version)]
+#[command(name = "uringmq", version = VERSION)]
 pub struct Cli {
     #[command(subcommand)]
     pub what: What,
