@@ -6,6 +6,7 @@ mod differential;
 mod failover;
 mod faults;
 mod kill;
+mod release;
 mod replication;
 mod several;
 mod store_tools;

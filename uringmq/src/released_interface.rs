@@ -1,0 +1,92 @@
+//! Scripts written against a release keep working: its subcommands, flags and configuration keys may only grow.
+//! `tests/fixtures/interface.txt` lists them, one a line.
+use crate::cli::Cli;
+use clap::{Command, CommandFactory};
+use std::collections::BTreeSet;
+use uringmq_broker::config::BrokerConfig;
+use uringmq_controller::ControllerConfig;
+use uringmq_namesrv::NamesrvConfig;
+use uringmq_proto::settings::listed::Settings;
+
+const SNAPSHOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/interface.txt");
+/// Between a subcommand and an argument that it cannot do without.
+const REQUIRES: &str = " requires ";
+
+/// Adds a line for the command, for each spelling and each listed value of its arguments, and the same for its subcommands.
+fn describe(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
+    lines.insert(path.to_owned());
+    for arg in command.get_arguments() {
+        let longs = arg.get_long().into_iter().chain(arg.get_all_aliases().unwrap_or_default());
+        let shorts = arg.get_short().into_iter().chain(arg.get_all_short_aliases().unwrap_or_default());
+        let mut names: Vec<String> = longs.map(|long| format!("--{long}")).collect();
+        names.extend(shorts.map(|short| format!("-{short}")));
+        names.extend(arg.get_index().map(|index| format!("<{index}>")));
+        if arg.is_required_set() {
+            lines.insert(format!("{path}{REQUIRES}{}", names[0]));
+        }
+        for name in names {
+            if arg.get_action().takes_values() {
+                lines.insert(format!("{path} {name} VALUE"));
+                lines.extend(
+                    arg.get_possible_values().iter().map(|value| format!("{path} {name} {}", value.get_name())),
+                );
+            } else {
+                lines.insert(format!("{path} {name}"));
+            }
+        }
+    }
+    for sub in command.get_subcommands().filter(|sub| sub.get_name() != "help") {
+        for name in [sub.get_name()].into_iter().chain(sub.get_all_aliases()) {
+            describe(&format!("{path} {name}"), sub, lines);
+        }
+    }
+}
+
+fn interface(mut command: Command) -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    command.build();
+    describe("uringmq", &command, &mut lines);
+    for (server, rows) in [
+        ("broker", BrokerConfig::default().effective(1)),
+        ("namesrv", NamesrvConfig::default().effective()),
+        ("controller", ControllerConfig::default().effective()),
+    ] {
+        lines.extend(rows.iter().map(|(key, _)| format!("key {server} {key}")));
+    }
+    lines
+}
+
+fn released() -> BTreeSet<String> {
+    std::fs::read_to_string(SNAPSHOT).expect(SNAPSHOT).lines().map(str::to_owned).collect()
+}
+
+/// What is gone, and what a released subcommand newly requires.
+fn breaks(released: &BTreeSet<String>, now: &BTreeSet<String>) -> Vec<String> {
+    let gone = released.difference(now).filter(|line| !line.contains(REQUIRES));
+    let required = now
+        .difference(released)
+        .filter(|line| line.split_once(REQUIRES).is_some_and(|(path, _)| released.contains(path)));
+    gone.chain(required).cloned().collect()
+}
+
+/// With `UPDATE=1` what is new is added to the snapshot; nothing is ever taken out.
+#[test]
+fn subcommands_flags_and_keys_only_grow() {
+    let (released, now) = (released(), interface(Cli::command()));
+    assert_eq!(breaks(&released, &now), [""; 0], "scripts that were written against a release would fail");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(SNAPSHOT, released.union(&now).fold(String::new(), |text, line| text + line + "\n")).unwrap();
+        return;
+    }
+    let new: Vec<&String> = now.difference(&released).collect();
+    assert!(new.is_empty(), "not in the snapshot; add them with `UPDATE=1 cargo test --bins only_grow`: {new:#?}");
+}
+
+#[test]
+fn a_renamed_or_newly_required_flag_is_a_break() {
+    let changed = Cli::command().mut_subcommand("broker", |broker| {
+        broker.mut_arg("print", |arg| arg.long("print")).mut_arg("config_file", |arg| arg.required(true))
+    });
+    let found = breaks(&released(), &interface(changed));
+    assert_eq!(found, ["uringmq broker --printConfigItem", "uringmq broker requires --configFile"]);
+}

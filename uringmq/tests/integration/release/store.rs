@@ -1,0 +1,201 @@
+//! A broker's store with every kind of message, some delivered and some still waiting, and the tables beside them.
+use super::{End, export, fixtures, unpack, writer};
+use crate::common::halves::{self, COMMIT, Half, ROLLBACK};
+use crate::common::{BINARY, Client, Message, Pop, Popped, Server, now_ms, props};
+use crate::faults::restart::{wait_for_end, wait_for_persist};
+use serde_json::{Value, json};
+use std::process::Command;
+use uringmq_bench::Clock;
+
+/// Small files, so that the log and the queues span several. Whatever waits, waits for an hour.
+const SETTINGS: &str = "storePathRootDir=store\nbrokerName=broker-a\nshards=2\nmappedFileSizeCommitLog=32768\n\
+    mappedFileSizeConsumeQueue=400\nmapperFileSizeBatchConsumeQueue=460\nmappedFileSizeTimerLog=4096\nmaxHashSlotNum=100\n\
+    maxIndexNum=400\nmessageDelayLevel=1s 1h\nflushConsumerOffsetInterval=100\ntransactionTimeOut=3600000\n\
+    transactionCheckInterval=200\n";
+const HOUR_S: i64 = 3600;
+/// What clients remember of a fixture: when it was written, and the handles of what they left open.
+const NOTES: &str = "notes.json";
+const GROUP: &str = "readers";
+const PRODUCERS: &str = "producers";
+const KV: [(&str, &str); 2] = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "Plain")];
+/// In each of the two queues of `Plain`.
+const PLAIN_COUNT: usize = 40;
+
+fn plain(queue: i32, number: usize) -> (String, String) {
+    let key = format!("plain-{queue}-{number}");
+    (props(&[("KEYS", &key), ("TAGS", "TagA"), ("colour", "grün")]), format!("{key:.<1000}"))
+}
+
+fn send_plain(client: &mut Client, numbers: std::ops::Range<usize>) {
+    for number in numbers {
+        for queue in 0..2 {
+            let (properties, body) = plain(queue, number);
+            client.sent("Plain", queue, &properties, body.as_bytes());
+        }
+    }
+}
+
+fn send_named(client: &mut Client, topic: &str, name: &str, property: (&str, &str)) {
+    client.sent(topic, 0, &props(&[("UNIQ_KEY", name), property]), name.as_bytes());
+}
+
+fn bodies(messages: &[Message]) -> Vec<String> {
+    messages.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
+}
+
+/// Waits until queue 0 of `topic` is as long as `want`; it must hold exactly that.
+fn expect(client: &mut Client, topic: &str, want: &[&str]) {
+    wait_for_end(client, topic, 0, want.len() as i64);
+    assert_eq!(client.bounds(topic, 0), (0, want.len() as i64), "{topic}");
+    assert_eq!(bodies(&client.pull_all(topic, 0, 0, want.len())), want, "{topic}");
+}
+
+/// What is finished before a clean stop, so that a later kill repeats none of it.
+fn write_history(server: &Server) {
+    let mut client = server.client();
+    client.create_topic("Plain", 2);
+    client.create_batch_topic("Batched", "1");
+    for topic in ["Delayed", "Timed", "Transactions", "Popped"] {
+        client.create_topic(topic, 1);
+    }
+    client.ok(200, &[], json!({"groupName": GROUP, "retryMaxTimes": 7}).to_string().as_bytes());
+    server.namesrv_client().ok(100, &[KV[0], KV[1], ("value", "broker-a:2")], b"");
+    send_plain(&mut client, 0..PLAIN_COUNT / 2);
+    client.send_inner_batch("Batched", 0, "batch", 3);
+    send_named(&mut client, "Delayed", "delivered", ("DELAY", "1"));
+    send_named(&mut client, "Timed", "delivered", ("TIMER_DELAY_MS", "200"));
+    for (key, how) in [("committed", COMMIT), ("rolled-back", ROLLBACK)] {
+        let half = halves::send_half(&mut client, "Transactions", 0, PRODUCERS, key, &[]);
+        halves::end(&mut client, PRODUCERS, &half, how);
+    }
+    expect(&mut client, "Delayed", &["delivered"]);
+    expect(&mut client, "Timed", &["delivered"]);
+}
+
+fn write(server: &mut Server, end: End) {
+    server.start_again();
+    write_history(server);
+    End::Stopped.apply(server);
+
+    server.start_again();
+    let mut client = server.client();
+    for (queue, offset) in [(0, 17), (1, 19)] {
+        assert_eq!(client.commit(GROUP, "Plain", queue, offset).code, 0);
+        wait_for_persist(server, "consumerOffset.json", &format!("{queue}:{offset}"));
+    }
+    send_named(&mut client, "Delayed", "waiting", ("DELAY", "2"));
+    send_named(&mut client, "Timed", "waiting", ("TIMER_DELAY_SEC", "3600"));
+    let open = halves::send_half(&mut client, "Transactions", 0, PRODUCERS, "open", &[]);
+    halves::send_half(&mut client, "Transactions", 0, PRODUCERS, "abandoned", &[]);
+    for name in ["acknowledged", "in-flight", "abandoned", "unread"] {
+        send_named(&mut client, "Popped", name, ("TAGS", "TagA"));
+    }
+    wait_for_end(&mut client, "Popped", 0, 4);
+    let popped = client.pop(&Pop { count: 3, invisible_ms: HOUR_S * 1000, ..Pop::of("Popped", GROUP) });
+    assert_eq!(popped.bodies(), ["abandoned", "acknowledged", "in-flight"]);
+    client.acked(GROUP, &popped.messages[0]);
+    send_plain(&mut client, PLAIN_COUNT / 2..PLAIN_COUNT); // after a kill only the log has these
+    end.apply(server);
+
+    let notes =
+        json!({"writtenMs": now_ms(), "openHalf": [open.offset, open.phy], "handle": popped.messages[1].handle});
+    std::fs::write(server.dir.join(NOTES), notes.to_string()).expect("the notes");
+}
+
+fn verify_tables_and_plain_messages(server: &Server, client: &mut Client) {
+    for queue in 0..2 {
+        assert_eq!(client.bounds("Plain", queue), (0, PLAIN_COUNT as i64));
+        for (number, message) in client.pull_all("Plain", queue, 0, PLAIN_COUNT).iter().enumerate() {
+            let body = plain(queue, number).1;
+            assert_eq!((message.queue_offset, &message.body[..]), (number as i64, body.as_bytes()));
+            assert_eq!((message.prop("TAGS"), message.prop("colour")), (Some("TagA"), Some("grün")));
+            assert_eq!(bodies(&client.query("Plain", &format!("plain-{queue}-{number}"), &[]).1), [body]);
+        }
+    }
+    assert_eq!(client.bounds("Batched", 0), (0, 3));
+    assert_eq!(client.pull_all("Batched", 0, 0, 1)[0].prop("INNER_NUM"), Some("3"));
+    assert_eq!([0, 1].map(|queue| client.committed(GROUP, "Plain", queue)), [Some(17), Some(19)]);
+    let mut table = |code, ext| serde_json::from_slice::<Value>(&client.ok(code, &[ext], b"").body).expect("JSON");
+    assert_eq!(table(351, ("topic", "Plain"))["writeQueueNums"], 2);
+    assert_eq!(table(352, ("group", GROUP))["retryMaxTimes"], 7);
+    assert_eq!(server.namesrv_client().ok(101, &KV, b"").get("value"), Some("broker-a:2"));
+}
+
+/// The broker's clock is set to the moment after the writer's end, so the result does not depend on the age of the fixture.
+fn verify(server: &mut Server) {
+    let notes: Value =
+        serde_json::from_slice(&std::fs::read(server.dir.join(NOTES)).expect("the notes")).expect("JSON");
+    let number = |value: &Value| value.as_i64().expect("a number");
+    let shift_s = (number(&notes["writtenMs"]) - now_ms()) / 1000 + 1;
+    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
+    clock.set(shift_s).expect("set");
+    server.through = clock.through();
+    server.start_again();
+    let mut client = server.client();
+    verify_tables_and_plain_messages(server, &mut client);
+
+    // Nothing comes early or twice, and clients finish what they began with the release.
+    expect(&mut client, "Delayed", &["delivered"]);
+    expect(&mut client, "Timed", &["delivered"]);
+    let open = Half { offset: number(&notes["openHalf"][0]), phy: number(&notes["openHalf"][1]), key: "open".into() };
+    halves::end(&mut client, PRODUCERS, &open, COMMIT);
+    expect(&mut client, "Transactions", &["committed", "open"]);
+    let unread = client.pop(&Pop::of("Popped", GROUP));
+    assert_eq!(unread.bodies(), ["unread"]);
+    client.acked(GROUP, &unread.messages[0]);
+    let handle = notes["handle"].as_str().expect("a handle").to_owned();
+    client.acked(GROUP, &Popped { handle, offset: 1, ..unread.messages[0].clone() });
+
+    // All that waits comes when it is due.
+    let mut producer = server.client();
+    halves::join(&mut producer, PRODUCERS);
+    clock.set(shift_s + HOUR_S + 10).expect("set");
+    let (abandoned, _) = halves::next_check(&mut producer);
+    assert_eq!(abandoned.key, "abandoned");
+    let mut client = server.client();
+    assert_eq!(halves::try_end(&mut client, PRODUCERS, &abandoned, COMMIT, true).code, 0);
+    expect(&mut client, "Transactions", &["committed", "open", "abandoned"]);
+    expect(&mut client, "Delayed", &["delivered", "waiting"]);
+    expect(&mut client, "Timed", &["delivered", "waiting"]);
+    expect(&mut client, &format!("%RETRY%{GROUP}_Popped"), &["abandoned"]);
+    assert_eq!(client.pop(&Pop::of("Popped", GROUP)).bodies(), ["abandoned"]);
+
+    assert_eq!(client.sent("Plain", 0, "", b"new").queue_offset, PLAIN_COUNT as i64);
+    server.check_healthy("a stored release");
+    End::Stopped.apply(server);
+    let mut check = Command::new(BINARY);
+    let checked = check.args(["store", "check", "store", "-c", "broker.conf"]).current_dir(&server.dir).output();
+    assert!(checked.as_ref().is_ok_and(|output| output.status.success()), "{checked:?}");
+}
+
+fn opens_whole(end: End) {
+    let name = format!("store-{}", end.name());
+    for archive in fixtures(&name) {
+        let mut server = Server::stopped(&format!("release-{name}"), SETTINGS);
+        unpack(&archive, &server.dir);
+        verify(&mut server);
+    }
+}
+
+#[test]
+fn the_store_of_a_stopped_release_opens_whole() {
+    opens_whole(End::Stopped);
+}
+
+#[test]
+fn the_store_of_a_killed_release_opens_whole() {
+    opens_whole(End::Killed);
+}
+
+#[test]
+fn a_newly_written_store_passes_the_same_checks() {
+    for end in [End::Stopped, End::Killed] {
+        let name = format!("store-{}", end.name());
+        let mut server = Server::stopped(&format!("release-new-{name}"), SETTINGS);
+        let this_build = std::mem::replace(&mut server.binary, writer());
+        write(&mut server, end);
+        export(&name, &server.dir, &["store", NOTES]);
+        server.binary = this_build;
+        verify(&mut server);
+    }
+}
