@@ -55,6 +55,11 @@ func TestSecondConsumerResumes(t *testing.T) {
 	a := &received{}
 	first := f.push("*", a.accept)
 	f.exactly(numbered("before", 40), a)
+	// The client advances an offset only after the listener returns, and Shutdown does not wait for that.
+	f.await("offsets at the ends of the queues", func() bool {
+		behind, known := first.GetOffsetDiffMap()[f.topic]
+		return known && behind == 0
+	}, func() string { return fmt.Sprint(first.GetOffsetDiffMap()) })
 	f.check(first.Shutdown())
 	f.sendAll(p, "after", 20)
 	b := &received{}

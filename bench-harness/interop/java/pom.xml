@@ -103,6 +103,7 @@
             <interop.brokerName>${interop.brokerName}</interop.brokerName>
             <big.messages>${big.messages}</big.messages>
             <rocketmq.serialize.type>${interop.serialize}</rocketmq.serialize.type>
+            <com.rocketmq.remoting.client.connect.timeout>20000</com.rocketmq.remoting.client.connect.timeout>
             <rocketmq.client.logUseSlf4j>true</rocketmq.client.logUseSlf4j>
             <rocketmq.client.localOffsetStoreDir>${interop.tmp}/client-offsets</rocketmq.client.localOffsetStoreDir>
             <junit.jupiter.execution.parallel.enabled>${interop.parallel}</junit.jupiter.execution.parallel.enabled>

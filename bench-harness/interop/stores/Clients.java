@@ -70,6 +70,7 @@ final class Clients implements AutoCloseable {
         client.setNamesrvAddr(nameServer);
         client.setInstanceName("stores" + COUNT.incrementAndGet());
         client.setHeartbeatBrokerInterval(1000);
+        client.setMqClientApiTimeout(20_000);
         return client;
     }
 

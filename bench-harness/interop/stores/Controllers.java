@@ -95,7 +95,7 @@ public final class Controllers {
             admin.start();
             producer.setNamesrvAddr(nameServer);
             producer.setPollNameServerInterval(1_000);
-            producer.setSendMsgTimeout(5_000);
+            producer.setSendMsgTimeout(20_000);
             producer.setRetryTimesWhenSendFailed(0);
             producer.start();
             steps();
@@ -212,6 +212,7 @@ public final class Controllers {
             "enableControllerMode=true",
             "controllerAddr=" + String.join(";", controllerPorts.stream().map(port -> "127.0.0.1:" + port).toList()),
             "allAckInSyncStateSet=true",
+            "slaveTimeout=10000",
             "storePathRootDir=" + store,
             "storePathCommitLog=" + store.resolve("commitlog"),
             "autoCreateTopicEnable=true",

@@ -138,14 +138,10 @@ public final class Migration {
                 });
                 must("3: no more writes, and the slave has all", () -> {
                     admin.wipeWritePermOfBroker(nameServer, BROKER_NAME);
-                    long[] before = {-1};
-                    Checks.await("writes have ceased", 120, () -> {
-                        Thread.sleep(1500); // longer than the clients' look at the routes
-                        return before[0] == (before[0] = end(atOld)) && end(atNew) == before[0];
-                    });
+                    Checks.await("writes have ceased", 120, () -> traffic.allRefused() && end(atNew) == end(atOld));
                     long committed = atOld.committed(GROUP, TOPIC, 0);
                     Checks.await("the offsets at the slave", 90, () -> atNew.committed(GROUP, TOPIC, 0) >= committed);
-                    return before[0] + " bytes";
+                    return end(atOld) + " bytes";
                 });
                 must("4: ours becomes the master", () -> {
                     oldBroker.stop();
@@ -182,7 +178,10 @@ public final class Migration {
                     Checks.await("messages", 120, () -> traffic.acknowledged() >= 300);
                     traffic.stopProducing();
                     Checks.await("the slave in step", 120, this::inStep);
-                    Checks.await("the topic at the slave", 90, () -> atNew.max(TOPIC, 0) == atOld.max(TOPIC, 0));
+                    for (int queue = 0; queue < QUEUES; queue++) {
+                        int at = queue;
+                        Checks.await("queue " + queue + " at the slave", 90, () -> atNew.max(TOPIC, at) == atOld.max(TOPIC, at));
+                    }
                     Checks.await("its configuration", 90, () -> slaveKnows());
                     return traffic.acknowledged() + " acknowledged";
                 });

@@ -32,6 +32,8 @@ final class Traffic implements AutoCloseable {
     /** By whom: a broker's name. */
     private final Map<String, String> acknowledged = new ConcurrentHashMap<>();
     private final Map<String, AtomicInteger> consumed = new ConcurrentHashMap<>();
+    /** For each producer, the sends that failed since its last acknowledged one. */
+    private final Map<String, Integer> failedInARow = new ConcurrentHashMap<>();
     final AtomicInteger failures = new AtomicInteger();
     volatile String lastFailure = "none";
     private final List<DefaultMQPushConsumer> consumers = new ArrayList<>();
@@ -62,7 +64,7 @@ final class Traffic implements AutoCloseable {
         for (int n = 0; n < count; n++) {
             String name = "producer-" + n;
             DefaultMQProducer producer = configure(new DefaultMQProducer(name + "-" + instance), name);
-            producer.setSendMsgTimeout(3000);
+            producer.setSendMsgTimeout(20_000);
             producer.setRetryTimesWhenSendFailed(retries);
             producer.start();
             producers.add(producer);
@@ -81,6 +83,7 @@ final class Traffic implements AutoCloseable {
                     SendResult sent = producer.send(new Message(topic, body.getBytes(StandardCharsets.UTF_8)));
                     if (sent.getSendStatus() == SendStatus.SEND_OK) {
                         acknowledged.put(body, sent.getMessageQueue().getBrokerName());
+                        failedInARow.remove(name);
                         break;
                     }
                     lastFailure = sent.getSendStatus().name();
@@ -88,6 +91,7 @@ final class Traffic implements AutoCloseable {
                     lastFailure = e.toString();
                 }
                 failures.incrementAndGet();
+                failedInARow.merge(name, 1, Integer::sum);
                 pause(100);
             }
             pause(pauseMs);
@@ -137,6 +141,11 @@ final class Traffic implements AutoCloseable {
     /** The queues of each consumer. */
     List<Set<MessageQueue>> shares() {
         return consumers.stream().map(consumer -> tries(consumer).keySet()).toList();
+    }
+
+    /** Whether the last three sends of every producer failed. A single failure could be a timeout. */
+    boolean allRefused() {
+        return failedInARow.values().stream().filter(count -> count >= 3).count() == producers.size();
     }
 
     int acknowledged() {

@@ -41,7 +41,7 @@ class TimerTest extends Interop {
         ms.setDelayTimeMs(1200);
         SendResult soon = sendOk(producer, ms);
         Message at = timed("at");
-        long deliver = System.currentTimeMillis() + 2100;
+        long deliver = System.currentTimeMillis() + 8100; // must still be in the future when the broker gets it
         at.setDeliverTimeMs(deliver);
         SendResult exact = sendOk(producer, at);
         Message past = timed("past");
@@ -94,7 +94,7 @@ class TimerTest extends Interop {
     @Test
     void aRecalledMessageDoesNotCome() throws Exception {
         DefaultMQProducer producer = producerFor(topic, 1);
-        long deliver = (System.currentTimeMillis() / 1000 + 4) * 1000 + 500;
+        long deliver = (System.currentTimeMillis() / 1000 + 10) * 1000 + 500; // the recall must arrive before this
         Message goes = timed("goes");
         goes.setDeliverTimeMs(deliver);
         SendResult sent = sendOk(producer, goes);

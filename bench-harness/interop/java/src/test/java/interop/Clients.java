@@ -66,6 +66,8 @@ final class Clients implements AutoCloseable {
         client.setInstanceName("i" + COUNT.incrementAndGet());
         // When two threads of a starting client meet, neither sends the heartbeat and the next one is 30 s away by default.
         client.setHeartbeatBrokerInterval(5_000);
+        // A route lookup or heartbeat that exceeds the default of 3 s logs a warning, which fails the test.
+        client.setMqClientApiTimeout(20_000);
     }
 
     synchronized void onClose(Runnable stop) {

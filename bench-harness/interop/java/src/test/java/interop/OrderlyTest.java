@@ -19,6 +19,7 @@ import org.junit.jupiter.api.Test;
 class OrderlyTest extends Interop {
     private DefaultMQPushConsumer start(MessageListenerOrderly listener) throws Exception {
         DefaultMQPushConsumer consumer = clients.push(group);
+        consumer.setAwaitTerminationMillisWhenShutdown(20_000); // shutdown must persist the offsets of listeners that are just returning
         consumer.subscribe(topic, "*");
         consumer.registerMessageListener(listener);
         consumer.start();

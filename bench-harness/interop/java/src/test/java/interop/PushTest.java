@@ -21,6 +21,7 @@ import org.junit.jupiter.api.Test;
 class PushTest extends Interop {
     private DefaultMQPushConsumer start(String subscription, MessageListenerConcurrently listener) throws Exception {
         DefaultMQPushConsumer consumer = clients.push(group);
+        consumer.setAwaitTerminationMillisWhenShutdown(20_000); // shutdown must persist the offsets of listeners that are just returning
         consumer.subscribe(topic, subscription);
         consumer.registerMessageListener(listener);
         consumer.start();

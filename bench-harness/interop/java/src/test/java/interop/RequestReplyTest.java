@@ -27,7 +27,7 @@ class RequestReplyTest extends Interop {
                 for (MessageExt message : messages) {
                     String question = new String(message.getBody(), StandardCharsets.UTF_8);
                     byte[] answer = ("re: " + question).getBytes(StandardCharsets.UTF_8);
-                    replier.send(MessageUtil.createReplyMessage(message, answer), 5000);
+                    replier.send(MessageUtil.createReplyMessage(message, answer), 20_000);
                 }
             } catch (Exception e) {
                 throw new IllegalStateException(e);
@@ -80,6 +80,7 @@ class RequestReplyTest extends Interop {
     @Test
     void nobodyReplies() throws Exception {
         DefaultMQProducer asker = producerFor(topic, 2);
-        assertThrows(RequestTimeoutException.class, () -> asker.request(message(topic, "TagA", "anybody?"), 1000));
+        // The timeout includes the send. If the send does not finish in time, the client throws a different exception.
+        assertThrows(RequestTimeoutException.class, () -> asker.request(message(topic, "TagA", "anybody?"), 8000));
     }
 }

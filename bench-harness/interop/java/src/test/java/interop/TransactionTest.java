@@ -13,6 +13,9 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Function;
 import java.util.stream.IntStream;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
+import org.apache.rocketmq.client.exception.MQBrokerException;
+import org.apache.rocketmq.client.impl.MQClientManager;
+import org.apache.rocketmq.client.impl.factory.MQClientInstance;
 import org.apache.rocketmq.client.producer.LocalTransactionState;
 import org.apache.rocketmq.client.producer.TransactionListener;
 import org.apache.rocketmq.client.producer.TransactionMQProducer;
@@ -61,6 +64,20 @@ class TransactionTest extends Interop {
         return seen;
     }
 
+    /** Waits for the producer's first heartbeat. A check that finds no producer still counts in TRANSACTION_CHECK_TIMES. */
+    private void awaitRegistered(TransactionMQProducer producer) {
+        MQClientInstance client = MQClientManager.getInstance().getOrCreateMQClientInstance(producer);
+        Await.until("producer at the broker", () -> {
+            client.updateTopicRouteInfoFromNameServer(topic); // heartbeats go only to brokers of known routes
+            try {
+                return !client.getMQClientAPIImpl().getProducerConnectionList(BROKER, producer.getProducerGroup(), 20_000)
+                    .getConnectionSet().isEmpty();
+            } catch (MQBrokerException unknownGroup) {
+                return false;
+            }
+        }, () -> "none");
+    }
+
     private int checksOf(String text) {
         synchronized (checks) {
             return (int) checks.stream().filter(m -> text(m).equals(text)).count();
@@ -101,6 +118,7 @@ class TransactionTest extends Interop {
         Map<String, LocalTransactionState> answers = new ConcurrentHashMap<>(Map.of(
             "m0", LocalTransactionState.COMMIT_MESSAGE, "m1", LocalTransactionState.ROLLBACK_MESSAGE, "m2", LocalTransactionState.UNKNOW));
         TransactionMQProducer producer = transactional(name + "tx", m -> LocalTransactionState.UNKNOW, m -> answers.get(text(m)));
+        awaitRegistered(producer);
         Received seen = consume();
         for (String text : numbered("m", 3)) {
             producer.sendMessageInTransaction(message(topic, "TagA", text), null);
