@@ -362,7 +362,7 @@ fn the_exit_code_tells_of_damage() {
     assert_eq!(run(addr, "pull --queues 2 --json --from 4"), 0);
     assert_eq!(run(addr, "pull --queues 2 --no-check"), 0);
     assert_eq!(run(addr, "pull --queues 2 --follow --secs 0.1 --from 4 --rounds 2"), 0);
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let nobody = SocketAddr::from(([127, 0, 0, 1], crate::ports::free_port().unwrap()));
     assert_eq!(run(nobody, "send"), 2);
 }
 

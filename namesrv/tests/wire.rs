@@ -129,9 +129,11 @@ fn a_silent_broker_is_cut_off_and_its_group_told() {
         ext
     };
     let topics = body(1, &["T", "U"]).encode_plain();
-    master.ok(REGISTER_BROKER, &acting("0", "m:1", "60"), &topics);
+    master.ok(REGISTER_BROKER, &acting("0", "m:1", "60000"), &topics);
     let answer = slave.ok(REGISTER_BROKER, &acting("1", "s:1", "60000"), &topics);
     assert_eq!((answer.get("masterAddr"), answer.get("haServerAddr")), (Some("m:1"), Some("ha:1")));
+    // The short timeout starts only after the slave has registered.
+    master.ok(REGISTER_BROKER, &acting("0", "m:1", "60"), &topics);
     let told = slave.receive().expect("a notice");
     assert_eq!((told.code, told.flag), (NOTIFY_MIN_BROKER_ID_CHANGE, 2));
     assert_eq!((told.get("minBrokerId"), told.get("minBrokerAddr")), (Some("1"), Some("s:1")));

@@ -1,7 +1,8 @@
 //! Calls in both directions, with their timeouts, and how connections end.
 use crate::common::*;
+use socket2::{Domain, Socket, Type};
 use std::io::Write;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uringmq_proto::command::{Command, Response};
@@ -11,7 +12,7 @@ use uringmq_remoting::{Limits, Service};
 
 const LONG: Duration = Duration::from_secs(20);
 
-async fn dial(addr: std::net::SocketAddr) -> (Rc<Conn>, Rc<Conns>) {
+async fn dial(addr: SocketAddr) -> (Rc<Conn>, Rc<Conns>) {
     let conns = Rc::new(Conns::default());
     (connect(addr, &conns, Rc::new(NoService), Limits::default(), LONG).await.unwrap(), conns)
 }
@@ -118,7 +119,10 @@ fn a_server_calls_its_client_on_the_same_connection() {
 fn connecting_says_why_it_failed() {
     within(|| async {
         let conns = Rc::new(Conns::default());
-        let unused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        // A socket that is bound but not listening refuses connections and keeps other tests off its port.
+        let reserved = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        reserved.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        let unused = reserved.local_addr().unwrap().as_socket().unwrap();
         let refused = connect(unused, &conns, Rc::new(NoService), Limits::default(), LONG).await.unwrap_err();
         assert!(refused.to_string().starts_with(&format!("connect to {unused}: ")), "{refused}");
         assert_eq!(conns.count(), 0);
@@ -176,9 +180,10 @@ fn the_peers_end_is_seen_once() {
 
 #[test]
 fn idle_connections_are_closed_and_busy_ones_are_not() {
-    let server = Server::start(1, Limits { idle_ms: 400, ..Limits::default() });
+    const IDLE_MS: u64 = 4000; // a stall of this thread for so long would make the busy connection idle too
+    let server = Server::start(1, Limits { idle_ms: IDLE_MS, ..Limits::default() });
+    let started = Instant::now(); // before the server starts counting
     let (mut idle, mut busy) = (server.connect(), server.connect());
-    let started = Instant::now();
     idle.stream.set_nonblocking(true).unwrap();
     let mut n = 0;
     // Busy until the idle one was closed.
@@ -191,8 +196,9 @@ fn idle_connections_are_closed_and_busy_ones_are_not() {
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock),
         }
         assert!(started.elapsed() < LONG, "never closed");
+        std::thread::sleep(Duration::from_millis(5));
     }
-    assert!(started.elapsed() >= Duration::from_millis(400), "{:?}", started.elapsed());
+    assert!(started.elapsed() >= Duration::from_millis(IDLE_MS), "{:?}", started.elapsed());
     busy.echo(n, b"");
 }
 

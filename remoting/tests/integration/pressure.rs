@@ -62,8 +62,10 @@ fn reading_pauses_above_the_held_bytes() {
     let server = Server::start(1, limits);
     let mut raw = server.connect();
     let (whole, rest) = send_until_stalled(&mut raw, HOLD, &vec![1; 100_000], 3000);
-    let held = server.events.drain().filter(|event| *event == Event::Request(HOLD)).count();
-    assert!((5..=6).contains(&held), "{held} requests of 100 kB held, limit 500 kB");
+    // The writes also stall while the server gets no CPU, so it may not have read up to the limit yet.
+    (0..5).for_each(|_| server.wait_for(Event::Request(HOLD)));
+    let held = 5 + server.events.drain().filter(|event| *event == Event::Request(HOLD)).count();
+    assert!(held <= 6, "{held} requests of 100 kB held, limit 500 kB");
     let mut sender = raw.stream.try_clone().unwrap();
     let sending = std::thread::spawn(move || sender.write_all(&rest).unwrap());
     for n in 0..=whole {

@@ -153,7 +153,10 @@ fn a_refusal_answers_only_the_change_that_it_answers() {
 
 #[test]
 fn a_change_that_was_not_sent_is_not_made() {
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port(); // closed again
+    // The local port of an open connection refuses connections, and no other test can bind it.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let reserved = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let nobody = reserved.local_addr().unwrap().port();
     let mut agent = agent(&HostPort { host: "127.0.0.1".into(), port: nobody });
     assert!(matches!(agent.alter_or_look(change(&[1, 2], 7, 9)), Err(AlterError::NotMade(_))));
     agent.unanswered = Some(Stamp { epoch: 7, set_epoch: 9 });

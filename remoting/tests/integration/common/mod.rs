@@ -85,7 +85,7 @@ impl Service for Tester {
             CALL_BACK => {
                 let (conn, opaque, body) = (conn.clone(), cmd.opaque, cmd.body.to_vec());
                 glommio::spawn_local(async move {
-                    let answer = conn.call(77, &[("asked", "yes".into())], &body, Duration::from_secs(5)).await;
+                    let answer = conn.call(77, &[("asked", "yes".into())], &body, Duration::from_secs(20)).await;
                     let response = match answer {
                         Ok(answer) => Response::ok().with("code", answer.code).body(answer.body),
                         Err(error) => Response::err(1, error.to_string()),
