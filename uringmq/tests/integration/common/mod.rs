@@ -7,9 +7,11 @@ mod messages;
 mod pair;
 mod pop;
 mod server;
+mod wait;
 
 pub use client::{Client, binary_frame, frame_of_parts, json_frame};
 pub use messages::{Message, Pull, Sent, batch_of, props, send_ext};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms};
 pub use server::{BINARY, Lease, Process, Server, Shared, free_port, test_dir};
+pub use wait::eventually;

@@ -85,7 +85,7 @@ impl Group {
              listenPort={port}\nnamesrvAddr={}\nstorePathRootDir={}\nbrokerName={NAME}\n\
              mappedFileSizeCommitLog={SEGMENT_BYTES}\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nshards=2\n\
              registerNameServerPeriod=10000\nsyncBrokerMetadataPeriod=500\nbrokerHeartbeatInterval=300\nslaveReadEnable=true\n\
-             {}\n",
+             slaveTimeout=30000\n{}\n",
             self.controller,
             self.namesrv,
             dir.join("store").display(),

@@ -74,7 +74,7 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
 /// H03: an idle pair loses its connection every haHousekeepingInterval.
 #[test]
 fn an_idle_pair_stays_connected() {
-    let group = Group::start("failover-h03", 2, "haSendHeartbeatInterval=100\nhaHousekeepingInterval=1500");
+    let group = Group::start("failover-h03", 2, "haSendHeartbeatInterval=100\nhaHousekeepingInterval=4000");
     group.in_sync(&[1, 2]);
     let (master, _) = group.master();
     let mut at_slave = group.brokers[1 - master].client();
@@ -82,6 +82,6 @@ fn an_idle_pair_stays_connected() {
     let mut heard = || status(&mut at_slave).ha_client_runtime_info.map_or(0, |client| client.last_read_timestamp);
     let first = until("a first heartbeat", || Some(heard()).filter(|at| *at > 0));
     let before = connected();
-    until("heartbeats", || (heard() > first + 3 * 1500).then_some(()));
+    until("heartbeats", || (heard() > first + 3 * 4000).then_some(()));
     assert_eq!(connected(), before, "{}", group.brokers[master].log());
 }

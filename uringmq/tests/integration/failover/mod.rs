@@ -106,9 +106,11 @@ fn what_only_the_old_master_has_is_not_served_and_is_cut_off() {
     group.in_sync(&[1, 2, 3]);
     let mut client = group.client_of_master();
     client.create_topic(TOPIC, QUEUES);
+    client.ok(25, &[], b"slaveTimeout=30000"); // these sends must not time out
     for n in 0..40 {
         client.sent(TOPIC, n % QUEUES, "", format!("before {n}").as_bytes());
     }
+    client.ok(25, &[], b"slaveTimeout=300");
     let (old, _) = group.master();
     let others: Vec<usize> = (0..3).filter(|n| *n != old).collect();
     others.iter().for_each(|n| group.brokers[*n].kill());
@@ -292,7 +294,7 @@ fn with_too_few_replicas_nothing_is_stored() {
 
 #[test]
 fn a_member_that_is_away_leaves_the_set_and_a_learner_never_joins() {
-    let more = format!("{ALL_ACK}\nslaveTimeout=300\ncheckSyncStateSetPeriod=300\nhaMaxTimeSlaveNotCatchup=3000");
+    let more = format!("{ALL_ACK}\ncheckSyncStateSetPeriod=300\nhaMaxTimeSlaveNotCatchup=3000");
     let mut group = Group::start("failover-set", 2, &more);
     group.in_sync(&[1, 2]);
     let mut client = group.client_of_master();

@@ -1,6 +1,6 @@
 //! A full disk: sends are refused with a plain remark, whether or not they wait for the flush; reads go on; it heals by itself. Before it
 //! refuses, it removes the oldest segments, unless that is switched off.
-use crate::common::{Pull, Server, props, test_dir};
+use crate::common::{Pull, Server, eventually, props, test_dir};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -216,7 +216,7 @@ fn a_watermark_in_bytes_refuses_and_early_topics_go_first() {
     assert_eq!(client.pull(&Pull::at("Early", 0, 0)).messages[0].body, b"while there is room", "reads go on");
     std::fs::remove_file(&ballast).expect("the ballast");
     for topic in ["Full", "Early"] {
-        let again = (0..1_000_000).any(|_| client.send(topic, 0, "", b"again").code == 0);
+        let again = eventually(|| client.send(topic, 0, "", b"again").code == 0);
         assert!(again, "{topic} is taken again");
     }
     drop(server);
@@ -231,7 +231,7 @@ fn the_log_is_kept_below_its_size() {
     send_all(&server, 60, &vec![7; BODY_BYTES]);
     let mut client = server.client();
     // 15 segments were written, four may stay; three messages fit in one.
-    let kept = (0..2_000_000).any(|_| {
+    let kept = eventually(|| {
         let (min, max) = client.bounds("Full", 0);
         max - min <= 12
     });
@@ -297,7 +297,7 @@ fn starts_on_a_full_disk(clean: bool) {
     }
     std::fs::remove_file(&ballast).expect("the ballast");
     let mut client = server.client();
-    let taken = (0..1_000_000).any(|_| client.send("Full", 1, "", b"room again").code == 0);
+    let taken = eventually(|| client.send("Full", 1, "", b"room again").code == 0);
     assert!(taken, "{}", server.log());
     assert_eq!(client.pull_all("Full", 1, count as i64, 1)[0].body, b"room again");
     server.check_healthy("a start on a full disk");

@@ -201,7 +201,7 @@ fn the_quota_says_how_many_there_are() {
 #[test]
 fn delayed_messages_come_into_light_queues_late() {
     for shards in [1, 2] {
-        let settings = format!("{SETTINGS}\nshards={shards}\nmessageDelayLevel=2s 3s");
+        let settings = format!("{SETTINGS}\nshards={shards}\nmessageDelayLevel=5s 6s");
         let mut server = Server::start(&format!("lmq-delay-{shards}"), &settings);
         let mut client = server.client();
         client.create_topic("T", 1);

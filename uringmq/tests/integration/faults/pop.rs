@@ -1,9 +1,11 @@
 //! POP consumption: what is popped and acknowledged does not come back, what is not does, across shards, restarts and kill -9; O01, O02, O05, O07,
 //! and the strings and handles by which clients work.
-use crate::common::{Client, Pop, Popped, Server, props};
+use crate::common::{Client, Pop, Popped, Server, eventually, props};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SETTINGS: &str = "brokerName=broker-a";
+/// An invisible time that a test waits out. Its acknowledgements must arrive within this time, even on a busy machine.
+const INVISIBLE_MS: i64 = 6000;
 
 fn start(name: &str, settings: &str) -> Server {
     Server::start(name, &format!("{SETTINGS}\n{settings}"))
@@ -35,7 +37,7 @@ fn unacked_come_back(name: &str, settings: &str) {
     let mut client = server.client();
     client.create_topic("popped", 4);
     let sent = send(&mut client, "popped", 4, 40);
-    let pop = Pop { invisible_ms: 3000, ..Pop::of("popped", "g") };
+    let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("popped", "g") };
     let first = client.pop_all(&pop, 40);
     assert_eq!((bodies(&first), first.len()), (sent, 40), "each once");
     assert_eq!(client.pop(&pop).code, 210, "all are invisible");
@@ -158,7 +160,7 @@ fn a_held_pop_is_answered_by_the_next_message() {
     sender.create_topic("held", 8);
     let pop = Pop { count: 1, ..Pop::of("held", "g") };
     let asked: Vec<i32> = waiters.iter_mut().map(|waiter| waiter.ask_pop(&pop.held())).collect();
-    let wait = (0..100_000).any(|_| sender.polling("held", "g", -1) == 3);
+    let wait = eventually(|| sender.polling("held", "g", -1) == 3);
     assert!(wait, "{} wait", sender.polling("held", "g", -1));
     for (number, queue) in [7, 2, 5].into_iter().enumerate() {
         sender.sent("held", queue, "", format!("m{number}").as_bytes());
@@ -174,9 +176,9 @@ fn a_held_pop_is_answered_by_the_next_message() {
     // One whose connection goes away takes nothing with it.
     let mut gone = server.client();
     gone.ask_pop(&pop.held());
-    assert!((0..100_000).any(|_| sender.polling("held", "g", -1) == 1));
+    assert!(eventually(|| sender.polling("held", "g", -1) == 1));
     drop(gone);
-    assert!((0..1_000_000).any(|_| sender.polling("held", "g", -1) == 0));
+    assert!(eventually(|| sender.polling("held", "g", -1) == 0));
     let left = waiters[0].ask_pop(&pop.held());
     sender.sent("held", 3, "", b"last");
     assert_eq!(waiters[0].popped(left, "g").bodies(), ["last"]);
@@ -188,11 +190,11 @@ fn more_waiters_than_allowed_are_told() {
     let server = start("pop-full", "shards=1\npopPollingSize=1");
     let (mut client, mut waiter) = (server.client(), server.client());
     client.create_topic("full", 1);
-    let pop = Pop { poll_ms: 5000, ..Pop::of("full", "g") };
+    let pop = Pop { poll_ms: 60_000, ..Pop::of("full", "g") };
     for _ in 0..2 {
         waiter.ask_pop(&pop);
     }
-    assert!((0..100_000).any(|_| client.polling("full", "g", -1) == 2));
+    assert!(eventually(|| client.polling("full", "g", -1) == 2));
     assert_eq!(client.pop(&pop).code, 209);
     let ext = [("consumerGroup", "g"), ("topic", "full"), ("queueId", "-1"), ("pollTime", "5000")];
     let born = crate::common::now_ms().to_string();
@@ -217,7 +219,7 @@ fn a_notification_waits_and_takes_nothing() {
         ("bornTime", born.as_str()),
     ];
     let opaque = waiter.ask(200_054, 0, &ext, b"");
-    assert!((0..100_000).any(|_| client.polling("noted", "g", -1) == 1));
+    assert!(eventually(|| client.polling("noted", "g", -1) == 1));
     client.sent("noted", 1, "", b"x");
     assert_eq!(waiter.answer_to(opaque).get("hasMsg"), Some("true"));
     assert_eq!(client.pop(&Pop::of("noted", "g")).bodies(), ["x"]);
@@ -231,7 +233,7 @@ fn the_invisible_time_of_one_message_is_changed() {
     let mut client = server.client();
     client.create_topic("changed", 1);
     send(&mut client, "changed", 1, 3);
-    let pop = Pop { invisible_ms: 3000, ..Pop::of("changed", "g") };
+    let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("changed", "g") };
     let first = client.pop_all(&pop, 3);
     let longer = client.change_invisible("g", &first[0], 60_000);
     let shorter = client.change_invisible("g", &first[1], 1000);
@@ -255,7 +257,7 @@ fn one_request_acknowledges_many() {
     let mut client = server.client();
     client.create_topic("batched", 4);
     send(&mut client, "batched", 4, 40);
-    let pop = Pop { invisible_ms: 3000, ..Pop::of("batched", "g") };
+    let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("batched", "g") };
     let (kept, acked): (Vec<Popped>, Vec<Popped>) =
         client.pop_all(&pop, 40).into_iter().partition(|popped| popped.body() == "m017");
     client.batch_ack("g", &acked);
@@ -355,7 +357,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     let mut client = server.client();
     client.create_topic("ordered", 2);
     send(&mut client, "ordered", 2, 12);
-    let pop = Pop { count: 2, invisible_ms: 2000, queue: 1, attempt: "one", ..Pop::of("ordered", "g") };
+    let pop = Pop { count: 2, invisible_ms: INVISIBLE_MS, queue: 1, attempt: "one", ..Pop::of("ordered", "g") };
     let bodies = |popped: &[Popped]| popped.iter().map(Popped::body).collect::<Vec<_>>();
     let first = client.pop(&pop).messages;
     assert_eq!(bodies(&first), ["m001", "m003"]);

@@ -140,16 +140,16 @@ fn s11_what_just_fits_blocks_no_level() {
 /// As many levels as are configured, with their times; what asks for more gets the last.
 #[test]
 fn custom_delay_levels() {
-    let server = Server::start("faults-retry-levels", "shards=2\nmessageDelayLevel=1s 4s 2s");
+    let server = Server::start("faults-retry-levels", "shards=2\nmessageDelayLevel=1s 9s 5s");
     let mut client = server.client();
     client.create_topic("Levels", 1);
-    for (level, body) in [("2", "four seconds"), ("3", "two seconds"), ("18", "the last"), ("1", "soon")] {
+    for (level, body) in [("2", "nine seconds"), ("3", "five seconds"), ("18", "the last"), ("1", "soon")] {
         client.sent("Levels", 0, &props(&[("DELAY", level)]), body.as_bytes());
     }
     let all = client.pull_all("Levels", 0, 0, 4);
     let bodies: Vec<&[u8]> = all.iter().map(|message| message.body.as_slice()).collect();
-    assert_eq!(bodies, [&b"soon"[..], b"two seconds", b"the last", b"four seconds"]);
-    for (message, (level, delay_ms)) in all.iter().zip([("1", 1000), ("3", 2000), ("3", 2000), ("2", 4000)]) {
+    assert_eq!(bodies, [&b"soon"[..], b"five seconds", b"the last", b"nine seconds"]);
+    for (message, (level, delay_ms)) in all.iter().zip([("1", 1000), ("3", 5000), ("3", 5000), ("2", 9000)]) {
         let queue = level.parse::<i32>().expect("a number") - 1;
         let max = client.bounds("SCHEDULE_TOPIC_XXXX", queue).1 as usize;
         let waited = client.pull_all("SCHEDULE_TOPIC_XXXX", queue, 0, max);

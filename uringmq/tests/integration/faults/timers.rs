@@ -1,6 +1,6 @@
 //! Arbitrary timers: D01, D04, D06, D08, and what a producer may rely on: never early, in the order of the times, none lost across restarts
 //! and kill -9, one that cannot be delivered never in the way of others.
-use crate::common::{Client, Message, Pull, Server, props};
+use crate::common::{Client, Message, Pull, Server, eventually, props};
 use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::recall;
@@ -98,7 +98,7 @@ fn waiting(client: &mut Client, topic: &str) -> i64 {
 
 /// A delivered message can be pulled a moment before it is counted out.
 fn comes_to_wait(client: &mut Client, topic: &str, want: i64) {
-    let came = (0..100_000).any(|_| waiting(client, topic) == want);
+    let came = eventually(|| waiting(client, topic) == want);
     assert!(came, "{topic}: {} wait, not {want}", waiting(client, topic));
 }
 
@@ -106,9 +106,10 @@ fn each_comes_at_its_time(name: &str, settings: &str) {
     let server = Server::start(name, settings);
     let mut client = server.client();
     client.create_topic("timed", 1);
-    let deliver = (now_ms() + 1700).to_string();
+    // The expected order holds if the four sends take less than 4.8 s.
+    let deliver = (now_ms() + 5700).to_string();
     for (key, property, value) in [
-        ("last", "TIMER_DELAY_SEC", "2"),
+        ("last", "TIMER_DELAY_SEC", "6"),
         ("third", "TIMER_DELIVER_MS", deliver.as_str()),
         ("first", "TIMER_DELAY_MS", "300"),
         ("second", "TIMER_DELAY_MS", "900"),
@@ -219,7 +220,7 @@ fn a_recalled_message_does_not_come() {
     let mut client = server.client();
     client.create_topic("recalled", 1);
     client.create_topic("other", 1);
-    let deliver = ((now_ms() / 1000 + 4) * 1000 + 500).to_string();
+    let deliver = ((now_ms() / 1000 + 7) * 1000 + 500).to_string(); // the recalls must arrive before this
     let at = [("TIMER_DELIVER_MS", deliver.as_str())];
     let handle = send(&mut client, "recalled", "goes", &at).expect("a handle");
     send(&mut client, "recalled", "stays", &at);
@@ -284,11 +285,12 @@ fn what_waits_survives_restarts_and_kills() {
         send(&mut client, "again", "after", &[("TIMER_DELAY_SEC", "6")]);
         send(&mut client, "again", "much-later", &[("TIMER_DELAY_SEC", "7200")]);
         send(&mut client, "again", "rolls", &[("TIMER_DELAY_SEC", "200000")]);
-        assert_eq!(keys(&wait_for(&mut client, "again", 1)), ["done"]);
+        // Later messages may be due already on a slow machine. `check_times` verifies that none was early.
+        assert_eq!(keys(&wait_for(&mut client, "again", 1)[..1]), ["done"]);
         server.stop();
         server.start_again();
         let mut client = server.client();
-        assert_eq!(keys(&wait_for(&mut client, "again", 2)), ["done", "while-away"]);
+        assert_eq!(keys(&wait_for(&mut client, "again", 2)[..2]), ["done", "while-away"]);
         server.kill();
         server.start_again();
         let mut client = server.client();
@@ -351,13 +353,14 @@ fn no_acknowledged_message_is_lost_by_kills() {
 /// D04: one that cannot be delivered is stepped over.
 #[test]
 fn a_message_without_a_topic_holds_up_nobody() {
-    let server = Server::start("timers-poison", "shards=2");
+    let server = Server::start("timers-poison", "shards=2\ntimerStopDequeue=true");
     let mut client = server.client();
     client.create_topic("gone", 1);
     client.create_topic("here", 1);
     send(&mut client, "gone", "poison", &[("TIMER_DELAY_MS", "1000")]);
     send(&mut client, "here", "sound", &[("TIMER_DELAY_MS", "1300")]);
     client.delete_topic("gone");
+    client.ok(25, &[], b"timerStopDequeue=false"); // nothing is delivered before the topic is deleted
     assert_eq!(keys(&wait_for(&mut client, "here", 1)), ["sound"]);
     let info = client.ok(28, &[], b"").body;
     let info: serde_json::Value = serde_json::from_slice(&info).expect("a table");
@@ -393,10 +396,10 @@ fn a_delayed_message_without_a_topic_stops_no_level() {
 
 #[test]
 fn what_is_too_far_for_the_window_is_enqueued_anew() {
-    let server = Server::start("timers-roll", "shards=1\ntimerRollWindowSlot=4");
+    let server = Server::start("timers-roll", "shards=1\ntimerRollWindowSlot=8");
     let mut client = server.client();
     client.create_topic("rolled", 1);
-    send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "5700")]);
+    send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "11700")]);
     send(&mut client, "rolled", "near", &[("TIMER_DELAY_MS", "2900")]);
     let delivered = wait_for(&mut client, "rolled", 2);
     assert_eq!(keys(&delivered), ["near", "far"]);

@@ -224,6 +224,7 @@ fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
     for bad in ["", "x", &id[..30], &format!("{}{:016X}", &id[..16], 0)] {
         assert_eq!(client.call(323, &[("topic", "Immune"), ("msgId", bad)], b"").code, 1, "{bad}");
     }
+    client.ok(25, &[], b"transactionCheckMax=1000"); // it must not be set aside again before the commit
     client.ok(323, &[("topic", "Immune"), ("msgId", &id)], b"");
     let (half, message) = next_check(&mut producer);
     assert_eq!(message.prop("TRANSACTION_CHECK_TIMES"), Some("1"));
@@ -235,7 +236,8 @@ fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
 /// Bad halves stop nobody.
 #[test]
 fn t03_bad_halves_are_set_aside_and_the_good_ones_are_checked() {
-    let server = Server::start("faults-transactions-odd", QUICK);
+    // The limit is lowered only after the commits, so that no good half message is set aside first.
+    let server = Server::start("faults-transactions-odd", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
     let (mut client, mut producer) = (server.client(), server.client());
     client.create_topic("Odd", 1);
     join(&mut producer, "p");
@@ -264,6 +266,7 @@ fn t03_bad_halves_are_set_aside_and_the_good_ones_are_checked() {
     let mut delivered = keys(&all(&mut client, "Odd", 0));
     delivered.sort_unstable();
     assert_eq!(delivered, good.iter().map(|half| half.key.clone()).collect::<Vec<_>>());
+    client.ok(25, &[], b"transactionCheckMax=3");
     // Those of whom nobody said anything are set aside in the end: none was lost.
     client.create_topic("Pause", 1);
     let mut aside = keys(&aside(&mut client, 8));

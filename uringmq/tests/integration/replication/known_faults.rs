@@ -132,7 +132,7 @@ fn confirm_next(slave: &mut TcpStream) {
 /// H03: an idle pair loses its connection every haHousekeepingInterval.
 #[test]
 fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
-    let quick = format!("{ALONE}\nhaSendHeartbeatInterval=100\nhaHousekeepingInterval=1500");
+    let quick = format!("{ALONE}\nhaSendHeartbeatInterval=100\nhaHousekeepingInterval=4000");
     let mut pair = Pair::new("replication-h03", "", &quick);
     pair.master.start();
     let mut client = pair.master.client();
@@ -141,8 +141,8 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     let end = number_of(&mut client);
     let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
     slave.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
-    // Forty heartbeats are nearly three times the interval.
-    for n in 0..40 {
+    // 110 heartbeats are nearly three times the interval.
+    for n in 0..110 {
         report(&mut slave, end).expect("an open connection");
         let mut head = [0; 12];
         slave.read_exact(&mut head).unwrap_or_else(|e| panic!("heartbeat {n}: {e}"));
@@ -150,14 +150,14 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
         assert_eq!((at, bytes), (&end.to_be_bytes()[..], &[0; 4][..]), "heartbeat {n}");
     }
     assert!(dropped(&mut slave), "it says nothing any more");
-    until("the master's word", || pair.master.log().contains("it reported nothing for 1.5s").then_some(()));
+    until("the master's word", || pair.master.log().contains("it reported nothing for 4s").then_some(()));
 }
 
 /// H03, with a slave of ours: what it hears and says while nothing is sent keeps both ends content.
 #[test]
 fn an_idle_pair_stays_connected() {
     let mut pair =
-        Pair::new("replication-h03-pair", "haSendHeartbeatInterval=100\nhaHousekeepingInterval=1500", WAITING);
+        Pair::new("replication-h03-pair", "haSendHeartbeatInterval=100\nhaHousekeepingInterval=4000", WAITING);
     pair.master.start();
     pair.slave.start();
     let (mut client, mut at_slave) = (pair.master.client(), pair.slave.client());
@@ -166,7 +166,7 @@ fn an_idle_pair_stays_connected() {
     let connected = |pair: &Pair| pair.master.log().matches("a slave connected").count();
     let before = connected(&pair);
     let first = number(&mut at_slave, 907, "lastReadTimestamp");
-    until("heartbeats", || (number(&mut at_slave, 907, "lastReadTimestamp") > first + 3 * 1500).then_some(()));
+    until("heartbeats", || (number(&mut at_slave, 907, "lastReadTimestamp") > first + 3 * 4000).then_some(()));
     client.sent(TOPIC, 0, "", b"still in step");
     assert_eq!(connected(&pair), before, "{}", pair.master.log());
 }

@@ -422,7 +422,8 @@ fn what_the_masters_timers_delivered_is_not_delivered_again_by_the_slave_that_fo
         let ms = UNIX_EPOCH.elapsed().expect("a clock").as_millis() + seconds * 1000;
         crate::common::props(&[("TIMER_DELIVER_MS", &ms.to_string())])
     };
-    client.sent(TOPIC, 0, &at(1), b"soon");
+    // A relative delay cannot be in the past on arrival, so the message always passes through the timer queue.
+    client.sent(TOPIC, 0, &crate::common::props(&[("TIMER_DELAY_MS", "1000")]), b"soon");
     client.sent(TOPIC, 0, &at(86_400), b"tomorrow");
     client.sent(TOPIC, 0, &at(3 * 86_400 - 60), b"rolls before");
     until("the first", || (client.bounds(TOPIC, 0).1 == 1).then_some(()));
@@ -450,7 +451,8 @@ fn what_the_masters_timers_delivered_is_not_delivered_again_by_the_slave_that_fo
     until("its own", || (client.bounds(TOPIC, 0).1 >= 2).then_some(()));
     let all: Vec<_> = pulled(&pair.slave, 0, 0, 2).into_iter().map(|m| m.body).collect();
     assert_eq!(all, [&b"soon"[..], b"of the new master"]);
-    assert_eq!(waits(&mut client), Some(true));
+    // A delivered message is visible before it leaves the count.
+    until("two pending timers", || waits(&mut client).filter(|two| *two));
 }
 
 #[test]
