@@ -144,20 +144,24 @@ impl Load {
             lanes.push((dial(broker, &table, lane.clone()).await?, lane));
         }
         self.started.set(Instant::now());
-        match self.plan.pace {
+        let pacer = match self.plan.pace {
             Pace::Closed(inflight) => {
                 for (conn, lane) in &lanes {
                     (0..inflight).for_each(|_| lane.send(conn, self.now()));
                 }
+                None
             }
             Pace::Open(rate) => {
                 let each = self.plan.batch as f64 * 1e9 / rate;
                 let (load, lanes) = (self.clone(), lanes.clone());
-                glommio::spawn_local(async move { load.pace(&lanes, each).await }).detach();
+                Some(glommio::spawn_local(async move { load.pace(&lanes, each).await }))
             }
-        }
+        };
         self.watch_until_the_end(watch).await?;
         self.sending.set(false);
+        if let Some(pacer) = pacer {
+            pacer.await;
+        }
         let deadline = Instant::now() + DRAIN_MAX;
         while self.unanswered.get() > 0 && Instant::now() < deadline && !self.broken.get() {
             Timer::new(Duration::from_millis(5)).await;
@@ -188,13 +192,19 @@ impl Load {
         }
     }
 
-    /// Sends request n at n * `each_ns`, late rather than never.
+    /// Sends request n at n * `each_ns`, late rather than never: what was due before the end is still sent after it, unless the broker is
+    /// too far behind to take it.
     async fn pace(&self, lanes: &[(Rc<Conn>, Rc<Lane>)], each_ns: f64) {
         let mut next = 0u64;
-        while self.sending.get() {
+        let end = (self.plan.warmup + self.plan.measured).as_nanos() as u64;
+        loop {
             let now = self.now();
             let due = (next as f64 * each_ns) as u64;
-            if due > now || self.unanswered.get() >= UNANSWERED_MAX {
+            let full = self.unanswered.get() >= UNANSWERED_MAX;
+            if due >= end || now >= end + if full { 0 } else { DRAIN_MAX.as_nanos() as u64 } {
+                return;
+            }
+            if due > now || full {
                 Timer::new(Duration::from_nanos(due.saturating_sub(now).max(1000))).await;
                 continue;
             }
