@@ -132,6 +132,15 @@ apache_lib() {
   echo "$lib"
 }
 
+# Prints the directory of a virtual environment with python/requirements.txt, made when it is not there yet.
+python_env() {
+  local venv=$CACHE/python wanted=$HERE/python/requirements.txt
+  if ! cmp -s "$wanted" "$venv/requirements.txt" || ! "$venv/bin/python" -c '' 2>/dev/null; then
+    { python3 -m venv --clear "$venv" && "$venv/bin/pip" install --quiet -r "$wanted" && cp "$wanted" "$venv/"; } >&2 || return 1
+  fi
+  echo "$venv"
+}
+
 start_ours() {
   local bin
   bin=$(our_binary) || return 1

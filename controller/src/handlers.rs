@@ -132,7 +132,7 @@ fn elected(name: &str, outcome: &Outcome) -> Response {
 }
 
 pub async fn alter_sync_state_set(server: &Controller, header: AlterSyncStateSet<'_>, call: &Call<'_>) -> Handled {
-    let wanted: SyncStateSet = body::parse(call.cmd.body)?;
+    let wanted: SyncStateSet = body::parse_request(call.cmd.body)?;
     let alive = server.alive_ids_of(header.broker_name);
     let outcome = server
         .node

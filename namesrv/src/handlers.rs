@@ -110,7 +110,7 @@ fn registration_body(header: &RegisterBroker<'_>, ask: &Ask<'_>) -> Result<Regis
         return Ok(RegisterBrokerBody::default());
     }
     if version < FULL_BODY_VERSION {
-        let topics = body::parse(bytes)?;
+        let topics = body::parse_request(bytes)?;
         return Ok(RegisterBrokerBody { topic_config_serialize_wrapper: topics, ..RegisterBrokerBody::default() });
     }
     Ok(match header.compressed {
@@ -128,7 +128,7 @@ pub fn unregister_broker(server: &Namesrv, header: UnregisterBroker<'_>, ask: &A
 }
 
 pub fn query_data_version(server: &Namesrv, header: QueryDataVersion<'_>, ask: &Ask<'_>) -> Handled {
-    let version: DataVersion = body::parse(ask.cmd.body)?;
+    let version: DataVersion = body::parse_request(ask.cmd.body)?;
     let mut table = server.table.borrow_mut();
     let answer = table.query_data_version(header.cluster_name, header.broker_addr, version, server.now_ms());
     let body = answer.stored.map(|stored| fastjson::to_vec(&stored)).unwrap_or_default();
@@ -143,7 +143,7 @@ pub fn broker_heartbeat(server: &Namesrv, header: BrokerHeartbeat<'_>, _: &Ask<'
 // -- topics
 
 pub fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, ask: &Ask<'_>) -> Handled {
-    let route: TopicRouteData = body::parse(ask.cmd.body)?;
+    let route: TopicRouteData = body::parse_request(ask.cmd.body)?;
     server.table.borrow_mut().register_topic(filled("topic", header.topic)?, &route);
     now(Response::ok())
 }

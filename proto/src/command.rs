@@ -431,7 +431,7 @@ mod tests {
         assert_eq!(decode_binary(&binary(&[entry(b"a", b""), entry(b"", b"b")].concat())).unwrap().ext, []);
         let mut no_utf8 = good.clone();
         *no_utf8.last_mut().unwrap() = 0xFF;
-        assert!(decode_binary(&no_utf8).is_err());
+        assert!(decode_binary(&no_utf8).unwrap().ext.last().unwrap().1.ends_with(char::REPLACEMENT_CHARACTER));
     }
 
     #[test]

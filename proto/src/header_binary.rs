@@ -30,18 +30,18 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
     let opaque = i32::from_be_bytes(r.array()?);
     let flag = i32::from_be_bytes(r.array()?);
     let bytes = i32::from_be_bytes(r.array()?);
-    let remark = r.text(bytes, "remark length", "remark is not UTF-8")?;
+    let remark = r.text(bytes, "remark length")?;
     let bytes = i32::from_be_bytes(r.array()?);
     let mut block = Reader(r.bytes(bytes, "ext fields length")?);
     let mut ext = Ext::default();
     while !block.0.is_empty() {
         // A key of 32768 bytes shows as a negative length (known fault P03).
         let bytes = i16::from_be_bytes(block.array()?) as i32;
-        let key = block.text(bytes, "ext key length", "ext key is not UTF-8")?;
+        let key = block.text(bytes, "ext key length")?;
         let bytes = i32::from_be_bytes(block.array()?);
-        let value = block.text(bytes, "ext value length", "ext value is not UTF-8")?;
+        let value = block.text(bytes, "ext value length")?;
         if !key.is_empty() && !value.is_empty() {
-            ext.0.push((Cow::Borrowed(key), Cow::Borrowed(value)));
+            ext.0.push((key, value));
         }
     }
     Ok(Command {
@@ -50,7 +50,7 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
         version,
         opaque,
         flag,
-        remark: (!remark.is_empty()).then_some(Cow::Borrowed(remark)),
+        remark: (!remark.is_empty()).then_some(remark),
         ext,
         serialize: Serialize::Binary,
         body,
@@ -80,7 +80,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn text(&mut self, bytes: i32, what: &'static str, not_utf8: &'static str) -> Result<&'a str> {
-        std::str::from_utf8(self.bytes(bytes, what)?).or_else(|_| bad(not_utf8))
+    /// Bytes that are not UTF-8 become U+FFFD, as in Java.
+    fn text(&mut self, bytes: i32, what: &'static str) -> Result<Cow<'a, str>> {
+        let bytes = self.bytes(bytes, what)?;
+        // `from_utf8` is the faster of the two on valid text.
+        Ok(std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed))
     }
 }

@@ -94,7 +94,7 @@ fn bad<T>(what: &'static str) -> Result<T> {
 
 /// Decodes `header`; the strings borrow from it where they hold no escape.
 pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>> {
-    let Ok(text) = std::str::from_utf8(header) else { return bad("not UTF-8") };
+    let Ok(text) = std::str::from_utf8(header) else { return decode_lossy(header, body) };
     let mut p = Parser { text, bytes: header, at: 0, block: 0, marks: marks_from(header, 0) };
     let mut command = Command {
         code: 0,
@@ -129,6 +129,16 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
     command.code = code;
     command.opaque = opaque;
     Ok(command)
+}
+
+/// Decodes a header with bytes that are not UTF-8. They become U+FFFD, as in Java.
+#[cold]
+fn decode_lossy<'a>(header: &[u8], body: &'a [u8]) -> Result<Command<'a>> {
+    let text = String::from_utf8_lossy(header);
+    let Command { code, language, version, opaque, flag, remark, ext, serialize, .. } = decode(text.as_bytes(), body)?;
+    let own = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
+    let ext = Ext(ext.0.into_iter().map(|(key, value)| (own(key), own(value))).collect());
+    Ok(Command { code, language, version, opaque, flag, remark: remark.map(own), ext, serialize, body })
 }
 
 struct Parser<'a> {

@@ -11,6 +11,7 @@ pub mod header_binary;
 pub mod header_json;
 pub mod headers;
 pub mod in_sync;
+mod lenient;
 pub mod message;
 pub mod names;
 pub mod properties;

@@ -189,7 +189,7 @@ pub async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response,
     if req.cmd.body.is_empty() {
         return Err(nothing());
     }
-    let request: BatchAckRequest = body::parse(req.cmd.body).map_err(|e| BrokerError::Body(e.to_string()))?;
+    let request: BatchAckRequest = body::parse_request(req.cmd.body).map_err(|e| BrokerError::Body(e.to_string()))?;
     if request.acks.is_empty() {
         return Err(nothing());
     }

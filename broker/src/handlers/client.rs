@@ -20,7 +20,8 @@ use uringmq_proto::names;
 
 /// The request's body, which must be a JSON object (known fault P06).
 pub fn body<T: DeserializeOwned>(req: &Request<'_>) -> Result<T, BrokerError> {
-    uringmq_proto::body::parse(req.cmd.body).map_err(|e| BrokerError::refused(code::SYSTEM_ERROR, e.to_string()))
+    uringmq_proto::body::parse_request(req.cmd.body)
+        .map_err(|e| BrokerError::refused(code::SYSTEM_ERROR, e.to_string()))
 }
 
 /// Refuses a blank member of a body.

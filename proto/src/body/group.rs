@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 text_enum! {
     pub enum RetryPolicyType {
-        Customized = "CUSTOMIZED",
-        Exponential = "EXPONENTIAL",
+        Customized = "CUSTOMIZED" at 1,
+        Exponential = "EXPONENTIAL" at 0,
     }
 }
 

@@ -6,21 +6,21 @@ use serde_json::Value;
 text_enum! {
     /// How a consumer gets its messages.
     pub enum ConsumeType {
-        Passively = "CONSUME_PASSIVELY",
-        Actively = "CONSUME_ACTIVELY",
-        Pop = "CONSUME_POP",
+        Passively = "CONSUME_PASSIVELY" at 1,
+        Actively = "CONSUME_ACTIVELY" at 0,
+        Pop = "CONSUME_POP" at 2,
     }
     pub enum MessageModel {
-        Clustering = "CLUSTERING",
-        Broadcasting = "BROADCASTING",
+        Clustering = "CLUSTERING" at 1,
+        Broadcasting = "BROADCASTING" at 0,
     }
     pub enum ConsumeFromWhere {
-        LastOffset = "CONSUME_FROM_LAST_OFFSET",
-        FirstOffset = "CONSUME_FROM_FIRST_OFFSET",
-        Timestamp = "CONSUME_FROM_TIMESTAMP",
-        LastOffsetAndFromMinWhenBootFirst = "CONSUME_FROM_LAST_OFFSET_AND_FROM_MIN_WHEN_BOOT_FIRST",
-        MinOffset = "CONSUME_FROM_MIN_OFFSET",
-        MaxOffset = "CONSUME_FROM_MAX_OFFSET",
+        LastOffset = "CONSUME_FROM_LAST_OFFSET" at 0,
+        FirstOffset = "CONSUME_FROM_FIRST_OFFSET" at 4,
+        Timestamp = "CONSUME_FROM_TIMESTAMP" at 5,
+        LastOffsetAndFromMinWhenBootFirst = "CONSUME_FROM_LAST_OFFSET_AND_FROM_MIN_WHEN_BOOT_FIRST" at 1,
+        MinOffset = "CONSUME_FROM_MIN_OFFSET" at 2,
+        MaxOffset = "CONSUME_FROM_MAX_OFFSET" at 3,
     }
 }
 

@@ -4,6 +4,7 @@
 //! Members stand in alphabetical order, as Java writes them. Reading is tolerant: unknown members are ignored, absent and null ones
 //! take their default. What cannot be left out is an error that names it.
 use crate::fastjson::{self, bare_key};
+use crate::lenient::Lenient;
 use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,13 @@ pub enum BodyError {
     Json(#[from] serde_json::Error),
 }
 
-/// Parses a request's body, which must be a JSON object in fastjson's dialect.
+/// Parses a request's body, which must be a JSON object in fastjson's dialect. Values are converted as fastjson converts them (numbers
+/// in quotes, for example), and bytes that are not UTF-8 become U+FFFD, as in Java.
+pub fn parse_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
+    Ok(T::deserialize(Lenient(parse(String::from_utf8_lossy(body).as_bytes())?))?)
+}
+
+/// Parses a JSON object in fastjson's dialect whose values have exactly their types, as in the tables that a broker stores.
 pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     match body.trim_ascii_start().first() {
         None => Err(BodyError::Missing),
@@ -147,10 +154,14 @@ impl<'de, K: BareKey, V: Deserialize<'de>> Deserialize<'de> for BareMap<K, V> {
     }
 }
 
-/// Declares an enum that travels by its constant's name. A stranger, null or an unknown number reads as the first one: peers of
-/// another version must not fail on it.
+/// Declares an enum that travels by its constant's name. The name in any case is read too, and so is the number behind `at`, its
+/// ordinal in Java, which the C++ client sends. A stranger, null or an unknown number reads as the first one: peers of another version
+/// must not fail on it.
 macro_rules! text_enum {
-    ($($(#[$meta:meta])* pub enum $name:ident { $first:ident = $first_text:literal, $($variant:ident = $text:literal,)* })*) => {$(
+    ($($(#[$meta:meta])* pub enum $name:ident {
+        $first:ident = $first_text:literal at $first_ordinal:literal,
+        $($variant:ident = $text:literal at $ordinal:literal,)*
+    })*) => {$(
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
         pub enum $name {
@@ -160,7 +171,8 @@ macro_rules! text_enum {
         }
 
         impl $name {
-            const ALL: &[(&str, $name)] = &[($first_text, $name::$first), $(($text, $name::$variant),)*];
+            const ALL: &[(&str, u64, $name)] =
+                &[($first_text, $first_ordinal, $name::$first), $(($text, $ordinal, $name::$variant),)*];
 
             pub fn as_str(self) -> &'static str {
                 match self {
@@ -171,7 +183,7 @@ macro_rules! text_enum {
 
             /// The constant of that name, upper-case.
             pub fn from_name(name: &str) -> Option<Self> {
-                Self::ALL.iter().find(|(text, _)| *text == name).map(|(_, value)| *value)
+                Self::ALL.iter().find(|(text, ..)| *text == name).map(|(.., value)| *value)
             }
         }
 
@@ -184,9 +196,11 @@ macro_rules! text_enum {
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
                 let value = serde_json::Value::deserialize(d)?;
-                let named = value.as_str().and_then(Self::from_name);
-                let ordinal = || Some(Self::ALL.get(usize::try_from(value.as_u64()?).ok()?)?.1);
-                Ok(named.or_else(ordinal).unwrap_or_default())
+                let name = value.as_str().unwrap_or_default();
+                let number = value.as_u64().or_else(|| name.parse().ok());
+                let mut all = Self::ALL.iter();
+                let found = all.find(|(text, ordinal, _)| text.eq_ignore_ascii_case(name) || Some(*ordinal) == number);
+                Ok(found.map(|(.., value)| *value).unwrap_or_default())
             }
         }
     )*};

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 text_enum! {
     pub enum MessageRequestMode {
-        Pull = "PULL",
-        Pop = "POP",
+        Pull = "PULL" at 0,
+        Pop = "POP" at 1,
     }
 }
 

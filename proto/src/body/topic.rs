@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 text_enum! {
     pub enum TopicFilterType {
-        SingleTag = "SINGLE_TAG",
-        MultiTag = "MULTI_TAG",
+        SingleTag = "SINGLE_TAG" at 0,
+        MultiTag = "MULTI_TAG" at 1,
     }
 }
 

@@ -2,7 +2,7 @@
 //! names it (known fault P08). Source: wire-protocol sheet 5 to 9.
 //!
 //! `Option` fields may be absent; `or` gives an absent field's value. A blank optional text counts as absent (sheet 18, 44); a
-//! blank number or boolean is an error. Response headers need no types: a handler writes them by `Response::with`.
+//! blank number is an error. Response headers need no types: a handler writes them by `Response::with`.
 use crate::command::{Command, Value};
 use thiserror::Error;
 
@@ -97,15 +97,13 @@ macro_rules! scalar_fields {
 scalar_fields! {
     i32, "a 32-bit number", |text| text.parse().ok();
     i64, "a 64-bit number", |text| text.parse().ok();
-    bool, "true or false", parse_bool;
+    bool, "true or false", |text| Some(parse_bool(text));
 }
 
-fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        _ if text.eq_ignore_ascii_case("true") => Some(true),
-        _ if text.eq_ignore_ascii_case("false") => Some(false),
-        _ => None,
-    }
+/// As Java's `Boolean.parseBoolean`, for which any other text is false, except for "1". The C++ client writes true as "1", and Apache's
+/// broker therefore stores that client's batch as one unreadable message.
+fn parse_bool(text: &str) -> bool {
+    text == "1" || text.eq_ignore_ascii_case("true")
 }
 
 /// Declares headers: `field: type = "key"`, and `= "key" or value` for a default. Makes the struct, its [`Header`], and `ext`,

@@ -168,7 +168,7 @@ fn unreadable_fields_are_named() {
         for (key, value) in &fields {
             let wrongs: &[&str] = match value {
                 Value::Str(_) => continue,
-                Value::Bool(_) => &["", "maybe", "1", " true"],
+                Value::Bool(_) => &[],
                 _ => &["", "abc", "1e3", "9223372036854775808", " 1", "1.0", "１"],
             };
             for wrong in wrongs {
@@ -180,7 +180,12 @@ fn unreadable_fields_are_named() {
                 }
             }
             if matches!(value, Value::Bool(_)) {
-                assert!(with(key, "TRUE").is_ok() && with(key, "False").is_ok());
+                let (yes, no) = (with(key, "true").unwrap(), with(key, "false").unwrap());
+                assert_ne!(yes, no, "{code}: {key}");
+                for (text, want) in [("TRUE", &yes), ("1", &yes), ("False", &no), ("0", &no), ("", &no), ("maybe", &no)]
+                {
+                    assert_eq!(&with(key, text).unwrap(), want, "{code}: {key} = {text:?}");
+                }
             }
         }
         // Each field left out in turn: an error names it, or it has a default.

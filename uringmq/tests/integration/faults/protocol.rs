@@ -273,10 +273,9 @@ fn try_fields(client: &mut Client, request: &Request, binary: bool) {
             must_name(&with(name, None), "absent");
         }
         let unreadable: &[&str] = match field.kind {
-            Kind::Text => &[],
+            Kind::Text | Kind::Bool => &[],
             Kind::Int => &["abc", "9223372036854775807", "9223372036854775808", "1.5", " "],
             Kind::Long => &["abc", "9223372036854775808", "0x10", " "],
-            Kind::Bool => &["maybe", "abc", "-1", " "],
         };
         unreadable.iter().for_each(|value| must_name(&with(name, Some(value)), value));
         // The binary header cannot say "there, but empty": that is absent.
@@ -284,13 +283,14 @@ fn try_fields(client: &mut Client, request: &Request, binary: bool) {
         match (field.kind, binary) {
             (Kind::Text, _) => {}
             (_, true) if !field.required => assert_eq!(empty.code, with(name, None).code, "{code} {name}: {empty:?}"),
+            (Kind::Bool, false) => assert_eq!(empty.code, with(name, Some("false")).code, "{code} {name}: {empty:?}"),
             _ => must_name(&empty, ""),
         }
         let extreme: &[&str] = match field.kind {
             Kind::Text => &["-1", "9223372036854775807", "\u{0}", "\u{1F600}", " "],
             Kind::Int => &["-1", "2147483647", "-2147483648"],
             Kind::Long => &["-1", "9223372036854775807", "-9223372036854775808"],
-            Kind::Bool => &["TRUE", "false"],
+            Kind::Bool => &["TRUE", "false", "1", "0", "maybe", " "],
         };
         for value in extreme.iter().filter(|value| !request.spared.contains(&(name, *value))) {
             let answer = with(name, Some(value));
@@ -301,4 +301,21 @@ fn try_fields(client: &mut Client, request: &Request, binary: bool) {
     }
     let good = with("whoKnows", None);
     assert_eq!(with("whoKnows", Some("what")).code, good.code, "{code}: a field that nobody knows is ignored");
+}
+
+#[test]
+fn a_send_whose_keys_are_not_utf8_is_stored_with_replacement_characters() {
+    let server = Server::start("faults-protocol-gbk", "");
+    let mut client = server.client();
+    client.create_topic("Gbk", 1);
+    let properties = crate::common::props(&[("KEYS", "key-@@")]);
+    let ext = crate::common::send_ext("Gbk", "0", &properties, "0");
+    for (offset, frame_of) in [crate::common::json_frame, crate::common::binary_frame].into_iter().enumerate() {
+        let mut frame = frame_of(310, 1000, 0, &ext, b"body");
+        let at = frame.windows(6).position(|bytes| bytes == b"key-@@").expect("the key");
+        frame[at + 4..at + 6].copy_from_slice(b"\xD6\xD0"); // one character of GBK
+        client.raw(&frame);
+        assert_eq!(client.answer_to(1000).code, 0);
+        assert_eq!(client.pull_all("Gbk", 0, offset as i64, 1)[0].prop("KEYS"), Some("key-\u{fffd}\u{fffd}"));
+    }
 }
