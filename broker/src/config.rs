@@ -21,11 +21,12 @@ pub use values::{BrokerRole, CpuSet, DelayLevels, FlushDiskType, HostPort, Hours
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use uringmq_proto::frame::FRAME_BYTES_MAX;
 use uringmq_proto::properties;
-use uringmq_proto::settings::readable;
+use uringmq_proto::settings::{readable, security};
 use uringmq_store::Extensions;
 
-/// Room above `maxMessageSize` for a record's head, topic and properties.
+/// Room above the body for a record's head, topic and properties.
 const RECORD_OVERHEAD_BYTES: usize = 64 << 10;
 /// No update at run time may name these, whatever `configBlackList` says.
 const NEVER_UPDATED: [&str; 3] = ["configBlackList", "brokerConfigPath", "rocketmqHome"];
@@ -68,9 +69,13 @@ impl BrokerConfig {
         let Some(path) = file else {
             return Self::from_text(None, "", namesrv_flag, machine);
         };
-        let bytes = std::fs::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        // Comments of old files are in any encoding; only a value must be readable, which `Reading::set` checks.
-        Self::from_text(Some(path), &String::from_utf8_lossy(&bytes), namesrv_flag, machine)
+        Self::from_text(Some(path), &read_text(path)?, namesrv_flag, machine)
+    }
+
+    /// As [`BrokerConfig::load`], for tools that work on a store and serve nobody: security settings do not concern them.
+    pub fn load_offline(file: Option<&Path>, machine: &Machine) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+        let text = file.map(read_text).transpose()?.unwrap_or_default();
+        Self::read(file, &text, None, machine, security::is_security_key)
     }
 
     /// [`BrokerConfig::load`] with the file's text given.
@@ -80,11 +85,21 @@ impl BrokerConfig {
         namesrv_flag: Option<&str>,
         machine: &Machine,
     ) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+        Self::read(path, text, namesrv_flag, machine, |_| false)
+    }
+
+    fn read(
+        path: Option<&Path>,
+        text: &str,
+        namesrv_flag: Option<&str>,
+        machine: &Machine,
+        is_skipped: fn(&str) -> bool,
+    ) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
         let mut reading = Reading::new(machine.cpus);
         reading.config.path = path.map(Path::to_owned);
         let file = path.unwrap_or(Path::new("-"));
         let pairs = properties::parse(text).map_err(|source| ConfigError::Syntax { path: file.to_owned(), source })?;
-        for pair in pairs {
+        for pair in pairs.into_iter().filter(|pair| !is_skipped(&pair.key)) {
             reading.set(&pair.key, &pair.value, Place::File { path: file.to_owned(), line: pair.line })?;
         }
         let given = |text: &&str| !text.trim().is_empty();
@@ -269,6 +284,9 @@ impl BrokerConfig {
     pub fn to_store_config(&self) -> uringmq_store::StoreConfig {
         // A record ends at least 8 bytes before its segment does.
         let record_bytes_room = usize::try_from(self.segment_bytes - 8).unwrap_or(usize::MAX);
+        // Handlers admit new messages by `maxMessageSize`, which may change at any time. The store also reads and re-appends old
+        // ones (delayed, timer, half, retried), so its limit covers whatever a frame could ever have brought.
+        let record_bytes_max = self.message_bytes_max.max(FRAME_BYTES_MAX) + RECORD_OVERHEAD_BYTES;
         uringmq_store::StoreConfig {
             root: self.store_root.clone(),
             commit_log_dir: self.commit_log_dir.clone(),
@@ -283,7 +301,7 @@ impl BrokerConfig {
             index_slots: self.index_slots,
             index_items: self.index_items,
             delay_levels_ms: self.delay_levels.ms.clone(),
-            record_bytes_max: (self.message_bytes_max + RECORD_OVERHEAD_BYTES).min(record_bytes_room),
+            record_bytes_max: record_bytes_max.min(record_bytes_room),
             batch_bytes_max: self.batch_bytes_max,
             warm_ahead_bytes: self.warm_ahead_bytes,
             read_cache_bytes: self.read_cache_bytes,
@@ -306,6 +324,12 @@ impl BrokerConfig {
             files_max: self.delete_files_max,
         }
     }
+}
+
+/// Comments of old files are in any encoding; only a value must be readable, which `Reading::set` checks.
+fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let bytes = std::fs::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn bracketed(host: &str, port: u16) -> String {

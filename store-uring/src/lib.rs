@@ -145,7 +145,7 @@ pub struct StoreConfig {
     pub index_items: u32,
     /// `messageDelayLevel` in ms, level 1 first.
     pub delay_levels_ms: Vec<u64>,
-    /// `maxMessageSize` + 64 KiB: the largest record.
+    /// The largest record that is appended or read. A stored record above it counts as damaged, so it must not shrink between starts.
     pub record_bytes_max: usize,
     /// Most bytes of one write of the log.
     pub batch_bytes_max: usize,

@@ -78,7 +78,7 @@ fn end(server: &str, ended: Ended) -> i32 {
 
 /// What a broker's properties file says of its store; without one, Apache's defaults.
 pub fn store_config(file: Option<&Path>) -> Result<uringmq_store::StoreConfig, String> {
-    let (config, warnings) = BrokerConfig::load(file, None, &Machine::this()).map_err(|error| error.to_string())?;
+    let (config, warnings) = BrokerConfig::load_offline(file, &Machine::this()).map_err(|error| error.to_string())?;
     warn_of(&warnings);
     Ok(config.to_store_config())
 }

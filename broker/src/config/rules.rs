@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use uringmq_filter::bloom::Bloom;
 use uringmq_proto::ha;
+use uringmq_proto::settings::security;
 use uringmq_store::consume_queue::extension;
 
 /// A key and what is wrong with its value.
@@ -266,6 +267,7 @@ impl BrokerConfig {
 
     /// Settings whose silence would break a promise (copies, checks of identity) are refused, not ignored.
     fn check_unsupported(&self) -> Result<(), Fault> {
+        security::check(&self.others)?;
         let on = |key: &str| self.others.get(key).is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let switches = [
             (
@@ -274,8 +276,6 @@ impl BrokerConfig {
                  `uringmq store export` reads its messages",
             ),
             ("fetchControllerAddrByDnsLookup", "name the controllers in controllerAddr"),
-            ("authenticationEnabled", "this broker cannot check who calls, and would let everybody in"),
-            ("authorizationEnabled", "this broker cannot check who may do what, and would allow everything"),
         ];
         if let Some((key, why)) = switches.into_iter().find(|(key, _)| on(key)) {
             return Err((key, format!("is not supported: {why}")));

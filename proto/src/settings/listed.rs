@@ -1,6 +1,6 @@
 //! A configuration that is a list of keys, as the name server's and the controller's are: reading it from a file, changing it at run time,
 //! printing it. The broker's has more to its keys (when a change takes effect, what the machine says) and reads itself.
-use super::{ConfigError, Place, readable};
+use super::{ConfigError, Place, readable, security};
 use crate::properties;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -68,7 +68,7 @@ pub trait Settings: Listed {
             put.map_err(|why| ConfigError::Value { place, key: pair.key, value: pair.value, why })?;
         }
         config.read_from(path, |key| lines.contains_key(key));
-        config.check().map_err(|(key, why)| ConfigError::Value {
+        check_all(&config).map_err(|(key, why)| ConfigError::Value {
             place: match lines.get(key) {
                 Some(line) => Place::File { path: path.to_owned(), line: *line },
                 None => Place::Default,
@@ -101,7 +101,7 @@ pub trait Settings: Listed {
         }
         let mut config = self.clone();
         for pair in pairs.into_iter().filter(|pair| self.get(&pair.key).is_some()) {
-            let set = config.put(&pair.key, &pair.value).and_then(|()| config.check().map_err(|(_, why)| why));
+            let set = config.put(&pair.key, &pair.value).and_then(|()| check_all(&config).map_err(|(_, why)| why));
             set.map_err(|why| UpdateError::Value { key: pair.key, value: pair.value, why })?;
         }
         Ok(config)
@@ -125,6 +125,10 @@ pub trait Settings: Listed {
     fn to_text(&self) -> String {
         properties::write(&mut self.effective())
     }
+}
+
+fn check_all(config: &impl Settings) -> Result<(), (&'static str, String)> {
+    security::check(config.others()).and_then(|()| config.check())
 }
 
 /// The user's home directory, below which Apache's default paths lie.

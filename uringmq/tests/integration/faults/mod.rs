@@ -21,6 +21,7 @@ mod protocol;
 mod query;
 pub mod restart;
 mod retry;
+mod settings;
 mod state;
 mod static_topic;
 mod store;

@@ -1,0 +1,89 @@
+//! A setting is honoured or refused, and a change of one never hides what is stored.
+use super::clock;
+use crate::common::halves::{self, COMMIT, Half};
+use crate::common::{BINARY, Pop, Process, Server, free_port, props, test_dir};
+use std::process::Command;
+
+const SECURITY: [&str; 8] = [
+    "aclEnable=true",
+    "authenticationEnabled=true",
+    "authorizationEnabled=TRUE",
+    "useTLS=true",
+    "tls.enable=true",
+    "tls.server.mode=enforcing",
+    "tls.server.authClient=true",
+    "tls.server.need.client.auth=require",
+];
+
+#[test]
+fn no_server_starts_open_when_its_configuration_promises_security() {
+    for server in ["standalone", "broker", "namesrv", "controller"] {
+        for line in SECURITY {
+            let mut process = Process::new(server, test_dir("settings-security"));
+            let (port, namesrv) = (free_port(), free_port());
+            let conf = format!(
+                "{line}\nlistenPort={port}\nbindAddress=127.0.0.1\nnamesrvAddr=127.0.0.1:{namesrv}\nstorePathRootDir=store\n\
+                 controllerStorePath=store\n"
+            );
+            let refusal = process.start(&conf).expect_err(line);
+            let (key, value) = line.split_once('=').unwrap();
+            assert!(refusal.contains(&format!("line 1: {key} = '{value}' is not supported")), "{server}: {refusal}");
+        }
+    }
+}
+
+#[test]
+fn security_cannot_be_promised_at_run_time_and_does_not_concern_the_store_tools() {
+    let mut server = Server::start("settings-security-update", "aclEnable=false");
+    let refused = server.client().call(25, &[], b"aclEnable=true");
+    assert!(refused.code != 0 && refused.remark.as_ref().is_some_and(|why| why.contains("aclEnable")), "{refused:?}");
+    server.check_healthy("a refused update");
+    assert!(server.stop().success());
+    let conf = server.dir.join("broker.conf");
+    std::fs::write(&conf, std::fs::read_to_string(&conf).unwrap() + &SECURITY.join("\n")).unwrap();
+    let checked =
+        Command::new(BINARY).args(["store", "check"]).arg(server.store()).arg("-c").arg(conf).output().unwrap();
+    assert!(checked.status.success(), "{checked:?}");
+}
+
+#[test]
+fn lowering_max_message_size_loses_no_stored_message() {
+    let (mut server, clock) = clock::start("settings-smaller", "shards=2\nmessageDelayLevel=1h");
+    let body = vec![7; 200_000];
+    let mut client = server.client();
+    let waiting = [("Plain", "TAGS", "TagA"), ("Delayed", "DELAY", "1"), ("Timed", "TIMER_DELAY_SEC", "3600")];
+    for (topic, property, value) in waiting {
+        client.create_topic(topic, 1);
+        client.sent(topic, 0, &props(&[("KEYS", "large"), (property, value)]), &body);
+    }
+    client.create_topic("Half", 1);
+    let sent =
+        client.sent("Half", 0, &props(&[("UNIQ_KEY", "k"), ("TRAN_MSG", "true"), ("PGROUP", "producers")]), &body);
+    let half =
+        Half { offset: sent.queue_offset, phy: i64::from_str_radix(&sent.msg_id[16..], 16).unwrap(), key: "k".into() };
+    client.pop_all(&Pop { invisible_ms: 3_600_000, ..Pop::of("Plain", "g") }, 1);
+    assert!(server.stop().success());
+
+    server.settings += "\nmaxMessageSize=65536";
+    server.start_again();
+    let mut client = server.client();
+    assert_eq!(client.send("Plain", 0, "", &body).code, 13, "the limit holds for new messages");
+    halves::end(&mut client, "producers", &half, COMMIT);
+    clock.set(3610).expect("set");
+    for topic in ["Plain", "Delayed", "Timed", "Half", "%RETRY%g_Plain"] {
+        super::restart::wait_for_end(&mut client, topic, 0, 1);
+        assert!(client.pull_all(topic, 0, 0, 1)[0].body == body, "{topic}");
+    }
+    assert!(client.query("Plain", "large", &[]).1[0].body == body);
+}
+
+#[test]
+fn raising_max_message_size_takes_effect_at_once() {
+    let server = Server::start("settings-larger", "maxMessageSize=65536");
+    let (mut client, body) = (server.client(), vec![7; 200_000]);
+    client.create_topic("Large", 1);
+    assert_eq!(client.send("Large", 0, "", &body).code, 13);
+    client.ok(25, &[], b"maxMessageSize=1048576");
+    client.sent("Large", 0, "", &body);
+    assert!(client.pull_all("Large", 0, 0, 1)[0].body == body);
+}
