@@ -372,7 +372,7 @@ mod tests {
         }
         let frame =
             Frame { serialize: Serialize::Json, header: b"{\"code\":1,\"opaque\":1,\"remark\":\"\xff\"}", body: b"" };
-        assert!(Command::decode(frame).is_err());
+        assert_eq!(Command::decode(frame).unwrap().remark.as_deref(), Some("\u{fffd}"), "as in Java");
     }
 
     fn binary(ext: &[u8]) -> Vec<u8> {
