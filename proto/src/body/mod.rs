@@ -136,7 +136,10 @@ impl<K: Ord, V> DerefMut for BareMap<K, V> {
 
 impl<K: Ord, V> FromIterator<(K, V)> for BareMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
-        BareMap(pairs.into_iter().collect())
+        // Collecting a `BTreeMap` would compile a sort for each caller's iterator type.
+        let mut map = BTreeMap::new();
+        map.extend(pairs);
+        BareMap(map)
     }
 }
 
@@ -150,7 +153,7 @@ impl<'de, K: BareKey, V: Deserialize<'de>> Deserialize<'de> for BareMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let pairs = BTreeMap::<String, V>::deserialize(d)?.into_iter();
         let key = |text: &str| K::from_text(text).ok_or_else(|| D::Error::custom(format!("unreadable key {text:.40}")));
-        pairs.map(|(text, value)| Ok((key(&text)?, value))).collect::<Result<_, _>>().map(BareMap)
+        pairs.map(|(text, value)| Ok((key(&text)?, value))).collect()
     }
 }
 
