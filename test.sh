@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# All tests of the repository. `./test.sh` is what CI runs; `./test.sh long` adds the campaigns that take minutes each.
-# `./test.sh STAGE...` runs only the stages named (see the list at the end). Installs what is missing with the system's package manager.
-# Ends with "N passed, M failed"; the first stage that fails ends the run.
+# All tests of the repository. `./test.sh` is what CI runs: nearly all Rust tests, and a short run of each other kind. `./test.sh long` adds the rest.
+# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/development.md). Installs what is missing
+# with the system's package manager. Ends with "N passed, M failed"; no stage starts after one has failed.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 
@@ -21,14 +21,39 @@ stage() {
   wait "$!" # the log is complete only when tee has ended
   count "$LOGS/$name.log"
   if [ "$code" -ne 0 ]; then
-    if [ "$FAILED" -eq 0 ]; then FAILED=1; fi
     echo "=== what failed, once more" # who is shown only the end of a long output finds it here
-    grep -E -A4 '\bFAIL(ED|URE)?\b|panicked at|^error' "$LOGS/$name.log" | cut -c1-400 | head -n 40
+    failures "$LOGS/$name.log"
     echo "=== $name FAILED after $((SECONDS - begun)) s (exit code $code)"
-    echo "$PASSED passed, $FAILED failed"
-    exit 1
+    fail
   fi
   echo "=== $name done in $((SECONDS - begun)) s"
+}
+
+failures() { grep -E -A4 '\bFAIL(ED|URE)?\b|panicked at|^error' "$1" | cut -c1-400 | head -n 40; }
+
+fail() {
+  echo "$PASSED passed, $((FAILED > 0 ? FAILED : 1)) failed"
+  exit 1
+}
+
+# side_by_side N STAGE...: N stages at a time, in this order, each in a process of its own. A stage's output is printed whole when it ends.
+side_by_side() {
+  local most=$1 name code=0
+  shift
+  echo "=== side by side, $most at a time: $*"
+  printf '%s\n' "$@" | xargs -P "$most" -n 1 bash test.sh --captured "$LOGS" || code=$?
+  for name in "$@"; do
+    if [ -f "$LOGS/$name.log" ]; then count <(tail -n 1 "$LOGS/$name.log"); fi
+    if [ -f "$LOGS/$name.failed" ]; then sed -n '/^=== what failed, once more/,$p' "$LOGS/$name.log"; fi
+  done
+  if [ "$code" -ne 0 ]; then fail; fi
+}
+
+# captured DIR STAGE: one stage of side_by_side. Status 255 tells xargs to start no further one.
+captured() {
+  (run_stage "$2" && echo "$PASSED passed, $FAILED failed") >"$1/$2.log" 2>&1 </dev/null || touch "$1/$2.failed"
+  flock "$1" cat "$1/$2.log"
+  if [ -f "$1/$2.failed" ]; then exit 255; fi
 }
 
 # Adds the closing lines of cargo's test binaries and of the interop runner to the total.
@@ -50,11 +75,12 @@ tools() {
     return 1
   fi
   command -v cc >/dev/null && command -v make >/dev/null || missing+=(build-essential)
-  command -v python3 >/dev/null || missing+=(python3-minimal)
+  python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
   javac --release 17 -version >/dev/null 2>&1 || missing+=(openjdk-17-jdk-headless)
   command -v mvn >/dev/null || missing+=(maven)
   command -v go >/dev/null || missing+=(golang-go)
   command -v ip >/dev/null && command -v tc >/dev/null || missing+=(iproute2)
+  command -v shellcheck >/dev/null || missing+=(shellcheck)
   if [ ${#missing[@]} -gt 0 ]; then
     echo "installing ${missing[*]}"
     as_root env DEBIAN_FRONTEND=noninteractive apt-get update -q || return 1
@@ -78,19 +104,26 @@ def read(path):
         return f.read()
 
 sources = [f for f in files if f.endswith(".rs") and f.count("/") >= 2 and f.split("/")[1] == "src"]
-for path in sources:
-    crate, _, inner = path.partition("/src/")
+tests = [f for f in files if f.endswith(".rs") and "/tests/integration/" in f]
+for path in sources + tests:
+    top = "/tests/integration/" if path in tests else "/src/"
+    crate, _, inner = path.partition(top)
     if inner in ("lib.rs", "main.rs") or inner.startswith("bin/"):
         continue
     parts = inner[:-3].split("/")
     if parts[-1] == "mod":
         parts.pop()
     name, parent = parts[-1], parts[:-1]
-    base = crate + "/src/" + "".join(p + "/" for p in parent)
+    base = crate + top + "".join(p + "/" for p in parent)
     places = [base + "mod.rs", base.rstrip("/") + ".rs"] if parent else [base + "lib.rs", base + "main.rs"]
     named = re.compile(r"\bmod\s+" + name + r"\s*;|#\[path\s*=\s*\"[^\"]*" + name + r"\.rs\"\]")
-    if not any(p in sources and named.search(read(p)) for p in places):
+    if not any(p in sources + tests and named.search(read(p)) for p in places):
         faults.append(f"{path}: no mod line in {' or '.join(places)}")
+
+binaries = [f for f in files if re.fullmatch(r"[^/]+/tests/[^/]+(/main)?\.rs", f)]
+for path in binaries:
+    if sum(other.split("/")[0] == path.split("/")[0] for other in binaries) > 1:
+        faults.append(f"{path}: a crate has one integration-test binary; make the others its modules")
 
 leftovers = {
     r"\b(todo|unimplemented|dbg)!\s*[(\[{]": "a leftover macro",
@@ -114,17 +147,41 @@ sys.exit(bool(faults))
 PY
 }
 
-# The store on the simulated disk, crashed at each of its I/O operations; SEEDS=n or MINUTES=n for another length than CI's.
-campaign() { cargo test --test integration --quiet -- --nocapture "campaign::${1:-}"; }
+# One build for the Rust tests and for the servers that other stages start. `cargo build` would compile the store again, without its test features.
+build() { cargo test --no-run --quiet; }
+
+# with_interop COMMAND...: runs a function of target.sh.
+with_interop() (
+  HERE=$PWD/bench-harness/interop CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
+  . "$HERE/target.sh"
+  "$@"
+)
+
+# Fetches Apache's jars and the Python client once, before stages that run side by side need them.
+clients() { with_interop apache_lib && with_interop python_env; }
+
+# Shell and Python outside these directories are older than the checks.
+lint() {
+  local ruff
+  ruff=$(with_interop python_env)/bin/ruff || return
+  shellcheck scripts/* && "$ruff" check --no-cache bench-harness/interop/python
+}
+
+# Most of these tests wait for their servers, so more of them run at once than there are cores.
+unit() { RUST_TEST_THREADS=${RUST_TEST_THREADS:-6} cargo test --quiet -- --skip campaign::; }
+
+# The store on the simulated disk, crashed at each of its I/O operations; SEEDS=n or MINUTES=n for another length.
+# It only computes, so it gives way to stages that have deadlines.
+campaign() { nice -n 5 cargo test --test integration --quiet -- --nocapture "campaign::${1:-}"; }
 
 interop() { bench-harness/interop/run --target ours "$@"; }
 
-stores() { bench-harness/interop/run-stores; }
+stores() { bench-harness/interop/run-stores "$@"; }
 
-# Kills the broker and its clients at random; all that was acknowledged is consumed. storm is CI's short one.
+# Kills the broker and its clients at random; all that was acknowledged is consumed.
 storm() { bench-harness/interop/run-storm --seconds "${1:-45}"; }
 
-pairs() { bench-harness/interop/run-pairs; }
+pairs() { bench-harness/interop/run-pairs "$@"; }
 
 migration() { bench-harness/interop/run-migration; }
 
@@ -188,20 +245,29 @@ cluster() (
 # Two runs: the choice of Java classes would be taken for one of Go tests.
 interop_3() { interop --shards 3 --sync --only java5 --tests "$SHORT" && interop --shards 3 --sync --only go; }
 
-# The classes that touch sends, pulls, groups, locks and retries: for other numbers of shards than the full run's.
+interop_short() { interop --only java5 --tests "$SHORT" && interop --only go --only python; }
+
+# The classes that touch sends, pulls, groups, locks and retries: for the short run, and for other numbers of shards.
 SHORT='SendTest,PushTest,OrderlyTest,RetryTest,PullTest'
 
 run_stage() {
   case $1 in
     tools) stage tools tools ;;
     format) stage format cargo fmt --all --check ;;
-    clippy) stage clippy cargo clippy --workspace --all-targets --features uringmq-store/seeded-bugs --quiet -- -D warnings ;;
+    clippy) stage clippy cargo clippy --all-targets --quiet -- -D warnings ;;
+    lint) stage lint lint ;;
     tree) stage tree tree ;;
-    unit) stage unit cargo test --workspace --quiet -- --skip campaign:: ;;
+    unit) stage unit unit ;;
+    campaign-short) SEEDS=${SEEDS:-2} stage campaign-short campaign no_crash ;;
     campaign) stage campaign campaign ;;
     campaign-30) MINUTES=30 stage campaign-30 campaign no_crash ;;
-    build) stage build cargo build --workspace --bins ;;
+    build) stage build build ;;
+    release) stage release cargo build --release --quiet ;;
+    clients) stage clients clients ;;
+    install) stage install scripts/check-install ;;
+    stores-short) stage stores-short stores --only apache-kill ;;
     stores) stage stores stores ;;
+    pairs-short) stage pairs-short pairs --only ours-leads ;;
     pairs) stage pairs pairs ;;
     migration) stage migration migration ;;
     dledger) stage dledger dledger ;;
@@ -209,6 +275,7 @@ run_stage() {
     controller) stage controller controller ;;
     storm) stage storm storm ;;
     storm-10) stage storm-10 storm 600 ;;
+    interop-short) stage interop-short interop_short ;;
     interop) stage interop interop --shards 2 ;;
     interop-1) stage interop-1 interop --shards 1 --split --only java5 --tests "$SHORT" ;;
     interop-3) stage interop-3 interop_3 ;;
@@ -223,21 +290,35 @@ run_stage() {
     differential) stage differential bench-harness/interop/run-differential ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: ${CI_STAGES[*]} ${LONG_STAGES[*]}"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
   esac
 }
 
-CI_STAGES=(tools format clippy tree unit campaign build kill kill-sync chaos stores interop interop-1 interop-3 pairs migration two-masters dledger controller cluster storm)
-LONG_STAGES=(campaign-30 kill-20 kill-sync-20 chaos-200 storm-10 cluster-30 differential big)
+# One by one: the compiler takes every core.
+FIRST=(tools format tree clients lint build clippy)
+# Each list has its longest stages first.
+QUICK=(unit interop-short pairs-short stores-short campaign-short)
+# In place of QUICK, with the whole of each short stage.
+FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm two-masters dledger chaos kill kill-sync)
+# After FULL: `differential` rewrites files that `unit` reads, and the two cluster stages use the same network namespaces.
+SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 install differential big kill-20 kill-sync-20)
 
 case ${1:-} in
-  '') STAGES=("${CI_STAGES[@]}") ;;
-  long) STAGES=("${CI_STAGES[@]}" "${LONG_STAGES[@]}") ;;
-  *) STAGES=("$@") ;;
+  --captured) captured "$2" "$3"; exit ;;
+  '')
+    for name in "${FIRST[@]}"; do run_stage "$name"; done
+    side_by_side 3 "${QUICK[@]}"
+    ;;
+  long)
+    for name in "${FIRST[@]}" release; do run_stage "$name"; done
+    side_by_side 3 "${FULL[@]}"
+    # A debug build would take a fraction of the load.
+    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 4 "${SOAKS[@]}"
+    ;;
+  *) for name in "$@"; do run_stage "$name"; done ;;
 esac
-for name in "${STAGES[@]}"; do run_stage "$name"; done
 echo "all stages done in $SECONDS s"
 echo "$PASSED passed, $FAILED failed"

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Seeds of every CI run. One that once failed stays in [`ONCE_FAILED`].
+/// Seeds of a run without `SEEDS`. One that once failed stays in [`ONCE_FAILED`], which every run has.
 const FIXED: u64 = 16;
 const ONCE_FAILED: [u64; 7] = [1021, 1023, 1046, 1055, 1220, 1288, 3064];
 /// Between two lines of a long run.
