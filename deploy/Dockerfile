@@ -1,15 +1,17 @@
-# The one binary in a small image. From the repository's root:  docker build -f deploy/Dockerfile -t uringmq .
+# The one binary in a small image. From the repository's root:  docker build --build-arg URINGMQ_COMMIT=$(git rev-parse HEAD) -f deploy/Dockerfile -t uringmq .
 # It runs only with a seccomp profile that allows io_uring: see deploy/README.md.
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p uringmq
+# For `uringmq --version`: the git history is not sent to the build.
+ARG URINGMQ_COMMIT
+RUN cargo build --profile dist --locked -p uringmq
 
 FROM debian:bookworm-slim
 RUN groupadd --system --gid 10911 uringmq \
     && useradd --system --uid 10911 --gid uringmq --no-create-home --home-dir /var/lib/uringmq uringmq \
     && install -d -o uringmq -g uringmq /var/lib/uringmq
-COPY --from=build /src/target/release/uringmq /usr/local/bin/uringmq
+COPY --from=build /src/target/dist/uringmq /usr/local/bin/uringmq
 COPY deploy/broker.conf /etc/uringmq/broker.conf
 COPY deploy/namesrv.conf /etc/uringmq/namesrv.conf
 USER uringmq
