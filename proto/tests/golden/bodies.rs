@@ -86,7 +86,7 @@ fn heartbeats_of_java_and_go() {
     assert_eq!((sub.code_set.as_slice(), sub.is_tag(), sub.takes_all()), (&[2598919][..], true, false));
     assert_eq!((go.heartbeat_fingerprint, go.without_sub, go.producer_data_set.len()), (0, false, 0));
     let sparse = br#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"T","expressionType":null,
-        "codeSet":null,"tagsSet":null}],"consumeType":null,"messageModel":"SOMETHING_NEW","consumeFromWhere":1}]}"#;
+        "codeSet":null,"tagsSet":null}],"consumeType":null,"messageModel":"SOMETHING_NEW","consumeFromWhere":4}]}"#;
     let sparse: heartbeat::HeartbeatData = body::parse(sparse).unwrap();
     let consumer = &sparse.consumer_data_set[0];
     assert_eq!(consumer.subscription_data_set[0].expression_type, "TAG");
