@@ -255,7 +255,10 @@ fn the_open_loop_sees_all_that_a_stall_delayed_and_the_closed_loop_does_not() {
     // 400 of 1000 messages were due in the stall; a quarter of all waited for 150 ms at least.
     assert!(ms_at(&open, 0.8) >= 150.0, "p80 {} ms", ms_at(&open, 0.8));
     assert!(ms_at(&open, 1.0) >= 390.0, "max {} ms", ms_at(&open, 1.0));
-    let (closed, _) = loaded(serve(Faults { stall, ..Faults::default() }), plan(Pace::Closed(1), 1), 1).unwrap();
+    // How far a closed loop gets depends on the machine, so its stall comes early in a long run.
+    let stall = Some((20, Duration::from_millis(400)));
+    let long = Plan { measured: Duration::from_secs(5), ..plan(Pace::Closed(1), 1) };
+    let (closed, _) = loaded(serve(Faults { stall, ..Faults::default() }), long, 1).unwrap();
     // One request in flight waited, so nearly all latencies of the closed loop know nothing of it.
     assert!(ms_at(&closed, 0.8) < ms_at(&open, 0.8), "p80 {} ms, {} ms", ms_at(&closed, 0.8), ms_at(&open, 0.8));
     assert!(ms_at(&closed, 1.0) >= 390.0, "max {} ms", ms_at(&closed, 1.0));

@@ -14,4 +14,4 @@ pub use messages::{Message, Pull, Sent, batch_of, props, send_ext};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms};
 pub use server::{BINARY, Lease, Process, Server, Shared, free_port, test_dir};
-pub use wait::eventually;
+pub use wait::{eventually, pause};

@@ -26,6 +26,7 @@ fn comes(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
         all.extend(pulled.messages);
         pull.offset = if pulled.code == 0 { pulled.next } else { pull.offset };
         assert!(began.elapsed() < Duration::from_secs(60), "{topic}: {} of {want:?} came", all.len());
+        crate::common::pause();
     }
     let bodies: Vec<&[u8]> = all.iter().map(|message| message.body.as_slice()).collect();
     assert_eq!(bodies, want.iter().map(|body| body.as_bytes()).collect::<Vec<_>>());

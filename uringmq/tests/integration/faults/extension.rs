@@ -40,7 +40,7 @@ fn subscribe(client: &mut Client, group: &str, text: &str) {
             return;
         }
         assert!(begun.elapsed() < PATIENCE, "{data} at {now_ms}");
-        std::thread::yield_now();
+        crate::common::pause();
     }
 }
 

@@ -58,7 +58,7 @@ fn check(client: &mut Client, queue: i32, stored: &Stored) {
     let begun = Instant::now();
     while client.bounds(TOPIC, queue).1 < end {
         assert!(begun.elapsed() < PATIENCE, "queue {queue} ends at {:?}, not at {end}", client.bounds(TOPIC, queue));
-        std::thread::yield_now();
+        crate::common::pause();
     }
     assert_eq!(client.bounds(TOPIC, queue), (0, end));
     let all = read_all(client, TOPIC, queue);

@@ -87,7 +87,7 @@ fn wait_for_count(client: &mut Client, member: &str, count: usize) {
     let begun = Instant::now();
     while broker_info(client)[member] != count {
         assert!(begun.elapsed() < PATIENCE, "{member} is not {count}: {}", broker_info(client));
-        std::thread::yield_now();
+        crate::common::pause();
     }
 }
 

@@ -17,7 +17,7 @@ fn wait_for_end(client: &mut Client, light: &str, end: i64) {
     let begun = Instant::now();
     while client.bounds(light, 0).1 < end {
         assert!(begun.elapsed() < PATIENCE, "{light} ends at {:?}, not at {end}", client.bounds(light, 0));
-        std::thread::yield_now();
+        crate::common::pause();
     }
 }
 
@@ -69,7 +69,7 @@ fn survives(clean: bool, shards: usize) {
                 let saved = |text: String| rows.iter().all(|row| text.contains(row));
                 while !std::fs::read_to_string(&table).is_ok_and(|text| saved(text.split_whitespace().collect())) {
                     assert!(begun.elapsed() < PATIENCE, "{} has not {at}", table.display());
-                    std::thread::yield_now();
+                    crate::common::pause();
                 }
                 server.kill();
             }

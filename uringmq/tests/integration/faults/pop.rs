@@ -480,7 +480,10 @@ fn priorities_come_first(name: &str, settings: &str) {
     client.create_topic_with("ranked", "6", "+message.type=PRIORITY");
     let send = |client: &mut Client, priority: i32| {
         let properties = props(&[("_SYS_MSG_PRIORITY_", &priority.to_string())]);
-        client.sent("ranked", 0, &properties, format!("p{priority}").as_bytes()).queue_id
+        let sent = client.sent("ranked", 0, &properties, format!("p{priority}").as_bytes());
+        // The response to a send may precede the message's entry in its queue.
+        super::restart::wait_for_end(client, "ranked", sent.queue_id, sent.queue_offset + 1);
+        sent.queue_id
     };
     let queues: Vec<i32> = [2, 5, 0, 9, 3, 1, 4].into_iter().map(|priority| send(&mut client, priority)).collect();
     assert_eq!(queues, [2, 5, 0, 5, 3, 1, 4], "above the last queue is the last queue");

@@ -26,7 +26,7 @@ pub fn wait_for_persist(server: &Server, table: &str, text: &str) {
     let path = server.store().join("config").join(table);
     while !std::fs::read_to_string(&path).is_ok_and(|now| now.contains(text)) {
         assert!(began.elapsed() < DELIVERY_MAX, "{text} is not in {}", path.display());
-        std::thread::yield_now();
+        crate::common::pause();
     }
 }
 

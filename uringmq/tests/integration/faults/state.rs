@@ -46,7 +46,7 @@ fn wait_for_persist(server: &Server, name: &str, text: &str) {
     let began = Instant::now();
     while !std::fs::read_to_string(table(server, name)).is_ok_and(|now| now.contains(text)) {
         assert!(began.elapsed() < DELIVERY_MAX, "{text} is not in {name}");
-        std::thread::yield_now();
+        crate::common::pause();
     }
 }
 

@@ -144,7 +144,7 @@ fn an_older_part_is_asked_of_the_broker_that_has_it() {
     let moved: &[&[(&str, i32, i64, i64)]] = &[&[("broker-a", 3, 0, 5), ("broker-b", 1, 100, -1)]];
     assert_eq!((create(&mut a, topic, 2, moved), create(&mut b, topic, 2, moved)), (0, 0));
     while now_ms() <= moved_ms {
-        std::thread::yield_now();
+        crate::common::pause();
     }
     assert_eq!(a.send(topic, 0, "", b"x").code, NOT_LEADER);
     for n in 100..103 {

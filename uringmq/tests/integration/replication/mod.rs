@@ -30,7 +30,7 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         assert!(begun.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-        std::thread::yield_now();
+        crate::common::pause();
     }
 }
 
@@ -503,7 +503,7 @@ fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &Atom
             client = Client::try_connect(addr);
         }
         let Some(open) = &mut client else {
-            std::thread::yield_now();
+            crate::common::pause();
             continue;
         };
         let body = format!("{queue}/{n} {}", "y".repeat(n % 900));

@@ -182,10 +182,13 @@ fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
         }
         // The first runs since before its master came back, and may be past the step already.
         let from = if step == steps[0] { 0 } else { before };
-        until(step, || {
-            let log = pair.slave.log();
-            (log[from..].contains(step) || log[before..].contains("broker serves")).then_some(())
-        });
+        // No pause between these polls: the kill is to follow the step at once.
+        let begun = std::time::Instant::now();
+        let reached = |log: String| log[from..].contains(step) || log[before..].contains("broker serves");
+        while !reached(pair.slave.log()) {
+            assert!(begun.elapsed() < super::PATIENCE, "{step}: not within {:?}", super::PATIENCE);
+            std::thread::yield_now();
+        }
         pair.slave.kill();
     }
     pair.slave.start();
