@@ -168,7 +168,7 @@ lint() {
 }
 
 # Most of these tests wait for their servers, so more of them run at once than there are cores.
-unit() { RUST_TEST_THREADS=${RUST_TEST_THREADS:-6} cargo test --quiet -- --skip campaign::; }
+unit() { RUST_TEST_THREADS=${RUST_TEST_THREADS:-6} cargo test --quiet --no-fail-fast -- --skip campaign::; }
 
 # The store on the simulated disk, crashed at each of its I/O operations; SEEDS=n or MINUTES=n for another length.
 # It only computes, so it gives way to stages that have deadlines.

@@ -92,7 +92,7 @@
           <trimStackTrace>true</trimStackTrace>
           <redirectTestOutputToFile>false</redirectTestOutputToFile>
           <failIfNoSpecifiedTests>true</failIfNoSpecifiedTests>
-          <argLine>-Xmx1g -XX:+UseSerialGC</argLine>
+          <argLine>-Xmx1g -XX:+UseSerialGC -XX:TieredStopAtLevel=1</argLine>
           <environmentVariables>
             <OMS_RMQ_DIRECT_NAME_SRV>true</OMS_RMQ_DIRECT_NAME_SRV> <!-- its access point is the NameServer's address -->
           </environmentVariables>
