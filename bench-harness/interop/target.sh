@@ -32,7 +32,8 @@ for first in range(10000, end - 128, 128):
         claim.close()
         continue
     if os.fork() == 0:
-        os.closerange(0, 3)
+        os.closerange(0, claim.fileno()) # the caller waits for the end of its pipes, so only the claim stays open
+        os.closerange(claim.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
         while os.path.exists(f"/proc/{sys.argv[1]}"):
             time.sleep(1)
     else:
