@@ -290,7 +290,7 @@ run_stage() {
     differential) stage differential bench-harness/interop/run-differential ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -303,8 +303,8 @@ FIRST=(tools format tree clients lint build clippy)
 QUICK=(unit interop-short pairs-short stores-short campaign-short)
 # In place of QUICK, with the whole of each short stage.
 FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm two-masters dledger chaos kill kill-sync)
-# After FULL: `differential` rewrites files that `unit` reads, and the two cluster stages use the same network namespaces.
-SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 install differential big kill-20 kill-sync-20)
+# After FULL: the two cluster stages use the same network namespaces.
+SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 install big kill-20 kill-sync-20)
 
 case ${1:-} in
   --captured) captured "$2" "$3"; exit ;;
@@ -317,6 +317,8 @@ case ${1:-} in
     side_by_side 3 "${FULL[@]}"
     # A debug build would take a fraction of the load.
     URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 4 "${SOAKS[@]}"
+    # Alone: Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
+    run_stage differential
     ;;
   *) for name in "$@"; do run_stage "$name"; done ;;
 esac
