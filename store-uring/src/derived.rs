@@ -86,8 +86,8 @@ pub async fn sync_queues<I: Io>(
     Ok(())
 }
 
-/// Writes the headers of an index whose `prepare` gave `index_ms`, and first, should they be later than it, a checkpoint that says so. `now`
-/// is the checkpoint as it is on the disk.
+/// Writes the headers of an index whose `prepare` gave `index_ms`, and first a checkpoint that covers them. `now` is the checkpoint as it was
+/// read. It is written even if it already covers them, because a kill or a failed sync may have left it in the page cache only.
 pub(crate) async fn commit_index<I: Io>(
     io: &I,
     root: &Path,
@@ -95,8 +95,8 @@ pub(crate) async fn commit_index<I: Io>(
     index: &Index<I>,
     index_ms: i64,
 ) -> Result<(), StoreError> {
-    if index_ms > now.index_ms {
-        now.index_ms = index_ms;
+    if index_ms > now.index_ms || index.has_prepared() {
+        now.index_ms = now.index_ms.max(index_ms);
         checkpoint::write(io, root, now).await?;
     }
     index.commit().await

@@ -220,6 +220,10 @@ impl<I: Io> Index<I> {
         }
         Ok(end_ms)
     }
+    /// Whether `commit` has headers to write.
+    pub(crate) fn has_prepared(&self) -> bool {
+        !self.names_where(|t| t.prepared.is_some()).is_empty()
+    }
     /// The second half of `sync`: the headers of what `prepare` made durable.
     pub async fn commit(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;

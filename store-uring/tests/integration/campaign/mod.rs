@@ -83,3 +83,9 @@ fn replays_seed_18_with_changed_settings() {
 fn replays_seed_60_with_changed_settings() {
     run::run(60);
 }
+
+/// Index headers were written under a checkpoint that was not yet durable.
+#[test]
+fn replays_seed_61_with_changed_settings() {
+    run::run(61);
+}
