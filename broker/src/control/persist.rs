@@ -1,4 +1,4 @@
-//! Persists the tables in `<root>/config/` in Apache's JSON formats. Topics, groups and request modes are saved as soon as they change.
+//! Persists the tables in `<root>/config/` in Apache's JSON formats, each through a [`TableFile`]. Topics, groups and request modes are saved as soon as they change.
 //! One save runs at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
 //! every `flushConsumerOffsetInterval`.
 #[doc(hidden)]
@@ -27,6 +27,7 @@ use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 use uringmq_store::json_table::{self, Broken};
+use uringmq_store::turn::Turn;
 
 /// After a failed save, even when nothing else changes; also how often a file is compared with what was saved.
 const RETRY: Duration = Duration::from_secs(5);
@@ -95,10 +96,54 @@ impl Watch {
     }
 }
 
-/// Saves one table whenever it is told that the table changed.
+/// The file of one table. Saves never overlap, a failed save is repeated by the next, and a file that another process rewrote is restored.
+#[derive(Default)]
+pub(crate) struct TableFile {
+    turn: Turn,
+    changed: Cell<bool>,
+    watch: Watch,
+    /// The file was loaded or saved, so `watch` knows it.
+    watched: Cell<bool>,
+}
+
+impl TableFile {
+    /// Takes the file as it is now for the broker's own.
+    pub(crate) async fn note(&self, shard: &Shard, file: &str) {
+        self.watch.note(shard, file).await;
+        self.watched.set(true);
+    }
+
+    pub(crate) fn mark_changed(&self) {
+        self.changed.set(true);
+    }
+
+    /// Saves `text` if the file is out of date, and returns whether it did. It first waits for a save under way, so every change that was
+    /// marked before the call is durable when it returns.
+    pub(crate) async fn save(
+        &self,
+        shard: &Shard,
+        file: &str,
+        text: impl Future<Output = Result<Vec<u8>, StoreError>>,
+    ) -> Result<bool, StoreError> {
+        let _turn = self.turn.take().await;
+        let is_due = self.changed.replace(false) || (self.watched.get() && self.watch.is_foreign(shard, file).await);
+        if !is_due {
+            return Ok(false);
+        }
+        let path = path(&shard.config().store_root, file);
+        let saved = async { json_table::save(&shard.io, &path, &text.await?).await }.await;
+        if saved.is_err() {
+            self.mark_changed();
+        }
+        self.note(shard, file).await;
+        saved.map(|()| true)
+    }
+}
+
+/// Saves a [`TableFile`] as soon as its table changes, for requests that wait for the save.
 pub struct Saver {
     file: &'static str,
-    watch: Watch,
+    table: TableFile,
     wanted: Cell<u64>,
     /// The last change that was saved, or could not be.
     done: Progress,
@@ -111,7 +156,7 @@ impl Saver {
     pub fn new(file: &'static str) -> Self {
         Saver {
             file,
-            watch: Watch::default(),
+            table: TableFile::default(),
             wanted: Cell::new(0),
             done: Progress::default(),
             failed: RefCell::default(),
@@ -122,6 +167,7 @@ impl Saver {
     /// The table changed; the ticket is for [`Saver::saved`].
     pub fn want(&self) -> u64 {
         self.wanted.set(self.wanted.get() + 1);
+        self.table.mark_changed();
         self.bell.set();
         self.wanted.get()
     }
@@ -141,18 +187,11 @@ impl Saver {
         }
     }
 
-    /// Waits for a change, or until a failed save is to be tried again.
+    /// Waits for a change.
     async fn due(&self) {
-        if self.wanted.get() > self.done.at() {
-            return;
+        if self.wanted.get() <= self.done.at() {
+            self.bell.wait().await;
         }
-        if self.failed.borrow().is_none() {
-            return self.bell.wait().await;
-        }
-        let retry = async {
-            Timer::new(RETRY).await;
-        };
-        future::or(self.bell.wait(), retry).await;
     }
 
     fn finish(&self, ticket: u64, outcome: Result<(), StoreError>) {
@@ -169,36 +208,25 @@ impl Saver {
 pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Control) -> Vec<u8>) {
     let control = shard.get::<Control>();
     let saver = saver(control);
-    let path = path(&shard.config().store_root, saver.file);
-    saver.watch.note(&shard, saver.file).await;
+    saver.table.note(&shard, saver.file).await;
     loop {
-        let due = async {
-            saver.due().await;
-            true
-        };
-        let looked_at = async {
+        let retry = async {
             Timer::new(RETRY).await;
-            saver.watch.is_foreign(&shard, saver.file).await
         };
-        if !future::or(due, looked_at).await {
-            continue;
-        }
-        let (ticket, table) = (saver.wanted.get(), text(control));
-        let outcome = json_table::save(&shard.io, &path, &table).await;
-        saver.watch.note(&shard, saver.file).await;
-        saver.finish(ticket, outcome);
+        future::or(saver.due(), retry).await;
+        let ticket = saver.wanted.get();
+        let outcome = saver.table.save(&shard, saver.file, async { Ok(text(control)) }).await;
+        saver.finish(ticket, outcome.map(drop));
     }
 }
 
 /// What the control role remembers of `consumerOffset.json`.
 #[derive(Default)]
 pub struct OffsetsFile {
-    watch: Watch,
+    table: TableFile,
     version: Cell<DataVersion>,
     /// Changes counted into the version so far.
     counted: Cell<u64>,
-    saving: Cell<bool>,
-    saved: Progress,
 }
 
 /// Reads `consumerOffset.json` and gives every shard its part. On shard 0, before anything is served.
@@ -213,7 +241,7 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
         Some(own) => newer(own, read_if_any(&shard.io, &config, other_name, parse).await?),
     };
     let file = &shard.get::<Control>().offsets_file;
-    file.watch.note(shard, name).await;
+    file.table.note(shard, name).await;
     file.version.set(stored.data_version.next(stored.data_version.state_version, shard.now_ms()));
     if config.light_queues() {
         // One without a message has no files, and its offsets count all the same.
@@ -255,25 +283,26 @@ type Rows = Vec<(String, u32, i64)>;
 /// own, so what was committed before the call is saved when it returns.
 pub async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let file = &shard.get::<Control>().offsets_file;
-    while file.saving.replace(true) {
-        file.saved.reached(file.saved.at() + 1).await;
-    }
-    let outcome = gather_and_save(shard, file).await;
-    file.saving.set(false);
-    file.saved.raise(file.saved.at() + 1);
-    if outcome.is_err() {
-        shard.offsets.mark_dirty();
-    }
-    outcome
-}
-
-async fn gather_and_save(shard: &Rc<Shard>, file: &OffsetsFile) -> Result<(), StoreError> {
     let name = offsets_file(&shard.config());
     let dirty = shard.run_on_all(|s| async move { s.offsets.dirty() }).await;
-    let changed = dirty.len() < shard.shards as usize || dirty.contains(&true);
-    if !changed && !file.watch.is_foreign(shard, name).await {
-        return Ok(());
+    if dirty.len() < shard.shards as usize || dirty.contains(&true) {
+        file.table.mark_changed();
     }
+    let mut counts = (0, 0);
+    if file.table.save(shard, name, offsets_text(shard, file, name, &mut counts)).await? {
+        let (entries, commits) = counts;
+        info!(entries, version = file.version.get().counter, commits, "consumer offsets saved");
+    }
+    Ok(())
+}
+
+/// Collects the offsets of all shards. `counts` gets the number of entries and of commits.
+async fn offsets_text(
+    shard: &Rc<Shard>,
+    file: &OffsetsFile,
+    name: &str,
+    counts: &mut (usize, u64),
+) -> Result<Vec<u8>, StoreError> {
     let export = |s: Rc<Shard>| async move {
         let topics = s.topics.borrow().clone();
         (s.offsets.export(&topics), s.offsets.commits())
@@ -285,12 +314,8 @@ async fn gather_and_save(shard: &Rc<Shard>, file: &OffsetsFile) -> Result<(), St
     let commits = parts.iter().map(|(_, commits)| commits).sum();
     step_version(file, commits, shard.config().consumer_offset_version_step, shard.now_ms());
     let rows: Rows = parts.into_iter().flat_map(|(rows, _)| rows).collect();
-    let entries = rows.len();
-    let text = fastjson::to_vec_pretty(&table_of(file.version.get(), rows, name == LIGHT_OFFSETS_FILE));
-    json_table::save(&shard.io, &path(&shard.config().store_root, name), &text).await?;
-    file.watch.note(shard, name).await;
-    info!(entries, version = file.version.get().counter, commits, "consumer offsets saved");
-    Ok(())
+    *counts = (rows.len(), commits);
+    Ok(fastjson::to_vec_pretty(&table_of(file.version.get(), rows, name == LIGHT_OFFSETS_FILE)))
 }
 
 /// One step for each `step` commits.

@@ -13,7 +13,7 @@ use crate::base::join::run_all;
 use crate::base::placement::ShardId;
 use crate::base::quiet::Quiet;
 use crate::control::is_stopping;
-use crate::control::persist::{self, Watch};
+use crate::control::persist::{self, TableFile};
 use crate::delivery::append::{self, destination, real_topic};
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
@@ -23,7 +23,6 @@ use crate::shard::components::{Component, Slot};
 use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use thiserror::Error;
@@ -34,8 +33,8 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
+use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
-use uringmq_store::{StoreError, json_table};
 
 /// Copies under way at a time, per level; the bytes are counted without the first one.
 const BATCH_ENTRIES: usize = 128;
@@ -61,8 +60,7 @@ pub struct Delay {
     levels: RefCell<Vec<Progress>>,
     version: Cell<DataVersion>,
     updates: Cell<u64>,
-    dirty: Cell<bool>,
-    watch: Watch,
+    file: TableFile,
     /// Entries stepped over since the start.
     skipped: Cell<u64>,
     delivered: Cell<u64>,
@@ -107,7 +105,7 @@ impl Delay {
 
     fn advance(&self, level: usize, offset: u64, version_step: u64, now_ms: i64) {
         self.levels.borrow_mut()[level - 1] = Progress { offset, used: true };
-        self.dirty.set(true);
+        self.file.mark_changed();
         self.updates.set(self.updates.get() + 1);
         if self.updates.get().is_multiple_of(version_step.max(1)) {
             self.version.set(self.version.get().next(0, now_ms));
@@ -122,7 +120,7 @@ impl Delay {
             let copied = Progress { offset: offset.unwrap_or(0), used: offset.is_some() };
             if *now != copied {
                 *now = copied;
-                self.dirty.set(true);
+                self.file.mark_changed();
             }
         }
         self.version.set(table.data_version);
@@ -141,10 +139,6 @@ pub fn table_text(delay: &Delay) -> Vec<u8> {
 
 const FILE: &str = "delayOffset.json";
 
-fn path(shard: &Shard) -> PathBuf {
-    persist::path(&shard.config().store_root, FILE)
-}
-
 /// Writes `delayOffset.json` when something moved since it was last written, or it is not ours any more. Before [`start`] has read it
 /// nothing is written.
 pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
@@ -152,16 +146,7 @@ pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if delay.levels.borrow().is_empty() {
         return Ok(());
     }
-    if !delay.dirty.replace(false) && !delay.watch.is_foreign(shard, FILE).await {
-        return Ok(());
-    }
-    let text = table_text(delay);
-    let saved = json_table::save(&shard.io, &path(shard), &text).await;
-    delay.watch.note(shard, FILE).await;
-    if saved.is_err() {
-        delay.dirty.set(true);
-    }
-    saved
+    delay.file.save(shard, FILE, async { Ok(table_text(delay)) }).await.map(drop)
 }
 
 /// Reads how far the levels were and starts their tasks; they end when the shard's doors close. On shard 0, once every shard has its
@@ -170,7 +155,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
     let config = shard.config();
     let parse = |text: &[u8]| fastjson::from_slice::<DelayOffsetTable>(text).map_err(|e| e.to_string());
     let stored = persist::read(&shard.io, &config, FILE, parse).await?.unwrap_or_default();
-    shard.get::<Delay>().watch.note(shard, FILE).await;
+    shard.get::<Delay>().file.note(shard, FILE).await;
     let mut delays_ms = config.delay_levels.ms.clone();
     delays_ms.resize(delays_ms.len().max(last_stored_level(shard).await), REMOVED_LEVEL_MS);
     let mut levels = Vec::with_capacity(delays_ms.len());
@@ -180,7 +165,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
         let found = own.get(&number).copied().max(handed_over.get(&(level as u32)).map(|offset| *offset as i64));
         if found != own.get(&number).copied() {
             info!(level, own = own.get(&number), used = found, "using the delay offset reached by an acting slave");
-            shard.get::<Delay>().dirty.set(true);
+            shard.get::<Delay>().file.mark_changed();
         }
         // A slave's queue may begin later than its master's: what lies before is not done. Nor is what comes behind a cut.
         let offset = match shard.follows() {
@@ -191,7 +176,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
             && i64::try_from(offset) != Ok(found)
         {
             warn!(level, stored = found, used = offset, min, max, "delay offset was out of range; corrected");
-            shard.get::<Delay>().dirty.set(true);
+            shard.get::<Delay>().file.mark_changed();
         }
         levels.push(Progress { offset, used: found.is_some() });
     }

@@ -102,9 +102,7 @@ pub struct Escape {
     /// Sends that have no answer yet.
     pub(crate) under_way: Cell<usize>,
     pub(crate) done: RefCell<done::Done>,
-    /// It has more than its file.
-    pub(crate) unsaved: Cell<bool>,
-    pub(crate) saving: Turn,
+    pub(crate) file: crate::control::persist::TableFile,
     pub(crate) save_failures: Quiet,
     /// Set when the group may have changed: the NameServers are asked at once.
     pub news: Event,

@@ -27,6 +27,7 @@ pub mod revive;
 pub mod take;
 
 use crate::base::quiet::Quiet;
+use crate::control::persist::TableFile;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use hashbrown::HashMap;
@@ -39,7 +40,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::turn::Turn;
 
 pub use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
 
@@ -56,7 +56,7 @@ pub struct Pop {
     pub orders: Orders,
     /// What groups have in hand of this shard's queues.
     pub in_flight: InFlight,
-    saving: Turn,
+    order_file: TableFile,
     /// Spreads check points over the revive queues, and pops over queues.
     turn: Cell<u32>,
     failures: Quiet,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::body::pop::OrderInfoTable;
 use uringmq_proto::fastjson;
-use uringmq_store::{StoreError, json_table};
+use uringmq_store::StoreError;
 
 const FILE: &str = "consumerOrderInfo.json";
 /// Apache's own period.
@@ -21,6 +21,7 @@ const LEVEL: &str = "QUEUE";
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = |text: &[u8]| fastjson::from_slice::<OrderInfoTable>(text).map_err(|e| e.to_string());
     let stored = persist::read(&shard.io, &shard.config(), FILE, parse).await?;
+    shard.get::<Pop>().order_file.note(shard, FILE).await;
     let Some(stored) = stored.map(Arc::new) else { return Ok(()) };
     let import = move |s: Rc<Shard>| {
         let stored = stored.clone();
@@ -37,11 +38,15 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// Writes the file when anything changed since it was last written.
 pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let _turn = shard.get::<Pop>().saving.take().await;
+    let file = &shard.get::<Pop>().order_file;
     let dirty = shard.run_on_all(|s| async move { s.get::<Pop>().orders.dirty() }).await;
-    if !dirty.contains(&true) {
-        return Ok(());
+    if dirty.contains(&true) {
+        file.mark_changed();
     }
+    file.save(shard, FILE, text(shard)).await.map(drop)
+}
+
+async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     let export = |s: Rc<Shard>| async move {
         let topics = s.topics.borrow().clone();
         s.get::<Pop>().orders.export(&topics, s.now_ms())
@@ -57,12 +62,7 @@ pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
             table.table.entry(name).or_default().insert(queue, info);
         }
     }
-    let text = fastjson::to_vec_pretty(&table);
-    let saved = json_table::save(&shard.io, &persist::path(&shard.config().store_root, FILE), &text).await;
-    if saved.is_err() {
-        shard.get::<Pop>().orders.mark_dirty();
-    }
-    saved
+    Ok(fastjson::to_vec_pretty(&table))
 }
 
 /// Until the shard's doors close.

@@ -82,6 +82,7 @@ pub struct Timers {
     /// [`Timers::work`] when it was saved.
     saved_work: Cell<u64>,
     metrics_at_ms: Cell<i64>,
+    metrics_file: persist::TableFile,
     saving: uringmq_store::turn::Turn,
     /// Units of the timer log that the start read before the broker was ready.
     pub walked: Cell<u64>,
@@ -305,11 +306,16 @@ pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetri
     timers.saved.set(next);
     timers.copied.set(true);
     if let Some(waiting) = waiting.filter(|waiting| *waiting != timers.counts.table()) {
-        let text = fastjson::to_vec(&waiting);
-        json_table::save(&shard.io, &path(shard, METRICS_FILE), &text).await?;
+        save_metrics(shard, &waiting).await?;
         timers.counts.load(waiting);
     }
     Ok(())
+}
+
+async fn save_metrics(shard: &Shard, metrics: &TimerMetrics) -> Result<(), StoreError> {
+    let file = &shard.get::<Timers>().metrics_file;
+    file.mark_changed();
+    file.save(shard, METRICS_FILE, async { Ok(fastjson::to_vec(metrics)) }).await.map(drop)
 }
 
 /// Where the queue goes on: behind the newest unit's message, but not behind what the master had enqueued.
@@ -500,8 +506,7 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     timers.saved_work.set(work);
     timers.saved_at_ms.set(now_ms);
     if last || !(0..SAVE_MS_MAX).contains(&(now_ms - timers.metrics_at_ms.get())) {
-        let text = fastjson::to_vec(&timers.metrics());
-        json_table::save(&shard.io, &path(shard, METRICS_FILE), &text).await?;
+        save_metrics(shard, &timers.metrics()).await?;
         timers.metrics_at_ms.set(now_ms);
     }
     Ok(())

@@ -191,7 +191,7 @@ impl<'s> Term<'s> {
         let Err(e) = self.carry_out(job).await else {
             if let Some(item) = job.item() {
                 self.shard.get::<Escape>().done.borrow_mut().add(item);
-                self.shard.get::<Escape>().unsaved.set(true);
+                self.shard.get::<Escape>().file.mark_changed();
             }
             return true;
         };

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use uringmq_proto::codes::request;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::{StoreError, json_table};
+use uringmq_store::StoreError;
 
 /// The header field by which a master asks.
 pub const FIELD: &str = "handOver";
@@ -100,17 +100,11 @@ async fn wait_while(most: Duration, waits: impl Fn() -> bool) {
 
 /// Keeps what this slave did, for its next start; nothing when there is no news.
 pub async fn save(shard: &Rc<Shard>) {
-    let _turn = shard.get::<Escape>().saving.take().await;
-    if !shard.get::<Escape>().unsaved.replace(false) {
-        return;
-    }
-    let path = persist::path(&shard.config().store_root, FILE);
-    let saved = async { json_table::save(&shard.io, &path, &Report::text(shard).await?).await };
-    if let Err(e) = saved.await {
-        shard.get::<Escape>().unsaved.set(true);
-        if let Some(times) = shard.get::<Escape>().save_failures.note(shard.now_ms()) {
-            warn!(error = %e, times, "failed to save the hand-over record; messages may be redelivered after a restart");
-        }
+    let escape = shard.get::<Escape>();
+    if let Err(e) = escape.file.save(shard, FILE, Report::text(shard)).await
+        && let Some(times) = escape.save_failures.note(shard.now_ms())
+    {
+        warn!(error = %e, times, "failed to save the hand-over record; messages may be redelivered after a restart");
     }
 }
 
