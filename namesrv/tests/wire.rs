@@ -21,7 +21,7 @@ fn routes_in_both_styles_of_json() {
         (317, "true", STRICT),
         (400, "false", &bare),
     ] {
-        client.version = version;
+        client.version = Some(version);
         let ext = [("topic", "T"), ("acceptStandardJsonOnly", accept)];
         let answer = client.ok(GET_ROUTEINFO_BY_TOPIC, if accept.is_empty() { &ext[..1] } else { &ext }, b"");
         assert_eq!(String::from_utf8(answer.body).unwrap(), want, "version {version}, flag {accept}");
@@ -60,10 +60,10 @@ fn registrations_of_all_forms() {
     assert_eq!(refused.code, 1);
     assert!(refused.remark.unwrap().contains("inflated"));
     // A very old broker sends the topics alone.
-    client.version = 36;
+    client.version = Some(36);
     let old = serde_json::to_vec(&body(9, &["OLD", "OLD2"]).topic_config_serialize_wrapper).unwrap();
     assert_eq!(send(&mut client, "m:1", &[], &old).code, 0);
-    client.version = 479;
+    client.version = Some(479);
     assert!(client.route("OLD").is_some());
     // No body refreshes with version 0.
     assert_eq!(send(&mut client, "m:1", &[], b"").code, 0);

@@ -1,17 +1,18 @@
-//! Test support: a NameServer on its own thread, and a blocking client that sends and receives frames.
+//! Test support: a NameServer on its own thread, and its requests.
 #![allow(dead_code)] // each test file uses its part
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+#[path = "../../../remoting/tests/integration/common/client.rs"]
+mod client;
+
+pub use client::Client;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::Duration;
 use tempfile::TempDir;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::request;
-use uringmq_proto::command::{Command, FLAG_ONEWAY, Head, OwnedCommand, Value, write_frame};
-use uringmq_proto::frame::{self, Split};
+use uringmq_proto::command::{FLAG_ONEWAY, OwnedCommand};
 use uringmq_proto::settings::listed::Settings;
 
 pub struct Server {
@@ -46,7 +47,10 @@ impl Server {
     }
 
     pub fn client(&self) -> Client {
-        Client::connect(self.addr)
+        let mut client = Client::connect(self.addr);
+        client.version = Some(479);
+        client.responses_only = true;
+        client
     }
 
     /// Stops in order; the exit status. The directory stays.
@@ -66,72 +70,9 @@ impl Drop for Server {
     }
 }
 
-pub struct Client {
-    stream: TcpStream,
-    opaque: i32,
-    /// What callers of this version send.
-    pub version: i32,
-    buffer: Vec<u8>,
-}
-
 impl Client {
-    pub fn connect(addr: SocketAddr) -> Self {
-        let stream = TcpStream::connect(addr).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        Client { stream, opaque: 0, version: 479, buffer: Vec::new() }
-    }
-
-    pub fn send(&mut self, code: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> i32 {
-        self.opaque += 1;
-        let ext: Vec<_> = ext.iter().map(|(key, value)| ((*key).into(), Value::from(*value))).collect();
-        let mut out = Vec::new();
-        write_frame(&mut out, &Head { code, opaque: self.opaque, flag, remark: None, ext: &ext }, &[body]);
-        // The writer states our own version; this caller may have another.
-        let own = format!("\"version\":{}", uringmq_proto::command::VERSION);
-        let out = restate(&out, &own, &format!("\"version\":{}", self.version));
-        self.stream.write_all(&out).unwrap();
-        self.opaque
-    }
-
-    pub fn raw(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).unwrap();
-    }
-
-    /// The next frame; `None` when the server closed.
-    pub fn receive(&mut self) -> Option<OwnedCommand> {
-        loop {
-            if let Split::Whole { frame, bytes } = frame::split(&self.buffer, false).unwrap() {
-                let answer = OwnedCommand::from(&Command::decode(frame).unwrap());
-                self.buffer.drain(..bytes);
-                return Some(answer);
-            }
-            let mut piece = [0; 65536];
-            match self.stream.read(&mut piece) {
-                Ok(0) => return None,
-                Ok(bytes) => self.buffer.extend_from_slice(&piece[..bytes]),
-                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return None,
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {} // a suspended machine
-                Err(error) => panic!("no answer: {error}"),
-            }
-        }
-    }
-
-    pub fn call(&mut self, code: i32, ext: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
-        let opaque = self.send(code, 0, ext, body);
-        let answer = self.receive().unwrap_or_else(|| panic!("code {code}: closed"));
-        assert_eq!((answer.opaque, answer.flag), (opaque, 1), "code {code}");
-        answer
-    }
-
-    /// A call that must succeed.
-    pub fn ok(&mut self, code: i32, ext: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
-        let answer = self.call(code, ext, body);
-        assert_eq!(answer.code, 0, "code {code} {ext:?}: {:?}", answer.remark);
-        answer
-    }
-
     pub fn oneway(&mut self, code: i32, ext: &[(&str, &str)]) {
-        self.send(code, FLAG_ONEWAY, ext, b"");
+        self.ask(code, FLAG_ONEWAY, ext, b"");
     }
 
     pub fn register(&mut self, id: &str, addr: &str, body: &RegisterBrokerBody) -> OwnedCommand {
@@ -147,20 +88,6 @@ impl Client {
             other => panic!("code {other}: {:?}", answer.remark),
         }
     }
-}
-
-/// Swaps a text in the JSON header of a frame and mends the lengths.
-fn restate(frame: &[u8], from: &str, to: &str) -> Vec<u8> {
-    let header_bytes = u32::from_be_bytes(frame[4..8].try_into().unwrap()) as usize & 0xFF_FFFF;
-    let header = std::str::from_utf8(&frame[8..8 + header_bytes]).unwrap();
-    assert!(header.contains(from), "{header}");
-    let header = header.replace(from, to);
-    let body = &frame[8 + header_bytes..];
-    let mut out = ((4 + header.len() + body.len()) as u32).to_be_bytes().to_vec();
-    out.extend_from_slice(&(header.len() as u32).to_be_bytes());
-    out.extend_from_slice(header.as_bytes());
-    out.extend_from_slice(body);
-    out
 }
 
 /// Header fields of a registration of broker `b` in cluster `c`.

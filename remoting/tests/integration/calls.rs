@@ -136,7 +136,7 @@ fn connections_are_spread_evenly_even_when_few() {
     let mut all = Vec::new();
     for n in 1..=7 {
         let mut raw = server.connect();
-        raw.send(&request(SHARD, n, b""));
+        raw.write(&request(SHARD, n, b""));
         let shard: usize = raw.receive().unwrap().get("shard").unwrap().parse().unwrap();
         shards[shard] += 1;
         all.push(raw);
@@ -172,7 +172,7 @@ fn the_peers_end_is_seen_once() {
     let events: Vec<Event> = std::iter::repeat_with(|| server.event()).take(4).collect();
     assert_eq!(events, [Event::Opened, Event::Request(ECHO), Event::Turn, Event::Closed]);
     let mut half_open = server.connect();
-    half_open.send(&request(ECHO, 5, b"last words"));
+    half_open.write(&request(ECHO, 5, b"last words"));
     half_open.stream.shutdown(std::net::Shutdown::Write).unwrap();
     half_open.expect_echo(5, b"last words");
     assert_eq!(half_open.receive(), None);

@@ -12,7 +12,7 @@ fn many_frames_in_one_write_are_answered_in_order() {
     let server = Server::start(1, Limits::default());
     let mut raw = server.connect();
     let all: Vec<u8> = (0..1000).flat_map(|n| request(ECHO, n, format!("body {n}").as_bytes())).collect();
-    raw.send(&all);
+    raw.write(&all);
     for n in 0..1000 {
         raw.expect_echo(n, format!("body {n}").as_bytes());
     }
@@ -43,16 +43,16 @@ fn frames_may_come_byte_by_byte() {
     let mut raw = server.connect();
     for n in 0..3 {
         for byte in request(ECHO, n, b"slow") {
-            raw.send(&[byte]);
+            raw.write(&[byte]);
         }
         raw.expect_echo(n, b"slow");
     }
     // Two frames cut in the middle of the second.
     let two = [request(ECHO, 10, b"one"), request(ECHO, 11, b"two")].concat();
     let cut = two.len() - 20;
-    raw.send(&two[..cut]);
+    raw.write(&two[..cut]);
     raw.expect_echo(10, b"one");
-    raw.send(&two[cut..]);
+    raw.write(&two[cut..]);
     raw.expect_echo(11, b"two");
 }
 
@@ -80,19 +80,19 @@ fn large_frames_wait_for_the_receive_budget() {
     let (first, second) = (request(ECHO, 1, &body), request(ECHO, 2, &body));
     let (mut slow, mut waiting, mut small) = (server.connect(), server.connect(), server.connect());
     // An echo behind the first bytes tells that the server has them: all are of one shard, which reads in order of arrival.
-    slow.send(&first[..50_000]);
+    slow.write(&first[..50_000]);
     small.echo(1, b"small");
-    waiting.send(&second);
+    waiting.write(&second);
     for n in 0..50 {
         small.echo(n, b"small frames do not wait");
     }
-    slow.send(&first[50_000..]);
+    slow.write(&first[50_000..]);
     slow.expect_echo(1, &body);
     waiting.expect_echo(2, &body);
     // A frame above the whole budget goes alone.
     slow.echo(3, &vec![6; 400_000]);
     // The budget of a connection that goes away in the middle of a frame is given back.
-    slow.send(&first[..50_000]);
+    slow.write(&first[..50_000]);
     drop(slow);
     waiting.echo(4, &body);
 }
@@ -102,9 +102,9 @@ fn a_connection_that_waits_for_the_budget_can_be_closed() {
     let server = Server::start(1, Limits { receive_budget_bytes: 150_000, ..small_reads() });
     let frame = request(ECHO, 1, &[5; 100_000]);
     let (mut slow, mut waiting, mut small) = (server.connect(), server.connect(), server.connect());
-    slow.send(&frame[..50_000]);
+    slow.write(&frame[..50_000]);
     small.echo(1, b"");
-    waiting.send(&frame[..50_000]);
+    waiting.write(&frame[..50_000]);
     small.echo(2, b"");
     server.close_all();
     for raw in [&mut slow, &mut waiting, &mut small] {
@@ -154,7 +154,7 @@ fn broken_frames_close_only_their_connection() {
             if good_first {
                 raw.echo(5, b"fine");
             }
-            raw.send(&bytes);
+            raw.write(&bytes);
             assert_eq!(raw.receive(), None, "{what}, after a good frame: {good_first}");
             server.wait_for(Event::Closed);
             healthy.echo(n as i32, b"still here");
@@ -166,7 +166,7 @@ fn broken_frames_close_only_their_connection() {
 fn what_came_before_a_broken_frame_is_handed_over() {
     let server = Server::start(1, Limits::default());
     let mut raw = server.connect();
-    raw.send(&[request(ECHO, 1, b""), vec![255; 20]].concat());
+    raw.write(&[request(ECHO, 1, b""), vec![255; 20]].concat());
     assert_eq!(server.event(), Event::Opened);
     assert_eq!(server.event(), Event::Request(ECHO));
     assert_eq!(server.event(), Event::Turn);

@@ -6,7 +6,7 @@ use uringmq_remoting::Limits;
 
 /// Sends request after request, each of `body`, until the server takes no more; gives their number and the bytes of the last one
 /// that are still to be sent. Panics when it takes all of `most`.
-fn send_until_stalled(raw: &mut Raw, code: i32, body: &[u8], most: i32) -> (i32, Vec<u8>) {
+fn send_until_stalled(raw: &mut Client, code: i32, body: &[u8], most: i32) -> (i32, Vec<u8>) {
     raw.stream.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
     for n in 0..most {
         let frame = request(code, n, body);
@@ -46,7 +46,7 @@ fn a_pause_holds_back_frames_already_read() {
     let server = Server::start(1, Limits { out_bytes_high: 1 << 20, ..Limits::default() });
     let mut raw = server.connect();
     let requests: Vec<u8> = (0..40).flat_map(|n| request(BYTES, n, b"8000000")).collect();
-    raw.send(&requests);
+    raw.write(&requests);
     server.wait_for(Event::Request(BYTES));
     for n in 0..40 {
         let answer = raw.receive().unwrap();
@@ -79,6 +79,6 @@ fn reading_pauses_above_the_held_bytes() {
 fn a_peer_that_never_reads_is_closed_as_idle() {
     let server = Server::start(1, Limits { out_bytes_high: 64 * 1024, idle_ms: 300, ..Limits::default() });
     let mut raw = server.connect();
-    raw.send(&request(BYTES, 1, b"15000000"));
+    raw.write(&request(BYTES, 1, b"15000000"));
     server.wait_for(Event::Closed);
 }

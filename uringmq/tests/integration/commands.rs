@@ -1,17 +1,10 @@
 //! Black-box tests of the command line: flags, missing files, output, startup and shutdown.
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use std::io::{BufRead, BufReader, Read};
+use crate::common::{Running, uringmq};
+use nix::sys::signal::Signal;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, Output};
 use uringmq_bench::free_port;
-
-fn uringmq() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_uringmq"));
-    command.env_remove("NAMESRV_ADDR").env_remove("RUST_LOG").env_remove("ROCKETMQ_HOME");
-    command
-}
 
 fn run(words: &[&str]) -> Output {
     uringmq().args(words).output().unwrap()
@@ -39,49 +32,10 @@ impl Dir {
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     }
-}
 
-/// A server that says when it is ready.
-struct Server {
-    child: Child,
-    /// What it printed up to and with the line that says so.
-    said: String,
-}
-
-impl Server {
-    fn start(command: &mut Command) -> Self {
-        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut server = Server { child, said: String::new() };
-        let mut lines = BufReader::new(server.child.stdout.take().unwrap());
-        loop {
-            let from = server.said.len();
-            if lines.read_line(&mut server.said).unwrap() == 0 {
-                let mut why = String::new();
-                server.child.stderr.take().unwrap().read_to_string(&mut why).unwrap();
-                panic!("it ended before it was ready: {}{why}", server.said);
-            }
-            if server.said[from..].starts_with("uringmq ready") {
-                return server;
-            }
-        }
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id() as i32), signal).unwrap();
-    }
-
-    /// Waits for its end; status and what it logged.
-    fn end(mut self) -> (ExitStatus, String) {
-        let mut log = String::new();
-        self.child.stderr.take().unwrap().read_to_string(&mut log).unwrap();
-        (self.child.wait().unwrap(), log)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    /// A server that is ready, with an empty log in this directory.
+    fn start(&self, command: &mut Command) -> Running {
+        Running::spawn(command, self.file("log", "").as_ref()).ready().unwrap()
     }
 }
 
@@ -165,15 +119,14 @@ fn a_file_of_an_old_article_starts_with_warnings() {
         dir.0.join("elsewhere").display()
     );
     let file = dir.file("b.conf", &text);
-    let server = Server::start(uringmq().args(["standalone", "-c", &file]));
+    let server = dir.start(uringmq().args(["standalone", "-c", &file]));
     let store = dir.0.join("store").display().to_string();
     assert!(server.said.contains(&store), "{}", server.said);
     assert!(server.said.lines().any(|line| line.starts_with("try ")), "{}", server.said);
     let refused = run(&["broker", "-c", &file]);
     assert_eq!(refused.status.code(), Some(1), "one store, one broker");
     assert!(stderr(&refused).contains("has this store open"), "{}", stderr(&refused));
-    server.signal(Signal::SIGTERM);
-    let (status, log) = server.end();
+    let (status, log) = server.stop(Signal::SIGTERM);
     assert_eq!(status.code(), Some(0), "{log}");
     for wanted in [
         "mapedFileSizeCommitLog is not a key and was not applied; the right one is mappedFileSizeCommitLog",
@@ -197,10 +150,9 @@ fn a_name_server_starts_and_stops() {
     let text = format!("listenPort=0\nbindAddress=127.0.0.1\nkvConfigPath={}\n", dir.0.join("kv.json").display());
     let file = dir.file("n.conf", &text);
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        let server = Server::start(uringmq().args(["namesrv", "-c", &file]));
+        let server = dir.start(uringmq().args(["namesrv", "-c", &file]));
         assert!(server.said.contains("boot success. serializeType=JSON, address 127.0.0.1:"), "{}", server.said);
-        server.signal(signal);
-        let (status, log) = server.end();
+        let (status, log) = server.stop(signal);
         assert_eq!(status.code(), Some(0), "{log}");
         assert!(log.contains("shutting down gracefully"), "{log}");
     }
@@ -240,7 +192,7 @@ fn every_load_of_the_bench_runs() {
         "brokerIP1=127.0.0.1\nlistenPort={port}\nstorePathRootDir={}\nmappedFileSizeCommitLog=8388608\nshards=2\n",
         store.display()
     );
-    let server = Server::start(uringmq().args(["broker", "-c", &dir.file("broker.conf", &conf)]));
+    let server = dir.start(uringmq().args(["broker", "-c", &dir.file("broker.conf", &conf)]));
     let hlog = dir.0.join("run.hlog");
     let timed = format!("--warmup 0.1 --secs 0.3 --json --broker 127.0.0.1:{port}");
     for load in [
@@ -270,8 +222,7 @@ fn every_load_of_the_bench_runs() {
     assert!(drained("Transactional", 8) > 0, "what was committed is there");
     assert!((0..5).all(|n| drained(&format!("Many-{n}"), 4) > 0));
     assert!(std::fs::read_to_string(&hlog).unwrap().contains("\"StartTimestamp\",\"Interval_Length\""));
-    server.signal(Signal::SIGTERM);
-    let (status, log) = server.end();
+    let (status, log) = server.stop(Signal::SIGTERM);
     assert!(status.success(), "{log}");
 }
 
@@ -280,7 +231,7 @@ fn the_writing_null_server_has_the_bytes_in_its_file() {
     for (sync, size) in [(&[][..], 100_000), (&["--sync"][..], 100)] {
         let dir = Dir::new("bench-writing");
         let (at, file) = (format!("127.0.0.1:{}", free_port().unwrap()), dir.0.join("log"));
-        let _server = Server::start(
+        let _server = dir.start(
             uringmq().args(["bench", "null", "--listen", &at, "--write-mib", "32", "--write"]).arg(&file).args(sync),
         );
         let lines = benched(&format!(

@@ -1,10 +1,8 @@
 //! A small version of the acceptance test: kill -9 under load, in both flush modes, must lose no acknowledged message. `uringmq bench kill`
 //! does the checking, and is itself tested here against a broker that loses data.
-use std::path::PathBuf;
-use std::process::{Command, Output};
+use crate::common::{BINARY, test_dir, uringmq};
+use std::process::Output;
 use uringmq_bench::free_port;
-
-const BINARY: &str = env!("CARGO_BIN_EXE_uringmq");
 
 /// Runs `bench kill` on a fresh store; `before` is a shell command that precedes each start of the broker, in the store's directory.
 fn kill(name: &str, flush: &str, rounds: u32, before: &str) -> Output {
@@ -12,9 +10,7 @@ fn kill(name: &str, flush: &str, rounds: u32, before: &str) -> Output {
 }
 
 fn bench(what: &[&str], name: &str, flush: &str, rounds: u32, before: &str) -> Output {
-    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("kill-{name}"));
-    let _ = std::fs::remove_dir_all(&dir); // of a run before
-    std::fs::create_dir_all(&dir).unwrap();
+    let dir = test_dir(&format!("kill-{name}"));
     let (port, store) = (free_port().unwrap(), dir.join("store"));
     let conf = format!(
         "brokerIP1=127.0.0.1\nlistenPort={port}\nstorePathRootDir={}\nflushDiskType={flush}\nmappedFileSizeCommitLog=8388608\nshards=2\n\
@@ -24,7 +20,7 @@ fn bench(what: &[&str], name: &str, flush: &str, rounds: u32, before: &str) -> O
     std::fs::write(dir.join("broker.conf"), conf).unwrap();
     let start = format!("cd '{}'; {before} exec '{BINARY}' broker -c broker.conf", dir.display());
     let start = format!("sh -c \"{start}\"");
-    let output = Command::new(BINARY)
+    let output = uringmq()
         .arg("bench")
         .args(what)
         .args(["--start", &start, "--broker", &format!("127.0.0.1:{port}")])

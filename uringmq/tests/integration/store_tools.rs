@@ -1,6 +1,6 @@
 //! Tests `uringmq store` on stores written by the broker: intact stores, stores with one kind of damage each, and a store that is in use.
 
-use crate::common::{BINARY, Pull, Server, props, test_dir};
+use crate::common::{Pull, Server, props, test_dir, uringmq};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -18,8 +18,8 @@ const SLOTS: u64 = 10_000;
 const BODY_AT: u64 = 88;
 
 fn tool(words: &[&str], root: &Path) -> Output {
-    let mut command = Command::new(BINARY);
-    command.arg("store").arg(words[0]).arg(root).args(&words[1..]).env_remove("NAMESRV_ADDR").env_remove("RUST_LOG");
+    let mut command = uringmq();
+    command.arg("store").arg(words[0]).arg(root).args(&words[1..]);
     command.output().unwrap()
 }
 

@@ -1,4 +1,5 @@
-//! A blocking client that sends and receives frames.
+//! The blocking client of all integration tests, which sends and receives frames. The tests of other crates include this file by its path.
+#![allow(dead_code)] // each crate uses a part
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -11,13 +12,17 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const VERSION: i16 = 513;
 
 pub struct Client {
-    stream: TcpStream,
+    pub stream: TcpStream,
     buffer: Vec<u8>,
     opaque: i32,
     /// Requests carry the ROCKETMQ binary header.
     binary: bool,
     /// Sends and pulls through the helpers panic on any code but 0.
     pub must_succeed: bool,
+    /// The version that JSON headers state, if not the current one.
+    pub version: Option<i32>,
+    /// The server sends nothing but plain responses; any other frame fails a call.
+    pub responses_only: bool,
 }
 
 impl Client {
@@ -28,7 +33,15 @@ impl Client {
     fn of(stream: TcpStream) -> Self {
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.set_nodelay(true).expect("no delay");
-        Client { stream, buffer: Vec::new(), opaque: 0, binary: false, must_succeed: false }
+        Client {
+            stream,
+            buffer: Vec::new(),
+            opaque: 0,
+            binary: false,
+            must_succeed: false,
+            version: None,
+            responses_only: false,
+        }
     }
 
     /// `None` when nobody listens there.
@@ -48,8 +61,17 @@ impl Client {
             true => binary_frame(code, self.opaque, flag, ext, body),
             false => json_frame(code, self.opaque, flag, ext, body),
         };
+        let frame = match self.version {
+            Some(version) => with_version(&frame, version),
+            None => frame,
+        };
         self.raw(&frame);
         self.opaque
+    }
+
+    /// The peer must take all of it.
+    pub fn write(&mut self, bytes: &[u8]) {
+        self.stream.write_all(bytes).expect("the peer reads");
     }
 
     /// The peer may close while this writes: reading tells.
@@ -62,6 +84,20 @@ impl Client {
 
     /// The next frame; `None` when the peer closed.
     pub fn receive(&mut self) -> Option<OwnedCommand> {
+        self.receive_or(|e| panic!("no answer: {e}"))
+    }
+
+    /// As `receive`, calling `nudge` whenever nothing comes for a moment.
+    pub fn receive_nudging(&mut self, nudge: impl Fn()) -> OwnedCommand {
+        self.stream.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
+        let on_error = |e: std::io::Error| {
+            assert_eq!(e.kind(), ErrorKind::WouldBlock, "{e}");
+            nudge();
+        };
+        self.receive_or(on_error).expect("the connection stays open")
+    }
+
+    fn receive_or(&mut self, on_error: impl Fn(std::io::Error)) -> Option<OwnedCommand> {
         loop {
             if let Split::Whole { frame, bytes } =
                 frame::split_within(&self.buffer, false, usize::MAX).expect("a frame")
@@ -76,7 +112,7 @@ impl Client {
                 Ok(bytes) => self.buffer.extend_from_slice(&piece[..bytes]),
                 Err(e) if e.kind() == ErrorKind::ConnectionReset => return None,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {} // a machine that was suspended for a moment
-                Err(e) => panic!("no answer: {e}"),
+                Err(e) => on_error(e),
             }
         }
     }
@@ -85,6 +121,7 @@ impl Client {
     pub fn answer_to(&mut self, opaque: i32) -> OwnedCommand {
         loop {
             let got = self.receive().unwrap_or_else(|| panic!("closed instead of an answer to {opaque}"));
+            assert!(!self.responses_only || got.flag == 1, "not a response: {got:?}");
             if got.flag & 1 != 0 {
                 assert_eq!(got.opaque, opaque, "the answer of another request: {got:?}");
                 return got;
@@ -111,6 +148,17 @@ pub fn json_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], body:
     let mut out = Vec::new();
     write_frame(&mut out, &Head { code, opaque, flag, remark: None, ext: &ext }, &[body]);
     out
+}
+
+/// A frame with a JSON header, with another version in it.
+fn with_version(frame: &[u8], version: i32) -> Vec<u8> {
+    let header_bytes = u32::from_be_bytes(frame[4..8].try_into().expect("four bytes")) as usize;
+    let (header, body) = frame[8..].split_at(header_bytes);
+    let header = std::str::from_utf8(header).expect("JSON");
+    let own = format!("\"version\":{}", uringmq_proto::command::VERSION);
+    assert!(header.contains(&own), "{header}");
+    let header = header.replace(&own, &format!("\"version\":{version}"));
+    frame_of_parts(0, header.len(), header.as_bytes(), body)
 }
 
 /// Header type 1. A key length above 32767 is written as Java would read it: negative.

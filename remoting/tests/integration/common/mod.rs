@@ -1,15 +1,16 @@
-//! Test support: an echo server on one or more executors, and a blocking raw client that can send arbitrary bytes.
+//! Test support: an echo server on one or more executors.
+mod client;
+
+pub use client::Client;
 use glommio::{LocalExecutorBuilder, Placement};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::future::Future;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use uringmq_proto::command::{Command, OwnedCommand, Response, write_request};
-use uringmq_proto::frame::{Split, split};
+use uringmq_proto::command::{Command, Response, write_request};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
@@ -188,11 +189,8 @@ impl Server {
         while self.event() != wanted {}
     }
 
-    pub fn connect(&self) -> Raw {
-        let stream = TcpStream::connect(self.addr).unwrap();
-        stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        Raw { stream, unread: Vec::new() }
+    pub fn connect(&self) -> Client {
+        Client::connect(self.addr)
     }
 }
 
@@ -238,42 +236,13 @@ impl Drop for Server {
     }
 }
 
-/// A blocking connection that sends bytes as told.
-pub struct Raw {
-    pub stream: TcpStream,
-    unread: Vec<u8>,
-}
-
 pub fn request(code: i32, opaque: i32, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     write_request(&mut out, code, opaque, false, &[("n", opaque.into())], body);
     out
 }
 
-impl Raw {
-    pub fn send(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).unwrap();
-    }
-
-    /// The next frame; `None` once the server closed.
-    pub fn receive(&mut self) -> Option<OwnedCommand> {
-        let mut buf = vec![0; 256 * 1024];
-        loop {
-            if let Split::Whole { frame, bytes } = split(&self.unread, false).unwrap() {
-                let command = OwnedCommand::from(&Command::decode(frame).unwrap());
-                self.unread.drain(..bytes);
-                return Some(command);
-            }
-            match self.stream.read(&mut buf) {
-                Ok(0) => return None,
-                Ok(got) => self.unread.extend_from_slice(&buf[..got]),
-                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return None,
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {} // a suspended machine
-                Err(error) => panic!("{error}"),
-            }
-        }
-    }
-
+impl Client {
     pub fn expect_echo(&mut self, opaque: i32, body: &[u8]) {
         let answer = self.receive().expect("closed instead of an answer");
         assert_eq!((answer.code, answer.opaque, answer.flag), (0, opaque, 1));
@@ -282,31 +251,7 @@ impl Raw {
     }
 
     pub fn echo(&mut self, opaque: i32, body: &[u8]) {
-        self.send(&request(ECHO, opaque, body));
+        self.write(&request(ECHO, opaque, body));
         self.expect_echo(opaque, body);
-    }
-}
-
-impl Raw {
-    /// As `receive`, calling `nudge` whenever nothing comes for a moment.
-    pub fn receive_nudging(&mut self, nudge: impl Fn()) -> OwnedCommand {
-        self.stream.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
-        let mut buf = vec![0; 64 * 1024];
-        loop {
-            if let Split::Whole { frame, bytes } = split(&self.unread, false).unwrap() {
-                let command = OwnedCommand::from(&Command::decode(frame).unwrap());
-                self.unread.drain(..bytes);
-                return command;
-            }
-            match self.stream.read(&mut buf) {
-                Ok(0) => panic!("closed"),
-                Ok(got) => self.unread.extend_from_slice(&buf[..got]),
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => {
-                    assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock, "{error}");
-                    nudge();
-                }
-            }
-        }
     }
 }

@@ -1,7 +1,9 @@
 //! Shared code for tests of the running binary: a server process per test, a blocking frame-level client, and the most common requests. It
 //! does not depend on the server's internals.
+#[path = "../../../../remoting/tests/integration/common/client.rs"]
 mod client;
 pub mod halves;
+mod launch;
 pub mod lite;
 mod messages;
 mod pair;
@@ -10,8 +12,9 @@ mod server;
 mod wait;
 
 pub use client::{Client, binary_frame, frame_of_parts, json_frame};
+pub use launch::{BINARY, Running, uringmq};
 pub use messages::{Message, Pull, Sent, batch_of, props, send_ext};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms};
-pub use server::{BINARY, Lease, Process, Server, Shared, free_port, test_dir};
-pub use wait::{eventually, pause};
+pub use server::{Lease, Process, Server, Shared, free_port, test_dir};
+pub use wait::{eventually, pause, stays};

@@ -1,21 +1,17 @@
 //! The process under test.
 use super::client::Client;
+use super::launch::{BINARY, Running, command, read_log};
 use super::messages::Pull;
+use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::ThreadId;
-use std::time::{Duration, Instant};
 
-pub const BINARY: &str = env!("CARGO_BIN_EXE_uringmq");
-/// Longest wait for a start or a stop; a loaded machine needs seconds.
-const PATIENCE: Duration = Duration::from_secs(90);
 /// Topic of the healthy client.
 const HEALTH_TOPIC: &str = "healthy-client";
 
@@ -39,7 +35,7 @@ pub fn test_dir(name: &str) -> PathBuf {
 /// One `uringmq` process in a directory of its own, with its configuration and its log there. It can be started again on what it left;
 /// it ends with the value.
 pub struct Process {
-    child: Option<Child>,
+    child: Option<Running>,
     /// `standalone`, `broker`, `namesrv`, `controller`.
     server: &'static str,
     pub dir: PathBuf,
@@ -56,10 +52,8 @@ impl Process {
 
     /// Starts it with this configuration and waits until it serves. What went wrong otherwise; it was killed then.
     pub fn start(&mut self, conf: &str) -> Result<(), String> {
-        let mut child = self.spawn(conf);
-        let ready = wait_for_line(&mut child, "uringmq ready");
-        self.child = Some(child);
-        ready.inspect_err(|_| self.kill()).map_err(|why| format!("{why}; {}", self.log()))
+        self.child = Some(self.spawn(conf).ready()?);
+        Ok(())
     }
 
     /// As `start`, without waiting.
@@ -72,22 +66,13 @@ impl Process {
         self.dir.join("broker.conf")
     }
 
-    fn spawn(&self, conf: &str) -> Child {
+    fn spawn(&self, conf: &str) -> Running {
         assert!(self.child.is_none(), "it runs");
         std::fs::write(self.conf_path(), conf).expect("the configuration file");
-        let log = std::fs::File::options().create(true).append(true).open(self.log_path()).expect("the log");
         let own = [self.binary.to_str().expect("a path in UTF-8"), self.server, "-c", "broker.conf"];
         let mut words = self.through.iter().map(String::as_str).chain(own);
-        Command::new(words.next().expect("the binary's own"))
-            .args(words)
-            .current_dir(&self.dir)
-            .env_remove("NAMESRV_ADDR")
-            .env_remove("RUST_LOG")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .expect("the binary")
+        let mut command = command(words.next().expect("the binary's own"));
+        Running::spawn(command.args(words).current_dir(&self.dir), &self.log_path())
     }
 
     pub fn runs(&self) -> bool {
@@ -100,7 +85,7 @@ impl Process {
 
     /// Everything that it wrote to standard error since the test began.
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(self.log_path()).expect("the log")).into_owned()
+        read_log(&self.log_path())
     }
 
     pub fn store(&self) -> PathBuf {
@@ -108,33 +93,22 @@ impl Process {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("it runs").id()
+        self.child.as_ref().expect("it runs").pid()
     }
 
     /// Sends it a signal by its name, such as STOP.
     pub fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([format!("-{signal}"), self.pid().to_string()]).status();
-        assert!(sent.expect("kill").success());
+        self.child.as_ref().expect("it runs").signal(format!("SIG{signal}").parse().expect("a signal's name"));
     }
 
     /// kill -9.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill(); // it may be gone
-            child.wait().expect("its end");
-        }
+        self.child = None;
     }
 
     /// SIGTERM; the exit status.
     pub fn stop(&mut self) -> ExitStatus {
-        stop_child(self.child.take().expect("it runs"))
-            .unwrap_or_else(|| panic!("SIGTERM did not end it: {}", self.log()))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
+        self.child.take().expect("it runs").stop(Signal::SIGTERM).0
     }
 }
 
@@ -238,43 +212,6 @@ impl Drop for Server {
             let _ = std::fs::remove_dir_all(&self.dir); // the next run does it
         }
     }
-}
-
-/// SIGTERM; the exit status, or `None` when that did not end it and it was killed.
-fn stop_child(mut child: Child) -> Option<ExitStatus> {
-    let pid = child.id();
-    let sent = Command::new("kill").args(["-TERM", &pid.to_string()]).status();
-    assert!(sent.expect("kill").success());
-    // Its standard output ends with it, so nothing has to be polled.
-    let (ended, end) = mpsc::channel();
-    let waiter = std::thread::spawn(move || {
-        let status = child.wait().expect("its end");
-        let _ = ended.send(()); // nobody waits any more
-        status
-    });
-    if end.recv_timeout(PATIENCE).is_err() {
-        let _ = Command::new("kill").args(["-KILL", &pid.to_string()]).status();
-        return None;
-    }
-    Some(waiter.join().expect("the waiter"))
-}
-
-/// Reads the lines of a process until one starts with `start`; the rest is read and forgotten. What went wrong otherwise.
-fn wait_for_line(child: &mut Child, start: &'static str) -> Result<(), String> {
-    let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-    let (seen, ready) = mpsc::channel();
-    std::thread::spawn(move || {
-        for line in lines.map_while(Result::ok) {
-            if line.starts_with(start) {
-                let _ = seen.send(()); // it was too late
-            }
-        }
-    });
-    let began = Instant::now();
-    ready.recv_timeout(PATIENCE).map_err(|e| match e {
-        RecvTimeoutError::Timeout => format!("not ready after {:?}", began.elapsed()),
-        RecvTimeoutError::Disconnected => "it ended before it was ready".to_owned(),
-    })
 }
 
 /// One server for the tests of a file that run at the same time. It ends with the last of them: a static value never would.

@@ -21,3 +21,19 @@ pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
     }
     true
 }
+
+/// Longer than the period of every background task that a test watches.
+const WATCH: Duration = Duration::from_millis(700);
+
+/// Whether `holds` is true at every poll for [`WATCH`]. A slow machine cannot make this false.
+#[must_use]
+pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
+    let begun = Instant::now();
+    while holds() {
+        if begun.elapsed() >= WATCH {
+            return true;
+        }
+        pause();
+    }
+    false
+}

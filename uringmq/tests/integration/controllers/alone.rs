@@ -108,8 +108,7 @@ fn a_master_whose_connection_ends_is_followed_by_the_longest_log() {
     beat(&mut again, GROUP, 2, LONG_MS, 200);
     beat(&mut second, "other", 1, LONG_MS, 0);
     drop(second);
-    std::thread::sleep(Duration::from_millis(300));
-    assert_eq!(view(&mut client, GROUP), (Some(2), 2, vec![2], 3));
+    assert!(crate::common::stays(|| view(&mut client, GROUP) == (Some(2), 2, vec![2], 3)));
     // Nobody of the set is left: no master; and it may come back.
     drop(again);
     until("no master", || view(&mut client, GROUP) == (None, 3, vec![2], 3));

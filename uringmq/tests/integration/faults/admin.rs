@@ -1,7 +1,7 @@
 //! Topic names, command-line flags and admin requests: A01, A08.
-use crate::common::{BINARY, Client, Pull, Server, Shared, test_dir};
+use crate::common::{Client, Pull, Server, Shared, test_dir, uringmq};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use uringmq_proto::body::{self, stats::KvTable};
 
 static SERVER: Shared = Shared::new("faults-admin", "shards=2\nbrokerClusterName=TheCluster\nbrokerName=the-broker");
@@ -60,13 +60,7 @@ fn a01_creating_and_sending_know_one_rule_for_names() {
 }
 
 fn run(dir: &Path, args: &[&str]) -> Output {
-    Command::new(BINARY)
-        .args(args)
-        .current_dir(dir)
-        .env_remove("NAMESRV_ADDR")
-        .env_remove("RUST_LOG")
-        .output()
-        .expect("the binary")
+    uringmq().args(args).current_dir(dir).output().expect("the binary")
 }
 
 /// Value of a key that `-p` printed.

@@ -1,14 +1,13 @@
 //! Configuration files as operators write and mount them, the servers' diagnostics about their keys, and changes at run time.
-use crate::common::{BINARY, Client, Node, Pop, Server, free_port, test_dir};
+use crate::common::{Client, Node, Pop, Server, free_port, test_dir, uringmq};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
-use std::process::Command;
 
 /// `SERVER -p` on a file with these bytes: success, standard output, standard error.
 fn print(dir: &Path, server: &str, bytes: impl AsRef<[u8]>) -> (bool, String, String) {
     fs::write(dir.join("my.conf"), bytes).unwrap();
-    let mut command = Command::new(BINARY);
+    let mut command = uringmq();
     let output = command.args([server, "-p", "-c", "my.conf"]).current_dir(dir).env("HOME", dir).output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
 }

@@ -1,6 +1,5 @@
 //! Consume queue extensions (`enableConsumeQueueExt`) and filter bitmaps (`enableCalcFilterBitMap`) must not change what consumers read.
-use crate::common::{Client, Message, Pull, Server, props};
-use std::process::Command;
+use crate::common::{Client, Message, Pull, Server, props, uringmq};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const ON: &str = "enablePropertyFilter=true\nenableConsumeQueueExt=true\nenableCalcFilterBitMap=true\n\
@@ -73,7 +72,7 @@ fn numbers(range: std::ops::Range<i32>) -> Vec<String> {
 }
 
 fn check_store(server: &Server) {
-    let checked = Command::new(env!("CARGO_BIN_EXE_uringmq")).args(["store", "check"]).arg(server.store()).output();
+    let checked = uringmq().args(["store", "check"]).arg(server.store()).output();
     let checked = checked.expect("it runs");
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
 }

@@ -1,6 +1,6 @@
 //! Broker startup in awkward environments: low resource limits, unusual devices and filesystems, a seccomp profile, and ports in use.
 use super::full_disk::Disk;
-use crate::common::{BINARY, Client, Node, Process, Pull, Server, eventually, free_port, test_dir};
+use crate::common::{Client, Node, Process, Pull, Server, eventually, free_port, test_dir, uringmq};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
@@ -225,12 +225,7 @@ fn a_start_error_is_printed_once_and_names_the_port_or_the_path() {
         ("broker", "listenPort=0\nstorePathRootDir=odd".to_owned(), "odd/commitlog/00000000000000000000".to_owned()),
     ] {
         fs::write(dir.join("my.conf"), format!("bindAddress=127.0.0.1\n{lines}")).unwrap();
-        let output = Command::new(BINARY)
-            .args([server, "-c", "my.conf"])
-            .current_dir(&dir)
-            .env_remove("NAMESRV_ADDR")
-            .output()
-            .unwrap();
+        let output = uringmq().args([server, "-c", "my.conf"]).current_dir(&dir).output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.code() == Some(1) && said.matches(&named).count() == 1, "{server}: {said}");
         assert_eq!(said.contains("no NameServer is set"), server == "broker", "{said}");

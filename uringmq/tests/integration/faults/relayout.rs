@@ -3,7 +3,7 @@ use super::clock;
 use super::full_disk::Disk;
 use super::restart::wait_for_end;
 use crate::common::halves::{COMMIT, end, send_half};
-use crate::common::{BINARY, Client, Pop, Pull, Server, props, test_dir};
+use crate::common::{Client, Pop, Pull, Server, props, test_dir, uringmq};
 use std::fs;
 use std::process::Command;
 
@@ -75,7 +75,7 @@ fn tables_that_are_only_in_rocksdb_stop_the_start_and_fail_the_check() {
     for dir in ["config/rdb", "commitlog"] {
         fs::create_dir_all(server.store().join(dir)).unwrap();
     }
-    let checked = Command::new(BINARY).args(["store", "check"]).arg(server.store()).output().unwrap();
+    let checked = uringmq().args(["store", "check"]).arg(server.store()).output().unwrap();
     assert_eq!(checked.status.code(), Some(1));
     for said in [server.refusal(), String::from_utf8(checked.stdout).unwrap()] {
         assert!(said.contains("config/rdb") && said.contains("rocksDBConfigToJson"), "{said}");

@@ -1,8 +1,7 @@
 //! A setting is either honoured or rejected, and changing one never hides stored data.
 use super::clock;
 use crate::common::halves::{self, COMMIT, Half};
-use crate::common::{BINARY, Pop, Process, Server, free_port, props, test_dir};
-use std::process::Command;
+use crate::common::{Pop, Process, Server, free_port, props, test_dir, uringmq};
 
 const SECURITY: [&str; 10] = [
     "AclEnable=true",
@@ -43,8 +42,7 @@ fn security_cannot_be_promised_at_run_time_and_does_not_concern_the_store_tools(
     assert!(server.stop().success());
     let conf = server.dir.join("broker.conf");
     std::fs::write(&conf, std::fs::read_to_string(&conf).unwrap() + &SECURITY.join("\n")).unwrap();
-    let checked =
-        Command::new(BINARY).args(["store", "check"]).arg(server.store()).arg("-c").arg(conf).output().unwrap();
+    let checked = uringmq().args(["store", "check"]).arg(server.store()).arg("-c").arg(conf).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
 }
 

@@ -1,6 +1,6 @@
 //! Probes of the limits of a send, and of the properties that the broker adds to it.
 use super::Key;
-use crate::common::{Pop, Server, eventually, send_ext, test_dir};
+use crate::common::{Pop, Server, eventually, send_ext, stays, test_dir};
 use crate::faults::full_disk::Disk;
 use std::process::Command;
 
@@ -89,7 +89,7 @@ fn flush_timeout(key: &Key) {
     client.sent("Frozen", 0, "", b"before");
     let frozen = Frozen::of(&disk);
     let waiting = std::thread::spawn(move || (client.send("Frozen", 0, "", b"late"), client));
-    assert!(super::cluster::stays(|| !waiting.is_finished()));
+    assert!(stays(|| !waiting.is_finished()));
     // Its response may wait for the disk, behind the store's own file operations.
     let update = admin.ask(25, 0, &[], b"syncFlushTimeout=500");
     assert!(eventually(|| waiting.is_finished()), "no response from a frozen disk");

@@ -1,10 +1,9 @@
 //! A broker's store with every kind of message, some delivered and some still pending, and its metadata tables.
 use super::{End, export, fixtures, unpack, writer};
 use crate::common::halves::{self, COMMIT, Half, ROLLBACK};
-use crate::common::{BINARY, Client, Message, Pop, Popped, Server, now_ms, props};
+use crate::common::{Client, Message, Pop, Popped, Server, now_ms, props, uringmq};
 use crate::faults::restart::{wait_for_end, wait_for_persist};
 use serde_json::{Value, json};
-use std::process::Command;
 use uringmq_bench::Clock;
 
 /// Small files, so that the log and the queues span several. Whatever waits, waits for an hour.
@@ -163,7 +162,7 @@ fn verify(server: &mut Server) {
     assert_eq!(client.sent("Plain", 0, "", b"new").queue_offset, PLAIN_COUNT as i64);
     server.check_healthy("a stored release");
     End::Stopped.apply(server);
-    let mut check = Command::new(BINARY);
+    let mut check = uringmq();
     let checked = check.args(["store", "check", "store", "-c", "broker.conf"]).current_dir(&server.dir).output();
     assert!(checked.as_ref().is_ok_and(|output| output.status.success()), "{checked:?}");
 }

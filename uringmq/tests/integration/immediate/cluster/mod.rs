@@ -6,28 +6,11 @@ mod registration;
 mod replication;
 mod tap;
 
-use crate::common::pause;
-use std::time::{Duration, Instant};
+use crate::common::{pause, stays};
 
 pub const KEYS: &[&[&str]] = &[reads::KEYS, registration::KEYS, replication::KEYS];
 pub const NAMESRV_KEYS: &[&str] = namesrv::KEYS;
 pub const CONTROLLER_KEYS: &[&str] = controller::KEYS;
-
-/// Longer than the period of every background task that a probe watches.
-const WATCH: Duration = Duration::from_millis(700);
-
-/// Whether `holds` is true at every poll for [`WATCH`]. A slow machine cannot make this false.
-#[must_use]
-pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
-    let begun = Instant::now();
-    while holds() {
-        if begun.elapsed() >= WATCH {
-            return true;
-        }
-        pause();
-    }
-    false
-}
 
 /// Like `eventually`, but gives up after a few seconds. `holds` must send a request to the server: the limit is in round trips, so it
 /// grows when the server is slow.

@@ -1,9 +1,9 @@
 //! Quotas, expiry and lag reports of light queues and lite topics.
-use crate::common::{Client, Server, eventually};
+use crate::common::{Client, Server, eventually, stays};
 use crate::faults::clock;
 use crate::faults::lite::{ME, SETTINGS, broker_info, change, consume, of_lite, prepare, send, subscribe};
 use crate::immediate::Key;
-use crate::immediate::cluster::{goes_idle, soon, stays};
+use crate::immediate::cluster::{goes_idle, soon};
 use serde_json::Value;
 use uringmq_bench::Clock;
 

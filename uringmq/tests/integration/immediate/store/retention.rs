@@ -1,8 +1,7 @@
 //! When commit log segments are removed, and when sends are refused for lack of disk space.
-use crate::common::{Client, Server, eventually, test_dir};
+use crate::common::{Client, Server, eventually, stays, test_dir};
 use crate::faults::full_disk::Disk;
 use crate::immediate::Key;
-use crate::immediate::cluster::stays;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use uringmq_bench::Clock;

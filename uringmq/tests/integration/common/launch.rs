@@ -1,0 +1,94 @@
+//! Starts the binary under test. Every test that runs it, as a tool or as a server, goes through here.
+use super::wait::eventually;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+pub const BINARY: &str = env!("CARGO_BIN_EXE_uringmq");
+/// Longest wait for a start; a loaded machine needs seconds.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// A command for this build.
+pub fn uringmq() -> Command {
+    command(BINARY)
+}
+
+/// A command without the environment variables that would change a server's settings.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env_remove("NAMESRV_ADDR").env_remove("RUST_LOG").env_remove("ROCKETMQ_HOME");
+    command
+}
+
+/// A server process, which is killed when the value is dropped.
+pub struct Running {
+    child: Child,
+    log: PathBuf,
+    /// Its standard output up to and including the ready line.
+    pub said: String,
+}
+
+impl Running {
+    /// Its standard error is appended to the file `log`.
+    pub fn spawn(command: &mut Command, log: &Path) -> Self {
+        let file = std::fs::File::options().create(true).append(true).open(log).expect("the log");
+        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(file).spawn().expect("the binary");
+        Running { child, log: log.to_owned(), said: String::new() }
+    }
+
+    /// Waits for the ready line; later output is read and dropped. The error includes the log.
+    pub fn ready(mut self) -> Result<Self, String> {
+        let lines = BufReader::new(self.child.stdout.take().expect("piped")).lines();
+        let (seen, ready) = mpsc::channel();
+        std::thread::spawn(move || {
+            let mut said = String::new();
+            for line in lines.map_while(Result::ok) {
+                said = said + &line + "\n";
+                if line.starts_with("uringmq ready") {
+                    let _ = seen.send(std::mem::take(&mut said)); // it was too late
+                }
+            }
+        });
+        self.said = ready.recv_timeout(PATIENCE).map_err(|e| match e {
+            RecvTimeoutError::Timeout => format!("not ready after {PATIENCE:?}; {}", self.log()),
+            RecvTimeoutError::Disconnected => format!("it ended before it was ready; {}", self.log()),
+        })?;
+        Ok(self)
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.pid() as i32), signal).expect("the process exists");
+    }
+
+    /// Sends `signal` and waits for the end: the exit status and the log.
+    pub fn stop(mut self, signal: Signal) -> (ExitStatus, String) {
+        self.signal(signal);
+        let ended = eventually(|| self.child.try_wait().expect("its status").is_some());
+        assert!(ended, "{signal} did not end it: {}", self.log());
+        (self.child.wait().expect("its status"), self.log())
+    }
+
+    fn log(&self) -> String {
+        read_log(&self.log)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill(); // it may be gone
+        let _ = self.child.wait();
+    }
+}
+
+pub fn read_log(path: &Path) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).expect("the log")).into_owned()
+}
