@@ -35,7 +35,7 @@ impl Dir {
 
     /// A server that is ready, with an empty log in this directory.
     fn start(&self, command: &mut Command) -> Running {
-        Running::spawn(command, self.file("log", "").as_ref()).ready().unwrap()
+        Running::spawn(command, self.file("stderr", "").as_ref()).ready().unwrap()
     }
 }
 
