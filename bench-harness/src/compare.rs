@@ -1,57 +1,57 @@
-//! `bench compare`: measures the Apache broker and UringMQ alternately on the same machine, disk and cores. Both get their load from
-//! `rmqload`, a generator that belongs to neither project. Prints the results as a Markdown table.
+//! `bench compare`: measures the Apache broker and UringMQ alternately on the same machine, disk and cores, and prints a Markdown table.
+//! The load comes from this binary's generator, or from `rmqload`, which belongs to neither project.
 //!
-//! In each round, each side gets a fresh store, a warm-up and the loads of one [`Work`]. After each timed send load the topic is read back:
-//! the record count must match the acknowledgements, CRCs must be correct, and keys must be found. A server that stores nothing is measured
-//! too, as the baseline for the generator and the machine. Startup times are measured last, on a filled store. `--loads pairs` measures a
-//! master with its slave.
+//! In each round, each side gets a fresh store, a warm-up and the loads of one [`Work`]. A load that the hypervisor disturbed is repeated
+//! (see [`rounds`]). After each timed send load the topic is read back: the record count must match the acknowledgements, CRCs must be
+//! correct, and keys must be found. A server that stores nothing is measured too, as the baseline for the generator and the machine.
+//! Startup times are measured last, on a filled store. `--loads pairs` measures a master with its slave, and `--loads manual` has a shorter
+//! schedule of its own.
 mod calm;
 mod fio;
+mod generator;
 mod html;
+mod latency;
 mod loads;
+mod manual;
 mod pairs;
 mod rmqload;
+mod rounds;
+mod server;
 mod sides;
 pub(crate) mod sweep;
 mod table;
 mod verify;
 
 use crate::load::idle;
-use crate::on_executor;
 use crate::support::counters::Counters;
 use crate::support::error::BenchError;
-use crate::support::peer::Caller;
 use crate::support::process::Server;
+use calm::Rest;
 use clap::Args;
 use fio::{Fio, Log};
-use glommio::timer::Timer;
+use generator::{Load, Outcome, RECORD_BYTES, Span};
 use loads::{Figure, Row, Sends, Work};
 use nix::sys::signal::Signal;
-use rmqload::{Load, RECORD_BYTES};
+use rounds::{Rounds, Ticks};
+use server::{Costs, answered_after, broker, log_end, memory_kb, stage, stages, stop};
 use sides::{Flush, Side};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 use table::Measured;
 
 const QUEUES: u32 = 8;
-const STOP_MAX: Duration = Duration::from_secs(120);
-const START_MAX: Duration = Duration::from_secs(600); // Apache with many queues
 /// The first seconds after a start.
 const FIRST_SECS: f64 = 8.0;
 const WARM_UP_SECS_MAX: f64 = 120.0;
 const IDLE_CONNECTIONS: usize = 5000;
-/// Of /proc/PID/stat: 100 ticks a second on every architecture (sysconf _SC_CLK_TCK).
-const US_PER_TICK: f64 = 10_000.0;
 /// Queues of a topic for the starts with many.
 const MANY_QUEUES: u32 = 1000;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct CompareArgs {
-    /// The rmqload binary
+    /// The rmqload binary, to generate the load in place of this binary
     #[arg(long)]
-    rmqload: PathBuf,
+    rmqload: Option<PathBuf>,
     /// Directory with the jars of Apache's broker and their dependencies
     #[arg(long)]
     apache_lib: Option<PathBuf>,
@@ -82,17 +82,23 @@ pub(crate) struct CompareArgs {
     /// Number of rounds; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Repeat a round with more steal time than this, in percent, up to three times --rounds in all; the quietest rounds count
+    #[arg(long, default_value_t = 3.0, value_name = "PERCENT", value_parser = percent)]
+    steal: f64,
+    /// Rest between loads to keep the machine's average disk writes under this many MB/s; 0 never rests
+    #[arg(long, default_value_t = 90.0, value_parser = disk_rate)]
+    disk_mbs: f64,
     /// Seconds of each load
     #[arg(long, default_value_t = 10.0, value_parser = crate::seconds)]
     secs: f64,
     /// Messages sent and read back to warm up a broker before its loads (except `first`)
     #[arg(long, default_value_t = 400_000)]
     warm_up: u64,
-    /// Comma-separated loads: short, all, pairs, or load names (an unknown name prints the list)
+    /// A set of loads (short, manual, all or pairs), or comma-separated load names (an unknown name prints the list)
     #[arg(long, default_value = "short", value_parser = loads::chosen)]
-    loads: std::vec::Vec<&'static str>,
-    /// Servers to measure: apache, uringmq, rust (rocketmq-rust), null (stores nothing) and writing (null with a direct write)
-    #[arg(long, value_delimiter = ',', default_values = ["apache", "uringmq", "null"], value_parser = ["apache", "uringmq", "rust", "null", "writing"])]
+    loads: loads::Chosen,
+    /// Servers to measure: apache, uringmq, memory (uringmq with asyncFlushAck=MEMORY), rust (rocketmq-rust), null (stores nothing) and writing (null with a direct write)
+    #[arg(long, value_delimiter = ',', default_values = ["apache", "uringmq", "memory", "null"], value_parser = ["apache", "uringmq", "memory", "rust", "null", "writing"])]
     sides: Vec<String>,
     /// The rocketmq-broker-rust binary, for the `rust` side
     #[arg(long)]
@@ -112,6 +118,9 @@ pub(crate) struct CompareArgs {
     /// Also write a self-contained HTML report with plots
     #[arg(long)]
     html: Option<PathBuf>,
+    /// Also write a plot of latency by percentile at 10,000 msg/s; needs the load open-10k
+    #[arg(long, value_name = "FILE.svg")]
+    plot: Option<PathBuf>,
     /// Also put the table between `<!-- speed -->` and `<!-- end speed -->` in this Markdown file
     #[arg(long)]
     readme: Option<PathBuf>,
@@ -127,94 +136,243 @@ pub(crate) struct CompareArgs {
     /// Cores of the load generator
     #[arg(long)]
     load_cpus: Option<String>,
-    /// Port of the brokers; adjacent ports must be free too
+    /// Port of the brokers; adjacent ports must be free too, and with --loads manual 30 more for each side
     #[arg(long, default_value_t = 20911)]
     port: u16,
+}
+
+fn percent(text: &str) -> Result<f64, String> {
+    let percent = text.parse().ok().filter(|percent| (0.0..=100.0).contains(percent));
+    percent.ok_or_else(|| "expected a percentage from 0 to 100".to_owned())
+}
+
+fn disk_rate(text: &str) -> Result<f64, String> {
+    let rate = text.parse().ok().filter(|rate| *rate == 0.0 || (1.0..=1e6).contains(rate));
+    rate.ok_or_else(|| "expected MB/s from 1 to 1000000, or 0 for no limit".to_owned())
+}
+
+impl CompareArgs {
+    fn rounds(&self) -> Rounds {
+        Rounds { wanted: self.rounds, steal_max: self.steal }
+    }
+
+    /// For progress lines; `attempt` counts from 0.
+    fn round_name(&self, attempt: u32) -> String {
+        match attempt < self.rounds {
+            true => format!("round {} of {}", attempt + 1, self.rounds),
+            false => format!("round {} in place of a disturbed one", attempt + 1),
+        }
+    }
+
+    /// Rejects what would otherwise fail only after the measurements, or measure the wrong thing.
+    fn check(&self) -> Result<(), BenchError> {
+        let refuse = |why: String| Err(BenchError::Process(why));
+        if let Some(plot) = &self.plot {
+            if !self.loads.names.contains(&latency::LOAD) {
+                return refuse(format!("--plot needs the load {}: add it to --loads", latency::LOAD));
+            }
+            if let Some(dir) = plot.parent().filter(|dir| !dir.as_os_str().is_empty() && !dir.is_dir()) {
+                return refuse(format!("--plot: {} is not a directory", dir.display()));
+            }
+        }
+        let is_ack_key =
+            |line: &&String| ["asyncFlushAck", "asyncFlushRingDir"].iter().any(|key| line.starts_with(key));
+        if self.sides.iter().any(|side| side == "memory")
+            && let Some(line) = self.our_conf.iter().find(is_ack_key)
+        {
+            return refuse(format!("--our-conf {line} conflicts with the side 'memory': leave that out of --sides"));
+        }
+        if self.loads.is_manual {
+            if let Some(at) = (1..self.sides.len()).find(|at| self.sides[..*at].contains(&self.sides[*at])) {
+                return refuse(format!("--sides names '{}' twice", self.sides[at]));
+            }
+            if usize::from(self.port) + self.sides.len() * usize::from(manual::PORT_STEP) > usize::from(u16::MAX) {
+                return refuse(format!("--port is too high: each side needs {} ports above it", manual::PORT_STEP));
+            }
+        }
+        self.readme.as_ref().map_or(Ok(()), |path| table::file_with(path, "").map(drop))
+    }
+}
+
+/// A side, and the arguments with its port.
+struct Entrant {
+    args: CompareArgs,
+    side: Side,
+}
+
+/// What all sides of a run share.
+struct Lab {
+    fio: Option<Fio>,
+    rest: Rest,
+    measured: Measured,
+    failures: Vec<String>,
 }
 
 /// One side under measurement.
 struct Bench<'a> {
     args: &'a CompareArgs,
     side: &'a Side,
+    /// The loads of this round.
+    due: &'a [&'static str],
     fio: Option<&'a Fio>,
+    rest: &'a Rest,
     measured: &'a mut Measured,
 }
 
 pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
-    let mut sides = Vec::new();
-    for name in &args.sides {
-        sides.push(match name.as_str() {
-            "apache" => sides::apache(&args)?,
-            "uringmq" => sides::ours(&args)?,
-            "rust" => sides::rust(&args)?,
-            "writing" => sides::writing(&args)?,
-            _ => sides::null(&args)?,
-        });
+    args.check()?;
+    let mut entrants = Vec::new();
+    for (at, name) in args.sides.iter().enumerate() {
+        let step = if args.loads.is_manual { manual::PORT_STEP } else { 0 };
+        let args = CompareArgs { port: args.port + at as u16 * step, ..args.clone() };
+        entrants.push(Entrant { side: sides::named(&args, name)?, args });
     }
-    let mut measured = Measured::default();
-    let fio = Fio::on(&args.dir)?;
-    if fio.is_none() {
-        eprintln!("fio is not installed: no disk baseline for syncs and cold reads");
-    }
-    // What fails of one side takes nothing from the others, nor from its other rounds.
-    let mut failures = Vec::new();
-    let mut judge = |side: &Side, outcome: Result<(), BenchError>| {
-        if let Err(e) = outcome {
-            eprintln!("FAILED, {}: {e}", side.name());
-            failures.push(format!("{}: {e}", side.name()));
+    let (rest, measured) = (Rest::new(args.disk_mbs), Measured::new(args.rounds()));
+    let mut lab = Lab { fio: None, rest, measured, failures: Vec::new() };
+    if args.loads.is_manual {
+        manual::run(&mut lab, &entrants);
+    } else {
+        lab.fio = Fio::on(&args.dir)?;
+        if lab.fio.is_none() {
+            eprintln!("fio is not installed: no disk baseline for syncs and cold reads");
         }
-    };
-    // All rounds of one work before the next: the sides follow each other closely, and the backlogs of gigabytes come last.
-    for work in loads::WORKS.iter().filter(|work| work.is_among(&args.loads)) {
-        for round in 1..=args.rounds {
-            for side in &sides {
-                eprintln!("{work:?}, round {round} of {}: {}", args.rounds, side.name());
-                let mut bench = Bench { args: &args, side, fio: fio.as_ref(), measured: &mut measured };
-                judge(side, bench.work(*work));
-            }
-        }
+        lab.run(&entrants);
     }
-    for side in sides.iter().filter(|side| side.fills()) {
-        let mut bench = Bench { args: &args, side, fio: None, measured: &mut measured };
-        judge(side, bench.all_starts());
+    let names = entrants.iter().map(|entrant| entrant.side.name()).chain(lab.fio.is_some().then_some(table::FIO));
+    report(&args, &lab.measured, &names.collect::<Vec<_>>())?;
+    match lab.failures.is_empty() {
+        true => Ok(()),
+        false => Err(BenchError::Process(format!("some measurements failed: {}", lab.failures.join("; ")))),
     }
-    let names: Vec<&'static str> = sides.iter().map(Side::name).chain(fio.is_some().then_some(table::FIO)).collect();
+}
+
+/// Prints the results, and writes the files that the arguments name.
+fn report(args: &CompareArgs, measured: &Measured, names: &[&'static str]) -> Result<(), BenchError> {
+    let markdown = if args.loads.is_manual { manual::markdown } else { table::markdown };
+    let markdown = markdown(args, measured, names);
     match args.json {
-        true => table::print_json(&measured, &names),
-        false => println!("{}", table::markdown(&args, &measured, &names)),
+        true => table::print_json(args, measured, names),
+        false => println!("{markdown}"),
     }
+    let write =
+        |path: &Path, text| std::fs::write(path, text).map_err(BenchError::io(format!("writing {}", path.display())));
     if let Some(path) = &args.html {
-        let page = html::page(&args, &measured, &names);
-        std::fs::write(path, page).map_err(BenchError::io(format!("writing {}", path.display())))?;
+        write(path, html::page(args, measured, names, &markdown))?;
     }
     if let Some(path) = &args.readme {
-        table::put_into(path, &table::markdown(&args, &measured, &names))?;
+        table::put_into(path, &markdown)?;
     }
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(BenchError::Process(format!("some measurements failed: {}", failures.join("; ")))),
+    if let Some(path) = &args.plot {
+        let nothing = || BenchError::Process(format!("--plot: no side completed the load {}", latency::LOAD));
+        write(path, latency::svg(args, measured, names).ok_or_else(nothing)?)?;
+    }
+    Ok(())
+}
+
+impl Lab {
+    /// Runs `work` on one side and records its failure, which affects neither the other sides nor its later rounds.
+    fn with<T>(
+        &mut self,
+        Entrant { args, side }: &Entrant,
+        due: &[&'static str],
+        work: impl FnOnce(&mut Bench<'_>) -> Result<T, BenchError>,
+    ) -> Option<T> {
+        let mut bench =
+            Bench { args, side, due, fio: self.fio.as_ref(), rest: &self.rest, measured: &mut self.measured };
+        let failed = |e: &BenchError| {
+            eprintln!("FAILED, {}: {e}", side.name());
+            self.failures.push(format!("{}: {e}", side.name()));
+        };
+        work(&mut bench).inspect_err(failed).ok()
+    }
+
+    /// The loads that a side runs in `attempt`.
+    fn due(&self, Entrant { args, side }: &Entrant, attempt: u32) -> Vec<&'static str> {
+        let is_due = |load: &str| self.measured.is_due(&loads::timed_rows(load), side.name(), attempt);
+        let names = args.loads.names.iter().copied().filter(|load| !(side.acks_from_memory() && loads::is_sync(load)));
+        // The drain reads what the closed loop sent.
+        names.filter(|load| is_due(load) || (*load == "closed" && is_due("drain"))).collect()
+    }
+
+    fn run(&mut self, entrants: &[Entrant]) {
+        // All rounds of one work before the next: the sides follow each other closely, and the backlogs of gigabytes come last.
+        for work in loads::WORKS {
+            for attempt in 0..self.measured.rounds.attempts_max() {
+                for entrant in entrants {
+                    let due = self.due(entrant, attempt);
+                    if work.is_among(&due) {
+                        eprintln!("{work:?}, {}: {}", entrant.args.round_name(attempt), entrant.side.name());
+                        self.with(entrant, &due, |bench| bench.work(*work));
+                    }
+                }
+            }
+        }
+        for entrant in entrants.iter().filter(|entrant| entrant.side.fills()) {
+            self.with(entrant, &entrant.args.loads.names, |bench| bench.all_starts());
+        }
     }
 }
 
 impl Bench<'_> {
     fn wants(&self, load: &str) -> bool {
-        self.args.loads.contains(&load)
+        self.due.contains(&load)
     }
 
-    fn note(&mut self, row: Row, value: f64) {
-        eprintln!("  {}{}: {value:.3}", row.load, row.figure.told());
-        self.measured.note(row, self.side.name(), value);
+    /// `steal` is the steal time of the round, and `None` for a figure that does not depend on time.
+    fn note(&mut self, row: Row, value: f64, steal: Option<f64>) {
+        let disturbed = steal.filter(|steal| !self.measured.rounds.is_quiet(*steal));
+        let remark = disturbed.map_or_else(String::new, |steal| format!(" (disturbed: {steal:.1} % steal time)"));
+        eprintln!("  {}{}: {value:.3}{remark}", row.load, row.figure.told());
+        self.measured.note(row, self.side.name(), value, steal);
+    }
+
+    fn note_of(&mut self, row: Row, outcome: &Outcome) {
+        self.note(row, row.figure.of(outcome), Some(outcome.steal));
     }
 
     /// What the disk gives where a figure of ours is to come near it. Right after that figure: a shared disk changes within minutes.
     fn note_disk(&mut self, row: Row, measure: impl FnOnce(&Fio) -> Result<f64, BenchError>) -> Result<(), BenchError> {
-        if let Some(fio) = self.fio.filter(|_| self.side.is_ours()) {
-            calm::wait(&self.args.dir);
+        if let Some(fio) = self.fio.filter(|_| self.side.is_ours() && !self.side.acks_from_memory()) {
+            self.calm();
+            let ticks = Ticks::now();
             let value = measure(fio)?;
             eprintln!("  {}{}, by fio: {value:.3}", row.load, row.figure.told());
-            self.measured.note(row, table::FIO, value);
+            self.measured.note(row, table::FIO, value, Some(ticks.steal_since()));
         }
         Ok(())
+    }
+
+    /// Waits until the disk is idle and rested.
+    fn calm(&self) {
+        calm::wait(&self.args.dir);
+        if self.side.uses_disk() {
+            self.rest.take();
+        }
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.args.dir.join(self.side.name())
+    }
+
+    /// Removes what an earlier load left in `dirs`.
+    fn clear(&self, dirs: &[&Path]) -> Result<(), BenchError> {
+        dirs.iter().try_for_each(|dir| server::remove(dir))?;
+        self.side.clear_rings()?;
+        calm::wait_for_memory();
+        self.calm();
+        Ok(())
+    }
+
+    /// Starts the side. When `fresh`, on an empty store, and waits until it responds.
+    fn started(&self, flush: Flush, fresh: bool, more: &[&str]) -> Result<Server, BenchError> {
+        if fresh {
+            self.clear(&[&self.dir()])?;
+        }
+        let server = Server::start(&self.side.command(&self.dir(), flush, more)?)?;
+        if fresh {
+            answered_after(self.args, &server)?;
+        }
+        Ok(server)
     }
 
     /// Has a JVM compile its paths of sends and pulls before they are measured. Ours gets the same messages.
@@ -222,10 +380,10 @@ impl Bench<'_> {
         if !self.side.fills() || self.args.warm_up == 0 {
             return Ok(());
         }
-        let load = Load { args: self.args, topic: "warm-up", conns: 8 };
-        let count = self.args.warm_up.to_string();
+        let load = Load::new(self.args, "warm-up", 8);
         load.create()?;
-        load.send(WARM_UP_SECS_MAX, &["--size", "100", "--inflight", "32", "--warm", "0", "--count", &count])?;
+        let span = Span::Counted { messages: self.args.warm_up, secs_max: WARM_UP_SECS_MAX };
+        load.send_for(span, &["--size", "100", "--inflight", "32"])?;
         load.drain().map(drop)
     }
 
@@ -234,7 +392,7 @@ impl Bench<'_> {
         match work {
             Work::Session(flush) => self.session(flush),
             Work::Spinning => {
-                let server = started(self.args, self.side, Flush::Async, true, loads::SPINNING_CONF)?;
+                let server = self.started(Flush::Async, true, loads::SPINNING_CONF)?;
                 self.warm_up()?;
                 self.sends(&loads::SPINNING, server.pid())?;
                 stop(server, Signal::SIGTERM)
@@ -243,8 +401,8 @@ impl Bench<'_> {
             Work::Topics => self.topics(),
             Work::Cold => self.cold(),
             Work::Pairs => {
-                let wanted = self.args;
-                let mut pairings = loads::PAIRINGS.iter().filter(|pairing| wanted.loads.contains(&pairing.key));
+                let due = self.due;
+                let mut pairings = loads::PAIRINGS.iter().filter(|pairing| due.contains(&pairing.key));
                 pairings.try_for_each(|pairing| self.pair(pairing))
             }
             Work::CatchUp => self.catch_up(),
@@ -252,10 +410,10 @@ impl Bench<'_> {
     }
 
     fn session(&mut self, flush: Flush) -> Result<(), BenchError> {
-        let server = started(self.args, self.side, flush, true, &[])?;
+        let server = self.started(flush, true, &[])?;
         let all_kinds = flush == Flush::Async && self.side.stores();
         if all_kinds && self.wants("memory") {
-            self.note(loads::MEMORY_IDLE, memory_kb(server.pid(), "VmRSS")? / 1024.0);
+            self.note(loads::MEMORY_IDLE, memory_kb(server.pid(), "VmRSS")? / 1024.0, None);
         }
         if flush == Flush::Async && self.wants("first") {
             self.first()?;
@@ -264,7 +422,8 @@ impl Bench<'_> {
             self.idle_connections(server.pid())?;
         }
         self.warm_up()?;
-        for sends in loads::SENDS.iter().filter(|s| s.flush == flush && self.args.loads.contains(&s.key)) {
+        let due = self.due;
+        for sends in loads::SENDS.iter().filter(|s| s.flush == flush && due.contains(&s.key)) {
             self.sends(sends, server.pid())?;
         }
         if all_kinds && self.wants("transactions") && self.side.fills() {
@@ -274,15 +433,15 @@ impl Bench<'_> {
             self.e2e()?;
         }
         if all_kinds && self.wants("memory") {
-            self.note(loads::MEMORY, memory_kb(server.pid(), "VmHWM")? / 1024.0);
+            self.note(loads::MEMORY, memory_kb(server.pid(), "VmHWM")? / 1024.0, None);
         }
         stop(server, Signal::SIGTERM)
     }
 
     fn sends(&mut self, sends: &'static Sends, pid: u32) -> Result<(), BenchError> {
-        let load = Load { args: self.args, topic: sends.key, conns: sends.conns };
+        let load = Load::new(self.args, sends.key, sends.conns);
         load.create()?;
-        calm::wait(&self.args.dir);
+        self.calm();
         let grouped = sends.key == "sync-8x32" && self.side.is_ours();
         if grouped {
             stages(self.args)?;
@@ -292,16 +451,15 @@ impl Bench<'_> {
         let mut counters = costs.then(|| Counters::attach(pid));
         let before = Costs::of(pid);
         let sent = load.send(self.args.secs, sends.how)?;
-        let option = |name: &str| sends.how.iter().skip_while(|w| **w != name).nth(1).and_then(|n| n.parse().ok());
-        let batch = option("--batch").unwrap_or(1);
+        self.side.check_ring()?;
         for row in sends.rows {
-            self.note(*row, row.figure.of(&sent));
+            self.note_of(*row, &sent);
         }
-        self.measured.plot(sends.key, self.side.name(), &sent);
+        self.measured.keep(sends.key, self.side.name(), &sent);
         if !self.side.stores() {
             return self.drain_after(sends, &load);
         }
-        let (after, messages) = (Costs::of(pid), (sent.acknowledged * batch).max(1) as f64);
+        let (after, messages) = (Costs::of(pid), sent.acknowledged.max(1) as f64);
         let calls = counters.as_mut().and_then(Counters::system_calls).map(|calls| calls as f64 / messages);
         let cycles = counters.as_mut().and_then(Counters::cycles).map(|cycles| cycles as f64 / messages / 1000.0);
         drop(counters);
@@ -317,12 +475,12 @@ impl Bench<'_> {
             };
             // One that does not tell where its log ends, or that may not be counted, has no such figure.
             if let Some(cost) = cost {
-                self.note(*row, cost);
+                self.note(*row, cost, Some(sent.steal));
             }
         }
         if grouped && let Some(syncs) = stage(&stages(self.args)?, "5-sync", "count=").filter(|syncs| *syncs > 0.0) {
             let bytes = messages * RECORD_BYTES / syncs;
-            self.note(loads::GROUP, bytes / 1024.0);
+            self.note(loads::GROUP, bytes / 1024.0, Some(sent.steal));
             let blocks = (bytes as u64).max(1).next_multiple_of(4096);
             self.note_disk(sends.rows[0], |fio| Ok(fio.synced_writes_per_s(blocks)? * messages / syncs))?;
         }
@@ -333,35 +491,34 @@ impl Bench<'_> {
         match sends.key {
             "delayed" => Ok(()),               // its messages come later, under another key
             _ if !self.side.fills() => Ok(()), // its figures are told, its store is not ours to judge
-            _ => verify::check(self.args, &load, &sent, batch),
+            _ => verify::check(self.args, &load, &sent, &[]),
         }
     }
 
     /// Of what the closed loop has sent.
     fn drain_after(&mut self, sends: &Sends, load: &Load<'_>) -> Result<(), BenchError> {
         if sends.key == "closed" && self.wants("drain") {
-            calm::wait(&self.args.dir);
-            self.note(loads::DRAIN, load.drain()?.msg_per_s);
+            self.calm();
+            self.note_of(loads::DRAIN, &load.drain()?);
         }
         Ok(())
     }
 
     fn first(&mut self) -> Result<(), BenchError> {
-        let load = Load { args: self.args, topic: "first", conns: 8 };
+        let load = Load::new(self.args, "first", 8);
         load.create()?;
-        let sent = load.send(FIRST_SECS, &["--size", "1024", "--rate", "10000", "--warm", "0"])?;
+        let sent =
+            load.send_for(Span::Timed { warm: 0.0, secs: FIRST_SECS }, &["--size", "1024", "--rate", "10000"])?;
         for row in loads::FIRST {
-            self.note(row, row.figure.of(&sent));
+            self.note_of(row, &sent);
         }
         Ok(())
     }
 
     fn transactions(&mut self) -> Result<(), BenchError> {
         let what = ["send", "--topic", "transactions", "--conns", "8", "--inflight", "32", "--transactional"];
-        let figures = self.bench_figures(&what, &["msg_per_s", "p999_ms"])?;
-        for (row, figure) in loads::TRANSACTIONS.into_iter().zip(figures) {
-            self.note(row, figure);
-        }
+        let sent = self.bench(&what)?;
+        loads::TRANSACTIONS.into_iter().for_each(|row| self.note_of(row, &sent));
         Ok(())
     }
 
@@ -369,55 +526,36 @@ impl Bench<'_> {
         if self.side.is_ours() {
             stages(self.args)?;
         }
-        let p999 = self.bench(&["e2e", "--topic", "e2e", "--conns", "8", "--rate", "10000"], "p999_ms")?;
-        self.note(loads::E2E, p999);
+        let arrived = self.bench(&["e2e", "--topic", "e2e", "--conns", "8", "--rate", "10000"])?;
+        self.note_of(loads::E2E, &arrived);
         if self.side.is_ours()
             && let Some(us) = stage(&stages(self.args)?, "9-wake", "p99=")
         {
-            self.note(loads::WAKE, us / 1000.0);
+            self.note(loads::WAKE, us / 1000.0, Some(arrived.steal));
         }
         Ok(())
     }
 
     /// Sends to one topic, then to many.
     fn topics(&mut self) -> Result<(), BenchError> {
-        let server = started(self.args, self.side, Flush::Async, true, &[])?;
+        let server = self.started(Flush::Async, true, &[])?;
         self.warm_up()?;
         for (topics, [open, closed]) in loads::TOPICS {
             let count = topics.to_string();
             let send = ["send", "--topic", "topics", "--topics", &count, "--queues", "4", "--conns", "8"];
             // The files of new queues are made once, by ours at its first checkpoint: that is over before anything is measured.
-            let p999 = self.bench(&[&send[..], &["--rate", "10000", "--warmup", "20"]].concat(), "p999_ms")?;
-            self.note(open, p999);
-            let msg_per_s = self.bench(&[&send[..], &["--inflight", "32"]].concat(), "msg_per_s")?;
-            self.note(closed, msg_per_s);
+            let paced = self.bench(&[&send[..], &["--rate", "10000", "--warmup", "20"]].concat())?;
+            self.note_of(open, &paced);
+            let sent = self.bench(&[&send[..], &["--inflight", "32"]].concat())?;
+            self.note_of(closed, &sent);
         }
         stop(server, Signal::SIGTERM)
     }
 
-    fn bench(&self, what: &[&str], figure: &str) -> Result<f64, BenchError> {
-        Ok(self.bench_figures(what, &[figure])?[0])
-    }
-
-    /// A load by our own generator, in a process of its own; gives figures of its one round.
-    fn bench_figures(&self, what: &[&str], figures: &[&str]) -> Result<Vec<f64>, BenchError> {
-        calm::wait(&self.args.dir);
-        let broker = broker(self.args).to_string();
-        let output = Command::new(sides::binary(self.args)?)
-            .arg("bench")
-            .args(what)
-            .args(["--json", "--broker", &broker, "--secs", &self.args.secs.to_string()])
-            .output()
-            .map_err(BenchError::io("running uringmq bench"))?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        let line: Option<serde_json::Value> = said.lines().next().and_then(|line| serde_json::from_str(line).ok());
-        let found =
-            line.and_then(|line| figures.iter().map(|figure| line[*figure].as_f64()).collect::<Option<Vec<_>>>());
-        let found = found.filter(|_| output.status.success());
-        found.ok_or_else(|| {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            BenchError::Process(format!("bench {}: {said}{errors}", what.join(" ")))
-        })
+    /// A load that only this binary's generator has.
+    fn bench(&self, what: &[&str]) -> Result<Outcome, BenchError> {
+        self.calm();
+        generator::bench(self.args, what)
     }
 
     /// What the server keeps for each of many connections that said one thing and are silent since; before the heavy loads, whose memory comes and goes.
@@ -425,34 +563,35 @@ impl Bench<'_> {
         let before = memory_kb(pid, "VmRSS")?;
         let sockets = idle::open(broker(self.args), IDLE_CONNECTIONS)?;
         std::thread::sleep(Duration::from_secs(2)); // until all are read
-        self.note(loads::IDLE_CONNECTION, (memory_kb(pid, "VmRSS")? - before) / sockets.len() as f64);
+        self.note(loads::IDLE_CONNECTION, (memory_kb(pid, "VmRSS")? - before) / sockets.len() as f64, None);
         Ok(())
     }
 
     /// A producer at an even pace while another client drains what no cache holds any more.
     fn cold(&mut self) -> Result<(), BenchError> {
-        let server = started(self.args, self.side, Flush::Async, true, &[])?;
-        let backlog = Load { args: self.args, topic: "backlog", conns: 8 };
+        let server = self.started(Flush::Async, true, &[])?;
+        let backlog = Load::new(self.args, "backlog", 8);
         backlog.create()?;
         backlog.fill(self.args.cold_gb)?;
         stop(server, Signal::SIGTERM)?;
         let _ = std::fs::write("/proc/sys/vm/drop_caches", "1"); // needs root; else the page cache helps Apache
-        let server = started(self.args, self.side, Flush::Async, false, &[])?;
+        let server = self.started(Flush::Async, false, &[])?;
         answered_after(self.args, &server)?;
         self.warm_up()?;
-        let load = Load { args: self.args, topic: "paced", conns: 8 };
+        let load = Load::new(self.args, "paced", 8);
         load.create()?;
-        calm::wait(&self.args.dir);
+        self.calm();
         let (paced, drained) = std::thread::scope(|scope| {
             let drain = scope.spawn(|| backlog.drain());
-            let paced = load.send(self.args.secs, &["--size", "1024", "--rate", "10000", "--warm", "1"]);
+            let paced =
+                load.send_for(Span::Timed { warm: 1.0, secs: self.args.secs }, &["--size", "1024", "--rate", "10000"]);
             (paced, drain.join().expect("the drain does not panic"))
         });
         let [latency, drain] = loads::COLD;
-        self.note(latency, paced?.p999_ms);
-        self.note(drain, drained?.msg_per_s);
+        self.note_of(latency, &paced?);
+        self.note_of(drain, &drained?);
         stop(server, Signal::SIGTERM)?;
-        let log = Log { dir: self.args.dir.join(self.side.name()), gb: self.args.cold_gb };
+        let log = Log { dir: self.dir(), gb: self.args.cold_gb };
         self.note_disk(drain, |_| Ok(log.read_bytes_per_s()? / RECORD_BYTES))
     }
 
@@ -481,166 +620,100 @@ impl Bench<'_> {
         fill: impl FnOnce(&Load<'_>) -> Result<(), BenchError>,
     ) -> Result<(), BenchError> {
         let [clean, killed] = rows;
-        let mut server = started(self.args, self.side, Flush::Async, true, &[])?;
-        let load = Load { args: self.args, topic: "filled", conns: 8 };
+        let mut server = self.started(Flush::Async, true, &[])?;
+        let load = Load::new(self.args, "filled", 8);
         load.create()?;
         fill(&load)?;
-        for _ in 0..self.args.rounds {
+        self.calm();
+        let mut attempts = 0..;
+        while attempts.next().is_some_and(|attempt| self.measured.is_due(&[clean], self.side.name(), attempt)) {
             stop(server, Signal::SIGTERM)?;
-            server = started(self.args, self.side, Flush::Async, false, &[])?;
-            self.note(clean, answered_after(self.args, &server)?);
+            server = self.timed_start(clean)?;
         }
-        for _ in 0..self.args.rounds {
+        let mut attempts = 0..;
+        while attempts.next().is_some_and(|attempt| self.measured.is_due(&[killed], self.side.name(), attempt)) {
+            self.calm();
             let mut running = load.start_sending(20.0)?;
             std::thread::sleep(Duration::from_secs(2)); // load before the kill
-            stop(server, Signal::SIGKILL)?;
+            let stopped = stop(server, Signal::SIGKILL);
             let _ = running.kill();
             let _ = running.wait();
-            server = started(self.args, self.side, Flush::Async, false, &[])?;
-            self.note(killed, answered_after(self.args, &server)?);
+            stopped?;
+            server = self.timed_start(killed)?;
         }
         stop(server, Signal::SIGTERM)
     }
-}
 
-/// Starts a side and waits until it answers; on an empty store when `fresh`.
-fn started(args: &CompareArgs, side: &Side, flush: Flush, fresh: bool, more: &[&str]) -> Result<Server, BenchError> {
-    let dir = args.dir.join(side.name());
-    if fresh {
-        clear(args, &[&dir])?;
+    fn timed_start(&mut self, row: Row) -> Result<Server, BenchError> {
+        let ticks = Ticks::now();
+        let server = self.started(Flush::Async, false, &[])?;
+        let secs = answered_after(self.args, &server)?;
+        self.note(row, secs, Some(ticks.steal_since()));
+        Ok(server)
     }
-    let server = Server::start(&side.command(&dir, flush, more)?)?;
-    if fresh {
-        answered_after(args, &server)?;
-    }
-    Ok(server)
-}
-
-/// Removes what an earlier load left in `dir`.
-fn clear(args: &CompareArgs, dirs: &[&Path]) -> Result<(), BenchError> {
-    for dir in dirs.iter().filter(|dir| dir.exists()) {
-        std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display())))?;
-    }
-    calm::wait_for_memory();
-    calm::wait(&args.dir);
-    Ok(())
-}
-
-fn stop(server: Server, signal: Signal) -> Result<(), BenchError> {
-    server.signal(signal);
-    if server.wait(STOP_MAX) { Ok(()) } else { Err(server.failure("did not exit")) }
-}
-
-fn broker(args: &CompareArgs) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], args.port))
-}
-
-/// Seconds from the server's start to its first answer.
-fn answered_after(args: &CompareArgs, server: &Server) -> Result<f64, BenchError> {
-    first_answer(broker(args), server)
-}
-
-fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, BenchError> {
-    let started = server.started;
-    let end = server.end();
-    let asked = on_executor(None, move || async move {
-        while started.elapsed() < START_MAX && !end.is_disconnected() {
-            if let Ok(caller) = Caller::dial(broker).await {
-                let answered = caller.min_offset("TBW102", 0).await;
-                caller.close().await;
-                if answered.is_ok() {
-                    return Ok(Some(started.elapsed().as_secs_f64()));
-                }
-            }
-            Timer::new(Duration::from_millis(2)).await;
-        }
-        Ok(None)
-    })?;
-    let what = || match server.has_ended() {
-        true => "exited before responding".to_owned(),
-        false => format!("did not respond within {} s", START_MAX.as_secs()),
-    };
-    asked.ok_or_else(|| server.failure(&what()))
-}
-
-/// A figure of /proc/PID/status, such as VmRSS, in KB.
-fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
-    let path = format!("/proc/{pid}/status");
-    let status = std::fs::read_to_string(&path).map_err(BenchError::io(path))?;
-    let of = |line: &str| line.strip_prefix(key)?.strip_prefix(':')?.trim().strip_suffix(" kB")?.parse::<f64>().ok();
-    status.lines().find_map(of).ok_or_else(|| BenchError::Process(format!("no {key} of process {pid}")))
-}
-
-/// What a process has used so far; zeros where the kernel does not tell.
-struct Costs {
-    /// Written to disks.
-    disk_bytes: f64,
-    /// On any core, for itself and in the kernel.
-    cpu_us: f64,
-}
-
-impl Costs {
-    fn of(pid: u32) -> Costs {
-        let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
-        let bytes = read("io").lines().find_map(|line| line.strip_prefix("write_bytes:")?.trim().parse().ok());
-        // Behind the name, which may hold anything: field 3 of proc(5) is the first, utime and stime are 14 and 15.
-        let stat = read("stat");
-        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-        let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
-        Costs { disk_bytes: bytes.unwrap_or_default(), cpu_us: ticks * US_PER_TICK }
-    }
-}
-
-/// What the broker answers over a connection of its own.
-fn asked<T: Send + 'static>(
-    broker: SocketAddr,
-    ask: impl AsyncFnOnce(&Caller) -> Result<T, BenchError> + Send + 'static,
-) -> Result<T, BenchError> {
-    on_executor(None, move || async move {
-        let caller = Caller::dial(broker).await?;
-        let answer = ask(&caller).await;
-        caller.close().await;
-        answer
-    })
-}
-
-fn log_end(args: &CompareArgs) -> Result<u64, BenchError> {
-    asked(broker(args), Caller::log_end)
-}
-
-/// The broker's stages since the last call.
-fn stages(args: &CompareArgs) -> Result<Vec<(String, String)>, BenchError> {
-    asked(broker(args), Caller::stages)
-}
-
-/// A figure of a stage, as `count=` or `p99=` (microseconds) in its line.
-fn stage(stages: &[(String, String)], name: &str, figure: &str) -> Option<f64> {
-    let (_, told) = stages.iter().find(|(stage, _)| stage == name)?;
-    told.split(' ').find_map(|word| word.strip_prefix(figure)?.parse().ok())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{BenchArgs, What};
+    use clap::Parser;
 
-    #[test]
-    fn costs_of_a_process_are_read() {
-        let mine = std::process::id();
-        let before = Costs::of(mine);
-        let mut work = 0u64;
-        let worked = (0..10_000).any(|_| {
-            work = (0..1_000_000u64).fold(work, |sum, n| std::hint::black_box(sum ^ n.wrapping_mul(sum | 1)));
-            Costs::of(mine).cpu_us > before.cpu_us
-        });
-        assert!(worked, "no time passed in this process");
-        assert_eq!(Costs::of(u32::MAX).cpu_us, 0.0, "no such process");
+    #[derive(Parser)]
+    pub(super) struct Line {
+        #[command(flatten)]
+        bench: BenchArgs,
+    }
+
+    /// The arguments of `bench compare LINE`.
+    pub(super) fn args(line: &str) -> CompareArgs {
+        let words = ["bench", "compare"].into_iter().chain(line.split_whitespace());
+        let What::Compare(args) = Line::try_parse_from(words).unwrap().bench.what else { panic!("{line}") };
+        *args
+    }
+
+    fn lab_with(line: &str, side: &str) -> (Lab, Entrant) {
+        let args = args(line);
+        let lab = Lab { fio: None, rest: Rest::new(0.0), measured: Measured::new(args.rounds()), failures: Vec::new() };
+        (lab, Entrant { side: sides::named(&args, side).unwrap(), args })
     }
 
     #[test]
-    fn a_stage_is_read() {
-        let stages = [("5-sync".to_owned(), "count=12 p50=3.5 p99=40.1 p99.9=50.0 max=60.2".to_owned())];
-        assert_eq!(stage(&stages, "5-sync", "count="), Some(12.0));
-        assert_eq!(stage(&stages, "5-sync", "p99="), Some(40.1));
-        assert_eq!(stage(&stages, "4-write", "p99="), None);
+    fn only_disturbed_loads_and_what_they_need_are_repeated() {
+        let (mut lab, entrant) = lab_with("--rounds 1 --loads closed,batch,one,drain,memory", "uringmq");
+        assert_eq!(lab.due(&entrant, 0), ["closed", "batch", "one", "drain", "memory"]);
+        for (load, steal) in [("closed", 0.0), ("batch", 0.0), ("one", 5.0), ("drain", 5.0)] {
+            lab.measured.note(loads::timed_rows(load)[0], "uringmq", 1.0, Some(steal));
+        }
+        lab.measured.note(loads::timed_rows("batch")[0], "apache", 1.0, Some(50.0));
+        assert_eq!(lab.due(&entrant, 1), ["closed", "one", "drain"]);
+        assert_eq!(lab.due(&entrant, 2), [""; 0]);
+    }
+
+    #[test]
+    fn the_memory_side_skips_sync_flush_loads() {
+        let line = "--loads one,sync-1x1,pair-sync,pair-sync-flush";
+        let due = |(lab, entrant): (Lab, Entrant)| lab.due(&entrant, 0);
+        assert_eq!(due(lab_with(line, "memory")), ["one", "pair-sync"]);
+        assert_eq!(due(lab_with(line, "uringmq")).len(), 4);
+    }
+
+    #[test]
+    fn flags_that_cannot_work_are_rejected_before_measuring() {
+        let dir = tempfile::tempdir().unwrap();
+        let (unmarked, missing) = (dir.path().join("unmarked.md"), dir.path().join("missing/a.svg"));
+        std::fs::write(&unmarked, "text").unwrap();
+        for (line, why) in [
+            ("--loads closed --plot a.svg", "needs the load open-10k"),
+            (&format!("--plot {}", missing.display()), "is not a directory"),
+            (&format!("--readme {}", unmarked.display()), "has no lines <!-- speed -->"),
+            ("--our-conf asyncFlushAck=MEMORY", "conflicts with the side 'memory'"),
+            ("--loads manual --sides null,uringmq,null", "names 'null' twice"),
+            ("--loads manual --port 65500", "--port is too high"),
+        ] {
+            let error = args(line).check().unwrap_err().to_string();
+            assert!(error.contains(why), "{line}: {error}");
+        }
+        args("--loads manual --plot a.svg --sides uringmq --our-conf asyncFlushAck=MEMORY").check().unwrap();
     }
 }

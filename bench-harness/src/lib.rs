@@ -52,7 +52,8 @@ Examples:
   uringmq bench send --idle 5000 --conns 100 --rate 10000  busy connections among many idle ones
   uringmq bench e2e --rate 10000 --replay OldTopic         mixed: producers, tailing consumers, and one consumer that reads a backlog
   uringmq bench sweep --set shards=1,2 --set spinBeforeParkUs=0,50   throughput and latency of each combination
-  uringmq bench compare --apache-lib lib --rmqload rmqload compares both brokers on this machine
+  uringmq bench compare --apache-cache jars                compares both brokers on this machine
+  uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
   uringmq bench compare ... --loads all --html report.html every load, with plots";
 
 #[derive(Subcommand, Debug)]

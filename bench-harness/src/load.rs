@@ -13,9 +13,9 @@ pub(crate) mod send;
 
 use crate::support::error::BenchError;
 use crate::support::peer::{Half, Outgoing, dial, mix, write_commit, write_send};
-use crate::support::report::{MEASURING, Tally};
+use crate::support::report::{MEASURING, Tally, Totals};
 use glommio::timer::Timer;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -66,6 +66,8 @@ pub(crate) struct Plan {
     pub(crate) stamp: Option<u64>,
     pub(crate) warmup: Duration,
     pub(crate) measured: Duration,
+    /// Sending ends early after this many messages, rounded up to whole requests.
+    pub(crate) count: Option<u64>,
 }
 
 pub(crate) struct Load {
@@ -74,7 +76,11 @@ pub(crate) struct Load {
     tally: RefCell<Tally>,
     making: RefCell<Making>,
     sending: Cell<bool>,
+    /// Requests sent since the start.
+    requests: Cell<u64>,
     unanswered: Cell<u64>,
+    /// When the last response to a counted load arrived.
+    finished: Cell<Option<u64>>,
     /// Messages acknowledged since the start, warm-up and end included.
     acknowledged: Cell<u64>,
     broken: Cell<bool>,
@@ -106,7 +112,9 @@ impl Load {
             tally: RefCell::default(),
             making: RefCell::new(making),
             sending: Cell::new(true),
+            requests: Cell::new(0),
             unanswered: Cell::new(0),
+            finished: Cell::new(None),
             acknowledged: Cell::new(0),
             broken: Cell::new(false),
         })
@@ -132,7 +140,24 @@ impl Load {
     }
 
     pub(crate) fn tally(&self) -> Tally {
-        self.tally.borrow().clone()
+        let acknowledged = self.acknowledged.get();
+        let refused = self.requests.get() * u64::from(self.plan.batch) - acknowledged;
+        Tally { totals: Some(Totals { acknowledged, refused }), ..self.tally.borrow().clone() }
+    }
+
+    /// The counts while the load runs. Copying the histogram would delay the sends.
+    pub(crate) fn tally_so_far(&self) -> Ref<'_, Tally> {
+        self.tally.borrow()
+    }
+
+    /// The length of the measured part: as planned, or until the last response to a counted load.
+    pub(crate) fn measured(&self) -> Duration {
+        let until = |end| Duration::from_nanos(end).saturating_sub(self.plan.warmup).min(self.plan.measured);
+        self.finished.get().map_or(self.plan.measured, until)
+    }
+
+    fn has_sent_all(&self) -> bool {
+        self.plan.count.is_some_and(|count| self.requests.get() * u64::from(self.plan.batch) >= count)
     }
 
     pub(crate) fn acknowledged(&self) -> u64 {
@@ -191,6 +216,9 @@ impl Load {
             if self.broken.get() {
                 return Err(BenchError::Closed);
             }
+            if self.finished.get().is_some() {
+                return Ok(());
+            }
             match since.checked_sub(warmup) {
                 None => watch("warm-up", since),
                 Some(measured) if since < all => watch(MEASURING, measured),
@@ -210,7 +238,7 @@ impl Load {
             let now = self.now();
             let due = (next as f64 * each_ns) as u64;
             let full = self.unanswered.get() >= UNANSWERED_MAX;
-            if due >= end || now >= end + if full { 0 } else { DRAIN_MAX.as_nanos() as u64 } {
+            if self.has_sent_all() || due >= end || now >= end + if full { 0 } else { DRAIN_MAX.as_nanos() as u64 } {
                 return;
             }
             if due > now || full {
@@ -242,11 +270,13 @@ impl Load {
         }
     }
 
-    fn answered(&self, sent: u64, code: i32) {
-        let now = self.now();
+    fn answered(&self, sent: u64, now: u64, code: i32) {
         let msgs = if code == 0 { self.plan.batch as u64 } else { 0 };
         self.unanswered.set(self.unanswered.get() - 1);
         self.acknowledged.set(self.acknowledged.get() + msgs);
+        if self.unanswered.get() == 0 && self.has_sent_all() {
+            self.finished.set(Some(now));
+        }
         // The open loop is judged by what should have been sent in time, the closed one by what was answered in time.
         let moment = if matches!(self.plan.pace, Pace::Open(_)) { sent } else { now };
         if self.is_measured(moment) {
@@ -272,6 +302,10 @@ struct Lane {
 impl Lane {
     fn send(&self, conn: &Conn, intended: u64) {
         let load = &self.load;
+        if load.has_sent_all() {
+            return;
+        }
+        load.requests.set(load.requests.get() + 1);
         load.unanswered.set(load.unanswered.get() + 1);
         let opaque = self.slots.borrow_mut().take(intended);
         let queue = self.queue.get();
@@ -294,9 +328,10 @@ impl Lane {
         }
         let batch = load.plan.batch > 1;
         making.batch.clear();
+        let now_ms = crate::support::peer::now_ms();
         for _ in 0..load.plan.batch {
             making.properties.clear();
-            let key = making.keys.next(crate::support::peer::now_ms());
+            let key = making.keys.next(now_ms);
             for (name, value) in [(prop::UNIQ_KEY, &key[..]), (prop::WAIT, "true"), (prop::TAGS, "TagA")] {
                 push_property(&mut making.properties, name, value);
             }
@@ -338,9 +373,10 @@ impl Service for Lane {
             return conn.write(|out| write_commit(out, answer.opaque | COMMIT, &half));
         }
         let Some(sent) = self.slots.borrow_mut().give(answer.opaque & !COMMIT) else { return };
-        self.load.answered(sent, answer.code);
+        let now = self.load.now();
+        self.load.answered(sent, now, answer.code);
         if matches!(self.load.plan.pace, Pace::Closed(_)) && self.load.sending.get() {
-            self.send(conn, self.load.now());
+            self.send(conn, now);
         }
     }
 

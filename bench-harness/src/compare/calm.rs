@@ -1,5 +1,7 @@
 //! Waits for the disk to become idle between loads. Otherwise the leftovers of one load (dirty pages, discards of a removed store, delayed
-//! messages that become due) would add latency to the next load, which may belong to another side.
+//! messages that become due) would add latency to the next load, which may belong to another side. Also limits the average write
+//! rate, because hosts throttle a disk after several GB.
+use std::cell::Cell;
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
@@ -46,6 +48,52 @@ pub(super) fn wait_for_memory() {
     eprintln!("  memory is still being returned to the host after {} s; measuring anyway", 2 * WAIT_MAX.as_secs());
 }
 
+/// Keeps the machine's average disk writes under a limit by resting between loads.
+pub(super) struct Rest {
+    /// In MB/s; 0 is no limit.
+    limit: f64,
+    /// The end of the last rest, and the MB written by then.
+    last: Cell<(Instant, f64)>,
+}
+
+impl Rest {
+    pub(super) fn new(limit: f64) -> Rest {
+        Rest { limit, last: Cell::new((Instant::now(), written_mb())) }
+    }
+
+    /// Sleeps until the average since the last rest is under the limit. Call it after [`wait`], which writes the dirty pages.
+    pub(super) fn take(&self) {
+        let (since, before) = self.last.get();
+        let written = written_mb() - before;
+        let rest = owed(written, since.elapsed(), self.limit);
+        if rest >= Duration::from_secs(2) {
+            eprintln!("  resting for {} s after {written:.0} MB of disk writes (--disk-mbs)", rest.as_secs());
+        }
+        std::thread::sleep(rest);
+        self.last.set((Instant::now(), written_mb()));
+    }
+}
+
+/// The rest that brings `written` MB in `elapsed` down to `limit` MB/s.
+fn owed(written: f64, elapsed: Duration, limit: f64) -> Duration {
+    if limit == 0.0 {
+        Duration::ZERO
+    } else {
+        Duration::from_secs_f64(written.max(0.0) / limit).saturating_sub(elapsed)
+    }
+}
+
+/// MB written to all disks since boot; 0 where the kernel does not report it.
+fn written_mb() -> f64 {
+    std::fs::read_to_string("/proc/vmstat").ok().and_then(|vmstat| paged_out_mb(&vmstat)).unwrap_or_default()
+}
+
+/// `pgpgout` counts KiB, and includes direct writes.
+fn paged_out_mb(vmstat: &str) -> Option<f64> {
+    let kib: f64 = vmstat.lines().find_map(|line| line.strip_prefix("pgpgout ")?.parse().ok())?;
+    Some(kib * 1024.0 / 1e6)
+}
+
 /// How often the host has answered a report of free pages; `None` on a machine that makes none.
 fn reports(interrupts: &str) -> Option<u64> {
     let line = interrupts.lines().find(|line| line.ends_with("-reporting_vq"))?;
@@ -59,6 +107,15 @@ fn busy_ms(stat: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    #[test]
+    fn a_rest_brings_the_average_down_to_the_limit() {
+        let owed = |written, secs, limit| super::owed(written, Duration::from_secs(secs), limit).as_secs_f64();
+        assert_eq!([owed(900.0, 3, 90.0), owed(900.0, 11, 90.0), owed(900.0, 3, 0.0)], [7.0, 0.0, 0.0]);
+        assert_eq!(super::paged_out_mb("pgpgin 7\npgpgout 250000\npswpin 0\n"), Some(256.0));
+    }
+
     #[test]
     fn reports_of_free_pages_are_counted_over_all_cores() {
         let disk = " 36:   0  30312  PCI-MSIX-0000:00:02.0    1-edge      virtio1-req.0\n";

@@ -1,6 +1,6 @@
 //! Writes the report as a self-contained HTML file. It has the latency percentiles of every send load as lines on a logarithmic scale,
 //! throughputs as bars, and the table.
-use super::table::{Measured, markdown};
+use super::table::{Measured, title};
 use super::{CompareArgs, loads};
 use crate::support::plot::{self, COLOURS, Series};
 use crate::support::report::escaped;
@@ -10,13 +10,14 @@ use std::fmt::Write;
 const PERCENTILES: [&str; 5] = ["50", "99", "99.9", "99.99", "max"];
 const SIZE: (u32, u32) = (420, 220);
 
-pub(super) fn page(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
+pub(super) fn page(args: &CompareArgs, measured: &Measured, sides: &[&'static str], table: &str) -> String {
     let mut out = String::from(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>UringMQ beside Apache RocketMQ</title><style>body{font:15px sans-serif;\
          max-width:1000px;margin:2em auto}table{border-collapse:collapse}td,th{border:1px solid #ccc;padding:3px 8px}svg{margin:8px}\
          text{font:11px sans-serif}</style><h1>UringMQ beside Apache RocketMQ</h1><p>",
     );
     for (side, RGBColor(red, green, blue)) in sides.iter().zip(COLOURS) {
+        let side = escaped(&title(args, sides, side));
         push(&mut out, format_args!("<span style=\"color:rgb({red},{green},{blue})\">&#9632; {side}</span> "));
     }
     out += "</p><h2>Latency by percentile, ms</h2>";
@@ -35,7 +36,6 @@ pub(super) fn page(args: &CompareArgs, measured: &Measured, sides: &[&'static st
         }
     }
     out += "<h2>All figures</h2><table>";
-    let table = markdown(args, measured, sides);
     for line in table.lines().filter(|line| line.starts_with('|') && !line.starts_with("| ---")) {
         let cells = line.trim_matches('|').split('|').map(|cell| format!("<td>{}</td>", escaped(cell.trim())));
         push(&mut out, format_args!("<tr>{}</tr>", cells.collect::<String>()));

@@ -1,5 +1,5 @@
 //! The loads of a comparison and the metrics for each. The runs, the table and the report are all derived from this one list.
-use super::rmqload::Outcome;
+use super::generator::Outcome;
 use super::sides::Flush;
 
 /// A figure of a load or of a server.
@@ -147,11 +147,12 @@ const fn row(load: &'static str, figure: Figure, wanted: Wanted) -> Row {
     Row { load, figure, wanted }
 }
 
-/// A send load that `rmqload` makes on a topic of its own.
+/// A send load on a topic of its own.
 pub(super) struct Sends {
     pub(super) key: &'static str,
     pub(super) flush: Flush,
     pub(super) conns: u32,
+    /// Options that both generators have.
     pub(super) how: &'static [&'static str],
     pub(super) rows: &'static [Row],
     /// Also told of the server's process: the bytes that the disk took for each byte of its log, its time for a message.
@@ -166,6 +167,8 @@ use Wanted::{AtMost, Disk, Nothing, Own, Part, Said, Times};
 
 /// The default loads; `--loads all` runs every one.
 pub(super) const SHORT: &[&str] = &["closed", "open-10k", "sync-1x1", "sync-32x1", "drain", "memory", "start"];
+/// The loads of the manual's table.
+pub(super) const MANUAL: &[&str] = &["closed", "closed-100b", "batch", "one", "open-10k", "open-30k", "drain"];
 
 pub(super) const SENDS: &[Sends] = &[
     Sends {
@@ -231,6 +234,7 @@ pub(super) const SENDS: &[Sends] = &[
         conns: 8,
         how: &["--size", "1024", "--rate", "30000"],
         rows: &[
+            row("open loop 30 k msg/s", P50, Nothing),
             row("open loop 30 k msg/s", P99, AtMost(1.5)),
             row("open loop 30 k msg/s", P999, Part(12.0)),
             row("open loop 30 k msg/s", Refused, AtMost(0.0)),
@@ -503,30 +507,79 @@ pub(super) fn rows() -> Vec<Row> {
         .collect()
 }
 
-/// The names in a list with commas, each known; `short`, `all` and `pairs` stand for sets. Pairs are not among all: they are two servers a side.
-pub(super) fn chosen(text: &str) -> Result<Vec<&'static str>, String> {
+/// The rows whose disturbed rounds make a load run again. Starts are repeated one by one, and memory does not depend on steal time.
+pub(super) fn timed_rows(load: &str) -> Vec<Row> {
+    let of = |sends: &Sends| [sends.rows, sends.costs].concat();
+    if let Some(sends) = SENDS.iter().chain([&SPINNING]).find(|sends| sends.key == load) {
+        return of(sends);
+    }
+    if let Some(pairing) = PAIRINGS.iter().find(|pairing| pairing.key == load) {
+        return pairing.sends.iter().flat_map(of).collect();
+    }
+    match load {
+        "topics" => TOPICS.into_iter().flat_map(|(_, rows)| rows).collect(),
+        "transactions" => TRANSACTIONS.to_vec(),
+        "drain" => vec![DRAIN],
+        "e2e" => vec![E2E],
+        "cold" => COLD.to_vec(),
+        "first" => FIRST.to_vec(),
+        CATCH_UP_KEY => CATCH_UP.to_vec(),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether a load runs with SYNC_FLUSH.
+pub(super) fn is_sync(load: &str) -> bool {
+    let pairs = PAIRINGS.iter().map(|pairing| (pairing.key, pairing.flush));
+    SENDS.iter().map(|sends| (sends.key, sends.flush)).chain(pairs).any(|of| of == (load, Flush::Sync))
+}
+
+/// The value of `--loads`.
+#[derive(Clone, Debug)]
+pub(super) struct Chosen {
+    pub(super) names: Vec<&'static str>,
+    /// The set `manual`, which has its own schedule and table.
+    pub(super) is_manual: bool,
+}
+
+/// The names in a list with commas, each known; `short`, `manual`, `all` and `pairs` stand for sets. Pairs are not among all: they are two
+/// servers a side.
+pub(super) fn chosen(text: &str) -> Result<Chosen, String> {
     let alone = || SENDS.iter().map(|s| s.key).chain(OTHERS.iter().copied());
     let pairs = || PAIRINGS.iter().map(|pairing| pairing.key).chain([CATCH_UP_KEY]);
     let known = || alone().chain(pairs());
-    match text {
-        "short" => Ok(SHORT.to_vec()),
-        "all" => Ok(alone().collect()),
-        "pairs" => Ok(pairs().collect()),
-        list => list
-            .split(',')
-            .map(|name| {
-                let known_names = || known().collect::<Vec<_>>().join(", ");
-                known()
-                    .find(|k| *k == name)
-                    .ok_or_else(|| format!("unknown load '{name}'; valid names: short, all, pairs, {}", known_names()))
-            })
-            .collect(),
-    }
+    let unknown = |name: &str| {
+        let known = known().collect::<Vec<_>>().join(", ");
+        format!("unknown load '{name}'; give one set (short, manual, all, pairs) or a list of: {known}")
+    };
+    let names = match text {
+        "short" => SHORT.to_vec(),
+        "manual" => MANUAL.to_vec(),
+        "all" => alone().collect(),
+        "pairs" => pairs().collect(),
+        list => {
+            let find = |name| known().find(|known| *known == name).ok_or_else(|| unknown(name));
+            list.split(',').map(find).collect::<Result<_, _>>()?
+        }
+    };
+    Ok(Chosen { names, is_manual: text == "manual" })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn chosen(text: &str) -> Result<Vec<&'static str>, String> {
+        super::chosen(text).map(|chosen| chosen.names)
+    }
+
+    #[test]
+    fn every_timed_load_has_rows_that_repeat_it() {
+        for load in [chosen("all").unwrap(), chosen("pairs").unwrap()].concat() {
+            let exempt = load.starts_with("start") || ["idle", "memory"].contains(&load);
+            assert_eq!(timed_rows(load).is_empty(), exempt, "{load}");
+        }
+    }
 
     #[test]
     fn loads_are_chosen_by_name() {

@@ -2,10 +2,12 @@
 //! Acknowledged messages are read back from the master, and the slave's log must end at the same offset as the master's. Finally the master
 //! is killed under load, and the slave is checked for the messages that the master acknowledged.
 use super::fio::Log;
+use super::generator::{Load, Span};
 use super::loads::{self, Pairing};
-use super::rmqload::Load;
+use super::rounds::Ticks;
+use super::server::{asked, first_answer, stop};
 use super::sides::{self, Flush};
-use super::{Bench, QUEUES, asked, calm, clear, first_answer, stop};
+use super::{Bench, QUEUES, calm};
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing};
@@ -25,7 +27,7 @@ const NAMES: u16 = 20;
 const IN_STEP_MAX: Duration = Duration::from_secs(120);
 
 /// The producer beside a catch-up.
-const PACED: &[&str] = &["--size", "1024", "--rate", "2000", "--warm", "0"];
+const PACED: &[&str] = &["--size", "1024", "--rate", "2000"];
 const FIO_STARTS: Duration = Duration::from_millis(500);
 
 /// Sends in flight when the master is killed, and for how long they have gone on by then.
@@ -66,7 +68,7 @@ impl Bench<'_> {
     /// NameServer, master and slave on empty stores, once the slave is in step.
     fn in_step(&self, flush: Flush, role: &[&str]) -> Result<[Server; 3], BenchError> {
         let (dir, [master_at, _]) = (self.pair_dir(), self.addresses());
-        clear(self.args, &[&self.slave_dir(), &dir])?;
+        self.clear(&[&self.slave_dir(), &dir])?;
         let names = self.name_server(&dir)?;
         let master =
             self.member(&dir.join("master"), flush, master_at, role.iter().map(ToString::to_string).collect())?;
@@ -88,26 +90,28 @@ impl Bench<'_> {
         let mb_per_s =
             |from: (u64, Instant), to: (u64, Instant)| (to.0 - from.0) as f64 / 1e6 / (to.1 - from.1).as_secs_f64();
         let [names, master, slave] = self.in_step(Flush::Async, loads::ONE_COPY)?;
-        let load = Load { args: self.args, topic: LOST_TOPIC, conns: 8 };
+        let load = Load::new(self.args, LOST_TOPIC, 8);
         reaches(1)?;
-        calm::wait(&self.args.dir);
-        self.note(quiet, load.send(self.args.secs, PACED)?.p999_ms);
+        self.calm();
+        let span = Span::Timed { warm: 0.0, secs: self.args.secs };
+        self.note_of(quiet, &load.send_for(span, PACED)?);
         let left_at = asked(master_at, Caller::log_end)?;
         stop(slave, Signal::SIGTERM)?;
         load.fill(self.args.cold_gb)?;
         let backlog_end = asked(master_at, Caller::log_end)?;
-        calm::wait(&self.args.dir);
+        self.calm();
         let slave = self.slave(Flush::Async)?;
         let begun = reaches(left_at + 1)?;
-        let paced = load.send(self.args.secs, PACED)?;
-        let halfway = reaches(0)?;
+        let paced = load.send_for(span, PACED)?;
+        let (halfway, ticks) = (reaches(0)?, Ticks::now());
         if halfway.0 >= backlog_end {
             return Err(BenchError::Wrong("the slave caught up within --secs: raise --cold-gb".to_owned()));
         }
         let ended = reaches(asked(master_at, Caller::log_end)?)?;
-        self.note(disturbed, paced.p999_ms);
-        self.note(beside, mb_per_s(begun, halfway));
-        self.note(alone, mb_per_s(halfway, ended));
+        let steal = ticks.steal_since();
+        self.note_of(disturbed, &paced);
+        self.note(beside, mb_per_s(begun, halfway), Some(paced.steal));
+        self.note(alone, mb_per_s(halfway, ended), Some(steal));
         stop(slave, Signal::SIGTERM)?;
         self.catch_up_by_fio(&load)?;
         [master, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
@@ -128,7 +132,7 @@ impl Bench<'_> {
             std::thread::scope(|scope| {
                 let copying = scope.spawn(|| log.copy_gently(&to, bytes_per_s * loads::CATCH_UP_SHARE, secs + 1.0));
                 std::thread::sleep(FIO_STARTS);
-                let paced = load.send(secs, PACED)?;
+                let paced = load.send_for(Span::Timed { warm: 0.0, secs }, PACED)?;
                 copying.join().expect("the copy does not panic").map(|()| paced.p999_ms)
             })
         })
@@ -147,7 +151,7 @@ impl Bench<'_> {
         // Tables are copied now and then; a slave that does not know the topic tells nothing of its queues.
         until("the slave has the topic", slave_at, async |caller| Ok(caller.max_offset(LOST_TOPIC, 0).await? > 0))?;
         let acknowledged = until_killed(master, master_at)?;
-        self.note(pairing.lost, lost(&acknowledged, &queues_of(slave_at)?) as f64);
+        self.note(pairing.lost, lost(&acknowledged, &queues_of(slave_at)?) as f64, None);
         [slave, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
     }
 

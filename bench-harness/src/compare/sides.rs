@@ -1,7 +1,10 @@
 //! Configures and starts each of the servers being compared.
-use super::{CompareArgs, broker};
+use super::CompareArgs;
+use super::server::{broker, remove};
 use crate::support::error::BenchError;
+use crate::support::peer::now_ms;
 use crate::support::process::shown;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,6 +20,30 @@ pub(super) struct Side {
     command: Vec<String>,
     conf: Vec<String>,
     kind: Kind,
+    /// Only the side that acknowledges from memory has one.
+    rings: Option<RingDir>,
+}
+
+/// A private directory for the ring files of `asyncFlushAck=MEMORY`, removed when dropped. A killed broker leaves its ring behind.
+struct RingDir(PathBuf);
+
+impl RingDir {
+    fn below(parent: &Path) -> Result<RingDir, BenchError> {
+        let dir = RingDir(parent.join(format!("uringmq-compare-{}-{}", std::process::id(), now_ms())));
+        dir.create()?;
+        Ok(dir)
+    }
+
+    fn create(&self) -> Result<(), BenchError> {
+        let what = format!("creating {} for the side 'memory' (or leave it out of --sides)", self.0.display());
+        std::fs::DirBuilder::new().mode(0o700).create(&self.0).map_err(BenchError::io(what))
+    }
+}
+
+impl Drop for RingDir {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,6 +80,36 @@ impl Side {
 
     pub(super) fn is_ours(&self) -> bool {
         self.kind == Kind::Ours
+    }
+
+    pub(super) fn is_jvm(&self) -> bool {
+        self.kind == Kind::Apache
+    }
+
+    pub(super) fn uses_disk(&self) -> bool {
+        self.kind != Kind::Null
+    }
+
+    /// Whether it differs from the `uringmq` side only under ASYNC_FLUSH.
+    pub(super) fn acks_from_memory(&self) -> bool {
+        self.rings.is_some()
+    }
+
+    /// Removes the rings of killed brokers. They belong to stores that are removed too.
+    pub(super) fn clear_rings(&self) -> Result<(), BenchError> {
+        self.rings.as_ref().map_or(Ok(()), |rings| remove(&rings.0).and_then(|()| rings.create()))
+    }
+
+    /// Fails if a running broker that should acknowledge from memory has no ring. An older binary ignores the key, and would be measured
+    /// under the wrong title.
+    pub(super) fn check_ring(&self) -> Result<(), BenchError> {
+        match &self.rings {
+            Some(RingDir(dir)) if !std::fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some()) => {
+                let dir = dir.display();
+                Err(BenchError::Process(format!("the broker has no ring in {dir}: it ignores asyncFlushAck=MEMORY")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Writes the configuration into `dir`, for ours with these lines more, and gives the command line to run.
@@ -129,31 +186,54 @@ fn pinned(args: &CompareArgs, rest: impl IntoIterator<Item = String>) -> Vec<Str
 pub(super) fn binary(args: &CompareArgs) -> Result<PathBuf, BenchError> {
     match &args.ours {
         Some(binary) => Ok(binary.clone()),
-        None => std::env::current_exe().map_err(BenchError::io("finding this binary")),
+        None => this_binary(),
     }
 }
 
-pub(super) fn null(args: &CompareArgs) -> Result<Side, BenchError> {
-    let words = [shown(&binary(args)?), "bench null --listen".to_owned(), broker(args).to_string()];
-    Ok(Side { name: "null", command: pinned(args, words), conf: Vec::new(), kind: Kind::Null })
+pub(super) fn this_binary() -> Result<PathBuf, BenchError> {
+    std::env::current_exe().map_err(BenchError::io("finding this binary"))
 }
 
-pub(super) fn writing(args: &CompareArgs) -> Result<Side, BenchError> {
+/// The side for a value of `--sides`.
+pub(super) fn named(args: &CompareArgs, name: &str) -> Result<Side, BenchError> {
+    match name {
+        "apache" => apache(args),
+        "uringmq" => ours(args),
+        "memory" => memory(args, Path::new("/dev/shm")),
+        "rust" => rust(args),
+        "writing" => writing(args),
+        _ => null(args),
+    }
+}
+
+fn null(args: &CompareArgs) -> Result<Side, BenchError> {
+    let words = [shown(&binary(args)?), "bench null --listen".to_owned(), broker(args).to_string()];
+    Ok(Side { name: "null", command: pinned(args, words), conf: Vec::new(), kind: Kind::Null, rings: None })
+}
+
+fn writing(args: &CompareArgs) -> Result<Side, BenchError> {
     let mut side = Side { name: "writing", kind: Kind::Writing, ..null(args)? };
     side.command.extend(args.writing_cpu.map(|cpu| format!("--cpu {cpu}")));
     Ok(side)
 }
 
-pub(super) fn ours(args: &CompareArgs) -> Result<Side, BenchError> {
+fn ours(args: &CompareArgs) -> Result<Side, BenchError> {
     let binary = binary(args)?;
     let mut conf = conf(args);
     conf.extend(args.our_conf.iter().cloned());
     let command = pinned(args, [shown(&binary), "broker".to_owned()]);
-    Ok(Side { name: "uringmq", command, conf, kind: Kind::Ours })
+    Ok(Side { name: "uringmq", command, conf, kind: Kind::Ours, rings: None })
+}
+
+/// UringMQ with `asyncFlushAck=MEMORY`, and its rings in a new directory below `shared_memory`.
+fn memory(args: &CompareArgs, shared_memory: &Path) -> Result<Side, BenchError> {
+    let (mut side, rings) = (ours(args)?, RingDir::below(shared_memory)?);
+    side.conf.extend(["asyncFlushAck=MEMORY".to_owned(), format!("asyncFlushRingDir={}", rings.0.display())]);
+    Ok(Side { name: "memory", rings: Some(rings), ..side })
 }
 
 /// The broker of the crate `rocketmq-broker`.
-pub(super) fn rust(args: &CompareArgs) -> Result<Side, BenchError> {
+fn rust(args: &CompareArgs) -> Result<Side, BenchError> {
     let Some(binary) = &args.rocketmq_rust else {
         let why = "the rocketmq-rust side needs its binary (cargo install rocketmq-broker): pass --rocketmq-rust";
         return Err(BenchError::Process(why.to_owned()));
@@ -162,10 +242,10 @@ pub(super) fn rust(args: &CompareArgs) -> Result<Side, BenchError> {
     let command = pinned(args, [shown(&binary), "--config-format properties".to_owned()]);
     let mut conf = conf(args);
     conf.push(super::pairs::name_server_line(args.port));
-    Ok(Side { name: "rust", command, conf, kind: Kind::Rust })
+    Ok(Side { name: "rust", command, conf, kind: Kind::Rust, rings: None })
 }
 
-pub(super) fn apache(args: &CompareArgs) -> Result<Side, BenchError> {
+fn apache(args: &CompareArgs) -> Result<Side, BenchError> {
     let lib = match (&args.apache_lib, &args.apache_cache) {
         (Some(lib), _) => lib.clone(),
         (None, Some(cache)) => fetched(cache, &args.apache_version)?,
@@ -186,7 +266,7 @@ pub(super) fn apache(args: &CompareArgs) -> Result<Side, BenchError> {
     java.push("--add-exports=java.base/jdk.internal.ref=ALL-UNNAMED".to_owned());
     java.push(format!("-cp {}", shown(&lib.join("*"))));
     java.push("org.apache.rocketmq.broker.BrokerStartup".to_owned());
-    Ok(Side { name: "apache", command: pinned(args, java), conf: conf(args), kind: Kind::Apache })
+    Ok(Side { name: "apache", command: pinned(args, java), conf: conf(args), kind: Kind::Apache, rings: None })
 }
 
 /// The jars in `cache`, fetched by Maven when they are not there yet.
@@ -223,4 +303,29 @@ fn fetched(cache: &Path, version: &str) -> Result<PathBuf, BenchError> {
         .status()
         .map_err(BenchError::io("running mvn"))?;
     if maven.success() { Ok(lib) } else { Err(BenchError::Process("mvn could not fetch Apache's broker".to_owned())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::args;
+    use super::*;
+
+    #[test]
+    fn the_memory_side_keeps_its_rings_in_a_directory_that_it_removes() {
+        let (shared, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let side = memory(&args(""), shared.path()).unwrap();
+        side.command(dir.path(), Flush::Async, &[]).unwrap();
+        let conf = std::fs::read_to_string(dir.path().join("broker.conf")).unwrap();
+        assert!(conf.contains("\nasyncFlushAck=MEMORY\n"), "{conf}");
+        let ring =
+            Path::new(conf.lines().find_map(|line| line.strip_prefix("asyncFlushRingDir=")).unwrap()).join("ring");
+        assert!(ring.starts_with(shared.path()) && side.check_ring().is_err());
+        std::fs::write(&ring, "").unwrap();
+        side.check_ring().unwrap();
+        side.clear_rings().unwrap();
+        assert!(!ring.exists());
+        std::fs::write(&ring, "").unwrap();
+        drop(side);
+        assert_eq!(std::fs::read_dir(shared.path()).unwrap().count(), 0);
+    }
 }

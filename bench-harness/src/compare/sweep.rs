@@ -161,6 +161,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
         stamp: None,
         warmup: Duration::from_secs_f64(args.warmup),
         measured: Duration::from_secs_f64(args.secs),
+        count: None,
     };
     let (closed, open, conns) = (load(Pace::Closed(args.inflight)), load(Pace::Open(args.rate)), args.conns);
     let (server, tallies) = on_executor(None, move || async move {

@@ -1,6 +1,7 @@
 //! Formats the results as Markdown or JSON lines, and inserts the table into a README.
+use super::generator::{self, Outcome};
 use super::loads::{self, Figure, Row};
-use super::rmqload::Outcome;
+use super::rounds::Rounds;
 use super::{CompareArgs, QUEUES};
 use crate::support::error::BenchError;
 use crate::support::report::median;
@@ -14,69 +15,180 @@ const END: &str = "<!-- end speed -->";
 /// The column of what the disk itself gives.
 pub(super) const FIO: &str = "fio";
 
-/// All rounds of every figure and side, and of every send load's percentiles.
-#[derive(Default)]
+/// One round's value of a figure.
+struct Sample {
+    value: f64,
+    /// In percent; `None` for a figure that does not depend on time.
+    steal: Option<f64>,
+}
+
+/// All rounds of every figure and side, and the outcomes of every send load.
 pub(super) struct Measured {
-    figures: BTreeMap<(&'static str, Figure, &'static str), Vec<f64>>,
-    /// By load and side: p50, p99, p99.9, p99.99 and the longest, in ms, a list a round; and msg/s.
-    plots: BTreeMap<(&'static str, &'static str), Vec<[f64; 6]>>,
+    pub(super) rounds: Rounds,
+    figures: BTreeMap<(&'static str, Figure, &'static str), Vec<Sample>>,
+    /// By the load's key and the side.
+    outcomes: BTreeMap<(&'static str, &'static str), Vec<Outcome>>,
+}
+
+/// The rounds of a timed figure.
+#[derive(Clone, Copy, Default)]
+struct Quiet {
+    /// Of those that count.
+    quiet: usize,
+    counted: usize,
+    run: usize,
 }
 
 impl Measured {
-    pub(super) fn note(&mut self, row: Row, side: &'static str, value: f64) {
-        self.figures.entry((row.load, row.figure, side)).or_default().push(value);
+    pub(super) fn new(rounds: Rounds) -> Measured {
+        Measured { rounds, figures: BTreeMap::new(), outcomes: BTreeMap::new() }
     }
 
-    pub(super) fn plot(&mut self, load: &'static str, side: &'static str, o: &Outcome) {
-        let figures = [o.p50_ms, o.p99_ms, o.p999_ms, o.p9999_ms, o.max_ms, o.msg_per_s];
-        self.plots.entry((load, side)).or_default().push(figures);
+    pub(super) fn note(&mut self, row: Row, side: &'static str, value: f64, steal: Option<f64>) {
+        self.figures.entry((row.load, row.figure, side)).or_default().push(Sample { value, steal });
     }
 
-    /// Sorted; `None` when it was not measured.
-    fn rounds(&self, row: Row, side: &'static str) -> Option<Vec<f64>> {
-        let mut rounds = self.figures.get(&(row.load, row.figure, side))?.clone();
-        rounds.sort_by(f64::total_cmp);
-        Some(rounds)
+    pub(super) fn keep(&mut self, load: &'static str, side: &'static str, outcome: &Outcome) {
+        self.outcomes.entry((load, side)).or_default().push(outcome.clone());
     }
 
-    /// The median of each of a load's plotted figures.
+    fn samples(&self, row: Row, side: &'static str) -> &[Sample] {
+        self.figures.get(&(row.load, row.figure, side)).map_or(&[], Vec::as_slice)
+    }
+
+    fn steals(&self, row: Row, side: &'static str) -> impl Iterator<Item = f64> {
+        self.samples(row, side).iter().filter_map(|sample| sample.steal)
+    }
+
+    /// Whether the load that has these rows runs in `attempt`.
+    pub(super) fn is_due(&self, rows: &[Row], side: &'static str, attempt: u32) -> bool {
+        self.rounds.is_due(attempt, []) || rows.iter().any(|row| self.rounds.is_due(attempt, self.steals(*row, side)))
+    }
+
+    /// The values that count, sorted; `None` when it was not measured. Of an untimed figure all count, so that no lost message is hidden.
+    fn values(&self, row: Row, side: &'static str) -> Option<Vec<f64>> {
+        let all = self.samples(row, side);
+        let counted = match all.first()?.steal {
+            Some(_) => self.rounds.counted(all, |sample| sample.steal.unwrap_or_default()),
+            None => all.iter().collect(),
+        };
+        Some(sorted(counted.iter().map(|sample| sample.value)))
+    }
+
+    pub(super) fn median(&self, row: Row, side: &'static str) -> Option<f64> {
+        self.values(row, side).map(|values| median(&values))
+    }
+
+    /// `None` for a figure that is untimed or was not measured.
+    fn quiet(&self, row: Row, side: &'static str) -> Option<Quiet> {
+        let steals: Vec<f64> = self.steals(row, side).collect();
+        let counted = self.rounds.counted(&steals, |steal| *steal);
+        let quiet = counted.iter().filter(|steal| self.rounds.is_quiet(***steal)).count();
+        (!steals.is_empty()).then_some(Quiet { quiet, counted: counted.len(), run: steals.len() })
+    }
+
+    fn counted_outcomes(&self, load: &'static str, side: &'static str) -> Option<Vec<&Outcome>> {
+        Some(self.rounds.counted(self.outcomes.get(&(load, side))?, |outcome| outcome.steal))
+    }
+
+    /// The medians of a send load's p50, p99, p99.9, p99.99 and longest latency in ms, and of its msg/s.
     pub(super) fn plotted(&self, load: &'static str, side: &'static str) -> Option<[f64; 6]> {
-        let rounds = self.plots.get(&(load, side))?;
-        Some(std::array::from_fn(|at| {
-            let mut values: Vec<f64> = rounds.iter().map(|round| round[at]).collect();
-            values.sort_by(f64::total_cmp);
-            median(&values)
-        }))
+        let rounds = self.counted_outcomes(load, side)?;
+        let figures = |o: &Outcome| [o.p50_ms, o.p99_ms, o.p999_ms, o.p9999_ms, o.max_ms, o.msg_per_s];
+        Some(std::array::from_fn(|at| median(&sorted(rounds.iter().map(|round| figures(round)[at])))))
     }
+
+    /// Each percentile of a send load with its median latency in ms.
+    pub(super) fn curve(&self, load: &'static str, side: &'static str) -> Option<Vec<(f64, f64)>> {
+        let rounds = self.counted_outcomes(load, side)?;
+        let ms = |at: usize| median(&sorted(rounds.iter().map(|round| round.percentiles_ms[at].1)));
+        Some(rounds[0].percentiles_ms.iter().enumerate().map(|(at, (percentile, _))| (*percentile, ms(at))).collect())
+    }
+
+    /// The median share of a send load's messages that was refused.
+    pub(super) fn refused_percent(&self, load: &'static str, side: &'static str) -> Option<f64> {
+        Some(median(&sorted(self.counted_outcomes(load, side)?.into_iter().map(Outcome::refused_percent))))
+    }
+}
+
+fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values
+}
+
+/// The title of `side`, one of `sides`.
+pub(super) fn title(args: &CompareArgs, sides: &[&str], side: &str) -> String {
+    match side {
+        "apache" => format!("Apache {}", args.apache_version),
+        "uringmq" if sides.contains(&"memory") => "UringMQ, ack after write".to_owned(),
+        "uringmq" => "UringMQ".to_owned(),
+        "memory" => "UringMQ, ack from memory".to_owned(),
+        "rust" => "rocketmq-rust".to_owned(),
+        FIO => "the disk by fio".to_owned(),
+        other => format!("{other} server"),
+    }
+}
+
+pub(super) fn line(cells: impl IntoIterator<Item = String>) -> String {
+    format!("| {} |\n", cells.into_iter().collect::<Vec<_>>().join(" | "))
+}
+
+/// The first two lines of a table: `first` with the generator's name, the sides, and `more` columns.
+pub(super) fn head(args: &CompareArgs, sides: &[&str], first: &str, more: &[&str]) -> String {
+    let mut cells = vec![format!("{first} (generator: {})", generator::name(args))];
+    cells.extend(sides.iter().map(|side| title(args, sides, side)).chain(more.iter().map(ToString::to_string)));
+    let rule = line(vec!["---".to_owned(); cells.len()]);
+    line(cells) + &rule
+}
+
+/// The end of a cell in which disturbed rounds count; otherwise empty.
+pub(super) fn disturbance(measured: &Measured, row: Row, side: &'static str) -> String {
+    let disturbed = measured.quiet(row, side).filter(|rounds| rounds.quiet < rounds.counted);
+    disturbed.map_or_else(String::new, |rounds| format!(" [{} of {} quiet]", rounds.quiet, rounds.counted))
+}
+
+/// Sentences for below a table, each with a leading space: how many rounds were quiet, and what the acknowledgement levels are.
+pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
+    // The figures of one load share its rounds.
+    let mut of_loads = BTreeMap::new();
+    for row in loads::rows() {
+        of_loads.extend(sides.iter().filter_map(|side| Some(((row.load, *side), measured.quiet(row, side)?))));
+    }
+    let sum = |of: fn(&Quiet) -> usize| of_loads.values().map(of).sum::<usize>();
+    let (quiet, counted, run) = (sum(|q| q.quiet), sum(|q| q.counted), sum(|q| q.run));
+    let mut out = String::new();
+    if run > 0 {
+        let most = measured.rounds.steal_max;
+        out += &format!(
+            " {quiet} of the {counted} counted rounds were quiet (at most {most} % steal time); {run} ran in all."
+        );
+    }
+    if sides.contains(&"memory") {
+        out += " UringMQ acknowledges after the write by default (asyncFlushAck=WRITE), and from memory with asyncFlushAck=MEMORY.";
+    }
+    out
 }
 
 /// The table: a column a side, the ratio of ours to Apache's, what is wanted of ours, and whether that is reached: `yes`, or the value that is
 /// missed, which [`loads::Wanted::value`] bounds by what the machine allows.
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
-    let title = |side: &&str| match *side {
-        "apache" => format!("Apache {}", args.apache_version),
-        "uringmq" => "UringMQ".to_owned(),
-        "rust" => "rocketmq-rust".to_owned(),
-        FIO => "the disk by fio".to_owned(),
-        other => format!("{other} server"),
-    };
-    let line = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
-    let head = std::iter::once("load".to_owned()).chain(sides.iter().map(title));
-    let head: Vec<String> = head.chain(["ratio", "wanted", "reached"].map(str::to_owned)).collect();
-    let mut out = line(head.clone()) + &line(vec!["---".to_owned(); head.len()]);
+    let mut out = head(args, sides, "load", &["ratio", "wanted", "reached"]);
     for row in loads::rows() {
-        let rounds: Vec<Option<Vec<f64>>> = sides.iter().map(|side| measured.rounds(row, side)).collect();
-        if rounds.iter().all(Option::is_none) {
+        if sides.iter().all(|side| measured.samples(row, side).is_empty()) {
             continue;
         }
-        let of_load = |load, side| measured.rounds(Row { load, ..row }, side).map(|rounds| median(&rounds));
+        let of_load = |load, side| measured.median(Row { load, ..row }, side);
         let of = |side| of_load(row.load, side);
         let ratio = match (of("apache"), of("uringmq")) {
             (Some(theirs), Some(mine)) => ratio(row.figure, theirs, mine),
             _ => "-".to_owned(),
         };
         let mut cells = vec![format!("{}{}", row.load, row.figure.told())];
-        cells.extend(rounds.iter().map(|rounds| rounds.as_ref().map_or("-".to_owned(), |r| cell(row.figure, r))));
+        cells.extend(sides.iter().map(|side| match measured.values(row, side) {
+            Some(values) => cell(row.figure, &values) + &disturbance(measured, row, side),
+            None => "-".to_owned(),
+        }));
         let wanted = row.wanted.value(row.load, row.figure, of_load);
         let reached =
             of("uringmq").zip(wanted).map_or("-".to_owned(), |(mine, wanted)| reached(row.figure, mine, wanted));
@@ -84,9 +196,15 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
         out += &line(cells);
     }
     out += &format!(
-        "\n1 KiB messages and {QUEUES} queues unless said, {} s a load, median of {} rounds that alternate (smallest - largest).\n",
-        args.secs, args.rounds
+        "\n1 KiB messages and {QUEUES} queues unless said, {} s a load, median of {} rounds that alternate (smallest - largest).{}",
+        args.secs,
+        args.rounds,
+        notes(measured, sides)
     );
+    if sides.contains(&"memory") {
+        out += " The last three columns judge the default.";
+    }
+    out.push('\n');
     out
 }
 
@@ -131,13 +249,17 @@ struct JsonLine<'a> {
     unit: &'a str,
     side: &'a str,
     median: f64,
+    /// Those that count.
     rounds: &'a [f64],
+    /// Of those; null for a figure that does not depend on time.
+    quiet_rounds: Option<usize>,
+    generator: &'a str,
 }
 
-pub(super) fn print_json(measured: &Measured, sides: &[&'static str]) {
+pub(super) fn print_json(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) {
     for row in loads::rows() {
         for side in sides {
-            let Some(rounds) = measured.rounds(row, side) else { continue };
+            let Some(rounds) = measured.values(row, side) else { continue };
             crate::support::report::print_json(&JsonLine {
                 load: row.load,
                 figure: format!("{:?}", row.figure),
@@ -145,6 +267,8 @@ pub(super) fn print_json(measured: &Measured, sides: &[&'static str]) {
                 side,
                 median: median(&rounds),
                 rounds: &rounds,
+                quiet_rounds: measured.quiet(row, side).map(|rounds| rounds.quiet),
+                generator: generator::name(args),
             });
         }
     }
@@ -152,10 +276,14 @@ pub(super) fn print_json(measured: &Measured, sides: &[&'static str]) {
 
 /// Replaces what stands between the marks of the file.
 pub(super) fn put_into(path: &Path, table: &str) -> Result<(), BenchError> {
+    std::fs::write(path, file_with(path, table)?).map_err(BenchError::io(format!("writing {}", path.display())))
+}
+
+/// The text of the file with `table` between its marks.
+pub(super) fn file_with(path: &Path, table: &str) -> Result<String, BenchError> {
     let text = std::fs::read_to_string(path).map_err(BenchError::io(format!("reading {}", path.display())))?;
-    let text = replaced(&text, table)
-        .ok_or_else(|| BenchError::Process(format!("{} has no lines {BEGIN} and {END}", path.display())))?;
-    std::fs::write(path, text).map_err(BenchError::io(format!("writing {}", path.display())))
+    replaced(&text, table)
+        .ok_or_else(|| BenchError::Process(format!("{} has no lines {BEGIN} and {END}", path.display())))
 }
 
 fn replaced(text: &str, table: &str) -> Option<String> {
@@ -166,17 +294,40 @@ fn replaced(text: &str, table: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::args;
     use super::*;
 
     #[test]
+    fn disturbed_rounds_are_left_out_of_timed_figures_only() {
+        let args = args("--rounds 2 --rmqload gen");
+        let (mut measured, lost) = (Measured::new(args.rounds()), loads::PAIRINGS[0].lost);
+        for (value, steal) in [(10.0, 20.0), (30.0, 1.0), (50.0, 4.0), (70.0, 9.0)] {
+            measured.note(loads::DRAIN, "uringmq", value, Some(steal));
+            measured.note(lost, "uringmq", value, None);
+            let percentiles_ms = vec![(50.0, value), (99.0, value * 2.0)];
+            measured.keep("one", "uringmq", &Outcome { percentiles_ms, steal, ..Outcome::default() });
+        }
+        assert_eq!(measured.curve("one", "uringmq").unwrap(), [(50.0, 40.0), (99.0, 80.0)]);
+        let table = markdown(&args, &measured, &["uringmq"]);
+        for wanted in [
+            "| load (generator: rmqload) | UringMQ | ratio | wanted | reached |\n| --- | --- | --- | --- | --- |\n",
+            "| 40.0 msg/s (30.0 - 50.0) [1 of 2 quiet] |",
+            "| 40.0 messages (10.0 - 70.0) |",
+            "1 of the 2 counted rounds were quiet (at most 3 % steal time); 4 ran in all.\n",
+        ] {
+            assert!(table.contains(wanted), "{wanted}\n{table}");
+        }
+    }
+
+    #[test]
     fn medians_and_ratios_are_told() {
-        let mut measured = Measured::default();
+        let mut measured = Measured::new(args("").rounds());
         let row = loads::DRAIN;
         for (side, values) in [("apache", [100.0, 300.0, 200.0]), ("uringmq", [400.0, 800.0, 500.0])] {
-            values.into_iter().for_each(|value| measured.note(row, side, value));
+            values.into_iter().for_each(|value| measured.note(row, side, value, Some(0.0)));
         }
-        assert_eq!(measured.rounds(row, "uringmq").unwrap(), [400.0, 500.0, 800.0]);
-        assert!(measured.rounds(row, "null").is_none());
+        assert_eq!(measured.values(row, "uringmq").unwrap(), [400.0, 500.0, 800.0]);
+        assert!(measured.values(row, "null").is_none());
         assert_eq!(ratio(Figure::MsgPerS, 200.0, 500.0), "2.50x");
         assert_eq!(ratio(Figure::P999, 20.0, 2.0), "1/10.0");
         let judged = |mine| reached(Figure::P99, mine, 1.0);

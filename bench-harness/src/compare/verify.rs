@@ -1,6 +1,7 @@
 //! Verifies after a timed send load that every acknowledged message is stored.
-use super::rmqload::{Load, Outcome};
-use super::{CompareArgs, QUEUES, broker};
+use super::generator::{Load, Outcome};
+use super::server::{asked, broker};
+use super::{CompareArgs, QUEUES};
 use crate::load::pull::{Drain, drain_all};
 use crate::on_executor;
 use crate::support::error::BenchError;
@@ -14,16 +15,32 @@ use uringmq_proto::message::{prop, property};
 const KEYS_ASKED: u64 = 100;
 const BEHIND_MAX: Duration = Duration::from_secs(120);
 
-/// As many records as acknowledged, with the right CRCs and offsets, and found by their keys.
-pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, batch: u64) -> Result<(), BenchError> {
-    let (broker, topic, acknowledged) = (broker(args), load.topic.to_owned(), sent.acknowledged * batch);
-    let drain =
-        Drain { topic: topic.clone(), queues: QUEUES, conns: 8, max_msgs: 32, from: None, follow: None, check: true };
+/// The maximum offset of each queue of the load's topic.
+pub(super) fn queue_ends(args: &CompareArgs, load: &Load<'_>) -> Result<Vec<i64>, BenchError> {
+    let topic = load.topic.to_owned();
+    asked(broker(args), async move |caller| {
+        let mut ends = Vec::new();
+        for queue in 0..QUEUES {
+            ends.push(caller.max_offset(&topic, queue).await?);
+        }
+        Ok(ends)
+    })
+}
+
+/// As many records as acknowledged, with the right CRCs and offsets, and found by their keys. `earlier` holds the [`queue_ends`] before the
+/// load, and is empty for a new topic.
+pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier: &[i64]) -> Result<(), BenchError> {
+    let (broker, topic, acknowledged) = (broker(args), load.topic.to_owned(), sent.acknowledged);
+    // All queues are read from one offset, so the drain also returns some earlier messages.
+    let from = earlier.iter().copied().min();
+    let read_again = earlier.iter().map(|end| end - from.unwrap_or(0)).sum::<i64>() as u64;
+    let in_all = earlier.iter().sum::<i64>() as u64 + acknowledged;
+    let drain = Drain { topic: topic.clone(), queues: QUEUES, conns: 8, max_msgs: 32, from, follow: None, check: true };
     on_executor(None, move || async move {
-        wait_for_queues(broker, &topic, acknowledged).await?;
+        wait_for_queues(broker, &topic, in_all).await?;
         let (tally, _) = drain_all(broker, &drain, |_, _| ()).await?;
-        if tally.msgs < acknowledged {
-            let found = tally.msgs;
+        let found = tally.msgs.saturating_sub(read_again);
+        if found < acknowledged {
             return Err(BenchError::Wrong(format!("{topic}: {acknowledged} acknowledged, {found} there")));
         }
         let caller = Caller::dial(broker).await?;

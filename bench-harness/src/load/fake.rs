@@ -2,6 +2,7 @@
 use crate::load::pull::{Drain, drain_all};
 use crate::load::{Kind, Load, Pace, Plan};
 use crate::support::error::BenchError;
+use crate::support::report::Totals;
 use crate::{BenchArgs, on_executor};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -231,6 +232,7 @@ fn plan(pace: Pace, batch: u32) -> Plan {
         stamp: None,
         warmup: Duration::from_millis(50),
         measured: Duration::from_secs(1),
+        count: None,
     }
 }
 
@@ -343,6 +345,23 @@ fn refusals_are_counted_and_told() {
     assert_eq!(tally.msgs + tally.errors(), 500);
 }
 
+#[test]
+fn a_counted_load_ends_at_its_count_in_whole_batches() {
+    let hour = Duration::from_secs(3600);
+    for pace in [Pace::Closed(4), Pace::Closed(100), Pace::Open(5000.0)] {
+        let addr = serve(Faults { refuse_after: Some(18), ..Faults::default() });
+        let plan = Plan { warmup: Duration::ZERO, measured: hour, count: Some(98), ..plan(pace, 5) };
+        let (tally, measured) = on_executor(None, move || async move {
+            let load = Load::new(plan);
+            load.run(addr, 3, |_, over| assert!(over < hour / 60, "the load did not end")).await?;
+            Ok((load.tally(), load.measured()))
+        })
+        .unwrap();
+        assert_eq!((tally.msgs, tally.totals), (90, Some(Totals { acknowledged: 90, refused: 10 })), "{pace:?}");
+        assert!(!measured.is_zero() && measured < hour, "{pace:?}: {measured:?}");
+    }
+}
+
 #[derive(Parser)]
 struct Line {
     #[command(flatten)]
@@ -408,6 +427,11 @@ fn the_command_line_refuses_nonsense() {
         "send --rate 0",
         "send --rate 10 --inflight 4",
         "send --secs -1",
+        "send --count 0",
+        "send --count 10 --warmup 1",
+        "compare --steal 101",
+        "compare --disk-mbs 0.001",
+        "compare --loads manual,closed",
         "pull --rounds 0",
         "kill",
         "compare --rmqload x --sides apache,other",

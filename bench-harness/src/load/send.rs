@@ -17,6 +17,9 @@ pub(crate) struct SendArgs {
     shape: Shape,
     #[command(flatten)]
     kind: KindArgs,
+    /// End a round after this many messages (whole batches) or after --secs, whichever is first; there is no warm-up
+    #[arg(long, conflicts_with = "warmup", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
     /// Additional connections that stay idle
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=15_000))]
     idle: u32,
@@ -96,6 +99,7 @@ impl Shape {
             stamp,
             warmup: Duration::from_secs_f64(timing.warmup),
             measured: Duration::from_secs_f64(timing.secs),
+            count: None,
         }
     }
 }
@@ -112,15 +116,17 @@ async fn run(args: SendArgs) -> Result<(), BenchError> {
         caller.create_topic(topic, args.target.queues).await?;
     }
     let _idle = idle::open(broker, args.idle as usize)?;
-    let plan = Plan { topics, kind: args.kind.kind(), ..args.shape.plan(&args.target, &args.timing, None) };
+    let timed = args.shape.plan(&args.target, &args.timing, None);
+    let warmup = if args.count.is_some() { Duration::ZERO } else { timed.warmup };
+    let plan = Plan { topics, kind: args.kind.kind(), warmup, count: args.count, ..timed };
     let mut report = Report::new("send", args.timing.json, args.timing.hlog.as_deref())?;
     for _ in 0..args.timing.rounds {
         if args.stages {
             caller.stages().await?; // the warm-up counts, what was before does not
         }
         let load = Load::new(plan.clone());
-        load.run(broker, args.target.conns, |phase, over| report.progress(phase, &load.tally(), over)).await?;
-        report.round(&load.tally(), Duration::from_secs_f64(args.timing.secs));
+        load.run(broker, args.target.conns, |phase, over| report.progress(phase, &load.tally_so_far(), over)).await?;
+        report.round(&load.tally(), load.measured());
         if args.stages {
             report.stages(&caller.stages().await?);
         }

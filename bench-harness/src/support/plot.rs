@@ -1,4 +1,4 @@
-//! Draws the charts of the HTML reports as inline SVG.
+//! Draws the charts of the reports as SVG.
 use plotters::coord::Shift;
 use plotters::prelude::*;
 use std::error::Error;
@@ -45,11 +45,8 @@ pub(crate) fn latencies(
     all: &[Series],
 ) -> String {
     let values = all.iter().flat_map(|one| one.line.iter().map(|at| at.1).chain(one.marks.iter().map(|at| at.1)));
-    let high = values.clone().fold(1.0, f64::max).log10().ceil();
-    let low = values.fold(f64::MAX, f64::min).max(LATENCY_MIN).log10().floor().min(high - 1.0);
+    let y = decades(values).log_scale();
     svg(size, |area| {
-        // A little wider, or rounding drops the labels at the ends.
-        let y = (10f64.powf(low - 0.01)..10f64.powf(high + 0.01)).log_scale();
         let mut chart = frame(area, title).build_cartesian_2d(x, y)?;
         chart
             .configure_mesh()
@@ -69,6 +66,42 @@ pub(crate) fn latencies(
         }
         Ok(())
     })
+}
+
+/// A colour, a name for the legend, and points of latency in ms over x.
+pub(crate) type NamedLine = (RGBColor, String, Vec<(f64, f64)>);
+
+/// Like [`latencies`], for a file of its own: it has a legend, and a background for dark pages. `labels` are those of x = 0, 1 and so on.
+pub(crate) fn named_latencies(title: &str, size: (u32, u32), labels: &[&str], lines: Vec<NamedLine>) -> String {
+    let y = decades(lines.iter().flat_map(|(_, _, points)| points.iter().map(|at| at.1))).log_scale();
+    svg(size, |area| {
+        area.fill(&WHITE)?;
+        let mut chart = frame(area, title).build_cartesian_2d(0.0..(labels.len() - 1) as f64, y)?;
+        chart
+            .configure_mesh()
+            .max_light_lines(0)
+            .label_style(FONT)
+            .x_labels(labels.len())
+            .x_label_formatter(&|x| labels[x.round() as usize].to_owned())
+            .y_label_formatter(&f64::to_string)
+            .draw()?;
+        for (colour, name, points) in lines {
+            let (style, points) = (colour.stroke_width(2), points.into_iter().map(|(x, ms)| (x, ms.max(LATENCY_MIN))));
+            let sample = move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style);
+            chart.draw_series(LineSeries::new(points, style))?.label(name).legend(sample);
+        }
+        let mut legend = chart.configure_series_labels();
+        legend.position(SeriesLabelPosition::UpperLeft).label_font(FONT).background_style(WHITE.mix(0.8)).draw()?;
+        Ok(())
+    })
+}
+
+/// The whole decades that hold these latencies.
+fn decades(values: impl Iterator<Item = f64> + Clone) -> Range<f64> {
+    let high = values.clone().fold(1.0, f64::max).log10().ceil();
+    let low = values.fold(f64::MAX, f64::min).max(LATENCY_MIN).log10().floor().min(high - 1.0);
+    // A little wider, or rounding drops the labels at the ends.
+    10f64.powf(low - 0.01)..10f64.powf(high + 0.01)
 }
 
 /// Labelled horizontal bars, from the top.

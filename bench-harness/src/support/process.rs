@@ -80,6 +80,11 @@ impl Server {
         or(seen, over).await
     }
 
+    /// The first line that contains `text`, among those read so far. It and the lines before it are consumed.
+    pub(crate) fn printed(&self, text: &str) -> Option<String> {
+        self.lines.try_iter().map(|line| line.text).find(|line| line.contains(text))
+    }
+
     /// When an ended server wrote the lines that contain `text`, ms since the epoch, rising: what the lines say themselves, else when
     /// they were read. Lines that [`Server::ready`] went past are not among them.
     pub(crate) async fn told(&self, text: &str) -> Result<Vec<i64>, BenchError> {

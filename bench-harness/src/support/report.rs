@@ -21,14 +21,26 @@ pub(crate) struct Tally {
     pub(crate) missing: u64,
     /// How much later than intended the generator itself sent, at most.
     pub(crate) late_ns: u64,
+    /// Only a send load has them.
+    pub(crate) totals: Option<Totals>,
 }
 
+/// The messages of a whole round, including its warm-up and the responses after its end.
+#[derive(Serialize, Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Totals {
+    pub(crate) acknowledged: u64,
+    /// Refused or never answered.
+    pub(crate) refused: u64,
+}
+
+/// The percentiles of a round's JSON line.
+const PERCENTILES: [f64; 11] = [50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.95, 99.99];
 const LATENCY_MAX_NS: u64 = 600_000_000_000;
 
 impl Default for Tally {
     fn default() -> Self {
         let latency = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("constant bounds that are right");
-        Tally { latency, msgs: 0, bytes: 0, codes: BTreeMap::new(), missing: 0, late_ns: 0 }
+        Tally { latency, msgs: 0, bytes: 0, codes: BTreeMap::new(), missing: 0, late_ns: 0, totals: None }
     }
 }
 
@@ -99,7 +111,7 @@ pub(crate) fn median(sorted: &[f64]) -> f64 {
 }
 
 #[derive(Serialize)]
-struct RoundLine<'a> {
+pub(crate) struct RoundLine<'a> {
     kind: &'a str,
     round: u32,
     msgs: u64,
@@ -109,6 +121,27 @@ struct RoundLine<'a> {
     figures: Figures,
     generator_late_ms: f64,
     codes: &'a BTreeMap<i32, u64>,
+    #[serde(flatten)]
+    totals: Option<Totals>,
+    /// Pairs of a percentile and its latency.
+    percentiles_ms: [(f64, f64); PERCENTILES.len()],
+}
+
+impl<'a> RoundLine<'a> {
+    pub(crate) fn new(kind: &'a str, round: u32, tally: &'a Tally, over: Duration) -> Self {
+        RoundLine {
+            kind,
+            round,
+            msgs: tally.msgs,
+            errors: tally.errors(),
+            secs: over.as_secs_f64(),
+            figures: tally.figures(over),
+            generator_late_ms: tally.late_ns as f64 / 1e6,
+            codes: &tally.codes,
+            totals: tally.totals,
+            percentiles_ms: PERCENTILES.map(|at| (at, tally.latency.value_at_percentile(at) as f64 / 1e6)),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -177,16 +210,7 @@ impl Report {
         }
         self.rounds.push(figures);
         self.errors += tally.errors();
-        let line = RoundLine {
-            kind: self.kind,
-            round: self.rounds.len() as u32,
-            msgs: tally.msgs,
-            errors: tally.errors(),
-            secs: over.as_secs_f64(),
-            figures,
-            generator_late_ms: tally.late_ns as f64 / 1e6,
-            codes: &tally.codes,
-        };
+        let line = RoundLine::new(self.kind, self.rounds.len() as u32, tally, over);
         if self.json {
             return print_json(&line);
         }

@@ -1,0 +1,255 @@
+//! `--loads manual`: the short set of loads and the compact table of the manual.
+//!
+//! All sides run at once, each on its own ports, and take turns under load. So every broker starts and warms up only once, and the rounds
+//! of the sides follow each other closely.
+use super::generator::{Load, Span};
+use super::loads::{self, Figure, Sends};
+use super::server::{Costs, answered_after, stop, writer_core};
+use super::sides::Flush;
+use super::table::{self, Measured};
+use super::{Bench, CompareArgs, Entrant, Lab, QUEUES, verify};
+use crate::support::error::BenchError;
+use crate::support::process::Server;
+use Figure::{Cpu, MsgPerS, P50, P99};
+use nix::sys::signal::Signal;
+
+/// From one side's port to the next. A side uses ports from 2 below to 20 above its own.
+pub(super) const PORT_STEP: u16 = 30;
+/// Seconds of load before the measured part of a round.
+const WARM_SECS: f64 = 0.5;
+/// A JVM that shares two cores with the generator needs about 40 s of sends to compile its hot path. `--warm-up` provides the rest.
+const JVM_SECS: f64 = 30.0;
+/// A million messages.
+const BACKLOG_GB: f64 = 1.234;
+const BACKLOG: &str = "backlog";
+/// A smaller share of refused messages, in percent, would be shown as 0.
+const REFUSED_SHOWN: f64 = 0.5;
+
+/// The lines of the table: the load, the title and the figures.
+const LINES: &[(&str, &str, &[Figure])] = &[
+    ("closed", "8 x 32, msg/s", &[MsgPerS]),
+    ("closed", "8 x 32, processor time a message in µs", &[Cpu]),
+    ("closed-100b", "8 x 32, 100 B, msg/s", &[MsgPerS]),
+    ("batch", "8 x 8, batches of 32, msg/s", &[MsgPerS]),
+    ("one", "1 x 1, msg/s", &[MsgPerS]),
+    ("open-10k", "10,000 msg/s, p50 / p99 in ms", &[P50, P99]),
+    ("open-10k", "10,000 msg/s, processor time a message in µs", &[Cpu]),
+    ("open-30k", "30,000 msg/s, p50 / p99 in ms", &[P50, P99]),
+    ("drain", "Drain by 8 connections, msg/s", &[MsgPerS]),
+];
+
+fn sends() -> impl Iterator<Item = &'static Sends> {
+    loads::SENDS.iter().filter(|sends| loads::MANUAL.contains(&sends.key))
+}
+
+/// The rows that hold these figures of a load.
+fn rows(load: &str, figures: &[Figure]) -> Vec<loads::Row> {
+    loads::timed_rows(load).into_iter().filter(|row| figures.contains(&row.figure)).collect()
+}
+
+struct Running<'a> {
+    entrant: &'a Entrant,
+    server: Server,
+    _name_server: Option<Server>,
+}
+
+pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
+    // Before any start: removing a store disturbs the disk for a while.
+    let cleared: Vec<&Entrant> = entrants.iter().filter(|e| lab.with(e, &[], |b| b.remove_store()).is_some()).collect();
+    super::calm::wait_for_memory();
+    let (mut running, mut core) = (Vec::new(), None);
+    for entrant in cleared {
+        eprintln!("starting and warming up: {}", entrant.side.name());
+        let started = lab.with(entrant, &[], |bench| bench.start_beside(&mut core));
+        running.extend(started.map(|(server, _name_server)| Running { entrant, server, _name_server }));
+    }
+    for sends in sends() {
+        rounds(lab, &running.iter().collect::<Vec<_>>(), sends.key, |bench, pid| bench.send_round(sends, pid));
+    }
+    // A broker that cannot be filled in time has no backlog. The null server needs none.
+    let drains = |one: &&Running<'_>| one.entrant.side.fills() || !one.entrant.side.stores();
+    let filled = |one: &&Running<'_>| lab.with(one.entrant, &[], |bench| bench.fill_backlog()).is_some();
+    let filled: Vec<&Running<'_>> = running.iter().filter(drains).filter(filled).collect();
+    rounds(lab, &filled, "drain", |bench, _| {
+        bench.calm();
+        let drained = Load::new(bench.args, BACKLOG, 8).drain()?;
+        bench.note_of(loads::DRAIN, &drained);
+        Ok(())
+    });
+    for Running { entrant, server, _name_server } in running {
+        lab.with(entrant, &[], |bench| stop(server, Signal::SIGTERM).and_then(|()| bench.remove_store()));
+    }
+}
+
+/// Runs all rounds of one load, the sides in turn. `round` gets the pid of the server.
+fn rounds(
+    lab: &mut Lab,
+    running: &[&Running<'_>],
+    load: &'static str,
+    round: impl Fn(&mut Bench<'_>, u32) -> Result<(), BenchError>,
+) {
+    for attempt in 0..lab.measured.rounds.attempts_max() {
+        for Running { entrant, server, .. } in running {
+            if lab.measured.is_due(&loads::timed_rows(load), entrant.side.name(), attempt) {
+                eprintln!("{load}, {}: {}", entrant.args.round_name(attempt), entrant.side.name());
+                lab.with(entrant, &[], |bench| match server.has_ended() {
+                    true => Err(server.failure("exited")),
+                    false => round(bench, server.pid()),
+                });
+            }
+        }
+    }
+}
+
+impl Bench<'_> {
+    /// The stores of one run hold about 20 GB. A broker's log files are beside its store and stay.
+    fn remove_store(&self) -> Result<(), BenchError> {
+        super::server::remove(&self.dir().join("store"))
+    }
+
+    /// Starts this side and its NameServer, if it needs one, and warms it up. A UringMQ broker that finds another running would put its
+    /// writer on a worse core, so the first one's core is kept in `core` and given to the second.
+    fn start_beside(&self, core: &mut Option<usize>) -> Result<(Server, Option<Server>), BenchError> {
+        let names = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
+        let line = core.map(|core| format!("writerCpu={core}"));
+        let server = Server::start(&self.side.command(&self.dir(), Flush::Async, line.as_deref().as_slice())?)?;
+        answered_after(self.args, &server)?;
+        if self.side.is_ours() && core.is_none() {
+            *core = writer_core(&server);
+            if core.is_none() {
+                eprintln!("  the broker did not log its writer_core; a second UringMQ side may write on another core");
+            }
+        }
+        if self.side.is_jvm() && self.args.warm_up > 0 {
+            let load = Load::new(self.args, "warm-up", 8);
+            load.create()?;
+            load.send_for(Span::Timed { warm: 0.0, secs: JVM_SECS }, &["--size", "100", "--inflight", "32"])?;
+            // A request of a new kind makes the JVM discard compiled code.
+            for sends in sends() {
+                load.send_for(Span::Timed { warm: 0.0, secs: 1.0 }, sends.how)?;
+            }
+        }
+        self.warm_up()?;
+        Ok((server, names))
+    }
+
+    fn send_round(&mut self, sends: &Sends, pid: u32) -> Result<(), BenchError> {
+        let load = Load::new(self.args, sends.key, sends.conns);
+        load.create()?;
+        let earlier = self.side.fills().then(|| verify::queue_ends(self.args, &load)).transpose()?;
+        self.calm();
+        let before = Costs::of(pid);
+        let sent = load.send_for(Span::Timed { warm: WARM_SECS, secs: self.args.secs }, sends.how)?;
+        let cpu_us = (Costs::of(pid).cpu_us - before.cpu_us) / sent.acknowledged.max(1) as f64;
+        self.side.check_ring()?;
+        for (_, _, figures) in LINES.iter().filter(|(load, ..)| *load == sends.key) {
+            for row in rows(sends.key, figures) {
+                self.note(row, if row.figure == Cpu { cpu_us } else { row.figure.of(&sent) }, Some(sent.steal));
+            }
+        }
+        self.measured.keep(sends.key, self.side.name(), &sent);
+        earlier.map_or(Ok(()), |earlier| verify::check(self.args, &load, &sent, &earlier))
+    }
+
+    fn fill_backlog(&self) -> Result<(), BenchError> {
+        let load = Load::new(self.args, BACKLOG, 8);
+        load.create()?;
+        if !self.side.fills() {
+            return Ok(());
+        }
+        eprintln!("filling the backlog: {}", self.side.name());
+        self.calm();
+        load.fill(BACKLOG_GB)
+    }
+}
+
+/// The table: medians only, and for UringMQ's throughput its multiple of Apache's.
+pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
+    let mut out = table::head(args, sides, "Load", &[]);
+    for (load, title, figures) in LINES {
+        let cells = sides.iter().map(|side| cell(measured, load, figures, side).unwrap_or_else(|| "-".to_owned()));
+        out += &table::line(std::iter::once((*title).to_owned()).chain(cells));
+    }
+    let (secs, rounds, notes) = (args.secs, args.rounds, table::notes(measured, sides));
+    out + &format!(
+        "\nMessages have 1 KiB unless stated, and topics have {QUEUES} queues. Each figure is the median of {rounds} alternating rounds of \
+         {secs} s; a drain reads its whole backlog.{notes}\n"
+    )
+}
+
+fn cell(measured: &Measured, load: &'static str, figures: &[Figure], side: &'static str) -> Option<String> {
+    let rows = rows(load, figures);
+    let medians: Vec<f64> = rows.iter().map(|row| measured.median(*row, side)).collect::<Option<_>>()?;
+    let mut cell = medians.iter().map(|value| number(*value)).collect::<Vec<_>>().join(" / ");
+    if figures == [MsgPerS]
+        && ["uringmq", "memory"].contains(&side)
+        && let Some(apache) = measured.median(rows[0], "apache").filter(|apache| *apache > 0.0)
+    {
+        cell += &format!(" ({:.1}x)", medians[0] / apache);
+    }
+    if let Some(refused) = measured.refused_percent(load, side).filter(|refused| *refused > REFUSED_SHOWN) {
+        cell += &format!("; {refused:.0} % refused");
+    }
+    Some(cell + &table::disturbance(measured, rows[0], side))
+}
+
+fn number(value: f64) -> String {
+    if value < 100.0 {
+        return if value < 1.0 { format!("{value:.2}") } else { format!("{value:.1}") };
+    }
+    let mut text = format!("{value:.0}");
+    for at in (1..=text.len() - 3).rev().step_by(3) {
+        text.insert(at, ',');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::generator::Outcome;
+    use super::super::tests::args;
+    use super::*;
+
+    #[test]
+    fn every_line_has_its_load_and_its_rows() {
+        for (load, title, figures) in LINES {
+            assert_eq!(rows(load, figures).iter().map(|row| row.figure).collect::<Vec<_>>(), *figures, "{title}");
+        }
+        let mut shown: Vec<&str> = LINES.iter().map(|(load, ..)| *load).collect();
+        shown.dedup();
+        assert_eq!(shown, loads::MANUAL);
+        assert_eq!(sends().map(|sends| sends.key).chain(["drain"]).collect::<Vec<_>>(), shown);
+    }
+
+    #[test]
+    fn numbers_are_rounded_and_grouped() {
+        let shown = [0.214, 7.46, 126.4, 999.6, 39_284.0, 164_587.2, 1_695_189.0].map(number);
+        assert_eq!(shown, ["0.21", "7.5", "126", "1,000", "39,284", "164,587", "1,695,189"]);
+    }
+
+    #[test]
+    fn the_table_shows_both_levels_refusals_and_disturbed_rounds() {
+        let args = args("--loads manual --rounds 1 --secs 2");
+        let mut measured = Measured::new(args.rounds());
+        let closed = rows("closed", &[MsgPerS])[0];
+        for (side, value, steal) in
+            [("apache", 40e3, 0.0), ("uringmq", 90e3, 9.0), ("uringmq", 172e3, 1.0), ("memory", 240e3, 5.0)]
+        {
+            measured.note(closed, side, value, Some(steal));
+        }
+        for (row, ms) in rows("open-30k", &[P50, P99]).into_iter().zip([0.79, 11.3]) {
+            measured.note(row, "apache", ms, Some(0.0));
+        }
+        measured.keep("open-30k", "apache", &Outcome { acknowledged: 88, refused: 12, ..Outcome::default() });
+        let table = markdown(&args, &measured, &["apache", "uringmq", "memory"]);
+        for wanted in [
+            "| Load (generator: uringmq bench) | Apache 5.5.0 | UringMQ, ack after write | UringMQ, ack from memory |\n",
+            "| 8 x 32, msg/s | 40,000 | 172,000 (4.3x) | 240,000 (6.0x) [0 of 1 quiet] |\n",
+            "| 30,000 msg/s, p50 / p99 in ms | 0.79 / 11.3; 12 % refused | - | - |\n",
+            "3 of the 4 counted rounds were quiet (at most 3 % steal time); 5 ran in all.",
+            "asyncFlushAck=MEMORY",
+        ] {
+            assert!(table.contains(wanted), "{wanted}\n{table}");
+        }
+    }
+}

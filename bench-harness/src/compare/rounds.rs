@@ -1,0 +1,112 @@
+//! Decides which rounds are repeated and which count. A round is disturbed when the hypervisor took too much of the machine's time during
+//! it (steal time), and quiet otherwise.
+
+/// A load runs at most this many times the wanted rounds.
+const ATTEMPTS_PER_ROUND: u32 = 3;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rounds {
+    /// The number of rounds that count.
+    pub(super) wanted: u32,
+    /// The most steal time of a quiet round, in percent.
+    pub(super) steal_max: f64,
+}
+
+impl Rounds {
+    pub(super) fn attempts_max(self) -> u32 {
+        self.wanted.saturating_mul(ATTEMPTS_PER_ROUND)
+    }
+
+    pub(super) fn is_quiet(self, steal: f64) -> bool {
+        steal <= self.steal_max
+    }
+
+    /// Whether a load runs in `attempt` (from 0), given the steal time of its rounds so far. Each disturbed round adds one attempt. A failed
+    /// round has no steal time and adds none.
+    pub(super) fn is_due(self, attempt: u32, steals: impl IntoIterator<Item = f64>) -> bool {
+        let disturbed = steals.into_iter().filter(|steal| !self.is_quiet(*steal)).count() as u32;
+        attempt < self.wanted.saturating_add(disturbed).min(self.attempts_max())
+    }
+
+    /// The rounds that count: the quietest ones, and the earlier of two equal ones.
+    pub(super) fn counted<T>(self, all: &[T], steal: impl Fn(&T) -> f64) -> Vec<&T> {
+        let mut rounds: Vec<&T> = all.iter().collect();
+        rounds.sort_by(|a, b| steal(a).total_cmp(&steal(b)));
+        rounds.truncate(self.wanted as usize);
+        rounds
+    }
+}
+
+/// The machine's clock ticks since boot, over all cores.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Ticks {
+    stolen: u64,
+    all: u64,
+}
+
+impl Ticks {
+    /// Zeros where the kernel does not report them, so that every round is quiet.
+    pub(super) fn now() -> Ticks {
+        std::fs::read_to_string("/proc/stat").ok().and_then(|stat| Ticks::parse(&stat)).unwrap_or_default()
+    }
+
+    /// Steal time is the eighth field. The guest times after it are already part of the first two.
+    fn parse(stat: &str) -> Option<Ticks> {
+        let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8);
+        let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
+        Some(Ticks { stolen: *fields.get(7)?, all: fields.iter().sum() })
+    }
+
+    /// The steal time from these ticks until now, in percent of the machine's time.
+    pub(super) fn steal_since(self) -> f64 {
+        self.steal_until(Ticks::now())
+    }
+
+    fn steal_until(self, later: Ticks) -> f64 {
+        later.stolen.saturating_sub(self.stolen) as f64 * 100.0 / later.all.saturating_sub(self.all).max(1) as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const THREE: Rounds = Rounds { wanted: 3, steal_max: 3.0 };
+
+    /// How often a load runs on a host that has these steal times in turn; `None` is a round that fails.
+    fn attempts(host: &[Option<f64>]) -> usize {
+        let due =
+            |attempt: &usize| THREE.is_due(*attempt as u32, host.iter().cycle().take(*attempt).flatten().copied());
+        (0..100).take_while(due).count()
+    }
+
+    #[test]
+    fn each_disturbed_round_is_repeated_up_to_the_limit() {
+        assert_eq!(attempts(&[Some(0.0), Some(3.0)]), 3, "the threshold itself is quiet");
+        assert_eq!(attempts(&[Some(0.0), Some(3.1)]), 5);
+        assert_eq!(attempts(&[Some(9.0), Some(0.0)]), 6);
+        assert_eq!(attempts(&[Some(9.0)]), 9);
+    }
+
+    #[test]
+    fn a_failed_round_is_not_repeated() {
+        assert_eq!(attempts(&[None]), 3);
+        assert_eq!(attempts(&[None, Some(9.0), Some(0.0)]), 4);
+    }
+
+    #[test]
+    fn the_quietest_rounds_count() {
+        let all = [('a', 8.0), ('b', 0.5), ('c', 4.0), ('d', 0.0), ('e', 4.0)];
+        let counted = |all| THREE.counted(all, |round: &(char, f64)| round.1).iter().map(|r| r.0).collect::<String>();
+        assert_eq!(counted(&all), "dbc");
+        assert_eq!(counted(&all[..2]), "ba");
+    }
+
+    #[test]
+    fn steal_time_is_a_share_of_all_ticks_without_guest_time() {
+        let before = Ticks::parse("cpu  100 0 50 800 10 0 20 20 70 0\ncpu0 1 1 1 1 1 1 1 1 1 1\n").unwrap();
+        let after = Ticks::parse("cpu  200 0 100 840 10 0 20 30 170 0\n").unwrap();
+        assert_eq!((before.steal_until(after), before.steal_until(before)), (5.0, 0.0));
+        assert_eq!(Ticks::parse("cpu  1 2 3 4\n"), None);
+    }
+}

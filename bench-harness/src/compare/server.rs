@@ -1,0 +1,160 @@
+//! Stops a server under measurement, and reads its state from its process, its log and its responses.
+use super::CompareArgs;
+use crate::on_executor;
+use crate::support::error::BenchError;
+use crate::support::peer::Caller;
+use crate::support::process::Server;
+use glommio::timer::Timer;
+use nix::sys::signal::Signal;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+const STOP_MAX: Duration = Duration::from_secs(120);
+const START_MAX: Duration = Duration::from_secs(600); // Apache with many queues
+/// Of /proc/PID/stat: 100 ticks a second on every architecture (sysconf _SC_CLK_TCK).
+const US_PER_TICK: f64 = 10_000.0;
+
+/// Removes a directory, if it exists.
+pub(super) fn remove(dir: &Path) -> Result<(), BenchError> {
+    match dir.exists() {
+        true => std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display()))),
+        false => Ok(()),
+    }
+}
+
+/// The core that a started UringMQ broker logged for its writer.
+pub(super) fn writer_core(server: &Server) -> Option<usize> {
+    let line = server.printed("writer_core=")?;
+    line.split_whitespace().find_map(|word| word.strip_prefix("writer_core=")?.parse().ok())
+}
+
+pub(super) fn stop(server: Server, signal: Signal) -> Result<(), BenchError> {
+    server.signal(signal);
+    if server.wait(STOP_MAX) { Ok(()) } else { Err(server.failure("did not exit")) }
+}
+
+pub(super) fn broker(args: &CompareArgs) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], args.port))
+}
+
+/// Seconds from the server's start to its first answer.
+pub(super) fn answered_after(args: &CompareArgs, server: &Server) -> Result<f64, BenchError> {
+    first_answer(broker(args), server)
+}
+
+pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, BenchError> {
+    let started = server.started;
+    let end = server.end();
+    let asked = on_executor(None, move || async move {
+        while started.elapsed() < START_MAX && !end.is_disconnected() {
+            if let Ok(caller) = Caller::dial(broker).await {
+                let answered = caller.min_offset("TBW102", 0).await;
+                caller.close().await;
+                if answered.is_ok() {
+                    return Ok(Some(started.elapsed().as_secs_f64()));
+                }
+            }
+            Timer::new(Duration::from_millis(2)).await;
+        }
+        Ok(None)
+    })?;
+    let what = || match server.has_ended() {
+        true => "exited before responding".to_owned(),
+        false => format!("did not respond within {} s", START_MAX.as_secs()),
+    };
+    asked.ok_or_else(|| server.failure(&what()))
+}
+
+/// A figure of /proc/PID/status, such as VmRSS, in KB.
+pub(super) fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
+    let path = format!("/proc/{pid}/status");
+    let status = std::fs::read_to_string(&path).map_err(BenchError::io(path))?;
+    let of = |line: &str| line.strip_prefix(key)?.strip_prefix(':')?.trim().strip_suffix(" kB")?.parse::<f64>().ok();
+    status.lines().find_map(of).ok_or_else(|| BenchError::Process(format!("no {key} of process {pid}")))
+}
+
+/// What a process has used so far; zeros where the kernel does not tell.
+pub(super) struct Costs {
+    /// Written to disks.
+    pub(super) disk_bytes: f64,
+    /// On any core, for itself and in the kernel.
+    pub(super) cpu_us: f64,
+}
+
+impl Costs {
+    pub(super) fn of(pid: u32) -> Costs {
+        let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
+        let bytes = read("io").lines().find_map(|line| line.strip_prefix("write_bytes:")?.trim().parse().ok());
+        // Behind the name, which may hold anything: field 3 of proc(5) is the first, utime and stime are 14 and 15.
+        let stat = read("stat");
+        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
+        let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
+        Costs { disk_bytes: bytes.unwrap_or_default(), cpu_us: ticks * US_PER_TICK }
+    }
+}
+
+/// What the broker answers over a connection of its own.
+pub(super) fn asked<T: Send + 'static>(
+    broker: SocketAddr,
+    ask: impl AsyncFnOnce(&Caller) -> Result<T, BenchError> + Send + 'static,
+) -> Result<T, BenchError> {
+    on_executor(None, move || async move {
+        let caller = Caller::dial(broker).await?;
+        let answer = ask(&caller).await;
+        caller.close().await;
+        answer
+    })
+}
+
+pub(super) fn log_end(args: &CompareArgs) -> Result<u64, BenchError> {
+    asked(broker(args), Caller::log_end)
+}
+
+/// The broker's stages since the last call.
+pub(super) fn stages(args: &CompareArgs) -> Result<Vec<(String, String)>, BenchError> {
+    asked(broker(args), Caller::stages)
+}
+
+/// A figure of a stage, as `count=` or `p99=` (microseconds) in its line.
+pub(super) fn stage(stages: &[(String, String)], name: &str, figure: &str) -> Option<f64> {
+    let (_, told) = stages.iter().find(|(stage, _)| stage == name)?;
+    told.split(' ').find_map(|word| word.strip_prefix(figure)?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn costs_of_a_process_are_read() {
+        let mine = std::process::id();
+        let before = Costs::of(mine);
+        let mut work = 0u64;
+        let worked = (0..10_000).any(|_| {
+            work = (0..1_000_000u64).fold(work, |sum, n| std::hint::black_box(sum ^ n.wrapping_mul(sum | 1)));
+            Costs::of(mine).cpu_us > before.cpu_us
+        });
+        assert!(worked, "no time passed in this process");
+        assert_eq!(Costs::of(u32::MAX).cpu_us, 0.0, "no such process");
+    }
+
+    #[test]
+    fn the_writers_core_is_read_from_the_log() {
+        let log = "echo ready; echo INFO shards assigned to cores cores=[0, 13] writer_core=13; exec sleep 1000";
+        let server = Server::start(&format!("sh -c 'set -f; {log}'")).unwrap();
+        let read = (0..2000).find_map(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            writer_core(&server)
+        });
+        assert_eq!(read, Some(13));
+    }
+
+    #[test]
+    fn a_stage_is_read() {
+        let stages = [("5-sync".to_owned(), "count=12 p50=3.5 p99=40.1 p99.9=50.0 max=60.2".to_owned())];
+        assert_eq!(stage(&stages, "5-sync", "count="), Some(12.0));
+        assert_eq!(stage(&stages, "5-sync", "p99="), Some(40.1));
+        assert_eq!(stage(&stages, "4-write", "p99="), None);
+    }
+}
