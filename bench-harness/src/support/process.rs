@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_server_is_seen_ready_killed_and_explained() {
         on_executor(None, || async {
-            let server = Server::start("sh -c 'echo starting; echo it is ready now >&2; exec sleep 1000'")?;
+            let server = Server::start("sh -c 'echo starting >&2; echo it is ready now >&2; exec sleep 1000'")?;
             let took = server.ready("ready now", Duration::from_secs(20)).await?;
             assert!(took < Duration::from_secs(20));
             assert!(!server.has_ended());
