@@ -10,6 +10,7 @@
 //! 4. Flush and sync everything, then write the checkpoint. Before any change that the checkpoint on disk would not cover, recovery writes
 //!    a lower checkpoint and marks the store as running. A crash during recovery therefore only makes the next start repeat the work.
 pub mod cut;
+mod kept_ends;
 pub(crate) mod log_scan;
 mod lost_queues;
 pub mod open;
@@ -67,6 +68,7 @@ pub(crate) struct Recovery<'a, I: Io> {
     told_ms: i64,
     /// The disk is full: entries wait in memory, for whoever takes the queues over.
     full: bool,
+    has_kept_ends: bool,
 }
 
 struct Queue<I: Io> {
@@ -83,6 +85,13 @@ struct Queue<I: Io> {
     renumbered: Vec<(u64, Entry)>,
     /// Entries for which there was no room on the disk.
     pending: Vec<Entry>,
+}
+
+impl<I: Io> Queue<I> {
+    /// Whether the log has no record of it any more, and only bad files tell how far it counted.
+    fn has_only_its_end(&self) -> bool {
+        self.max < self.found.gone_to && self.open.is_none()
+    }
 }
 
 /// Where the walk starts, which entries are trusted, below what a bad record is damage (0: nowhere).
@@ -113,6 +122,7 @@ impl<'a, I: Io> Recovery<'a, I> {
             last_record: None,
             told_ms: 0,
             full: false,
+            has_kept_ends: false,
         }
     }
 
@@ -126,6 +136,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         if self.segments.is_empty() {
             return self.without_log();
         }
+        self.recall_ends().await?;
         self.compare_queue_ends().await?;
         let start = self.refine_start(start).await?;
         let mut from = self.damaged_queues(start.at).await?;
@@ -683,6 +694,9 @@ impl<'a, I: Io> Recovery<'a, I> {
     async fn finish(mut self, end: u64) -> Result<Opened, StoreError> {
         for i in 0..self.queues.len() {
             self.cut_at_log_end(i, end).await?;
+        }
+        self.keep_ends().await?;
+        for i in 0..self.queues.len() {
             self.keep_number(i).await?;
             let q = &self.queues[i];
             if q.found.tail || !q.found.bad_files.is_empty() {
@@ -694,6 +708,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         self.flush().await?;
         let open: Vec<_> = self.queues.iter().filter_map(|q| q.open.as_ref()).collect();
         ConsumeQueue::sync_many(&self.io, &self.config.root, &open).await?;
+        self.forget_ends().await?;
         for q in &mut self.queues {
             if let Some(open) = q.open.take() {
                 q.bounds = open.bounds();
@@ -732,8 +747,8 @@ impl<'a, I: Io> Recovery<'a, I> {
     /// A queue that had to be built again, and of which the log has no record any more, goes on with the number it had.
     async fn keep_number(&mut self, i: usize) -> Result<(), StoreError> {
         let q = &self.queues[i];
-        let (gone_to, known) = (q.found.gone_to, q.max);
-        if known >= gone_to || q.open.is_some() {
+        let gone_to = q.found.gone_to;
+        if !q.has_only_its_end() {
             return Ok(());
         }
         self.report.note(format!("{}: no records left in the log; continuing at offset {gone_to}", q.found.name()));

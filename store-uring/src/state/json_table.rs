@@ -259,7 +259,7 @@ async fn read_or_fault<I: Io>(io: &I, path: &Path) -> Result<Option<Result<Vec<u
 }
 
 /// The whole of a file, `None` when it is missing.
-async fn read<I: Io>(io: &I, path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
+pub(crate) async fn read<I: Io>(io: &I, path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
     let file = match io.open(path, Open { access: Access::Read, direct: false }).await {
         Ok(file) => file,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),

@@ -1,0 +1,62 @@
+//! Keeps the end offset of a queue whose records have all expired while its files are replaced. Only those files know the offset, so a crash
+//! between their removal and the sync of the new one would start the queue at 0 again.
+//!
+//! `config/keptQueueEnds.json` has these offsets by topic and queue, and exists only during that step of a recovery.
+use super::Recovery;
+use crate::io::Io;
+use crate::recovery::queue_scan::QueueFound;
+use crate::state::json_table;
+use crate::state::queue_ends::Ends;
+use crate::{StoreError, file_failed};
+use std::path::PathBuf;
+
+impl<I: Io> Recovery<'_, I> {
+    fn kept_ends_path(&self) -> PathBuf {
+        self.config.root.join("config").join("keptQueueEnds.json")
+    }
+
+    /// Takes over the offsets that an interrupted recovery kept, for queues that have no entry of a record.
+    pub(super) async fn recall_ends(&mut self) -> Result<(), StoreError> {
+        let Some(text) = json_table::read(&self.io, &self.kept_ends_path()).await? else { return Ok(()) };
+        self.has_kept_ends = true;
+        for (topic, queues) in serde_json::from_slice::<Ends>(&text).unwrap_or_default() {
+            for (queue, end) in queues {
+                let known = self.by_name.get(&topic).and_then(|queues| queues.get(&queue)).copied();
+                let form = self.form_of(&topic, false);
+                let missing = || QueueFound { form, topic: topic.clone(), queue, ..QueueFound::default() };
+                let i = known.unwrap_or_else(|| self.add_queue(missing()));
+                let q = &mut self.queues[i];
+                if q.last_phy.is_none() {
+                    q.found.gone_to = q.found.gone_to.max(end);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Before any such queue loses its files. A full disk does not stop the start.
+    pub(super) async fn keep_ends(&mut self) -> Result<(), StoreError> {
+        let mut ends = Ends::new();
+        for q in self.queues.iter().filter(|q| q.has_only_its_end()) {
+            ends.entry(q.found.topic.clone()).or_default().insert(q.found.queue, q.found.gone_to);
+        }
+        if ends.is_empty() {
+            return Ok(());
+        }
+        let text = serde_json::to_vec(&ends).expect("strings and numbers");
+        match json_table::save_alone(&self.io, &self.kept_ends_path(), &text).await {
+            Err(e) if e.is_no_space() => Ok(()),
+            saved => saved.map(|()| self.has_kept_ends = true),
+        }
+    }
+
+    /// Once the new files are synced.
+    pub(super) async fn forget_ends(&self) -> Result<(), StoreError> {
+        if !self.has_kept_ends {
+            return Ok(());
+        }
+        let (path, dir) = (self.kept_ends_path(), self.config.root.join("config"));
+        self.io.remove(&path).await.map_err(|e| file_failed("remove", &path, e))?;
+        self.io.sync_dir(&dir).await.map_err(|e| file_failed("sync", &dir, e))
+    }
+}
