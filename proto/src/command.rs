@@ -171,13 +171,20 @@ pub struct Head<'a> {
 /// Allocates nothing beyond `out`. A response that no peer could read (frame above [`FRAME_BYTES_MAX`], header above 24 bits)
 /// is replaced by a SYSTEM_ERROR that says so, unless its body is one message of that size.
 pub fn write_frame(out: &mut Vec<u8>, head: &Head<'_>, body: &[&[u8]]) {
+    if write_head(out, head, body) {
+        body.iter().for_each(|part| out.extend_from_slice(part));
+    }
+}
+
+/// As [`write_frame`] without the body, which the caller sends behind it. False if the frame was replaced by an error, which has no body.
+pub fn write_head(out: &mut Vec<u8>, head: &Head<'_>, body: &[&[u8]]) -> bool {
     let ids = (head.code, head.flag, head.opaque);
-    write_parts(out, ids, head.remark, |ext| head.ext.iter().for_each(|(key, value)| ext.field(key, value)), body);
+    write_before_body(out, ids, head.remark, |ext| head.ext.iter().for_each(|(key, value)| ext.field(key, value)), body)
 }
 
 /// As [`write_frame`] for a response of nothing but the fields that `ext` writes: for the answers of which every message has one.
 pub fn write_fields(out: &mut Vec<u8>, code: i32, opaque: i32, ext: impl FnOnce(&mut ExtWriter<'_>)) {
-    write_parts(out, (code, FLAG_RESPONSE, opaque), None, ext, &[]);
+    write_before_body(out, (code, FLAG_RESPONSE, opaque), None, ext, &[]);
 }
 
 /// Appends the frame of `response` to the request `opaque`.
@@ -201,22 +208,23 @@ pub fn write_response(out: &mut Vec<u8>, opaque: i32, response: &Response) {
 /// When the header needs more than 24 bits for its length: a caller's bug, ext fields are small.
 pub fn write_request(out: &mut Vec<u8>, code: i32, opaque: i32, oneway: bool, ext: &[(&str, Value<'_>)], body: &[u8]) {
     let flag = if oneway { FLAG_ONEWAY } else { 0 };
-    write_parts(
+    write_before_body(
         out,
         (code, flag, opaque),
         None,
         |to| ext.iter().for_each(|(key, value)| to.field(key, value)),
         &[body],
     );
+    out.extend_from_slice(body);
 }
 
-fn write_parts(
+fn write_before_body(
     out: &mut Vec<u8>,
     ids: (i32, i32, i32),
     remark: Option<&str>,
     ext: impl FnOnce(&mut ExtWriter<'_>),
     body: &[&[u8]],
-) {
+) -> bool {
     let start = out.len();
     out.extend_from_slice(&[0; PREFIX_BYTES]);
     header_json::write(out, ids, remark, ext);
@@ -231,13 +239,12 @@ fn write_parts(
         out.truncate(start);
         let remark = "the response is larger than a frame can hold";
         let head = Head { code: crate::codes::response::SYSTEM_ERROR, opaque, flag, remark: Some(remark), ext: &[] };
-        return write_frame(out, &head, &[]);
+        write_frame(out, &head, &[]);
+        return false;
     }
     let prefix = (((bytes - 4) as u64) << 32 | header as u64).to_be_bytes(); // the type byte, 0 for JSON, tops the header word
     out[start..start + PREFIX_BYTES].copy_from_slice(&prefix);
-    for part in body {
-        out.extend_from_slice(part);
-    }
+    true
 }
 
 /// A message that a raised `maxMessageSize` has admitted can only be delivered in a larger frame.

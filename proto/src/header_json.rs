@@ -8,7 +8,7 @@ use crate::frame::Serialize;
 use std::borrow::Cow;
 
 /// Room for the fields of a send, so that its list grows once.
-const EXT_FIELDS: usize = 16;
+pub(crate) const EXT_FIELDS: usize = 16;
 /// Deepest nesting of an unknown key's value.
 const DEPTH_MAX: usize = 32;
 
@@ -17,7 +17,7 @@ const WORD_BYTES: usize = 8;
 const EACH: u64 = 0x0101_0101_0101_0101;
 const TOPS: u64 = 0x80 * EACH;
 
-fn word_at(bytes: &[u8], at: usize) -> Option<u64> {
+pub(crate) fn word_at(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().map(|word| u64::from_le_bytes(*word))
 }
 
@@ -27,12 +27,12 @@ fn below(word: u64, limit: u8) -> u64 {
 }
 
 /// As [`below`], for the bytes equal to `byte`.
-fn equal(word: u64, byte: u8) -> u64 {
+pub(crate) fn equal(word: u64, byte: u8) -> u64 {
     below(word ^ (EACH * byte as u64), 1)
 }
 
 /// Index of the first byte marked.
-fn first_byte(hits: u64) -> usize {
+pub(crate) fn first_byte(hits: u64) -> usize {
     hits.trailing_zeros() as usize / 8
 }
 
@@ -94,6 +94,9 @@ fn bad<T>(what: &'static str) -> Result<T> {
 
 /// Decodes `header`; the strings borrow from it where they hold no escape.
 pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>> {
+    if let Some(command) = crate::header_compact::decode(header, body) {
+        return Ok(command);
+    }
     let mut decoded = decode_strict(header, body);
     if decoded.is_err()
         && let Some(command) = decode_relaxed(header, body)
@@ -103,7 +106,7 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
     decoded
 }
 
-fn decode_strict<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>> {
+pub(crate) fn decode_strict<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>> {
     let Ok(text) = std::str::from_utf8(header) else { return bad("not JSON in UTF-8") };
     let mut p = Parser { text, bytes: header, at: 0, block: 0, marks: marks_from(header, 0) };
     let mut command = Command {
@@ -493,6 +496,27 @@ impl ExtWriter<'_> {
     /// Adds one field. Inlined, so that of a literal key and a known kind of value little more than a copy is left.
     #[inline(always)]
     pub fn field(&mut self, key: &str, value: &Value<'_>) {
+        self.key(key);
+        let out = &mut *self.out;
+        match value {
+            Value::Str(text) => push_text(out, text),
+            Value::I64(n) => push_quoted(out, itoa::Buffer::new().format(*n)),
+            Value::U64(n) => push_quoted(out, itoa::Buffer::new().format(*n)),
+            Value::Bool(b) => push_quoted(out, if *b { "true" } else { "false" }),
+        }
+    }
+
+    /// Adds a field whose value `write` appends. The value must need no escape.
+    #[inline(always)]
+    pub fn plain_field(&mut self, key: &str, write: impl FnOnce(&mut Vec<u8>)) {
+        self.key(key);
+        self.out.push(b'"');
+        write(self.out);
+        self.out.push(b'"');
+    }
+
+    #[inline(always)]
+    fn key(&mut self, key: &str) {
         let out = &mut *self.out;
         match std::mem::replace(&mut self.open, true) {
             true => out.push(b','),
@@ -504,12 +528,6 @@ impl ExtWriter<'_> {
             push_quoted(out, key)
         }
         out.push(b':');
-        match value {
-            Value::Str(text) => push_text(out, text),
-            Value::I64(n) => push_quoted(out, itoa::Buffer::new().format(*n)),
-            Value::U64(n) => push_quoted(out, itoa::Buffer::new().format(*n)),
-            Value::Bool(b) => push_quoted(out, if *b { "true" } else { "false" }),
-        }
     }
 }
 
@@ -541,8 +559,12 @@ pub(crate) fn write(
     out.push(b'}');
 }
 
+#[inline(always)]
 fn push_int(out: &mut Vec<u8>, n: i32) {
-    out.extend_from_slice(itoa::Buffer::new().format(n).as_bytes());
+    match n {
+        0..=9 => out.push(b'0' + n as u8),
+        _ => out.extend_from_slice(itoa::Buffer::new().format(n).as_bytes()),
+    }
 }
 
 /// For text that needs no escape.

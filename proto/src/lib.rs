@@ -9,6 +9,7 @@ pub mod frame;
 pub mod ha;
 pub mod ha_switch;
 pub mod header_binary;
+mod header_compact;
 pub mod header_json;
 pub mod headers;
 pub mod in_sync;

@@ -89,7 +89,7 @@ pub const NAME_END: char = '\u{1}';
 pub const VALUE_END: char = '\u{2}';
 
 fn split_property(item: &str) -> Option<(&str, &str)> {
-    let at = memchr::memchr(1, item.as_bytes())?;
+    let at = item.bytes().position(|byte| byte == 1)?; // names are too short for memchr
     let (name, value) = (&item[..at], &item[at + 1..]);
     (!name.is_empty() && !value.is_empty()).then_some((name, value))
 }
@@ -135,7 +135,19 @@ pub fn without(text: &str, drop: &[&str]) -> String {
 /// Java's `String.hashCode`, over UTF-16 units. `seed` continues an earlier hash: hash(a+b) = hash(b, seed = hash(a)).
 pub fn java_hash(text: &str, seed: i32) -> i32 {
     let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit as i32);
-    if text.is_ascii() { text.bytes().map(u16::from).fold(seed, add) } else { text.encode_utf16().fold(seed, add) }
+    // Four characters a step, so that each multiplication does not wait for the one before.
+    let (fours, rest) = text.as_bytes().as_chunks::<4>();
+    let (mut hash, mut bits) = (seed, 0);
+    for four in fours {
+        let [a, b, c, d] = four.map(i32::from);
+        hash = hash.wrapping_mul(31i32.pow(4)).wrapping_add(a * 31i32.pow(3) + b * 31i32.pow(2) + c * 31 + d);
+        bits |= u32::from_ne_bytes(*four);
+    }
+    for byte in rest {
+        (hash, bits) = (add(hash, (*byte).into()), bits | u32::from(*byte));
+    }
+    let is_ascii = bits & 0x8080_8080 == 0;
+    if is_ascii { hash } else { text.encode_utf16().fold(seed, add) }
 }
 
 /// What a consume-queue entry holds for TAGS: 0 for none, else the sign-extended hash.
@@ -150,9 +162,27 @@ const HEX: &[u8; 16] = b"0123456789ABCDEF";
 
 #[inline(always)]
 fn push_hex(out: &mut String, bytes: &[u8]) {
-    let digits = bytes.iter().flat_map(|b| [HEX[(b >> 4) as usize], HEX[(b & 15) as usize]]);
-    // SAFETY: hex digits are ASCII, so the text stays UTF-8.
-    unsafe { out.as_mut_vec() }.extend(digits);
+    out.extend(bytes.iter().flat_map(|b| [b >> 4, b & 15]).map(|digit| char::from(HEX[usize::from(digit)])));
+}
+
+/// The eight upper-case hex digits of a number, computed side by side in one word.
+fn hex_of(number: u32) -> [u8; 8] {
+    const EACH: u64 = 0x0101_0101_0101_0101;
+    let halves = (u64::from(number) << 16 | u64::from(number)) & 0x0000_FFFF_0000_FFFF;
+    let bytes = (halves << 8 | halves) & 0x00FF_00FF_00FF_00FF;
+    let digits = (bytes << 4 | bytes) & (15 * EACH);
+    let letters = ((digits + 6 * EACH) >> 4) & EACH;
+    (digits + u64::from(b'0') * EACH + letters * u64::from(b'A' - b'9' - 1)).to_be_bytes()
+}
+
+/// As [`write_offset_id`], straight into a frame.
+pub fn push_offset_id(out: &mut Vec<u8>, store_host: SocketAddr, phy: u64) {
+    let mut push = |number: u32| out.extend_from_slice(&hex_of(number));
+    match store_host.ip().to_canonical() {
+        IpAddr::V4(ip) => push(ip.to_bits()),
+        IpAddr::V6(ip) => ip.octets().as_chunks().0.iter().for_each(|four| push(u32::from_be_bytes(*four))),
+    }
+    [store_host.port().into(), (phy >> 32) as u32, phy as u32].into_iter().for_each(push);
 }
 
 fn push_ip_hex(out: &mut String, ip: IpAddr) {
@@ -459,6 +489,18 @@ mod tests {
         assert_eq!(broken(26, &[255]), "properties are not UTF-8");
         for cut in 1..size {
             assert!(batch_items(&whole[..cut]).next().unwrap().is_err(), "cut at {cut}");
+        }
+    }
+
+    #[test]
+    fn an_id_is_the_same_in_a_frame_and_as_text() {
+        for host in ["10.171.205.239:10911", "[fe80::1234:5678:9abc:def0]:65535", "[::ffff:1.2.3.4]:0"] {
+            for phy in [0, 0x0123_4567_89AB_CDEF, 0xFEDC_BA98_7654_3210, u64::MAX] {
+                let (mut text, mut frame) = (String::new(), Vec::new());
+                write_offset_id(&mut text, host.parse().unwrap(), phy);
+                push_offset_id(&mut frame, host.parse().unwrap(), phy);
+                assert_eq!(String::from_utf8(frame).unwrap(), text);
+            }
         }
     }
 }

@@ -68,6 +68,7 @@ impl<'c> Field<'c> for Option<&'c str> {
 /// As much of an unreadable value as a remark should repeat.
 const SHOWN_CHARS: usize = 40;
 
+#[cold]
 fn bad(field: &'static str, want: &'static str, value: &str) -> HeaderError {
     HeaderError::Bad { field, want, value: value.chars().take(SHOWN_CHARS).collect() }
 }
@@ -75,6 +76,7 @@ fn bad(field: &'static str, want: &'static str, value: &str) -> HeaderError {
 macro_rules! scalar_fields {
     ($($type:ty, $want:literal, $parse:expr;)*) => {$(
         impl<'c> Field<'c> for Option<$type> {
+            #[inline]
             fn read(key: &'static str, value: Option<&'c str>) -> Result<Self, HeaderError> {
                 let parse: fn(&str) -> Option<$type> = $parse;
                 value.map(|text| parse(text).ok_or_else(|| bad(key, $want, text))).transpose()
@@ -84,6 +86,7 @@ macro_rules! scalar_fields {
             }
         }
         impl<'c> Field<'c> for $type {
+            #[inline]
             fn read(key: &'static str, value: Option<&'c str>) -> Result<Self, HeaderError> {
                 <Option<$type>>::read(key, value)?.ok_or(HeaderError::Missing(key))
             }
