@@ -12,7 +12,7 @@ use glommio::timer::Timer;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::Pin;
@@ -22,7 +22,10 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::debug;
-use uringmq_proto::command::{self, OwnedCommand, Response, Value};
+use uringmq_proto::command::{self, Head, OwnedCommand, Response, Value};
+
+/// A smaller body is copied, so that it shares one write with the other output of its turn.
+const VECTORED_BYTES_MIN: usize = 16 * 1024;
 
 #[derive(Debug, Error)]
 pub enum CallError {
@@ -109,6 +112,40 @@ impl Conn {
         if before == 0 && !out.is_empty() {
             self.writer.ring();
         }
+    }
+
+    /// Sends a frame whose body is the concatenation of `body`. A large body goes from where it lies to the socket by one vectored write; only
+    /// what the socket does not take at once is copied. So a slow reader keeps no cache memory alive.
+    pub fn write_frame(&self, head: &Head<'_>, body: &[&[u8]]) {
+        let is_large = body.iter().map(|part| part.len()).sum::<usize>() >= VECTORED_BYTES_MIN;
+        if !is_large || self.sending_bytes.get() > 0 {
+            return self.write(|out| command::write_frame(out, head, body));
+        }
+        self.write(|out| {
+            if !command::write_head(out, head, body) {
+                return;
+            }
+            let mut sent = self.send_vectored(out, body);
+            sent -= out.drain(..sent.min(out.len())).len();
+            for part in body {
+                out.extend_from_slice(part.get(sent..).unwrap_or_default());
+                sent = sent.saturating_sub(part.len());
+            }
+        });
+        if !self.has_output() {
+            self.shared.put_spare(self.out.take());
+        }
+        self.ring_if_paused();
+    }
+
+    /// How many bytes the socket took. The write task meets an error again, and handles it.
+    fn send_vectored(&self, first: &[u8], rest: &[&[u8]]) -> usize {
+        let parts = std::iter::once(first).chain(rest.iter().copied());
+        let slices: Vec<IoSlice<'_>> = parts.take(libc::UIO_MAXIOV as usize).map(IoSlice::new).collect();
+        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        let sent = self.with_socket(|socket| socket.send_vectored_with_flags(&slices, flags)).unwrap_or(0);
+        self.active.set(self.active.get() || sent > 0);
+        sent
     }
 
     pub fn respond(&self, opaque: i32, response: &Response) {
@@ -268,11 +305,15 @@ impl Conn {
 
     /// Shuts the socket (and with it wakes who waits for it); false when it was shut or gone before.
     pub(crate) fn shut(&self, how: Shutdown) -> bool {
+        self.with_socket(|socket| socket.shutdown(how)).is_ok()
+    }
+
+    fn with_socket<T>(&self, call: impl FnOnce(&socket2::Socket) -> io::Result<T>) -> io::Result<T> {
         let socket = self.socket.borrow();
-        let Some(socket) = socket.as_ref() else { return false };
+        let socket = socket.as_ref().ok_or(io::ErrorKind::NotConnected)?;
         // SAFETY: the descriptor is owned by `socket`, which is borrowed for longer than `fd` lives.
         let fd = unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) };
-        socket2::SockRef::from(&fd).shutdown(how).is_ok()
+        call(&socket2::SockRef::from(&fd))
     }
 
     pub(crate) async fn closing(&self) {

@@ -40,6 +40,18 @@ fn reading_pauses_while_answers_are_not_taken() {
     raw.echo(77, b"and all is well");
 }
 
+/// Small and large bodies, more pieces than one system call takes, and a socket that fills up in the middle of one.
+#[test]
+fn vectored_responses_arrive_whole_and_in_order() {
+    let server = Server::start(1, Limits { out_bytes_high: 64 << 20, ..Limits::default() });
+    let mut raw = server.connect();
+    let body = |n: i32| -> Vec<u8> {
+        (0..[50, 20_000, 90_000, 300_000][n as usize % 4]).map(|at| (at / 7 + n) as u8).collect()
+    };
+    (0..200).for_each(|n| raw.write(&request(if n % 5 == 0 { ECHO } else { ECHO_PIECES }, n, &body(n))));
+    (0..200).for_each(|n| raw.expect_echo(n, &body(n)));
+}
+
 #[test]
 fn a_pause_holds_back_frames_already_read() {
     // One read brings all requests, and the first answer alone is above the mark.

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use uringmq_proto::command::{Command, Response, write_request};
+use uringmq_proto::command::{Command, Head, Response, write_request};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
@@ -32,6 +32,8 @@ pub const CALL_BACK: i32 = 6;
 pub const HOLD: i32 = 7;
 /// Answered only together with the next request of another code.
 pub const LATE: i32 = 9;
+/// Echoed from pieces of 100 bytes.
+pub const ECHO_PIECES: i32 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -73,6 +75,11 @@ impl Service for Tester {
         }
         match cmd.code {
             ECHO => conn.respond(cmd.opaque, &echo()),
+            ECHO_PIECES => {
+                let ext = [("n".into(), cmd.opaque.into())];
+                let head = Head { code: 0, opaque: cmd.opaque, flag: 1, remark: None, ext: &ext };
+                conn.write_frame(&head, &cmd.body.chunks(100).collect::<Vec<_>>());
+            }
             SILENCE => (),
             BYTES => {
                 let bytes = std::str::from_utf8(cmd.body).unwrap().parse().unwrap();
