@@ -13,7 +13,9 @@ mod flight;
 mod keeper;
 pub mod late_writes;
 pub mod log_reader;
+pub mod replay;
 pub mod retention;
+pub mod ring;
 pub mod segment;
 
 use crate::commit_log::batch::{Batch, Part, align_down, align_up};
@@ -67,6 +69,7 @@ pub struct Appender<I: Io> {
     store_timestamp_ms: i64,
     /// What failed batches may have left behind the end: `from` (aligned) and `to`, in log order.
     soiled: Vec<(u64, u64)>,
+    ring: Option<ring::Ring>,
 }
 
 /// A queue's next offset before the run at `at` took some.
@@ -157,6 +160,7 @@ impl<I: Io> Appender<I> {
             air: flight::Air::default(),
             store_timestamp_ms: 0,
             soiled: Vec::new(),
+            ring: None,
         })
     }
 
@@ -212,6 +216,17 @@ impl<I: Io> Appender<I> {
         records: &mut [u8],
         lens: &[u32],
     ) -> Result<Placed, StoreError> {
+        self.set_store_timestamp_min(self.shared.io.now_ms());
+        self.place_stamped((key, count), records, lens)
+    }
+
+    /// As `place_counted` without reading the clock: the store time is the one that [`Appender::set_store_timestamp_min`] left.
+    pub fn place_stamped(
+        &mut self,
+        (key, count): (QueueKey, u64),
+        records: &mut [u8],
+        lens: &[u32],
+    ) -> Result<Placed, StoreError> {
         let numbered = count > 0;
         self.shared.check_poison()?;
         self.check_size(records.len(), lens)?;
@@ -220,7 +235,6 @@ impl<I: Io> Appender<I> {
         }
         let Filling { batch, segment } = self.filling.as_mut().expect("begun above");
         let phy = batch.make_room(&segment.file, records.len());
-        self.store_timestamp_ms = self.store_timestamp_ms.max(self.shared.io.now_ms());
         let first = if numbered { take_offsets(&mut self.next, &mut self.undo, phy, (key, count)) } else { 0 };
         let mut at = 0;
         for (index, &bytes) in lens.iter().enumerate() {
@@ -333,6 +347,10 @@ impl<I: Io> Appender<I> {
     /// taken back, and `NoSpace` leaves the log usable (what it wrote in part is zeros again) while an I/O error poisons it. Not to be dropped before it ends.
     pub async fn write(&mut self, durable: bool) -> Result<Written, StoreError> {
         assert!(self.air.is_empty(), "a batch is written alone");
+        if self.unwritten() > 0 {
+            self.shared.check_poison()?;
+            unreachable!("what the ring has is written by flights, which never take it back");
+        }
         let from = self.shared.written.get();
         let done = self.write_batch(durable).await;
         match done {

@@ -6,6 +6,7 @@ pub mod glommio;
 pub(crate) mod seeded;
 #[cfg(feature = "seeded-bugs")]
 pub mod seeded;
+pub mod shared;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub(crate) mod together;

@@ -220,6 +220,12 @@ impl<F: File> Batch<F> {
         self.parts.push(Part::new(file, self.capacity, from, segment_end, &block[..self.kept]));
     }
 
+    /// The bytes from the log offset `at` on, of a batch that does not roll.
+    pub(crate) fn bytes_from(&self, at: u64) -> &[u8] {
+        assert!(self.parts.len() == 1, "a batch that rolls has no bytes in one piece");
+        &self.parts[0].bytes()[(at - self.parts[0].from) as usize..]
+    }
+
     /// The unfinished block as it is in the log.
     pub(crate) fn tail(&self) -> &[u8] {
         &self.parts[0].bytes()[..self.kept]

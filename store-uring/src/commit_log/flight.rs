@@ -90,6 +90,9 @@ impl<I: Io> Appender<I> {
         self.air.flights += 1;
         self.air.holds_tail = whole_to.is_none();
         let segment = segment.clone();
+        if bug(Bug::RingReleasedBeforeWrite) {
+            self.land_in_ring(to, false);
+        }
         Flight { shared, segment, part, to, synced }
     }
 
@@ -97,6 +100,7 @@ impl<I: Io> Appender<I> {
     /// behind it, then [`Appender::give_up`].
     pub fn land(&mut self, landed: Landed) -> Result<Written, StoreError> {
         self.air.flights -= 1;
+        self.land_in_ring(landed.to, landed.wrote.is_err() || self.shared.poisoned.get().is_some());
         landed.wrote?;
         self.shared.check_poison()?;
         let from = self.shared.written.replace(landed.to);

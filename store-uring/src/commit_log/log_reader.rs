@@ -5,8 +5,7 @@
 //! caller's limit are cached, because they never change. If their segment is removed, a read either succeeds through the open descriptor or
 //! returns an error.
 //!
-//! Blocks are copied into reused memory. Keeping the read buffers themselves costs more (measured: 1.4 times the CPU): only a few are
-//! registered with the ring, and fresh ones are mapped, faulted in and unmapped for every block.
+//! The cache keeps the buffers of the reads themselves, and [`LogReader::cached_record`] lends slices of them.
 use crate::commit_log::batch::{align_down, align_up};
 use crate::commit_log::segment::{Places, store_error};
 use crate::io::event::Event;
@@ -27,8 +26,8 @@ const BLOCK_BYTES: u64 = 512 * 1024;
 const PIECE_BYTES: u64 = 64 * 1024;
 /// Open segments kept per shard.
 const FILES_MAX: usize = 64;
-/// Memory of dropped blocks kept for the next ones.
-const SPARE_MAX: usize = 4;
+/// Blocks that are read ahead of a sequential reader, if the cache holds four times as many.
+const AHEAD_BLOCKS: usize = 3;
 /// Blocks noted for read-ahead; a note that is never taken up is pushed out.
 const AHEAD_MAX: usize = 8;
 
@@ -42,21 +41,20 @@ pub struct LogReader<I: Io> {
     /// Counts uses, for least recently used.
     uses: Cell<u64>,
     files: RefCell<Vec<Opened<I::File>>>,
-    slots: RefCell<HashMap<u64, Slot>>,
+    slots: RefCell<HashMap<u64, Slot<I>>>,
     cached_bytes: Cell<usize>,
-    spare: RefCell<Vec<Vec<u8>>>,
     ahead: RefCell<VecDeque<Ahead>>,
 }
 
-/// Bytes of the log in the buffer of their read.
+/// Bytes of the log in the buffer of their read, which lives as long as any stretch of it.
 pub struct Stretch<I: Io> {
-    buf: <I::File as File>::Buf,
+    buf: Rc<<I::File as File>::Buf>,
     range: Range<usize>,
 }
 
 impl<I: Io> Stretch<I> {
     pub fn bytes(&self) -> &[u8] {
-        &self.buf.as_ref()[self.range.clone()]
+        &(*self.buf).as_ref()[self.range.clone()]
     }
 }
 
@@ -67,28 +65,31 @@ struct Opened<F> {
 }
 
 /// What is known of one block of the grid.
-struct Slot {
+struct Slot<I: Io> {
     used: u64,
     /// A reader (not only read-ahead) was here.
     touched: bool,
-    block: Option<Block>,
+    /// In log order, without gaps between them.
+    pieces: Vec<Piece<I>>,
     /// A read of it is in flight.
     loading: Option<Rc<Event>>,
 }
 
-/// Bytes of the log from `from` on, always inside one block of the grid.
-struct Block {
+/// The result of one read: bytes of the log from `from` to `to`, inside one block of the grid.
+struct Piece<I: Io> {
     from: u64,
-    bytes: Vec<u8>,
+    to: u64,
+    buf: Rc<<I::File as File>::Buf>,
 }
 
-impl Block {
-    fn to(&self) -> u64 {
-        self.from + self.bytes.len() as u64
+impl<I: Io> Slot<I> {
+    /// Where the cached bytes end.
+    fn to(&self) -> Option<u64> {
+        self.pieces.last().map(|piece| piece.to)
     }
 
-    fn holds(&self, at: u64) -> bool {
-        self.from <= at && at < self.to()
+    fn bytes(&self) -> usize {
+        self.pieces.iter().map(|piece| (*piece.buf).as_ref().len()).sum()
     }
 }
 
@@ -115,7 +116,7 @@ impl<I: Io> Drop for Loading<'_, I> {
         let mut slots = self.reader.slots.borrow_mut();
         let Some(slot) = slots.get_mut(&self.key) else { return };
         let loading = slot.loading.take();
-        if slot.block.is_none() {
+        if slot.pieces.is_empty() {
             slots.remove(&self.key);
         }
         drop(slots);
@@ -137,7 +138,6 @@ impl<I: Io> LogReader<I> {
             files: RefCell::new(Vec::new()),
             slots: RefCell::new(HashMap::new()),
             cached_bytes: Cell::new(0),
-            spare: RefCell::new(Vec::new()),
             ahead: RefCell::new(VecDeque::new()),
         }
     }
@@ -157,6 +157,26 @@ impl<I: Io> LogReader<I> {
             out.truncate(start);
         }
         done
+    }
+
+    /// As [`LogReader::read_record`] without a copy or a read. `None` if the record is not cached in one piece or not intact; `read_record`
+    /// then gets it or says why not.
+    pub fn cached_record(&self, at: PhyOffset, bytes: u32, limit: PhyOffset) -> Option<Stretch<I>> {
+        let end = at.0 + u64::from(bytes);
+        if at.0 < self.min.get() || end > limit.0 {
+            return None;
+        }
+        let stretch = self.cached(at.0, end, limit.0)?;
+        check(stretch.bytes(), at.0, bytes.into()).is_ok().then_some(stretch)
+    }
+
+    /// Drops all cached blocks if nothing was read since the call that returned `uses`. They may hold the executor's registered memory,
+    /// which the writer can use better.
+    pub fn rest(&self, uses: u64) -> u64 {
+        if self.uses.get() == uses {
+            self.drop_blocks(|_| true);
+        }
+        self.uses.get()
     }
 
     async fn read_checked(&self, at: u64, bytes: u64, limit: u64, out: &mut Vec<u8>) -> Result<(), StoreError> {
@@ -182,19 +202,7 @@ impl<I: Io> LogReader<I> {
             return Err(corrupt("impossible size"));
         }
         self.copy(at, bytes, limit, out).await?;
-        match record::parse(&out[start..], true) {
-            Ok(Found::Record(found)) if found.bytes as u64 != bytes => {
-                Err(corrupt("size differs from its consume queue entry"))
-            }
-            Ok(Found::Record(found)) if found.phy_offset != at as i64 => {
-                Err(corrupt("stored offset differs from its position in the log"))
-            }
-            Ok(Found::Record(_)) => Ok(()),
-            Ok(Found::Blank { .. }) => Err(corrupt("end-of-segment padding, not a record")),
-            Err(RecordError::Crc { .. }) => Err(corrupt("body CRC does not match")),
-            Err(RecordError::Short { .. }) => Err(corrupt("size differs from its consume queue entry")),
-            Err(RecordError::Bad(what)) => Err(corrupt(what)),
-        }
+        check(&out[start..], at, bytes)
     }
 
     /// Raw bytes of a range (a dispatcher that is behind, recovery), up to `bytes`, cut at the segment's end and at `limit`.
@@ -237,7 +245,7 @@ impl<I: Io> LogReader<I> {
         let range = (at.0 - from) as usize..(to.0 - from) as usize;
         match buf.as_ref().len() < range.end {
             true => Err(self.ends_before(at.0)),
-            false => Ok(Stretch { buf, range }),
+            false => Ok(Stretch { buf: Rc::new(buf), range }),
         }
     }
 
@@ -253,15 +261,18 @@ impl<I: Io> LogReader<I> {
     pub fn trim(&self, min: PhyOffset) {
         self.min.set(self.min.get().max(min.0));
         self.files.borrow_mut().retain(|opened| opened.start + self.segment_bytes > min.0);
-        let mut freed = 0;
-        self.slots.borrow_mut().retain(|_, slot| match &slot.block {
-            Some(block) if slot.loading.is_none() && block.to() <= min.0 => {
-                freed += block.bytes.len();
-                false
+        self.drop_blocks(|to| to <= min.0);
+    }
+
+    /// Drops the blocks that `ends_in` selects by their end, unless they are being read.
+    fn drop_blocks(&self, ends_in: impl Fn(u64) -> bool) {
+        self.slots.borrow_mut().retain(|_, slot| {
+            let goes = slot.loading.is_none() && slot.to().is_some_and(&ends_in);
+            if goes {
+                self.cached_bytes.set(self.cached_bytes.get() - slot.bytes());
             }
-            _ => true,
+            !goes
         });
-        self.cached_bytes.set(self.cached_bytes.get() - freed);
     }
 
     /// The next block that a sequential reader will want and that is not here yet; have a task run [`LogReader::read_ahead`] then.
@@ -300,51 +311,55 @@ impl<I: Io> LogReader<I> {
         let end = at + bytes;
         let mut at = at;
         while at < end {
-            match self.copy_cached(at, end, limit, out) {
-                0 => self.load(at, end - at, limit).await?,
-                copied => at += copied,
+            match self.cached(at, end, limit) {
+                None => self.load(at, end - at, limit).await?,
+                Some(stretch) => {
+                    out.extend_from_slice(stretch.bytes());
+                    at += stretch.range.len() as u64;
+                }
             }
         }
         Ok(())
     }
 
-    /// Appends what the block with `at` has of `at..end`; how many bytes, 0 when `at` is not here.
-    fn copy_cached(&self, at: u64, end: u64, limit: u64, out: &mut Vec<u8>) -> u64 {
+    /// What the piece with `at` has of `at..end`.
+    fn cached(&self, at: u64, end: u64, limit: u64) -> Option<Stretch<I>> {
         let key = self.key(at);
         let mut slots = self.slots.borrow_mut();
-        let Some(slot) = slots.get_mut(&key) else { return 0 };
-        let Some(block) = slot.block.as_ref().filter(|block| block.holds(at)) else { return 0 };
-        let to = block.to().min(end);
-        out.extend_from_slice(&block.bytes[(at - block.from) as usize..(to - block.from) as usize]);
+        let slot = slots.get_mut(&key)?;
+        let piece = slot.pieces.iter().rev().find(|piece| (piece.from..piece.to).contains(&at))?;
+        let range = (at - piece.from) as usize..(piece.to.min(end) - piece.from) as usize;
+        let stretch = Stretch { buf: piece.buf.clone(), range };
         self.uses.set(self.uses.get() + 1);
         slot.used = self.uses.get();
         if !slot.touched {
             slot.touched = true;
             self.note_ahead(&slots, key, limit);
         }
-        to - at
+        Some(stretch)
     }
 
-    /// A reader who comes from the block before will go on to the next.
-    fn note_ahead(&self, slots: &HashMap<u64, Slot>, key: u64, limit: u64) {
-        let next = self.block_end(key);
-        if next >= limit || slots.contains_key(&next) || !self.follows(slots, key) {
+    /// A reader who comes from the block before will go on to the next ones.
+    fn note_ahead(&self, slots: &HashMap<u64, Slot<I>>, key: u64, limit: u64) {
+        if !self.follows(slots, key) {
             return;
         }
+        let blocks = (self.cache_bytes_max / BLOCK_BYTES as usize / 4).clamp(1, AHEAD_BLOCKS);
+        let next = std::iter::successors(Some(self.block_end(key)), |key| Some(self.block_end(*key)));
         let mut ahead = self.ahead.borrow_mut();
-        if ahead.iter().any(|noted| noted.at == next) {
-            return;
+        for at in next.take(blocks).filter(|at| *at < limit && !slots.contains_key(at)) {
+            if ahead.iter().all(|noted| noted.at != at) {
+                if ahead.len() == AHEAD_MAX {
+                    ahead.pop_front();
+                }
+                ahead.push_back(Ahead { at, limit });
+            }
         }
-        if ahead.len() == AHEAD_MAX {
-            ahead.pop_front();
-        }
-        ahead.push_back(Ahead { at: next, limit });
     }
 
     /// Whether the block before `key` was read to its end.
-    fn follows(&self, slots: &HashMap<u64, Slot>, key: u64) -> bool {
-        key > 0
-            && slots.get(&self.key(key - 1)).and_then(|slot| slot.block.as_ref()).is_some_and(|block| block.to() == key)
+    fn follows(&self, slots: &HashMap<u64, Slot<I>>, key: u64) -> bool {
+        key > 0 && slots.get(&self.key(key - 1)).and_then(Slot::to) == Some(key)
     }
 
     /// Makes the block hold `at` (if the read succeeds, and it is not evicted at once); shares a read in flight.
@@ -371,12 +386,11 @@ impl<I: Io> LogReader<I> {
             return Err(StoreError::Corrupt { at: PhyOffset(at), what: "one of its blocks cannot be read" });
         }
         let buf = read.map_err(|e| store_error("read", from, e))?;
-        let read = buf.as_ref();
-        let read = &read[..read.len().min((to - from) as usize)];
-        if at >= from + read.len() as u64 {
+        let to = to.min(from + buf.as_ref().len() as u64);
+        if at >= to {
             return Err(self.ends_before(at));
         }
-        self.keep(key, from, read);
+        self.keep(key, Piece { from, to, buf: Rc::new(buf) });
         drop(loading);
         self.evict(key);
         Ok(())
@@ -398,7 +412,7 @@ impl<I: Io> LogReader<I> {
     fn plan(&self, key: u64, at: u64, want: u64, limit: u64) -> Plan {
         let mut slots = self.slots.borrow_mut();
         let follows = self.follows(&slots, key);
-        let slot = slots.entry(key).or_insert(Slot { used: 0, touched: false, block: None, loading: None });
+        let slot = slots.entry(key).or_insert(Slot { used: 0, touched: false, pieces: Vec::new(), loading: None });
         if let Some(loading) = &slot.loading {
             return Plan::Wait(loading.clone());
         }
@@ -406,48 +420,24 @@ impl<I: Io> LogReader<I> {
         self.uses.set(self.uses.get() + 1);
         slot.used = self.uses.get();
         let end = self.block_end(key).min(limit);
-        match &slot.block {
-            // The piece that is here grows to the end of its block.
-            Some(old) if at >= old.to() => Plan::Read { from: align_down(old.to()), to: end },
+        match slot.to() {
+            // What is here grows to the end of its block.
+            Some(old) if at >= old => Plan::Read { from: align_down(old), to: end },
             Some(_) => Plan::Read { from: key, to: end },
             None if follows => Plan::Read { from: key, to: end },
             None => Plan::Read { from: align_down(at), to: align_up(at + want.max(PIECE_BYTES)).min(end) },
         }
     }
 
-    /// Adds what was read to the block: behind the piece that is here when it goes on from there, instead of it otherwise.
-    fn keep(&self, key: u64, from: u64, read: &[u8]) {
+    /// Adds what was read to the block: behind the pieces that are here when it goes on from them, instead of them otherwise.
+    fn keep(&self, key: u64, piece: Piece<I>) {
         let mut slots = self.slots.borrow_mut();
         let Some(slot) = slots.get_mut(&key) else { return };
-        let before = slot.block.as_ref().map_or(0, |block| block.bytes.len());
-        match &mut slot.block {
-            Some(block) if block.from <= from && from <= block.to() => {
-                let known = (block.to() - from) as usize;
-                block.bytes.reserve_exact(read.len() - known);
-                block.bytes.extend_from_slice(&read[known..]);
-            }
-            other => {
-                let mut bytes = match read.len() as u64 > PIECE_BYTES {
-                    true => self.spare.borrow_mut().pop().unwrap_or_else(|| Vec::with_capacity(BLOCK_BYTES as usize)),
-                    false => Vec::with_capacity(read.len()),
-                };
-                bytes.extend_from_slice(read);
-                if let Some(Block { bytes, .. }) = other.replace(Block { from, bytes }) {
-                    self.reuse(bytes);
-                }
-            }
-        }
-        let after = slot.block.as_ref().map_or(0, |block| block.bytes.len());
-        self.cached_bytes.set(self.cached_bytes.get() + after - before);
-    }
-
-    /// Keeps the memory of a whole block for the next one.
-    fn reuse(&self, mut bytes: Vec<u8>) {
-        let mut spare = self.spare.borrow_mut();
-        if spare.len() < SPARE_MAX && bytes.capacity() == BLOCK_BYTES as usize {
-            bytes.clear();
-            spare.push(bytes);
-        }
+        let before = slot.bytes();
+        let goes_on = slot.to().is_some_and(|to| piece.from <= to);
+        slot.pieces.retain(|old| goes_on && old.from < piece.from);
+        slot.pieces.push(piece);
+        self.cached_bytes.set(self.cached_bytes.get() + slot.bytes() - before);
     }
 
     /// Drops the least recently used blocks over the limit; never the one just read.
@@ -456,10 +446,8 @@ impl<I: Io> LogReader<I> {
         while self.cached_bytes.get() > self.cache_bytes_max {
             let idle = slots.iter().filter(|(key, slot)| **key != just_read && slot.loading.is_none());
             let Some(oldest) = idle.min_by_key(|(_, slot)| slot.used).map(|(key, _)| *key) else { return };
-            if let Some(block) = slots.remove(&oldest).and_then(|slot| slot.block) {
-                self.cached_bytes.set(self.cached_bytes.get() - block.bytes.len());
-                self.reuse(block.bytes);
-            }
+            let freed = slots.remove(&oldest).map_or(0, |slot| slot.bytes());
+            self.cached_bytes.set(self.cached_bytes.get() - freed);
         }
     }
 
@@ -488,5 +476,23 @@ impl<I: Io> LogReader<I> {
         }
         files.push(Opened { start, used, file: file.clone() });
         Ok(file)
+    }
+}
+
+/// Whether `stored` is the intact record of `bytes` that belongs at `at`.
+fn check(stored: &[u8], at: u64, bytes: u64) -> Result<(), StoreError> {
+    let corrupt = |what| StoreError::Corrupt { at: PhyOffset(at), what };
+    match record::parse(stored, true) {
+        Ok(Found::Record(found)) if found.bytes as u64 != bytes => {
+            Err(corrupt("size differs from its consume queue entry"))
+        }
+        Ok(Found::Record(found)) if found.phy_offset != at as i64 => {
+            Err(corrupt("stored offset differs from its position in the log"))
+        }
+        Ok(Found::Record(_)) => Ok(()),
+        Ok(Found::Blank { .. }) => Err(corrupt("end-of-segment padding, not a record")),
+        Err(RecordError::Crc { .. }) => Err(corrupt("body CRC does not match")),
+        Err(RecordError::Short { .. }) => Err(corrupt("size differs from its consume queue entry")),
+        Err(RecordError::Bad(what)) => Err(corrupt(what)),
     }
 }

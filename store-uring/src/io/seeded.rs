@@ -48,11 +48,19 @@ pub enum Bug {
     BlockInTwoWrites,
     /// A synced write makes durable what was written before it, too.
     SyncedWriteVouchesForAll,
+    /// The ring gives bytes up when their write starts.
+    RingReleasedBeforeWrite,
+    /// The ring takes more than it has room for.
+    RingOverrun,
+    /// The ring gives up the bytes of a failed write.
+    RingDroppedAtFailedWrite,
+    /// The ring is replayed over a log that another broker has written to.
+    RingReplayedOverOtherLog,
 }
 
 impl Bug {
     #[cfg(feature = "seeded-bugs")]
-    pub const ALL: [Bug; 22] = [
+    pub const ALL: [Bug; 26] = [
         Bug::AckBeforeSync,
         Bug::RollSyncsNewSegmentOnly,
         Bug::CheckpointBeforeQueueSync,
@@ -75,6 +83,10 @@ impl Bug {
         Bug::RetentionBeforeCheckpoint,
         Bug::BlockInTwoWrites,
         Bug::SyncedWriteVouchesForAll,
+        Bug::RingReleasedBeforeWrite,
+        Bug::RingOverrun,
+        Bug::RingDroppedAtFailedWrite,
+        Bug::RingReplayedOverOtherLog,
     ];
 }
 

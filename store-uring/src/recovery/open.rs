@@ -1,5 +1,6 @@
 //! Opens a store: finds the end of the commit log, repairs the derived files, and returns plain data from which any core can open its part.
 //! Runs once at startup, on one executor, before the shards start. [`crate::recovery`] does the work.
+use crate::commit_log::replay::Replay;
 use crate::derived::consume_queue::{Bounds, Entry, Form};
 use crate::derived::dispatch;
 use crate::derived::index::Index;
@@ -97,7 +98,18 @@ pub struct Progress {
 ///
 /// Errors: `Refused` for what recovery must not guess about (a segment of another length, queues without a log), `Io` and `File`.
 pub async fn open<I: Io>(io: I, config: &StoreConfig, progress: impl FnMut(Progress)) -> Result<Opened, StoreError> {
+    open_after(io, config, &Replay::NoRing, progress).await
+}
+
+/// As [`open`], with the outcome of the ring's [replay](crate::commit_log::replay) in the report.
+pub async fn open_after<I: Io>(
+    io: I,
+    config: &StoreConfig,
+    replay: &Replay,
+    progress: impl FnMut(Progress),
+) -> Result<Opened, StoreError> {
     let mut report = RepairReport::default();
+    replay.note().into_iter().for_each(|note| report.note(note));
     for dir in ["consumequeue", "index", "config"] {
         make_dir(&io, &config.root.join(dir)).await?;
     }

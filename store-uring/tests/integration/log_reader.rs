@@ -137,13 +137,35 @@ fn read_ahead_is_wanted_by_sequential_readers_only() {
         }
         assert_eq!(reader.wants_ahead(), Some(PhyOffset(1024 * 1024)));
         reader.read_ahead().await;
-        assert_eq!(reader.wants_ahead(), None);
+        // From the last, shorter block of the segment on to the next segment.
+        assert_eq!(reader.wants_ahead(), Some(PhyOffset(config.segment_bytes)));
+        reader.read_ahead().await;
+        assert_eq!(reader.wants_ahead(), None, "a quarter of the cache is two blocks");
         let before = disk.operations();
         let third = placed.iter().find(|(at, _)| at.0 >= 1024 * 1024).unwrap();
         read(&reader, third.0, third.1.len(), log.written()).await.unwrap();
         assert_eq!(disk.operations(), before, "it was there");
-        // From the last, shorter block of the segment on to the next segment.
-        assert_eq!(reader.wants_ahead(), Some(PhyOffset(config.segment_bytes)));
+        assert_eq!(reader.wants_ahead(), Some(PhyOffset(config.segment_bytes + 512 * 1024)));
+    });
+}
+
+#[test]
+fn only_intact_cached_records_are_lent() {
+    block_on(async {
+        let config = large_segments();
+        let disk = SimIo::new(1, Faults::none());
+        let (log, placed) = filled(&disk, &config, (0..4).map(|_| 2_000)).await;
+        assert!(disk.flip_bit(&segment(&config, 0), placed[2].0.0 + 1_000, 0));
+        let reader = LogReader::new(disk.clone(), &config);
+        let lent = |n: usize, limit| reader.cached_record(placed[n].0, 2_000, limit).map(|lent| lent.bytes().to_vec());
+        assert_eq!(lent(1, log.written()), None);
+        read(&reader, placed[0].0, 2_000, log.written()).await.unwrap();
+        assert_eq!(lent(1, log.written()), Some(placed[1].1.clone()));
+        assert_eq!((lent(2, log.written()), lent(1, placed[1].0)), (None, None), "damaged; beyond the limit");
+        let uses = reader.rest(0);
+        assert!(lent(3, log.written()).is_some(), "it was in use");
+        reader.rest(reader.rest(uses));
+        assert_eq!(lent(3, log.written()), None);
     });
 }
 

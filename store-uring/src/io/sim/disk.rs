@@ -26,6 +26,7 @@ pub(super) struct Disk {
     pub(super) durable: Names,
     pub(super) changes: Vec<NameChange>,
     pub(super) watch: Option<Rc<dyn Fn(SimIo)>>,
+    pub(super) regions: HashMap<std::path::PathBuf, Rc<Vec<u8>>>,
 }
 
 pub(super) fn crashed() -> io::Error {
@@ -64,6 +65,7 @@ impl Disk {
             durable: Names::new(),
             changes: Vec::new(),
             watch: None,
+            regions: HashMap::new(),
         }
     }
     pub(super) fn random(&mut self) -> u64 {
@@ -219,6 +221,7 @@ impl Disk {
         self.changes = rest;
     }
     pub(super) fn cut_power(&mut self) {
+        self.regions.clear();
         let mut keeps: HashMap<Name, u64> = HashMap::new();
         for change in std::mem::take(&mut self.changes) {
             let dirs = change.dirs();

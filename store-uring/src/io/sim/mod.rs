@@ -9,6 +9,7 @@
 mod disk;
 mod inode;
 mod names;
+mod shared;
 
 use super::{ALIGN, Access, File, Io, Metadata, Open, Space};
 use disk::{Disk, crashed, eio};

@@ -14,6 +14,7 @@ use uringmq_proto::names::{self, SCHEDULE_TOPIC};
 use uringmq_proto::record::{self, Found, NewRecord};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_store::commit_log::Appender;
+use uringmq_store::commit_log::replay::{Replay, replay};
 use uringmq_store::consume_queue::extension::Unit;
 use uringmq_store::consume_queue::{Appended, Bounds, ConsumeQueue, Form};
 use uringmq_store::derived::{self, Synced};
@@ -41,7 +42,7 @@ pub struct Machine {
     /// What the last batch, which was refused, was made from: the next one begins alike.
     refused: Option<u64>,
     /// Consumers and dispatch may read up to here.
-    readable: u64,
+    pub readable: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -76,10 +77,10 @@ fn owner(id: &QueueId) -> usize {
 }
 
 /// A run of records to be sent to one place, encoded.
-struct Run {
+pub struct Run {
     id: QueueId,
     numbered: bool,
-    bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     lens: Vec<u32>,
     keys: Vec<String>,
     /// Of its only record, an inner batch; else 0.
@@ -106,7 +107,12 @@ pub fn map_of(phy: PhyOffset) -> [u8; 4] {
 
 impl Machine {
     pub async fn open(io: SimIo, config: &StoreConfig) -> Result<Machine, StoreError> {
-        let opened = open::open(io.clone(), config, |_| {}).await?;
+        let replayed = replay(&io, config).await?;
+        Machine::open_after(io, config, &replayed).await
+    }
+
+    pub async fn open_after(io: SimIo, config: &StoreConfig, replayed: &Replay) -> Result<Machine, StoreError> {
+        let opened = open::open_after(io.clone(), config, replayed, |_| {}).await?;
         checkpoint::mark_running(&io, &config.root).await?;
         let mut log = Appender::open(io.clone(), config, opened.min, opened.end).await?;
         log.set_store_timestamp_min(opened.last_store_timestamp_ms);
@@ -149,6 +155,7 @@ impl Machine {
         random: &mut Random,
         model: &Rc<RefCell<Model>>,
     ) -> Result<(), StoreError> {
+        self.write_behind().await?;
         self.io.advance_ms(random.pick(&[0, 1, 1500]));
         let (shape_seed, alike) = (self.refused.unwrap_or(random.next()), self.refused.take().is_some());
         let mut shape = Random::new(shape_seed);
@@ -262,6 +269,7 @@ impl Machine {
 
     /// As the broker does: the queues go, the table is saved, the log's position is noted.
     pub async fn delete(&mut self, topic: &str, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+        self.write_behind().await?;
         model.borrow_mut().deleting = Some(topic.to_owned());
         self.settle().await?;
         let ids: Vec<QueueId> = self.queues.keys().filter(|id| id.0 == topic).cloned().collect();
@@ -305,7 +313,7 @@ impl Machine {
     }
 
     /// Where it goes and how long its records are is `shape`'s, their names are `random`'s.
-    fn make_run(&self, shape: &mut Random, random: &mut Random, model: &Rc<RefCell<Model>>, n: u64) -> Run {
+    pub fn make_run(&self, shape: &mut Random, random: &mut Random, model: &Rc<RefCell<Model>>, n: u64) -> Run {
         let numbered = !shape.one_in(9);
         let (topic, queues) = shape.pick(&TOPICS);
         let topic = if numbered { topic } else { HALF_TOPIC };
@@ -387,7 +395,7 @@ impl Machine {
     }
 
     /// Gives where the run ends.
-    fn place(&mut self, run: &mut Run, model: &Rc<RefCell<Model>>) -> Result<u64, StoreError> {
+    pub fn place(&mut self, run: &mut Run, model: &Rc<RefCell<Model>>) -> Result<u64, StoreError> {
         let next = self.log.next(key(&run.id));
         let lights: Vec<_> = run.lights.iter().map(|id| (id.clone(), self.log.next(key(id)).0)).collect();
         let text = match (run.messages, lights.is_empty()) {
@@ -560,8 +568,12 @@ impl Machine {
 
     /// The clean stop.
     pub async fn stop(mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+        self.write_behind().await?;
         self.settle().await?;
         self.checkpoint(model).await?;
+        if let Some(ring) = self.log.detach_ring() {
+            ring.remove(&self.io, &self.config.root).await?;
+        }
         for n in 0..TABLES {
             self.save_table(n, model).await?;
         }

@@ -1,10 +1,11 @@
 //! The fault campaign: runs the store's production code on the simulated disk, crashes it at every I/O operation of random scenarios, and
 //! checks the result against a model. `SEEDS=n` runs n seeds instead of the fixed ones, `MINUTES=n` runs as many as fit in that time, and
-//! `FROM=n` sets the first seed.
+//! `FROM=n` sets the first seed. Every other seed acknowledges from a ring.
 mod judge;
 mod machine;
 mod model;
 mod plan;
+mod ring;
 mod rot;
 mod run;
 mod seeded_bugs;
@@ -17,6 +18,8 @@ use std::time::{Duration, Instant};
 /// Seeds of a run without `SEEDS`. One that once failed stays in [`ONCE_FAILED`], which every run has.
 const FIXED: u64 = 16;
 const ONCE_FAILED: [u64; 7] = [1021, 1023, 1046, 1055, 1220, 1288, 3064];
+/// Seeds from here on acknowledge from a ring.
+const RING_SEEDS: u64 = 1_000_000;
 /// Between two lines of a long run.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
@@ -43,7 +46,7 @@ fn campaign(from: u64, to: u64, time: Option<Duration>) -> Totals {
             if seed >= to || time.is_some_and(|time| began.elapsed() >= time) {
                 return totals;
             }
-            totals.add(run::run(seed));
+            totals.add(run::run(if seed.is_multiple_of(2) { seed } else { RING_SEEDS + seed }));
             if first && told.elapsed() >= REPORT_EVERY {
                 told = Instant::now();
                 println!("after {} s, one core of several: {totals}", began.elapsed().as_secs());
@@ -88,4 +91,10 @@ fn replays_seed_60_with_changed_settings() {
 #[test]
 fn replays_seed_61_with_changed_settings() {
     run::run(61);
+}
+
+/// A recovery crashed while it replaced the files of a queue whose records had all expired.
+#[test]
+fn replays_seed_2000001() {
+    run::run(2_000_001);
 }

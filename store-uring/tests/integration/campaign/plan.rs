@@ -1,5 +1,5 @@
 //! Derives a scenario from a seed: file sizes, flush mode, disk behaviour and each step.
-use super::ONCE_FAILED;
+use super::{ONCE_FAILED, RING_SEEDS};
 use std::path::Path;
 use uringmq_proto::names::SCHEDULE_TOPIC;
 use uringmq_store::consume_queue::Form;
@@ -61,6 +61,8 @@ pub struct Plan {
     pub short_write_every: Option<u64>,
     /// Errors and full disks happen too.
     pub faults: bool,
+    /// The size of the ring that acknowledges without SYNC_FLUSH, if there is one.
+    pub ring_bytes: Option<usize>,
 }
 
 impl Plan {
@@ -94,7 +96,8 @@ impl Plan {
         };
         Plan {
             config,
-            sync_flush: random.one_in(2),
+            sync_flush: random.one_in(2) && seed < RING_SEEDS,
+            ring_bytes: (seed >= RING_SEEDS).then(|| later.pick(&[6000, 8192, 20_000])),
             yielding: random.one_in(2),
             short_write_every: random.one_in(3).then(|| random.pick(&[3, 7])),
             faults: random.one_in(2),

@@ -224,6 +224,11 @@ impl Life {
         let model = self.court.model.clone();
         let shard = self.random.below(super::machine::SHARDS as u64) as usize;
         match step {
+            Step::Send if self.plan.ring_bytes.is_some() && !self.plan.sync_flush => {
+                machine.send_to_ring(&self.plan, &mut self.random, &model).await
+            }
+            // A replay takes damage just before the end of the log for the work of another broker.
+            Step::Rot if self.plan.ring_bytes.is_some() => Ok(()),
             Step::Send => machine.send(&self.plan, &mut self.random, &model).await,
             Step::Dispatch => machine.dispatch(shard).await,
             Step::Flush => machine.flush(shard).await,
@@ -234,6 +239,13 @@ impl Life {
             }
             Step::Retain => machine.retain(&model).await,
             Step::Keep => machine.log.keeper().step().await.map(drop),
+            Step::Fault if self.plan.faults && machine.log.unwritten() > 0 => {
+                let next = Some(self.io.counts().writes);
+                let (write_error_at, write_no_space_at) = self.random.pick(&[(next, None), (None, next)]);
+                self.armed = true;
+                self.io.set_faults(Faults { write_error_at, write_no_space_at, ..self.calm() });
+                machine.write_behind().await
+            }
             Step::Fault if self.fault().await => {
                 // What the refused batch left meets the next one.
                 if let Err(e) = machine.send(&self.plan, &mut self.random, &model).await {
@@ -302,6 +314,10 @@ impl Life {
     async fn restart(&mut self, machine: Machine, by_cut: bool, what: String) -> Machine {
         drop(machine);
         self.io = if by_cut { self.io.after_crash() } else { self.io.after_kill() };
+        let is_whole = self.court.model.borrow().deleting.is_none();
+        if self.plan.ring_bytes.is_some() && !by_cut && is_whole && self.random.one_in(3) {
+            super::ring::run_other_broker(&self.io, &self.plan, &mut self.random, &self.court.model).await;
+        }
         if self.random.one_in(4) {
             lose_queue_file(&self.io, &mut self.random);
         }
@@ -333,6 +349,9 @@ impl Life {
         self.court.model.borrow_mut().found(count);
         let mut machine = machine.unwrap_or_else(|e| panic!("{what}: {e}"));
         machine.forget_checkpoints_above(machine.opened.covered, &self.court.model);
+        if let Some(bytes) = self.plan.ring_bytes.filter(|_| !self.plan.sync_flush) {
+            machine.attach_ring(bytes).await.unwrap_or_else(|e| panic!("{what}: {e}"));
+        }
         let deleting = self.court.model.borrow().deleting.clone();
         if let Some(topic) = deleting {
             let deleted = machine.delete(&topic, &self.court.model).await;

@@ -1,5 +1,5 @@
 //! Verifies that the campaign detects bugs: each seeded bug must make one of the seeds fail.
-use super::run;
+use super::{RING_SEEDS, run};
 use std::panic::{catch_unwind, set_hook, take_hook};
 use std::thread;
 use uringmq_store::seeded::{self, Bug};
@@ -16,6 +16,9 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::QueueTailKept => 3,
         Bug::OffsetKeptAfterRefusal => 7,
         Bug::RefusedBatchLeft => 11,
+        Bug::RingReleasedBeforeWrite | Bug::RingOverrun => RING_SEEDS + 1,
+        Bug::RingDroppedAtFailedWrite => RING_SEEDS + 4,
+        Bug::RingReplayedOverOtherLog => RING_SEEDS,
         _ => 5,
     }
 }
@@ -23,7 +26,8 @@ fn first_seed(bug: Bug) -> u64 {
 /// At which seed the campaign finds the bug.
 fn caught(bug: Bug) -> Option<u64> {
     seeded::set(Some(bug));
-    let found = std::iter::once(first_seed(bug)).chain(0..SEEDS_MAX).find_map(|seed| {
+    let others = if first_seed(bug) < RING_SEEDS { 0 } else { RING_SEEDS };
+    let found = std::iter::once(first_seed(bug)).chain(others..others + SEEDS_MAX).find_map(|seed| {
         let fault = catch_unwind(|| run::run(seed)).err()?;
         let text = fault.downcast_ref::<String>().map_or("a panic", |text| text);
         println!("{bug:?}: seed {seed}: {}", text.chars().take(200).collect::<String>());

@@ -1,0 +1,119 @@
+//! Writes the acknowledged bytes that a killed process left in its [ring](super::ring) to the commit log. It runs before recovery, under the
+//! store's lock, and can be repeated after a crash.
+use super::batch::{align_down, align_up};
+use super::ring::{Marker, Ring, marker_path, remove_marker};
+use super::segment::{self, Places, store_error};
+use crate::io::seeded::{Bug, bug};
+use crate::io::shared::SharedMemory;
+use crate::io::{File, Io, write_all};
+use crate::state::{checkpoint, json_table};
+use crate::{StoreConfig, StoreError, file_failed};
+use std::path::PathBuf;
+
+/// Bytes of one read.
+const READ_BYTES: u64 = 512 * 1024;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Replay {
+    /// The last run had no ring, or stopped in order.
+    NoRing,
+    /// The log now has everything that was acknowledged. So many bytes were missing, wholly or in part.
+    Done { bytes: u64 },
+    /// The ring did not survive, as after a machine crash.
+    Gone(PathBuf),
+    /// The ring does not fit this log. It was left where it is.
+    Refused(PathBuf, String),
+}
+
+impl Replay {
+    /// Whether acknowledged messages may be missing.
+    pub fn may_have_lost(&self) -> bool {
+        matches!(self, Replay::Gone(_) | Replay::Refused(..))
+    }
+
+    /// A line for the repair report; none if the log was complete.
+    pub fn note(&self) -> Option<String> {
+        Some(match self {
+            Replay::NoRing | Replay::Done { bytes: 0 } => return None,
+            Replay::Done { bytes } => format!("replayed {bytes} bytes from the ring"),
+            Replay::Gone(path) => format!(
+                "the ring {} is gone (the machine or container restarted, or the store was copied); messages that were acknowledged \
+                 but not yet synced may be lost",
+                path.display()
+            ),
+            Replay::Refused(path, why) => {
+                format!("the ring {} was not replayed and is kept: {why}; its messages are missing", path.display())
+            }
+        })
+    }
+}
+
+/// After an error, the ring and its marker remain for the next attempt.
+pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Result<Replay, StoreError> {
+    let root = &config.root;
+    let Some(text) = json_table::read(io, &marker_path(root)).await? else { return Ok(Replay::NoRing) };
+    let Marker { path } = serde_json::from_slice(&text).map_err(|e| StoreError::Refused {
+        path: marker_path(root),
+        what: format!("unreadable: {e}; remove the file to start without the ring's messages"),
+    })?;
+    let region = io.open_region(&path, root).map_err(|e| {
+        let cure = format!("remove {} to start without its messages", marker_path(root).display());
+        StoreError::Refused { path: path.clone(), what: format!("cannot open the ring: {e}; {cure}") }
+    })?;
+    let outcome = match region.map(|region| Ring::found(region, path.clone())) {
+        None => Replay::Gone(path),
+        Some(Err(why)) => Replay::Refused(path, format!("it {why}")),
+        Some(Ok(ring)) => match write_missing(io, config, &ring).await? {
+            Some(bytes) => return ring.remove(io, root).await.map(|()| Replay::Done { bytes }),
+            None => Replay::Refused(path, "the commit log has changed since".to_owned()),
+        },
+    };
+    remove_marker(io, root).await?;
+    Ok(outcome)
+}
+
+/// The number of bytes replayed; `None` if this is not the log that the ring was ahead of.
+async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Result<Option<u64>, StoreError> {
+    if !ring.has_unwritten() {
+        return Ok(Some(0));
+    }
+    let start = ring.written - ring.written % ring.segment_bytes;
+    let Some(segment) = segment::open(io, &Places::of(config), start, ring.segment_bytes).await? else {
+        return Ok(None);
+    };
+    let failed = |op| move |e| store_error(op, ring.written, e);
+    // Beyond the end, so that a record behind it is seen. No record touches the last 8 bytes of a segment.
+    let (from, to) = (align_down(ring.kept_from()), align_up(ring.end + 8));
+    let mut blocks = segment.file.buffer((to - from) as usize);
+    for (at, piece) in (from..).step_by(READ_BYTES as usize).zip(blocks.as_mut().chunks_mut(READ_BYTES as usize)) {
+        let read = segment.file.read_at(at - start, piece.len()).await.map_err(failed("read"))?;
+        if read.as_ref().len() < piece.len() {
+            return Err(file_failed(
+                "read",
+                &Places::of(config).segment(start),
+                std::io::ErrorKind::UnexpectedEof.into(),
+            ));
+        }
+        piece.copy_from_slice(read.as_ref());
+    }
+    let wanted = ring.contents();
+    let (found, behind) = blocks.as_mut()[(ring.kept_from() - from) as usize..].split_at_mut(wanted.len());
+    if found == wanted {
+        return Ok(Some(0));
+    }
+    let known = (ring.written - ring.kept_from()) as usize;
+    if !(is_unfinished(found, &wanted, known) && behind.iter().all(|b| *b == 0) || bug(Bug::RingReplayedOverOtherLog)) {
+        return Ok(None);
+    }
+    found.copy_from_slice(&wanted);
+    // A broker that ran in between and wrote nothing may have marked the store as clean.
+    checkpoint::mark_running(io, &config.root).await?;
+    write_all(&segment.file, from - start, blocks).await.0.map_err(failed("write"))?;
+    segment.file.datasync().await.map_err(failed("sync"))?;
+    Ok(Some(ring.end - ring.written))
+}
+
+/// Whether `found` is what interrupted writes of `wanted` leave: its first `known` bytes, and behind them either its bytes or zeros.
+fn is_unfinished(found: &[u8], wanted: &[u8], known: usize) -> bool {
+    found[..known] == wanted[..known] && found.iter().zip(wanted).all(|(found, wanted)| found == wanted || *found == 0)
+}

@@ -1,0 +1,225 @@
+//! The ring: a copy of the log's newest bytes in shared memory, so that records can be acknowledged before they are written. After a kill,
+//! [`super::replay`] writes what the log lacks.
+//!
+//! Format 1. All numbers are little-endian and have 8 bytes.
+//!
+//! | at   | field                                                                   |
+//! | ---- | ----------------------------------------------------------------------- |
+//! | 0    | `URMQRING`                                                              |
+//! | 8    | format                                                                  |
+//! | 16   | length of a segment                                                     |
+//! | 24   | `base`: the ring has no byte before this log offset                     |
+//! | 32   | `written`: the log has all bytes before this offset                     |
+//! | 40   | `end`: the end of the last acknowledged record                          |
+//! | 4096 | data: the byte at log offset n is at n modulo the length of this field  |
+//!
+//! `base..end` lies in one segment. The ring also keeps up to one block before `written`, by which a replay recognises its log. The file
+//! `config/ring.json` names the ring while it exists.
+use super::batch::BLOCK;
+use super::{Appender, Filling, Written};
+use crate::io::Io;
+use crate::io::seeded::{Bug, bug};
+use crate::io::shared::{Region, SharedMemory};
+use crate::state::json_table;
+use crate::{StoreConfig, StoreError, file_failed};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use uringmq_proto::record::BLANK_BYTES_MIN;
+use uringmq_proto::types::PhyOffset;
+
+const MAGIC: u64 = u64::from_le_bytes(*b"URMQRING");
+const FORMAT: u64 = 1;
+const FORMAT_AT: usize = 8;
+const SEGMENT_BYTES_AT: usize = 16;
+const BASE_AT: usize = 24;
+const WRITTEN_AT: usize = 32;
+const END_AT: usize = 40;
+const DATA_AT: usize = 4096;
+
+/// The contents of `config/ring.json`.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct Marker {
+    pub(super) path: PathBuf,
+}
+
+/// The file that names the ring of the store at `root`. It exists from the start with a ring to the orderly stop or the replay.
+pub fn marker_path(root: &Path) -> PathBuf {
+    root.join("config").join("ring.json")
+}
+
+pub struct Ring {
+    region: Box<dyn Region>,
+    path: PathBuf,
+    pub(super) segment_bytes: u64,
+    base: u64,
+    pub(super) written: u64,
+    pub(super) end: u64,
+}
+
+impl Ring {
+    /// Creates an empty ring of `bytes` in `dir`, and names it in the store durably. An earlier ring must have been replayed.
+    pub async fn create<I: Io + SharedMemory>(
+        io: &I,
+        config: &StoreConfig,
+        dir: &Path,
+        bytes: usize,
+    ) -> Result<Ring, StoreError> {
+        let created = io.create_region(dir, &config.root, DATA_AT + bytes);
+        let (path, mut region) = created.map_err(|e| file_failed("create a ring in", dir, e))?;
+        for (at, value) in [(0, MAGIC), (FORMAT_AT, FORMAT), (SEGMENT_BYTES_AT, config.segment_bytes)] {
+            region.publish(at, value);
+        }
+        let marker = serde_json::to_vec(&Marker { path: path.clone() }).expect("the directory is given as text");
+        if let Err(e) = json_table::save_alone(io, &marker_path(&config.root), &marker).await {
+            let _ = io.remove_region(&path); // the first error matters
+            return Err(e);
+        }
+        Ok(Ring { region, path, segment_bytes: config.segment_bytes, base: 0, written: 0, end: 0 })
+    }
+
+    /// The ring that an earlier process left in `region`, or what is wrong with it.
+    pub(super) fn found(region: Box<dyn Region>, path: PathBuf) -> Result<Ring, String> {
+        if region.bytes() <= DATA_AT {
+            return Err(format!("has only {} bytes", region.bytes()));
+        }
+        let [magic, format, segment_bytes, base, written, end] =
+            [0, FORMAT_AT, SEGMENT_BYTES_AT, BASE_AT, WRITTEN_AT, END_AT].map(|at| {
+                let mut word = [0; 8];
+                region.read(at, &mut word);
+                u64::from_le_bytes(word)
+            });
+        if (magic, format) != (MAGIC, FORMAT) {
+            return Err(format!("is not a ring of format {FORMAT}"));
+        }
+        let ring = Ring { region, path, segment_bytes, base, written, end };
+        let is_sound = || {
+            let in_one_segment = base.checked_div(segment_bytes).is_some_and(|first| first == end / segment_bytes);
+            base <= written && in_one_segment && end - ring.kept_from() <= ring.capacity()
+        };
+        match !ring.has_unwritten() || is_sound() {
+            true => Ok(ring),
+            false => Err(format!("has impossible offsets {base}, {written} and {end}")),
+        }
+    }
+
+    /// Removes the ring and its marker. All of its bytes must be durable in the log.
+    pub async fn remove<I: Io + SharedMemory>(self, io: &I, root: &Path) -> Result<(), StoreError> {
+        remove_marker(io, root).await?;
+        io.remove_region(&self.path).map_err(|e| file_failed("remove", &self.path, e))
+    }
+
+    fn capacity(&self) -> u64 {
+        (self.region.bytes() - DATA_AT) as u64
+    }
+
+    pub(super) fn has_unwritten(&self) -> bool {
+        self.written < self.end
+    }
+
+    /// Where the bytes begin that must not be overwritten.
+    pub(super) fn kept_from(&self) -> u64 {
+        self.base.max(self.written.saturating_sub(BLOCK))
+    }
+
+    /// The two places in the region of `bytes` from the log offset `at`; the second is empty unless they wrap around.
+    fn places(&self, at: u64, bytes: usize) -> [Range<usize>; 2] {
+        let from = DATA_AT + (at % self.capacity()) as usize;
+        let first = bytes.min(self.region.bytes() - from);
+        [from..from + first, DATA_AT..DATA_AT + bytes - first]
+    }
+
+    /// The bytes from [`Ring::kept_from`] to the end.
+    pub(super) fn contents(&self) -> Vec<u8> {
+        let mut bytes = vec![0; (self.end - self.kept_from()) as usize];
+        let [first, second] = self.places(self.kept_from(), bytes.len());
+        let (head, rest) = bytes.split_at_mut(first.len());
+        self.region.read(first.start, head);
+        self.region.read(second.start, rest);
+        bytes
+    }
+
+    fn append(&mut self, bytes: &[u8]) {
+        let [first, second] = self.places(self.end, bytes.len());
+        let (head, rest) = bytes.split_at(first.len());
+        self.region.write(first.start, head);
+        self.region.write(second.start, rest);
+        self.end += bytes.len() as u64;
+        self.region.publish(END_AT, self.end);
+    }
+
+    /// The log has everything before `to`.
+    pub(super) fn release(&mut self, to: u64) {
+        self.written = to;
+        self.region.publish(WRITTEN_AT, to);
+    }
+
+    /// Goes on behind `tail`, which the log has at `base`. The ring has nothing unwritten at any step.
+    fn begin_at(&mut self, base: u64, tail: &[u8]) {
+        self.release(base + tail.len() as u64);
+        (self.base, self.end) = (base, base);
+        self.region.publish(BASE_AT, base);
+        self.append(tail);
+    }
+}
+
+pub(super) async fn remove_marker<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
+    let (marker, dir) = (marker_path(root), root.join("config"));
+    io.remove(&marker).await.map_err(|e| file_failed("remove", &marker, e))?;
+    io.sync_dir(&dir).await.map_err(|e| file_failed("sync", &dir, e))
+}
+
+/// With a ring, a run that [`Appender::ring_takes`] is placed and then [kept](Appender::keep_in_ring), and a flight writes it later. Any other
+/// run is placed only when nothing is [unwritten](Appender::unwritten), and goes through [`Appender::write`]. So no roll, which can fail for
+/// lack of space, holds an acknowledged record.
+impl<I: Io> Appender<I> {
+    pub fn attach_ring(&mut self, ring: Ring) {
+        self.ring = Some(ring);
+    }
+
+    /// The ring, if the log has all of its bytes durably.
+    pub fn detach_ring(&mut self) -> Option<Ring> {
+        let durable = self.shared.durable.get();
+        self.ring.take_if(|ring| ring.end <= durable)
+    }
+
+    /// Whether a run of `bytes` has room both in the ring and in the segment that is being written.
+    pub fn ring_takes(&self, bytes: usize) -> bool {
+        let (Some(ring), Some(Filling { batch, .. })) = (&self.ring, &self.filling) else { return false };
+        let (written, end) = (self.shared.written.get(), batch.end() + bytes as u64);
+        let segment = self.shared.start_of(written);
+        let in_segment = written > segment && end + BLANK_BYTES_MIN as u64 <= segment + self.shared.segment_bytes;
+        let in_ring = end - written + BLOCK <= ring.capacity() || (bug(Bug::RingOverrun) && bytes as u64 <= BLOCK);
+        in_segment && in_ring && self.soiled.is_empty() && self.shared.poisoned.get().is_none()
+    }
+
+    /// Copies what was placed since the last call into the ring; it now survives a kill. `None` when there is nothing.
+    pub fn keep_in_ring(&mut self) -> Option<Written> {
+        let (ring, Filling { batch, .. }) = (self.ring.as_mut()?, self.filling.as_ref()?);
+        if batch.placed() == 0 || batch.end() == ring.end {
+            return None;
+        }
+        if ring.end < batch.kept_to() {
+            ring.begin_at(batch.kept_to() - batch.tail().len() as u64, batch.tail());
+        }
+        let from = PhyOffset(ring.end);
+        ring.append(batch.bytes_from(from.0));
+        Some(Written { from, to: PhyOffset(ring.end), durable: false })
+    }
+
+    /// Acknowledged bytes that only the ring has, including those in flight.
+    pub fn unwritten(&self) -> u64 {
+        self.ring.as_ref().map_or(0, |ring| ring.end.saturating_sub(self.shared.written.get()))
+    }
+
+    /// A flight to `to` has ended. Acknowledged records cannot be refused any more, so even a full disk stops all writes, and the next start
+    /// replays them.
+    pub(super) fn land_in_ring(&mut self, to: u64, failed: bool) {
+        let Some(ring) = self.ring.as_mut().filter(|ring| to <= ring.end) else { return };
+        if !failed || bug(Bug::RingDroppedAtFailedWrite) {
+            ring.release(to);
+        }
+        if failed && self.shared.poisoned.get().is_none() {
+            self.shared.poisoned.set(Some(("write", PhyOffset(self.shared.written.get()))));
+        }
+    }
+}

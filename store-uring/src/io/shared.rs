@@ -1,0 +1,108 @@
+//! Memory that outlives the process but not the machine: in production a mapped file on tmpfs. The calls block, and are made only while the
+//! store is opened or closed.
+use crate::io::glommio::GlommioIo;
+use memmap2::{MmapMut, MmapOptions};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use std::fs::{File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// One piece of shared memory. A kill keeps every change that was made before it.
+pub trait Region {
+    fn bytes(&self) -> usize;
+    fn read(&self, at: usize, out: &mut [u8]);
+    fn write(&mut self, at: usize, bytes: &[u8]);
+    /// Stores a little-endian number at a multiple of 8: all at once, and after all earlier writes.
+    fn publish(&mut self, at: usize, value: u64);
+}
+
+/// Regions are named by paths, and each belongs to one store.
+pub trait SharedMemory {
+    /// A new region of zeros in `dir`, which only this user can read.
+    fn create_region(&self, dir: &Path, store_root: &Path, bytes: usize) -> io::Result<(PathBuf, Box<dyn Region>)>;
+    /// `None` if it is gone, or belongs to the directory of which `store_root` is a copy.
+    fn open_region(&self, path: &Path, store_root: &Path) -> io::Result<Option<Box<dyn Region>>>;
+    fn remove_region(&self, path: &Path) -> io::Result<()>;
+}
+
+struct Mapped(MmapMut);
+
+impl Mapped {
+    fn of(file: &File) -> io::Result<Box<dyn Region>> {
+        // SAFETY: only the store's owner can open the file, and only the holder of the store's lock does. So nobody else changes or
+        // truncates it while it is mapped.
+        Ok(Box::new(Mapped(unsafe { MmapOptions::new().populate().map_mut(file) }?)))
+    }
+}
+
+impl Region for Mapped {
+    fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    fn read(&self, at: usize, out: &mut [u8]) {
+        out.copy_from_slice(&self.0[at..at + out.len()]);
+    }
+
+    fn write(&mut self, at: usize, bytes: &[u8]) {
+        self.0[at..at + bytes.len()].copy_from_slice(bytes);
+    }
+
+    fn publish(&mut self, at: usize, value: u64) {
+        let word = self.0[at..at + 8].as_mut_ptr().cast::<u64>();
+        assert!(word.is_aligned(), "a word at {at}");
+        // SAFETY: the eight bytes are inside the mapping, aligned, and borrowed exclusively for this call.
+        unsafe { AtomicU64::from_ptr(word) }.store(value.to_le(), Ordering::SeqCst);
+    }
+}
+
+/// A copy of a store has another inode, and so cannot take the region of the original.
+fn name_prefix(store_root: &Path) -> io::Result<String> {
+    let root = std::fs::metadata(store_root)?;
+    Ok(format!("uringmq-ring-{:x}-{:x}-", root.dev(), root.ino()))
+}
+
+impl SharedMemory for GlommioIo {
+    fn create_region(&self, dir: &Path, store_root: &Path, bytes: usize) -> io::Result<(PathBuf, Box<dyn Region>)> {
+        // A file on a disk would make the writer wait for writeback, and would survive a machine crash in part.
+        if statfs(dir)?.filesystem_type() != TMPFS_MAGIC {
+            return Err(io::Error::new(ErrorKind::Unsupported, "not on tmpfs"));
+        }
+        let path = std::path::absolute(dir)?.join(format!("{}{:016x}", name_prefix(store_root)?, fastrand::u64(..)));
+        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+        // With all pages allocated, a full tmpfs cannot end the process with SIGBUS later.
+        let allocated = nix::fcntl::posix_fallocate(file.as_raw_fd(), 0, bytes as i64);
+        match allocated.map_err(io::Error::from).and_then(|()| Mapped::of(&file)) {
+            Ok(region) => Ok((path, region)),
+            Err(e) => {
+                let _ = std::fs::remove_file(&path); // the first error matters
+                Err(e)
+            }
+        }
+    }
+
+    fn open_region(&self, path: &Path, store_root: &Path) -> io::Result<Option<Box<dyn Region>>> {
+        let prefix = name_prefix(store_root)?;
+        if !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes())) {
+            return Ok(None);
+        }
+        let file = match OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path) {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        // After a reboot, anybody can create a file of this name.
+        let found = file.metadata()?;
+        let owners = [nix::unistd::geteuid().as_raw(), std::fs::metadata(store_root)?.uid()];
+        if !found.is_file() || found.mode() & 0o077 != 0 || !owners.contains(&found.uid()) {
+            return Err(io::Error::new(ErrorKind::PermissionDenied, "not a private file of this user (mode 0600)"));
+        }
+        Mapped::of(&file).map(Some)
+    }
+
+    fn remove_region(&self, path: &Path) -> io::Result<()> {
+        std::fs::remove_file(path)
+    }
+}
