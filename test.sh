@@ -201,18 +201,25 @@ controller() {
   bench-harness/interop/run-controller --make apache --brokers apache,ours
 }
 
-# kill_loop FLUSH_DISK_TYPE ROUNDS [chaos]: kill -9 under load and restart, over and over on one store; everything acknowledged must be
-# there. With chaos, the log is damaged behind the last acknowledged record before each restart.
+# kill_loop FLUSH_DISK_TYPE ROUNDS [chaos|memory]: kill -9 under load and restart, over and over on one store; everything acknowledged must be
+# there. With chaos, the log is damaged behind the last acknowledged record before each restart. With memory, the broker acknowledges
+# from its ring.
 kill_loop() (
   HERE=$PWD/bench-harness/interop REPO=$PWD TARGET=ours SHARDS=2 FLUSH=$1
   . "$HERE/target.sh"
   bin=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$REPO/target}/debug/uringmq}
-  dir=$LOGS/kill-$1
+  dir=$LOGS/kill-$1-${3:-}
   mkdir -p "$dir/store"
   read -r namesrv_port broker_port <<<"$(free_ports)"
   write_conf "$dir/broker.conf" "$dir/store" "$namesrv_port" "$broker_port"
   echo flushConsumerOffsetInterval=100 >>"$dir/broker.conf" # two saves before most kills, for what they saved is judged
   what=(kill)
+  if [ "${3:-}" = memory ]; then
+    rings=$(mktemp -d /dev/shm/uringmq-test.XXXXXX)
+    trap 'rm -rf "$rings"' EXIT
+    printf 'asyncFlushAck=MEMORY\nasyncFlushRingDir=%s\n' "$rings" >>"$dir/broker.conf"
+    what=(kill --min-ms 100 --max-ms 800)
+  fi
   if [ "${3:-}" = chaos ]; then what=(chaos --store "$dir/store" --min-ms 100 --max-ms 800); fi
   if timeout 900 "$bin" bench "${what[@]}" --start "$bin standalone -c $dir/broker.conf" --broker "127.0.0.1:$broker_port" --rounds "$2" \
     && "$bin" store check "$dir/store"; then
@@ -287,6 +294,7 @@ run_stage() {
     kill-sync) stage kill-sync kill_loop SYNC_FLUSH 4 ;;
     kill-20) stage kill-20 kill_loop ASYNC_FLUSH 20 ;;
     kill-sync-20) stage kill-sync-20 kill_loop SYNC_FLUSH 20 ;;
+    kill-memory-200) stage kill-memory-200 kill_loop ASYNC_FLUSH 200 memory ;;
     chaos) stage chaos kill_loop ASYNC_FLUSH 8 chaos ;;
     chaos-200) stage chaos-200 kill_loop ASYNC_FLUSH 200 chaos ;;
     cluster) stage cluster cluster 55 clock,kill,pause,partition,kill ;;
@@ -308,7 +316,7 @@ QUICK=(unit interop-short pairs-short stores-short campaign-short readme)
 # In place of QUICK, with the whole of each short stage.
 FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm two-masters dledger chaos kill kill-sync readme)
 # After FULL: the two cluster stages use the same network namespaces.
-SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 install big kill-20 kill-sync-20)
+SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big kill-20 kill-sync-20)
 
 case ${1:-} in
   --captured) captured "$2" "$3"; exit ;;

@@ -23,7 +23,7 @@ pub use machine::{Address, Machine};
 pub use uringmq_proto::settings::key::Effect;
 pub use uringmq_proto::settings::listed::UpdateError;
 pub use uringmq_proto::settings::{ConfigError, ConfigValue, Place};
-pub use values::{BrokerRole, CpuSet, DelayLevels, FlushDiskType, HostPort, Hours, NamesrvAddrs};
+pub use values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, HostPort, Hours, NamesrvAddrs};
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -298,6 +298,17 @@ impl BrokerConfig {
     /// Whether consumers see less than what is stored: up to what the SyncStateSet has.
     pub fn confirms(&self) -> bool {
         self.controller_mode && (self.role == BrokerRole::Slave || self.all_ack_in_sync_state_set)
+    }
+
+    /// Whether records are acknowledged from the ring.
+    pub fn uses_ring(&self) -> bool {
+        self.flush_disk_type == FlushDiskType::AsyncFlush && self.async_flush_ack == AsyncFlushAck::Memory
+    }
+
+    /// One shard's part of `readCacheBytes`. A sequential reader needs a few blocks, however many shards there are.
+    pub(crate) fn read_cache_share(&self, shards: usize) -> usize {
+        const SHARE_BYTES_MIN: usize = 4 << 20;
+        (self.read_cache_bytes / shards).max(SHARE_BYTES_MIN.min(self.read_cache_bytes))
     }
 
     /// The configuration in the store's words.

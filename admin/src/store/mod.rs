@@ -1,8 +1,8 @@
-//! `uringmq store check|dump|stat|rebuild|export PATH`: inspects the store of a stopped UringMQ or Apache broker, or rebuilds its derived
+//! `uringmq store check|dump|stat|rebuild|replay|export PATH`: inspects the store of a stopped UringMQ or Apache broker, or rebuilds its derived
 //! files.
 //!
 //! The commands use plain blocking reads and hold the store lock, so no broker can use the store meanwhile. Read-only commands take a
-//! shared lock and never write to the store. `rebuild` takes an exclusive lock.
+//! shared lock and never write to the store. `rebuild` and `replay` take an exclusive lock.
 mod bar;
 mod check;
 mod dledger;
@@ -11,13 +11,16 @@ mod files;
 mod filter;
 mod log;
 mod rebuild;
+mod replay;
 mod report;
 mod stat;
 
 use clap::{Args, Subcommand};
+use glommio::{LocalExecutorBuilder, Placement};
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use uringmq_store::commit_log::ring;
 use uringmq_store::{StoreConfig, StoreError, late_writes, lock};
 
 /// Inspect the store of a stopped broker, or rebuild its consume queues and key index
@@ -35,6 +38,7 @@ Examples:
   uringmq store dump /data/store --topic T --key order-17 --body utf8
   uringmq store export /data/store --topic T --output t.jsonl
   uringmq store rebuild /data/store -c broker.conf           rebuild consume queues and key index from the log
+  uringmq store replay /data/store                           complete the log before the Apache broker takes it over
 PATH is the broker's storePathRootDir. The broker must be stopped. Apache RocketMQ stores are also supported.";
 
 #[derive(Subcommand, Debug)]
@@ -47,6 +51,8 @@ enum What {
     Stat(stat::StatArgs),
     /// Rebuild consume queues, key index and checkpoint from the commit log; the old files are kept until the new ones are complete
     Rebuild(rebuild::RebuildArgs),
+    /// Write the ring of a killed broker (asyncFlushAck=MEMORY) to the commit log. Exit status: 0 complete, 1 messages may be lost, 2 failed
+    Replay(replay::ReplayArgs),
     /// Export all messages of one topic to a file as JSON lines; also supports stores in DLedger mode (enableDLegerCommitLog)
     Export(dump::ExportArgs),
 }
@@ -101,6 +107,7 @@ pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
         What::Dump(args) => dump::main(args, read_config),
         What::Stat(args) => stat::main(args, read_config),
         What::Rebuild(args) => rebuild::main(args, read_config),
+        What::Replay(args) => replay::main(args, read_config),
         What::Export(args) => dump::export(args, read_config),
     };
     match outcome {
@@ -112,6 +119,13 @@ pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
             FAILED
         }
     }
+}
+
+fn on_executor<T: Send + 'static, F: Future<Output = Result<T, ToolError>> + 'static>(
+    job: impl FnOnce() -> F + Send + 'static,
+) -> Result<T, ToolError> {
+    let failed = |e: glommio::GlommioError<()>| ToolError::Unusable(format!("io_uring executor: {e}"));
+    LocalExecutorBuilder::new(Placement::Unbound).spawn(job).map_err(failed)?.join().map_err(failed)?
 }
 
 /// A store whose lock is held, for reading.
@@ -160,7 +174,13 @@ impl Place {
     /// Also a store that has its log elsewhere.
     fn hold_any_to_read(&self, read_config: ReadConfig) -> Result<Held, ToolError> {
         let config = self.config(read_config)?;
-        Ok(Held { root: self.root.clone(), config, _lock: lock::lock_to_read(&self.root)? })
+        let held = Held { root: self.root.clone(), config, _lock: lock::lock_to_read(&self.root)? };
+        if ring::marker_path(&self.root).exists() {
+            eprintln!(
+                "uringmq store: the newest messages may be in the broker's ring only; `uringmq store replay` writes them"
+            );
+        }
+        Ok(held)
     }
 
     fn hold_to_write(&self, read_config: ReadConfig) -> Result<Held, ToolError> {

@@ -7,9 +7,8 @@ use super::bar::Bar;
 use super::check;
 use super::files::{Parts, has_lights, names, topic_forms};
 use super::log::{Step, Walk};
-use super::{Held, Place, ReadConfig, SOUND, ToolError};
+use super::{Held, Place, ReadConfig, SOUND, ToolError, on_executor};
 use clap::Args;
-use glommio::{LocalExecutorBuilder, Placement};
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -38,10 +37,7 @@ pub(crate) fn main(args: RebuildArgs, read_config: ReadConfig) -> Result<i32, To
     let log = Parts::list(&held.commit_log_dir())?;
     let config = config(&held, &log, read_config)?;
     let last = last_record(&log)?;
-    let executor = LocalExecutorBuilder::new(Placement::Unbound);
-    let failed = |e: glommio::GlommioError<()>| ToolError::Unusable(format!("io_uring executor: {e}"));
-    let run = executor.spawn(move || async move { rebuild(&held, config, last).await }).map_err(failed)?;
-    let opened = run.join().map_err(failed)??;
+    let opened = on_executor(move || async move { rebuild(&held, config, last).await })?;
     let report = &opened.report;
     println!(
         "{} records from {} to {}: {} queues with {} entries; checkpoint and index done",

@@ -2,7 +2,7 @@
 //! configuration struct, its parsing and printing, run-time updates and `docs/configuration.md` are all generated from this table.
 //! Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says "UringMQ only".
 use super::QUEUES_MAX;
-use super::values::{BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, TopicNames};
+use super::values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, TopicNames};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use uringmq_proto::settings::key::Limit;
@@ -288,6 +288,13 @@ listed_config! {
     ["Durability"]
     /// What an acknowledgement waits for: the direct write (ASYNC_FLUSH) or stable storage (SYNC_FLUSH).
     "flushDiskType" => flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, Restart;
+    /// UringMQ only. MEMORY makes ASYNC_FLUSH acknowledge from a ring in shared memory, which outlives the process, and write within about
+    /// 2 ms. It has no effect with SYNC_FLUSH.
+    "asyncFlushAck" => async_flush_ack: AsyncFlushAck = AsyncFlushAck::Write, Restart;
+    /// UringMQ only. The directory of that ring. It must be on tmpfs.
+    "asyncFlushRingDir" => ring_dir: PathBuf = PathBuf::from("/dev/shm"), Restart;
+    /// UringMQ only. The size of that ring: how far acknowledgements may be ahead of the disk.
+    "asyncFlushRingBytes" => ring_bytes: usize = 8 << 20, Restart, 65_536..=268_435_456;
     /// How often ASYNC_FLUSH syncs the log, in ms.
     "flushIntervalCommitLog" => flush_interval_ms: u64 = 500, Restart, 1..;
     /// UringMQ only. ASYNC_FLUSH also syncs after so many bytes, which keeps each flush short. 0: by time only.
@@ -427,8 +434,8 @@ listed_config! {
     "spinBeforeParkUs" => spin_before_park_us: u64 = 0, Restart;
     /// The cache of the newest records, for the whole process.
     "tailCacheBytes" => tail_cache_bytes: usize = 64 << 20, Restart;
-    /// The block cache for older records, on each shard.
-    "readCacheBytes" => read_cache_bytes: usize = 32 << 20, Restart;
+    /// The block cache for older records. The shards divide it, but none gets less than 4 MiB of it.
+    "readCacheBytes" => read_cache_bytes: usize = 64 << 20, Restart;
     /// How far ahead of the log's end a new segment is filled with zeros. 0: not at all.
     "warmAheadBytes" => warm_ahead_bytes: u64 = 256 << 20, Restart;
     /// A table in `config/` whose file and backup are both damaged is moved to `.broken` instead of stopping the start.

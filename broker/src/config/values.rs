@@ -40,6 +40,16 @@ names! {
     }
 }
 
+names! {
+    /// `asyncFlushAck`: what an acknowledgement waits for under ASYNC_FLUSH.
+    AsyncFlushAck {
+        /// The direct write has completed.
+        Write = "WRITE",
+        /// The record is in the shared-memory ring.
+        Memory = "MEMORY",
+    }
+}
+
 /// One `host:port`; `host` is a name, an IPv4 or a bracketed IPv6 literal without its brackets.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostPort {

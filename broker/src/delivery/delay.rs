@@ -286,7 +286,12 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
         }
         let now_ms = level.shard.now_ms();
         match due_count(&ahead, now_ms, delay_ms) {
-            0 => level.sleep(level.wait_ms(ahead.front(), now_ms)).await,
+            0 => {
+                level.sleep(level.wait_ms(ahead.front(), now_ms)).await;
+                if let Some((_, key)) = queue_of(&level.shard, number).filter(|_| ahead.is_empty()) {
+                    system_queue::await_entry(&level.shard, key, level.shard.get::<Delay>().offset(number)).await;
+                }
+            }
             due => {
                 let batch: Vec<Entry> = ahead.drain(..due).collect();
                 if !level.deliver(&batch).await {

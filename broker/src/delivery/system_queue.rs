@@ -79,6 +79,19 @@ pub async fn step(shard: &Rc<Shard>, key: QueueKey, from: u64) -> Result<Step, S
     })
 }
 
+/// The longest sleep of a service that waits for entries.
+pub(crate) const IDLE_MAX: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Returns when a queue may have an entry at `from`. While its owner gets no entries at all, neither shard is woken.
+pub(crate) async fn await_entry(shard: &Rc<Shard>, key: QueueKey, from: u64) {
+    let wait = move |owner: Rc<Shard>| async move {
+        if bounds(&owner, key).1 == from {
+            owner.await_entries(owner.dispatch.batches.at(), IDLE_MAX).await;
+        }
+    };
+    shard.run_on(shard.owner(key), wait).await;
+}
+
 /// Entries asked of a queue's owner at a time.
 const FETCH_ENTRIES: usize = 256;
 

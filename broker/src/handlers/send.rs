@@ -156,8 +156,8 @@ pub(super) fn admit(shard: &Shard, topic: &str, now_ms: i64) -> Result<(), Broke
 
 fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let mut h = SendMessage::decode(req.cmd)?;
-    let config = shard.config();
-    let now = shard.now_ms();
+    let config = shard.config.borrow();
+    let now = shard.turn_ms();
     let logical = match static_topic::for_send(shard, req.cmd, h.topic, h.queue_id, now as usize) {
         Ok(logical) => logical,
         // Before anything else is looked at, so it tells no region.
@@ -233,7 +233,7 @@ fn send_one(
     spot: Spot,
     now: i64,
 ) -> Result<Answer, BrokerError> {
-    let config = shard.config();
+    let config = shard.config.borrow();
     let indexed = config.index_enabled;
     let cleaned;
     let mut text = h.properties;
@@ -652,19 +652,20 @@ pub fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, Ref
     }
     match outcome {
         Ok(receipt) => {
-            let mut ids = String::with_capacity(33 * send.batch_lens.len().max(1));
-            let mut phy = receipt.phy.0;
-            message::write_offset_id(&mut ids, shard.store_host, phy);
-            for bytes in send.batch_lens.iter().take(send.batch_lens.len().saturating_sub(1)) {
-                phy += *bytes as u64;
-                ids.push(',');
-                message::write_offset_id(&mut ids, shard.store_host, phy);
-            }
+            let ids = |out: &mut Vec<u8>| {
+                let mut phy = receipt.phy.0;
+                message::push_offset_id(out, shard.store_host, phy);
+                for bytes in send.batch_lens.iter().take(send.batch_lens.len().saturating_sub(1)) {
+                    phy += *bytes as u64;
+                    out.push(b',');
+                    message::push_offset_id(out, shard.store_host, phy);
+                }
+            };
             let config = shard.config.borrow();
             let uniq = std::str::from_utf8(&send.uniq_key).unwrap_or("");
             let code = if receipt.replicated { code::SUCCESS } else { code::FLUSH_SLAVE_TIMEOUT };
             let fields = |ext: &mut ExtWriter<'_>| {
-                ext.field("msgId", &ids.as_str().into());
+                ext.plain_field("msgId", ids);
                 ext.field("queueId", &send.queue_id.into());
                 ext.field("queueOffset", &(receipt.queue_offset.0 as i64 + send.offset_delta).into());
                 ext.field(prop::MSG_REGION, &config.region_id.as_str().into());

@@ -129,6 +129,7 @@ fn compare_ends(own: u64, there: Bounds) -> Result<(), Disagreement> {
 pub async fn last_record(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let root = shard.config().store_root.clone();
     let noted = checkpoint::read(&shard.io, &root).await?.logics_phy;
+    shard.take_quiet_hints();
     Ok(noted.max(shard.dispatch.last().0))
 }
 

@@ -329,12 +329,14 @@ async fn gather(
         (config.segment_bytes, config.ha_transfer_bytes)
     };
     let frames = Frames { segment_bytes, body_max, written, heads: heads(shard) };
+    shard.take_quiet_hints();
     let next = frames.of_tail(&shard.tail.borrow(), at, out);
     if next > at || at == written {
         backlog.forget();
         return Ok(next);
     }
-    match backlog.read(shard, PhyOffset(at), PhyOffset(written)).await {
+    let on_disk = shard.await_on_disk(PhyOffset(at), PhyOffset(written)).await?;
+    match backlog.read(shard, PhyOffset(at), on_disk).await {
         Ok(stretch) => Ok(frames.of_bytes(stretch.bytes(), at, out)),
         Err(StoreError::OutOfRange(_)) => Ok(at), // retention took it away just now
         Err(e) => Err(e),

@@ -269,7 +269,10 @@ async fn follow_once(shard: &Rc<Shard>, master: &str) -> Result<(), Ended> {
     let link = Link::connect(address, Duration::from_millis(config.connect_timeout_ms)).await?;
     let end = shard.run_on(shard.writer_shard, |s| async move {
         let writer = s.get::<Writer>();
-        writer.copier.as_ref().expect("a slave's writer has one").end().await
+        let end = writer.copier.as_ref().expect("a slave's writer has one").end().await;
+        // The comparison with the master's log reads the files. After a failed write the first append reports the error.
+        let _ = writer.drain_ring(&s).await;
+        end
     });
     let end = end.await.flatten().ok_or(Ended::Stopping)?.0;
     let by_epochs = match switch(shard) {

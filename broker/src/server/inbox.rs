@@ -18,6 +18,7 @@ use std::time::Duration;
 
 /// The receive loop's body.
 pub(super) fn handle(shard: &Rc<Shard>, msg: Msg) {
+    shard.take_quiet_hints();
     match msg {
         Msg::Append(group) => {
             let way = shard.get::<Writer>().take(group);

@@ -114,6 +114,9 @@ fn home_of_queue(shard: &Shard, cmd: &Command<'_>) -> crate::base::placement::Sh
 }
 
 fn handle(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
+    if row.lane != Lane::Write {
+        shard.take_quiet_hints();
+    }
     match row.handler {
         Handler::Sync(handler) => {
             let outcome = handler(shard, req);

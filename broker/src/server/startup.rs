@@ -27,6 +27,7 @@ use crate::shard::appends::Appends;
 use crate::shard::components::Components;
 use crate::shard::mesh::{Mesh, Wires};
 use crate::shard::queue_info::bounds;
+use crate::shard::records::OnDisk;
 use crate::shard::stages::Stages;
 use crate::shard::{self, Marks, Shard};
 use crate::writer::checkpoint::{checkpoint_periodically, write_checkpoint};
@@ -49,6 +50,8 @@ use uringmq_remoting::Limits;
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::stop::Gate;
+use uringmq_store::commit_log::replay::replay;
+use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::glommio::OpLog;
 use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
@@ -79,6 +82,7 @@ struct Parts {
     opened: Arc<Opened>,
     wires: Wires,
     marks: Arc<Marks>,
+    on_disk: Arc<OnDisk>,
     spread: Spread,
     fast_spread: Spread,
     store_host: SocketAddr,
@@ -174,12 +178,17 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
         _ => Some(bind_ha(&mut config)?),
     };
     store.topic_forms.clear(); // recovery's
+    store.read_cache_bytes = config.read_cache_share(shards);
     let cores = Cores::place(&config, &cpus, shards);
     let (outcome, outcomes) = flume::unbounded();
     let spread = spread(&config, shards, cores.writer as usize);
     let parts = Parts {
         store_host: config.store_host(bound.addr.port()),
         memory_bytes: machine::memory_bytes(),
+        on_disk: Arc::new(OnDisk {
+            to: AtomicU64::new(if config.uses_ring() { opened.end.0 } else { u64::MAX }),
+            failed: false.into(),
+        }),
         config: Arc::new(config),
         marks: Arc::new(Marks {
             min: AtomicU64::new(opened.min.0),
@@ -357,7 +366,8 @@ fn open_store(config: &BrokerConfig, store: &StoreConfig, cpu: usize) -> Result<
                 withdraw_cut(&io, &store).await.map_err(|e| e.to_string())?;
             }
             store.topic_forms = control::topic_forms(&io, &config).await.map_err(|e| e.to_string())?;
-            let opened = open::open(io.clone(), &store, show).await.map_err(|e| e.to_string())?;
+            let replayed = replay(&io, &store).await.map_err(|e| e.to_string())?;
+            let opened = open::open_after(io.clone(), &store, &replayed, show).await.map_err(|e| e.to_string())?;
             let timers = timer::stored_files(&io, &config, opened.clean).await.map_err(|e| e.to_string())?;
             if opened.report.ordered_cut.is_some() {
                 timer::cut(&io, &timers, &opened).await.map_err(|e| e.to_string())?;
@@ -419,6 +429,10 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
         let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await.map_err(|e| e.to_string())?;
         appender.set_store_timestamp_min(opened.last_store_timestamp_ms);
+        if config.uses_ring() {
+            let ring = Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await;
+            appender.attach_ring(ring.map_err(|e| format!("{e} (asyncFlushRingDir, asyncFlushRingBytes)"))?);
+        }
         let keeper = appender.keeper();
         let copier = match config.role {
             BrokerRole::Slave => Some(Copier::new(appender)),
@@ -468,6 +482,8 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         mappings: RefCell::default(),
         groups: RefCell::default(),
         marks: parts.marks.clone(),
+        on_disk: parts.on_disk.clone(),
+        stirred: Default::default(),
         reader: LogReader::new(io.clone(), &parts.store),
         tail: RefCell::new(shard::tail_cache::TailCache::new(config.tail_cache_bytes)),
         appends: Appends::new(parts.store.delay_levels_ms.clone(), config.stamp.clone()),
@@ -519,10 +535,21 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     }
     match log {
         Some(log) => {
-            glommio::spawn_local(writer::run(shard.clone(), log, sync_flush)).detach();
+            match config.uses_ring() {
+                true => glommio::spawn_local(writer::memory::run(shard.clone(), log)).detach(),
+                false => glommio::spawn_local(writer::run(shard.clone(), log, sync_flush)).detach(),
+            };
             glommio::spawn_local(held::expire(shard.clone())).detach();
         }
-        None => drop(glommio::spawn_local(writer::refuse_appends(shard.clone())).detach()),
+        None => {
+            shard
+                .get::<Writer>()
+                .copier
+                .iter()
+                .filter(|_| config.uses_ring())
+                .for_each(|copier| copier.use_ring(shard));
+            glommio::spawn_local(writer::refuse_appends(shard.clone())).detach();
+        }
     }
     let _ = glommio::spawn_local_into(upkeep::keep_segments(shard.clone()), background).map(|t| t.detach());
     let _ = glommio::spawn_local_into(upkeep::retain(shard.clone()), background).map(|t| t.detach());

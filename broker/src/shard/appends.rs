@@ -206,6 +206,8 @@ pub struct Appends {
     /// With its bytes, and when its group was begun.
     pending: RefCell<Slab<(Pending, usize, Instant)>>,
     in_flight_bytes: Cell<usize>,
+    /// The time of the sends of this turn.
+    turn_ms: Cell<Option<i64>>,
     spare: RefCell<Vec<Vec<u8>>>,
     delay_levels_ms: Vec<u64>,
     /// The properties that every single send gets: region, trace switch, cluster.
@@ -218,6 +220,7 @@ impl Appends {
             group: RefCell::default(),
             pending: RefCell::default(),
             in_flight_bytes: Cell::new(0),
+            turn_ms: Cell::new(None),
             spare: RefCell::default(),
             delay_levels_ms,
             stamp,
@@ -469,8 +472,16 @@ impl<'a> KeyProps<'a> {
 }
 
 impl Shard {
+    /// The time, read once for all sends that one socket read brought.
+    pub(crate) fn turn_ms(&self) -> i64 {
+        let now_ms = self.appends.turn_ms.get().unwrap_or_else(|| self.now_ms());
+        self.appends.turn_ms.set(Some(now_ms));
+        now_ms
+    }
+
     /// Sends what was gathered this turn to the writer.
     pub fn push_appends(&self) {
+        self.appends.turn_ms.set(None);
         let group = {
             let mut slot = self.appends.group.borrow_mut();
             match &*slot {

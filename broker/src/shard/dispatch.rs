@@ -1,7 +1,8 @@
 //! The shard's dispatch cursor over the commit log (Apache's reput). It builds the consume queue entries of the shard's own queues and,
 //! on shard 0, the key index. The writer's hints normally carry all the data needed; any gap between the cursor and a hint is read from
-//! the commit log.
+//! the commit log. A hint without work for the shard is quiet: it waits until the shard runs for another reason.
 use crate::base::event::Event;
+use crate::base::progress::Progress;
 use crate::shard::Shard;
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::queues::Queue;
@@ -33,7 +34,14 @@ pub struct Cursor {
     catching_up: Cell<bool>,
     /// Hints that came while catching up.
     waiting: RefCell<VecDeque<Arc<Committed>>>,
+    /// Where the last hint ended.
+    hinted: Cell<u64>,
+    /// A quiet hint that follows one which has not arrived yet.
+    early: Cell<Option<Arc<Committed>>>,
     pub moved: Event,
+    /// Counts the batches that brought entries for this shard's queues.
+    pub(crate) batches: Progress,
+    got_entries: Cell<bool>,
     /// The queue whose growth is reported once a batch: the timer queue.
     pub watched: Cell<Option<QueueKey>>,
     watched_grew: Cell<bool>,
@@ -49,7 +57,11 @@ impl Cursor {
             indexed: Cell::new(at.0),
             catching_up: Cell::new(false),
             waiting: RefCell::default(),
+            hinted: Cell::new(at.0),
+            early: Cell::new(None),
             moved: Event::default(),
+            batches: Progress::default(),
+            got_entries: Cell::new(false),
             watched: Cell::new(None),
             watched_grew: Cell::new(false),
             lives: RefCell::default(),
@@ -87,6 +99,10 @@ impl Shard {
     }
 
     fn report_watched(&self) {
+        if self.dispatch.got_entries.replace(false) {
+            self.dispatch.batches.raise(self.dispatch.batches.at() + 1);
+            self.stirred.set();
+        }
         if self.dispatch.watched_grew.replace(false) {
             self.events.watched_queue_grew(self);
         }
@@ -100,17 +116,50 @@ impl Shard {
     }
 
     pub(crate) fn on_committed(self: &Rc<Self>, c: Arc<Committed>) {
-        self.cache(&c.spans);
-        self.events.log_grew(self);
-        let cursor = &self.dispatch;
-        if cursor.catching_up.get() {
-            let mut waiting = cursor.waiting.borrow_mut();
-            if waiting.len() < 64 {
-                waiting.push_back(c);
-            }
-            return;
+        self.take_quiet_up_to(c.from.0);
+        if self.admit_hint(&c) {
+            self.take_hint(&c);
         }
-        self.take_hint(&c);
+        self.events.log_grew(self);
+        self.take_quiet_hints();
+    }
+
+    /// Caches a hint's records. False if the cursor is catching up, and the hint has to wait.
+    fn admit_hint(&self, c: &Arc<Committed>) -> bool {
+        let cursor = &self.dispatch;
+        self.cache(&c.spans);
+        cursor.hinted.set(c.to.0);
+        let mut waiting = cursor.waiting.borrow_mut();
+        if cursor.catching_up.get() && waiting.len() < 64 {
+            waiting.push_back(c.clone());
+        }
+        !cursor.catching_up.get()
+    }
+
+    /// Brings the tail cache, the key index and the cursor up to date. To be called before any of them is used.
+    pub(crate) fn take_quiet_hints(&self) {
+        self.take_quiet_up_to(0);
+    }
+
+    /// Takes the quiet hints that begin at `from` or before, and those that follow them without a gap.
+    fn take_quiet_up_to(&self, from: u64) {
+        if self.id == self.writer_shard {
+            return; // it gets none
+        }
+        let cursor = &self.dispatch;
+        while let Some(c) = cursor.early.take().or_else(|| self.mesh.take_quiet()) {
+            if c.from.0 > from.max(cursor.hinted.get()).max(cursor.at.get()) {
+                return cursor.early.set(Some(c));
+            }
+            if self.admit_hint(&c) && (c.from.0..c.to.0).contains(&cursor.at.get()) {
+                self.dispatch_hint(&c, &mut Vec::new());
+            }
+        }
+    }
+
+    /// Waits until this shard's queues have got more than `seen` batches, for at most `most`, and not beyond the closing of the doors.
+    pub(crate) async fn await_entries(&self, seen: u64, most: std::time::Duration) {
+        futures_lite::future::or(self.dispatch.batches.reached(seen + 1), self.sleep(most)).await;
     }
 
     fn take_hint(self: &Rc<Self>, c: &Arc<Committed>) {
@@ -130,19 +179,9 @@ impl Shard {
             cursor.waiting.borrow_mut().push_back(c.clone());
             return;
         }
-        self.index.iter().for_each(|index| index.prefetch(&c.hashes));
         self.queues.prefetch(c.entries.iter().map(|e| e.key));
         let mut woken = self.queues.touched();
-        for e in &c.entries {
-            let hashes = &c.hashes[e.hash_from as usize..][..e.hash_count as usize];
-            self.dispatch_one(e, hashes, None, &mut woken);
-        }
-        cursor.at.set(c.to.0);
-        cursor.indexed.set(cursor.indexed.get().max(c.to.0));
-        if let Some(e) = c.entries.last() {
-            cursor.last.set((e.phy, e.store_timestamp_ms));
-        }
-        cursor.moved.set();
+        self.dispatch_hint(c, &mut woken);
         self.stages.since(Stage::Dispatch, c.since);
         let any = !woken.is_empty();
         self.wake_held(woken);
@@ -150,6 +189,21 @@ impl Shard {
         if any {
             self.stages.since(Stage::Wake, c.since);
         }
+    }
+
+    fn dispatch_hint(&self, c: &Committed, woken: &mut Vec<QueueKey>) {
+        let cursor = &self.dispatch;
+        self.index.iter().for_each(|index| index.prefetch(&c.hashes));
+        for e in &c.entries {
+            let hashes = &c.hashes[e.hash_from as usize..][..e.hash_count as usize];
+            self.dispatch_one(e, hashes, None, woken);
+        }
+        cursor.at.set(c.to.0);
+        cursor.indexed.set(cursor.indexed.get().max(c.to.0));
+        if let Some(e) = c.entries.last() {
+            cursor.last.set((e.phy, e.store_timestamp_ms));
+        }
+        cursor.moved.set();
     }
 
     /// `properties` as far as they are at hand; the tail cache has them otherwise.
@@ -194,6 +248,7 @@ impl Shard {
         match appended {
             Appended::Done => {
                 queue.touch(woken);
+                self.dispatch.got_entries.set(true);
                 if self.dispatch.watched.get() == Some(e.key) {
                     self.dispatch.watched_grew.set(true);
                 }
@@ -261,6 +316,7 @@ impl Shard {
     async fn catch_up(self: &Rc<Self>) {
         let light = self.config.borrow().light_queues();
         loop {
+            self.take_quiet_hints();
             let limit = self.marks.readable();
             // A slave that had nothing begins where its master's last segment does.
             self.dispatch.at.set(self.dispatch.at.get().max(self.marks.min().0));
@@ -268,7 +324,7 @@ impl Shard {
             if at >= limit {
                 return;
             }
-            let bytes = match self.reader.read_records(at, CATCH_UP_BYTES, limit).await {
+            let bytes = match self.read_records(at, CATCH_UP_BYTES, limit).await {
                 Ok(bytes) => bytes,
                 Err(e) => {
                     error!(shard = self.id, %at, error = %e, "catch-up read failed");
@@ -321,7 +377,9 @@ impl Shard {
                 }
             }
             self.dispatch.moved.set();
-            yield_to_io().await;
+            if self.dispatch.at() < self.marks.readable() {
+                yield_to_io().await;
+            }
         }
     }
 }

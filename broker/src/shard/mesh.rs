@@ -1,4 +1,4 @@
-//! Messages between cores. All of them use one mesh and one enum, so they stay in order between each pair of cores. `push` never waits.
+//! Messages between cores. Except for quiet hints, all of them use one mesh and one enum, so they stay in order between each pair of cores. `push` never waits.
 use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::metadata::snapshot::{GroupTable, TopicTable};
@@ -18,6 +18,8 @@ use uringmq_remoting::turn::yield_to_io;
 /// Elements of one channel. More wait in the sender's outbox, which stays small because each element stands for a request admitted
 /// at a socket.
 const CHANNEL_MESSAGES: usize = 4096;
+/// Hints that wait for a sleeping shard. The writer wakes it before there are so many.
+pub(crate) const QUIET_HINTS_MAX: usize = 2048;
 /// Messages taken in one go before other tasks of the core get their turn.
 const TURN_MESSAGES: usize = 256;
 
@@ -30,7 +32,7 @@ pub enum Msg {
     Append(Box<AppendGroup>),
     /// writer -> shard, once per batch and asker. Answers the tokens inside.
     Appended(Box<Appended>),
-    /// writer -> every shard. A hint: the receiver's cursor finds the same in the log.
+    /// writer -> the shards that have work in it. A hint: the receiver's cursor finds the same in the log.
     Committed(Arc<Committed>),
     /// writer -> the replication shard, before the sync of a batch. A hint: slaves are fed from the log otherwise.
     Written(Box<[Span]>),
@@ -64,12 +66,15 @@ pub struct Forward {
 pub struct Wires {
     senders: Vec<flume::Sender<Msg>>,
     receivers: Vec<flume::Receiver<Msg>>,
+    quiet_senders: Vec<flume::Sender<Arc<Committed>>>,
+    quiet_receivers: Vec<flume::Receiver<Arc<Committed>>>,
 }
 
 impl Wires {
     pub fn new(shards: u16) -> Self {
         let (senders, receivers) = (0..shards).map(|_| flume::bounded(CHANNEL_MESSAGES)).unzip();
-        Wires { senders, receivers }
+        let (quiet_senders, quiet_receivers) = (0..shards).map(|_| flume::bounded(QUIET_HINTS_MAX)).unzip();
+        Wires { senders, receivers, quiet_senders, quiet_receivers }
     }
 }
 
@@ -81,6 +86,8 @@ pub struct Mesh {
     outboxes: Vec<Outbox>,
     local: RefCell<VecDeque<Msg>>,
     local_ready: Event,
+    quiet_senders: Vec<flume::Sender<Arc<Committed>>>,
+    quiet: flume::Receiver<Arc<Committed>>,
 }
 
 #[derive(Default)]
@@ -98,6 +105,8 @@ impl Mesh {
             outboxes: wires.senders.iter().map(|_| Outbox::default()).collect(),
             local: RefCell::default(),
             local_ready: Event::default(),
+            quiet_senders: wires.quiet_senders.clone(),
+            quiet: wires.quiet_receivers[me as usize].clone(),
         }
     }
 
@@ -119,6 +128,15 @@ impl Mesh {
             outbox.ready.set();
         }
         // A disconnected receiver means that the process is stopping.
+    }
+
+    /// Leaves a hint for another shard without waking it. If it has too many, it reads the log instead.
+    pub(crate) fn push_quiet(&self, to: ShardId, hint: Arc<Committed>) {
+        let _ = self.quiet_senders[to as usize].try_send(hint);
+    }
+
+    pub(crate) fn take_quiet(&self) -> Option<Arc<Committed>> {
+        self.quiet.try_recv().ok()
     }
 
     pub fn push_all(&self, make: impl Fn() -> Msg) {

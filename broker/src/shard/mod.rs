@@ -12,6 +12,7 @@ pub mod property_filter;
 pub mod pulls;
 pub mod queue_info;
 pub mod queues;
+pub(crate) mod records;
 pub mod stages;
 pub mod tail_cache;
 pub mod upkeep;
@@ -49,6 +50,7 @@ use uringmq_store::turn::Turn;
 #[derive(Debug, Default)]
 pub struct Marks {
     pub min: AtomicU64,
+    /// Up to here the log survives a kill: it is written, or in the ring.
     pub written: AtomicU64,
     pub durable: AtomicU64,
     /// Consumers may read up to here: written, or durable with SYNC_FLUSH.
@@ -124,6 +126,9 @@ pub struct Shard {
     pub mappings: RefCell<Arc<MappingTable>>,
     pub groups: RefCell<Arc<GroupTable>>,
     pub marks: Arc<Marks>,
+    pub(crate) on_disk: Arc<records::OnDisk>,
+    /// Set when something happened that the shard's timer has to follow closely.
+    pub(crate) stirred: crate::base::event::Event,
     pub io: Io,
     pub reader: LogReader,
     pub tail: RefCell<tail_cache::TailCache>,
@@ -185,6 +190,7 @@ impl Shard {
         Fut: Future<Output = T> + 'static,
     {
         if to == self.id {
+            self.take_quiet_hints();
             return Some(job(self.clone()).await);
         }
         let result =

@@ -8,6 +8,7 @@ use crate::shard::clients::Origin;
 use crate::shard::mesh::Msg;
 use crate::shard::property_filter::{Excluded, PropertyFilter};
 use crate::shard::queues::Queue;
+use crate::shard::records::{Records, Stored};
 use glommio::sync::Semaphore;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -15,7 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::error;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value, write_frame};
+use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
@@ -376,6 +377,7 @@ impl Shard {
         match self.queues.get_or_make(held.ask.key, &topics) {
             Some(queue) => {
                 self.queues.holding(held.ask.key);
+                self.stirred.set();
                 queue.held.borrow_mut().push(held);
             }
             None => self.answer_pull(&held.ask, Look::nothing(PullStatus::NoMessageInQueue, 0)),
@@ -434,6 +436,12 @@ impl Shard {
                 self.look_and_answer(h.ask, false);
             }
         }
+    }
+
+    /// When the first held pull expires.
+    pub(super) fn next_held_ms(&self) -> Option<i64> {
+        let first_of = |queue: &Rc<Queue>| queue.held.borrow().iter().map(|held| held.until_ms).min();
+        self.queues.all_holding().iter().filter_map(first_of).min()
     }
 
     /// Answers every held pull as it stands: the topic is going, or the broker stops.
@@ -498,33 +506,27 @@ impl Shard {
         }
         drop(chunks);
         drop(tail);
+        let mut records: Records = found.positions.iter().map_while(|p| self.cached_record(p.0, p.1)).collect();
+        if records.len() == found.positions.len() {
+            return self.answer_cold(found, &records);
+        }
         let shard = self.clone();
-        glommio::spawn_local(async move { shard.answer_cold(found).await }).detach();
+        glommio::spawn_local(async move {
+            match shard.gather_records(&found.positions[records.len()..], &mut records).await {
+                Ok(()) => shard.answer_cold(found, &records),
+                Err(e) => shard.respond(found.origin, crate::base::responses::of_error(&e.into())),
+            }
+        })
+        .detach();
     }
 
-    async fn answer_cold(self: &Rc<Self>, mut found: PullFound) {
-        let mut body = Vec::with_capacity(found.positions.iter().map(|p| p.1 as usize).sum());
-        for (phy, bytes, _) in &found.positions {
-            match self.read_record(*phy, *bytes, &mut body).await {
-                Ok(()) | Err(StoreError::OutOfRange(_)) => {}
-                Err(e @ StoreError::Corrupt { .. }) => error!(error = %e, "skipped a damaged record"),
-                Err(e) => return self.respond(found.origin, crate::base::responses::of_error(&e.into())),
-            }
-        }
-        if body.is_empty() {
+    fn answer_cold(self: &Rc<Self>, mut found: PullFound, records: &[Stored]) {
+        if records.is_empty() {
             found.status = PullStatus::MessageWasRemoving;
             found.code = code::PULL_RETRY_IMMEDIATELY;
         }
         self.read_ahead();
-        self.write_found(&found, &[&body]);
-    }
-
-    /// Reads the block behind the last one, so that a sequential reader finds it there.
-    fn read_ahead(self: &Rc<Self>) {
-        if self.reader.wants_ahead().is_some() {
-            let shard = self.clone();
-            glommio::spawn_local(async move { shard.reader.read_ahead().await }).detach();
-        }
+        self.write_found(&found, &records.iter().map(Stored::bytes).collect::<SmallVec<[&[u8]; 32]>>());
     }
 
     fn write_found(&self, found: &PullFound, chunks: &[&[u8]]) {
@@ -550,26 +552,7 @@ impl Shard {
             remark: Some(found.status.name()),
             ext,
         };
-        conn.write(|out| write_frame(out, &head, chunks));
-    }
-
-    /// Appends the stored bytes of one record to `out`: tail cache first, then the log. `bytes` 0 = unknown.
-    pub async fn read_record(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
-        if let Some(chunk) = self.tail.borrow().get(phy, bytes) {
-            out.extend_from_slice(chunk);
-            return Ok(());
-        }
-        self.reader.read_record(phy, bytes, self.marks.readable(), out).await
-    }
-
-    /// The stored bytes of one record; `None` when it is gone, damaged or cannot be read: no later try would find it. `bytes` 0 = unknown.
-    pub async fn stored_record(&self, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        let mut out = Vec::with_capacity(bytes as usize);
-        match self.read_record(phy, bytes, &mut out).await {
-            Ok(()) => Ok(Some(out)),
-            Err(StoreError::OutOfRange(_) | StoreError::Corrupt { .. }) => Ok(None),
-            Err(e) => Err(e),
-        }
+        conn.write_frame(&head, chunks);
     }
 }
 

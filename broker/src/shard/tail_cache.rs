@@ -34,6 +34,7 @@ impl TailCache {
 
     /// The stored bytes of a record, when the cache holds all of them. `bytes` 0 reads the size from the record.
     pub fn get(&self, phy: PhyOffset, bytes: u32) -> Option<&[u8]> {
+        self.first().filter(|first| *first <= phy)?;
         let index = self.spans.partition_point(|s| s.phy <= phy).checked_sub(1)?;
         let span = &self.spans[index];
         let from = (phy.0 - span.phy.0) as usize;

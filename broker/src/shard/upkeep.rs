@@ -14,6 +14,8 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::derived::{self};
 
 pub(crate) const TICK_MS: u64 = 50;
+/// Between the ticks of a shard on which nothing happens.
+const IDLE_TICK_MS: i64 = 2000;
 const FLUSH_MS: i64 = 1000;
 /// A page of a queue's file. A queue that has less than this to flush waits for the checkpoint, which flushes all, or for [`FLUSH_ALL_MS`]:
 /// thousands of queues with a handful of entries each would cost more than their messages.
@@ -26,10 +28,11 @@ const REST_MS: i64 = 10_000;
 /// The shard's timer.
 pub async fn tick(shard: Rc<Shard>) {
     let seen = Cell::new((PhyOffset(0), PhyOffset(0)));
-    let mut checkpointed = 0;
+    let (mut checkpointed, mut reads) = (0, 0);
     let (mut flushed_ms, mut flushed_all_ms, mut rested_ms) = (shard.now_ms(), shard.now_ms(), shard.now_ms());
     while !shard.gate.is_closed() {
-        sleep(Duration::from_millis(TICK_MS)).await;
+        await_tick(&shard).await;
+        shard.take_quiet_hints();
         let now = shard.now_ms();
         shard.check_held(now);
         shard.events.ticked(&shard);
@@ -52,9 +55,30 @@ pub async fn tick(shard: Rc<Shard>) {
         if now - rested_ms >= REST_MS {
             rested_ms = now;
             shard.queues.all().iter().for_each(|queue| queue.cq.rest());
+            reads = shard.reader.rest(reads);
             shard.events.rested(&shard, now);
         }
     }
+}
+
+/// A busy shard ticks every [`TICK_MS`]; an idle one sleeps until a held pull is due.
+async fn await_tick(shard: &Shard) {
+    let has_slaves = shard.id == shard.ha_shard && shard.marks.slaves.load(Ordering::Relaxed) > 0;
+    if !has_slaves && shard.dispatch.at() >= shard.marks.readable() {
+        let stirred = async {
+            shard.stirred.wait().await;
+            true
+        };
+        let due = async {
+            let left_ms = shard.next_held_ms().map_or(IDLE_TICK_MS, |due_ms| due_ms.saturating_sub(shard.now_ms()));
+            sleep(Duration::from_millis(left_ms.clamp(TICK_MS as i64, IDLE_TICK_MS) as u64)).await;
+            false
+        };
+        if !futures_lite::future::or(stirred, due).await {
+            return;
+        }
+    }
+    sleep(Duration::from_millis(TICK_MS)).await;
 }
 
 /// Queues of this shard that may hold files at the same time: its share of what the process keeps open.

@@ -42,6 +42,7 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
     let mut trimmed = shard.marks.min();
     while !shard.gate.is_closed() {
         sleep(Duration::from_millis(TICK_MS * 2)).await;
+        shard.take_quiet_hints();
         let (at, now) = (shard.dispatch.at(), shard.now_ms());
         let min = shard.marks.min();
         if min > trimmed {
@@ -95,14 +96,7 @@ async fn write_next_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if all.len() < shard.shards as usize {
         return Ok(()); // one is gone already, and its queues may be behind
     }
-    let synced_log = shard
-        .run_on(shard.writer_shard, |s| async move {
-            let keeper = &s.get::<Writer>().keeper;
-            let durable = keeper.sync().await?;
-            s.marks.durable.fetch_max(durable.0, Ordering::Release);
-            Ok::<_, StoreError>(durable)
-        })
-        .await;
+    let synced_log = shard.run_on(shard.writer_shard, |s| async move { super::sync(&s).await }).await;
     let Some(durable) = synced_log else { return Ok(()) };
     let index = shard.index.as_ref().zip(index_ms);
     let covered = derived::advance(&shard.io, &root, index, &all, durable?).await?;

@@ -5,6 +5,7 @@ use crate::config::FlushDiskType;
 use crate::shard::Shard;
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::mesh::Msg;
+use crate::writer::memory::{SharedLog, WriteBehind};
 use crate::writer::unconfirmed::bound;
 use crate::writer::{Writer, await_checkpoint, sync, tell_all};
 use smallvec::smallvec;
@@ -19,19 +20,33 @@ use uringmq_store::turn::Turn;
 
 pub struct Copier {
     /// Missing while a piece is being written, and once it is closed.
-    log: RefCell<Option<Log>>,
+    log: SharedLog,
     turn: Turn,
 }
 
 impl Copier {
     pub fn new(log: Log) -> Self {
-        Copier { log: RefCell::new(Some(log)), turn: Turn::default() }
+        Copier { log: Rc::new(RefCell::new(Some(log))), turn: Turn::default() }
     }
 
     /// Where the log ends, once no piece is being written.
     pub async fn end(&self) -> Option<PhyOffset> {
         let _turn = self.turn.take().await;
-        self.log.borrow().as_ref().map(Log::written)
+        self.log.borrow().as_ref().map(|log| log.written() + log.unwritten())
+    }
+
+    /// From now on, pieces are confirmed from the log's ring.
+    pub(crate) fn use_ring(&self, shard: &Rc<Shard>) {
+        WriteBehind::start(shard, self.log.clone());
+    }
+
+    /// As `close`, and empties the ring.
+    pub(super) async fn finish(&self, shard: &Rc<Shard>) {
+        let _turn = self.turn.take().await;
+        if let Some(behind) = shard.get::<Writer>().behind.get() {
+            behind.close(shard).await;
+        }
+        self.log.take();
     }
 
     /// No piece is taken any more.
@@ -40,28 +55,58 @@ impl Copier {
         self.log.take();
     }
 
-    /// Appends a piece; gives the end of this log, which is then written (SYNC_FLUSH: durable). An empty log begins at the first piece,
+    /// Appends a piece; gives the end of this log, which is then written or in the ring (SYNC_FLUSH: durable). An empty log begins at the first piece,
     /// wherever that is. Errors: `OutOfRange` when the piece does not stand at this log's end; those of a write, and nothing of it counts.
     async fn append(&self, shard: &Rc<Shard>, piece: Piece) -> Result<PhyOffset, StoreError> {
         let _turn = self.turn.take().await;
-        let mut log = self.log.take().ok_or(StoreError::Poisoned { op: "append while stopping", at: piece.at })?;
-        let done = write(shard, &mut log, piece).await;
-        self.log.replace(Some(log));
-        done
+        if self.log.borrow().is_none() {
+            return Err(StoreError::Poisoned { op: "append while stopping", at: piece.at });
+        }
+        let to = match self.keep_in_ring(shard, &piece).await? {
+            Some(to) => to,
+            None => {
+                let mut log = self.log.take().expect("it was there, and this task has the turn");
+                let written = write(shard, &mut log, &piece).await;
+                self.log.replace(Some(log));
+                written?
+            }
+        };
+        announce(shard, piece, to).await?;
+        Ok(to)
+    }
+
+    /// The new end of the log; `None` without a ring, or if the piece has to be written past it.
+    async fn keep_in_ring(&self, shard: &Shard, piece: &Piece) -> Result<Option<PhyOffset>, StoreError> {
+        let Some(behind) = shard.get::<Writer>().behind.get() else { return Ok(None) };
+        if !behind.await_room(shard, piece.bytes.len()).await? {
+            return Ok(None);
+        }
+        let mut log = self.log.borrow_mut();
+        let log = log.as_mut().expect("it was there, and this task has the turn");
+        log.place_copy(piece.at, &piece.bytes)?;
+        Ok(Some(behind.keep(log).map_or(piece.at, |kept| kept.to)))
     }
 }
 
-async fn write(shard: &Rc<Shard>, log: &mut Log, piece: Piece) -> Result<PhyOffset, StoreError> {
-    let (marks, writer) = (&shard.marks, shard.get::<Writer>());
-    let Piece { at: from, bytes, entries, hashes } = piece;
+async fn write(shard: &Rc<Shard>, log: &mut Log, piece: &Piece) -> Result<PhyOffset, StoreError> {
+    let (marks, from) = (&shard.marks, piece.at);
     if log.written() == PhyOffset(0) && from != PhyOffset(0) {
         log.start_at(from).await?;
         for mark in [&marks.min, &marks.written, &marks.durable, &marks.readable] {
             mark.store(from.0, Ordering::Release);
         }
     }
-    log.place_copy(from, &bytes)?;
+    log.place_copy(from, &piece.bytes)?;
     let to = log.write(false).await?.to;
+    shard.on_disk.to.fetch_max(to.0, Ordering::AcqRel);
+    shard.get::<Writer>().grown(shard, from, to);
+    Ok(to)
+}
+
+/// Shows a piece that survives a kill to the shards.
+async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), StoreError> {
+    let (marks, writer) = (&shard.marks, shard.get::<Writer>());
+    let Piece { at: from, bytes, entries, hashes } = piece;
     marks.written.store(to.0, Ordering::Release);
     if shard.config().flush_disk_type == FlushDiskType::SyncFlush {
         sync(shard).await?;
@@ -75,9 +120,8 @@ async fn write(shard: &Rc<Shard>, log: &mut Log, piece: Piece) -> Result<PhyOffs
         marks.readable.store(to.0, Ordering::Release);
         tell_all(shard, committed);
     }
-    writer.grown(shard, from, to);
     await_checkpoint(shard, writer).await;
-    Ok(to)
+    Ok(())
 }
 
 /// Hands a piece over to the copier, from any shard; the answer comes when it is appended, also when nobody waits for it any more.

@@ -1,8 +1,11 @@
 //! The writer role: it takes records from its inbox, batches them, writes them and acknowledges them. There is one writer, and it owns
-//! the tail of the commit log. Its loop is in [`pipeline`].
+//! the tail of the commit log. Its loop is in [`pipeline`], and for `asyncFlushAck=MEMORY` in [`memory`].
 pub mod checkpoint;
+mod commit;
 pub mod copy;
 pub mod held;
+mod hints;
+pub(crate) mod memory;
 mod pipeline;
 pub mod unconfirmed;
 pub mod upkeep;
@@ -16,7 +19,6 @@ use crate::shard::Shard;
 use crate::shard::appends::{AppendGroup, Receipt, Refusal, Run};
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::components::{Component, Slot};
-use crate::shard::mesh::Msg;
 use crate::{Keeper, Log};
 use copy::Copier;
 use futures_lite::future;
@@ -24,7 +26,7 @@ use glommio::timer::sleep;
 use held::{Acks, HeldAcks};
 use pipeline::Pipeline;
 use smallvec::SmallVec;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::rc::Rc;
@@ -39,8 +41,6 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 use uringmq_store::io::glommio::{OpKind, OpLog};
 
-/// Hints to a shard that is behind are dropped above this; its cursor reads the log instead.
-const HINT_BACKLOG_MAX: usize = 64;
 /// The checkpoint stays at most so many segments behind the end: Apache's broker, looking for the segment to recover from, walks back
 /// 10 and then starts where it is, with holes in the queues before.
 const UNCOVERED_SEGMENTS_MAX: u64 = 5;
@@ -78,6 +78,9 @@ pub struct Writer {
     pub unconfirmed: Unconfirmed,
     /// A slave's: the log, which only its master adds to.
     pub copier: Option<Copier>,
+    hints: hints::Hints,
+    /// With a ring.
+    behind: OnceCell<memory::WriteBehind>,
 }
 
 impl Component for Writer {
@@ -88,6 +91,8 @@ impl Writer {
     pub fn new(keeper: Keeper, ops: Option<OpLog>, copier: Option<Copier>) -> Self {
         Writer {
             copier,
+            hints: hints::Hints::default(),
+            behind: OnceCell::new(),
             held: HeldAcks::default(),
             unconfirmed: Unconfirmed::default(),
             inbox: RefCell::default(),
@@ -138,6 +143,13 @@ impl Writer {
     pub fn checkpoint_tried(&self, ok: bool) {
         self.checkpoint_failed.set(!ok);
         self.checkpoint_tried.set();
+    }
+    /// Waits until the log's files have everything that was acknowledged before the call.
+    pub(crate) async fn drain_ring(&self, shard: &Shard) -> Result<(), StoreError> {
+        match self.behind.get() {
+            Some(behind) => behind.drain(shard).await,
+            None => Ok(()),
+        }
     }
     /// Lets `run` finish what is in the inbox and end; resolves when it has.
     pub async fn stop(&self) {
@@ -196,7 +208,9 @@ impl Waiting {
         Waiting { groups, placed, refused: Vec::new() }
     }
 
-    fn place(&mut self, log: &mut Log, group: AppendGroup, refused: Option<Refusal>) {
+    fn place(&mut self, shard: &Shard, log: &mut Log, group: AppendGroup, refused: Option<Refusal>) {
+        log.set_store_timestamp_min(shard.now_ms());
+        self.placed.reserve(group.runs.len());
         let index = self.groups.len() as u32;
         self.groups.push(group);
         let group = self.groups.last_mut().expect("just pushed");
@@ -216,7 +230,7 @@ impl Waiting {
             };
             let outcome = match refused {
                 Some(refusal) => Err(refusal),
-                None => log.place_counted((run.key, count), records, lens).map_err(|e| Refusal::of(&e)),
+                None => log.place_stamped((run.key, count), records, lens).map_err(|e| Refusal::of(&e)),
             };
             match outcome {
                 Ok(p) => {
@@ -395,7 +409,7 @@ pub async fn refuse_appends(shard: Rc<Shard>) {
         waiting.answer(&shard, None, |_| false);
         writer.ready.wait().await;
     }
-    writer.copier.as_ref().expect("a slave's writer has one").close().await;
+    writer.copier.as_ref().expect("a slave's writer has one").finish(&shard).await;
     writer.stopped.set();
 }
 
@@ -422,17 +436,13 @@ async fn await_checkpoint(shard: &Shard, writer: &Writer) {
 
 /// The hint for all shards; one that is behind finds the same in the log.
 fn tell_all(shard: &Shard, committed: Committed) {
-    let committed = Arc::new(committed);
-    for to in 0..shard.shards {
-        if shard.mesh.backlog(to) < HINT_BACKLOG_MAX {
-            shard.mesh.push(to, Msg::Committed(committed.clone()));
-        }
-    }
+    shard.get::<Writer>().hints.tell_all(shard, committed);
 }
 
 /// Up to where the log is durable now: at least what was written before.
 async fn sync(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let writer = shard.get::<Writer>();
+    writer.drain_ring(shard).await?;
     let durable = writer.keeper.sync().await?;
     shard.marks.durable.fetch_max(durable.0, Ordering::Release);
     Ok(durable)

@@ -4,11 +4,10 @@
 //! After a write completes, the writer yields for one event loop iteration before it submits the waiting records, so that the shard can
 //! send responses and read requests. Under light load this costs almost nothing. A busy shard gets fewer, larger writes and therefore
 //! sends its responses in fewer, larger batches.
-use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync, tell_all};
+use super::commit::{Unsynced, announce};
+use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
-use crate::shard::committed::Committed;
-use crate::shard::mesh::Msg;
 use crate::shard::stages::Stage;
 use futures_lite::future;
 use std::collections::VecDeque;
@@ -28,7 +27,9 @@ use uringmq_store::io::glommio::OpKind;
 /// Writes under way at the same time. Two keep the disk busy while this core is busy with what the first one brought.
 const FLIGHTS_MAX: usize = 2;
 /// Less than this waits for the write or sync under way, to be one write with what arrives meanwhile: each costs the core some 40 us.
-const BESIDE_BYTES_MIN: usize = 64 * 1024;
+const BESIDE_BYTES_MIN: usize = 192 * 1024;
+/// The same with SYNC_FLUSH, where the wait is longer.
+const BESIDE_SYNCED_BYTES_MIN: usize = 64 * 1024;
 
 type Running<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -40,15 +41,6 @@ struct Flight {
     synced: bool,
     run: Running<Landed>,
     landed: Option<Landed>,
-}
-
-/// Written, and waiting for the sync.
-struct Unsynced {
-    waiting: Waiting,
-    written: Written,
-    since: Instant,
-    /// What was told to slaves already.
-    committed: Option<Committed>,
 }
 
 /// The sync under way.
@@ -117,7 +109,7 @@ impl Pipeline {
                 break;
             }
             let group = writer.inbox.borrow_mut().pop_front().expect("front was there");
-            self.filling.place(&mut self.log, *group, refused);
+            self.filling.place(&self.shard, &mut self.log, *group, refused);
         }
         if !self.filling.refused.is_empty() {
             self.filling.answer(&self.shard, None, |_| false);
@@ -143,14 +135,14 @@ impl Pipeline {
             }
             return false;
         }
-        let bytes = self.filling.bytes();
+        let is_large = self.filling.bytes() >= if self.sync_flush { BESIDE_SYNCED_BYTES_MIN } else { BESIDE_BYTES_MIN };
         let under_way = self.flights.len();
         let beside = under_way > 0 || self.sync.is_some();
-        if under_way >= FLIGHTS_MAX || (beside && bytes < BESIDE_BYTES_MIN) {
+        if under_way >= FLIGHTS_MAX || (beside && !is_large) {
             return false;
         }
         // More than one group in a large batch: others wait behind it, too.
-        let queue = under_way > 0 || (self.filling.groups.len() > 1 && bytes >= BESIDE_BYTES_MIN);
+        let queue = under_way > 0 || (self.filling.groups.len() > 1 && is_large);
         let whole_to = queue.then(|| self.filling.end_of_run(self.log.whole_blocks_to())).flatten();
         if under_way > 0 && whole_to.is_none() {
             return false;
@@ -231,60 +223,21 @@ impl Pipeline {
     }
 
     /// A batch is in the log.
-    fn written(&mut self, mut waiting: Waiting, written: Written, (begun, stage): (Instant, Stage)) {
-        let (shard, complete) = (self.shard.clone(), Instant::now());
-        shard.stages.took(stage, complete - begun);
-        let marks = &shard.marks;
-        marks.written.store(written.to.0, Ordering::Release);
-        shard.get::<Writer>().grown(&shard, written.from, written.to);
-        let confirms = shard.config.borrow().confirms();
-        if self.sync_flush || confirms {
-            // Who waits for nothing is told at once; the others when disk and slaves have it, which both begin now.
-            waiting.acknowledge(&shard, OpKind::Acked, None, |run| !run.wait_durable);
-            let slaves = marks.slaves.load(Ordering::Relaxed) > 0;
-            let committed = (slaves || confirms).then(|| waiting.committed(&shard, written.from, written.to));
-            if let Some(early) = committed.as_ref().filter(|_| slaves) {
-                shard.mesh.push(shard.ha_shard, Msg::Written(early.spans.iter().cloned().collect()));
-            }
-            let unsynced = Unsynced { waiting, written, since: complete, committed };
-            // What is durable already is not before others that still wait.
-            let durable = written.durable && self.unsynced.is_empty();
-            if self.sync_flush && durable {
-                marks.durable.fetch_max(written.to.0, Ordering::Release);
-            }
-            match self.sync_flush {
-                true if durable => self.commit(unsynced, OpKind::AckedDurable),
-                true => self.unsynced.push_back(unsynced),
-                false => self.commit(unsynced, OpKind::Acked),
-            }
-            return;
+    fn written(&mut self, waiting: Waiting, written: Written, (begun, stage): (Instant, Stage)) {
+        let shard = &self.shard;
+        shard.stages.since(stage, begun);
+        shard.get::<Writer>().grown(shard, written.from, written.to);
+        if !self.sync_flush {
+            return announce(shard, waiting, written);
         }
-        let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(written.to);
-        // Before the answers: whoever is told of a message may ask for it at once, on any shard (33, 37).
-        marks.readable.store(written.to.0, Ordering::Release);
-        waiting.acknowledge(&shard, OpKind::Acked, None, |run| slaves.is_none() || !run.wait_durable);
-        waiting.acknowledge(&shard, OpKind::Acked, slaves, |run| slaves.is_some() && run.wait_durable);
-        tell_all(&shard, waiting.committed(&shard, written.from, written.to));
-    }
-
-    /// What the disk has as is asked of it: shown to consumers and answered, or held for the SyncStateSet where that confirms it.
-    fn commit(&self, of: Unsynced, kind: OpKind) {
-        let (shard, Unsynced { mut waiting, written, committed, .. }) = (&self.shard, of);
-        let Written { from, to, .. } = written;
-        if shard.config.borrow().confirms() {
-            let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
-            committed.since = Instant::now();
-            let writer = shard.get::<Writer>();
-            writer.unconfirmed.hold(committed);
-            waiting.acknowledge(shard, kind, Some(to), |run| run.wait_durable);
-            return writer.release(shard);
+        let unsynced = Unsynced::begin(shard, waiting, written);
+        // What is durable already is not before others that still wait.
+        if written.durable && self.unsynced.is_empty() {
+            shard.marks.durable.fetch_max(written.to.0, Ordering::Release);
+            unsynced.commit(shard, OpKind::AckedDurable);
+        } else {
+            self.unsynced.push_back(unsynced);
         }
-        shard.marks.readable.store(to.0, Ordering::Release);
-        let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(to);
-        waiting.acknowledge(shard, kind, slaves, |run| run.wait_durable); // first: the hints can wait
-        let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
-        committed.since = Instant::now();
-        tell_all(shard, committed);
     }
 
     fn start_sync(&mut self) {
@@ -311,7 +264,7 @@ impl Pipeline {
         while self.unsynced.front().is_some_and(|unsynced| unsynced.written.to <= durable) {
             let unsynced = self.unsynced.pop_front().expect("looked at just now");
             shard.stages.since(Stage::Sync, unsynced.since);
-            self.commit(unsynced, OpKind::AckedDurable);
+            unsynced.commit(&shard, OpKind::AckedDurable);
         }
     }
 

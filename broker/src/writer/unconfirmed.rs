@@ -7,6 +7,7 @@
 //! log.
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
+use crate::shard::mesh::Msg;
 use crate::writer::tell_all;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -61,13 +62,17 @@ impl Unconfirmed {
 
     /// Shows what ends at or before `bound`.
     pub fn release(&self, shard: &Shard, bound: u64) {
+        let mut is_told = true;
         while let Some(next) = self.take(bound) {
             shard.marks.readable.store(next.to, Ordering::Release);
-            // Without a hint the shards read the log when they next look.
+            is_told = next.committed.is_some();
             if let Some(mut committed) = next.committed {
                 committed.since = Instant::now();
                 tell_all(shard, committed);
             }
+        }
+        if !is_told {
+            shard.mesh.push_all(|| Msg::Run(Box::new(|shard| shard.start_catch_up())));
         }
     }
 

@@ -59,6 +59,15 @@ fn async_flush_loses_nothing_acknowledged_to_kill_9() {
 }
 
 #[test]
+fn acknowledgement_from_memory_loses_nothing_to_kill_9() {
+    let rings = tempfile::tempdir_in("/dev/shm").unwrap();
+    nothing_is_lost(
+        "memory",
+        &format!("ASYNC_FLUSH\nasyncFlushAck=MEMORY\nasyncFlushRingDir={}", rings.path().display()),
+    );
+}
+
+#[test]
 fn sync_flush_loses_nothing_acknowledged_to_kill_9() {
     nothing_is_lost("sync", "SYNC_FLUSH");
 }

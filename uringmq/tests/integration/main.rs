@@ -9,5 +9,7 @@ mod immediate;
 mod kill;
 mod release;
 mod replication;
+mod ring;
 mod several;
+mod sleeping_shards;
 mod store_tools;

@@ -87,6 +87,7 @@ async fn expire_periodically(shard: Rc<Shard>) {
 
 async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
+    shard.take_quiet_hints();
     let (begun_ms, next_lives) = (shard.now_ms(), shard.follows().then(|| shard.dispatch.at()));
     // A slave knows nothing of what its master stored after the last record here.
     let known_ms = if shard.follows() { begun_ms.min(shard.dispatch.last().1) } else { begun_ms };

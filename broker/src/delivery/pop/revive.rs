@@ -141,6 +141,11 @@ impl Table {
         due.take(BATCH).map(|(at, _)| *at).collect()
     }
 
+    /// Whether nothing can happen before the next entry.
+    fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.orphans.is_empty() && self.settled.is_none()
+    }
+
     fn forget_orphans(&mut self, now_ms: i64) {
         self.orphans.retain(|(since, ..)| (0..ORPHAN_MS).contains(&(now_ms - since)));
     }
@@ -180,8 +185,13 @@ async fn run(shard: Rc<Shard>) {
         }
     }
     while !shard.doors.is_closed() {
-        if let Err(e) = round(&shard, &mut followers).await {
-            note_failure(&shard, &e);
+        let seen = shard.dispatch.batches.at();
+        match round(&shard, &mut followers).await {
+            Ok(()) if followers.iter().all(|follower| follower.table.is_idle()) => {
+                shard.await_entries(seen, system_queue::IDLE_MAX).await;
+            }
+            Ok(()) => {}
+            Err(e) => note_failure(&shard, &e),
         }
         shard.sleep(ROUND).await;
     }
@@ -206,6 +216,7 @@ async fn round(shard: &Rc<Shard>, followers: &mut [Follower]) -> Result<(), Brok
     }
     let delivered = shard.run_on(0, |s| async move { timer::delivered_to(&s).await }).await;
     let Some(delivered_to) = delivered.ok_or_else(stopping)?? else { return Ok(()) };
+    shard.take_quiet_hints();
     if shard.dispatch.at() < shard.marks.readable() {
         return Ok(()); // an acknowledgement may be among what is not dispatched yet
     }

@@ -44,6 +44,22 @@ impl Drop for Disk {
     }
 }
 
+/// A filesystem whose writes block until the value is dropped.
+pub struct Frozen<'a>(&'a Disk);
+
+impl<'a> Frozen<'a> {
+    pub fn of(disk: &'a Disk) -> Self {
+        assert!(Command::new("fsfreeze").arg("--freeze").arg(&disk.0).status().unwrap().success());
+        Frozen(disk)
+    }
+}
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(&self.0.0).status();
+    }
+}
+
 fn fills_refuses_and_heals(flush: &str) {
     let dir = test_dir(&format!("full-disk-{flush}"));
     let Some(disk) = Disk::mount(&dir) else {

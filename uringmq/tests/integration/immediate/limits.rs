@@ -1,8 +1,7 @@
 //! Probes of the limits of a send, and of the properties that the broker adds to it.
 use super::Key;
 use crate::common::{Pop, Server, eventually, send_ext, stays, test_dir};
-use crate::faults::full_disk::Disk;
-use std::process::Command;
+use crate::faults::full_disk::{Disk, Frozen};
 
 probes! { BROKER:
     message_size => "maxMessageSize",
@@ -59,22 +58,6 @@ fn region(key: &Key) {
 
 fn trace(key: &Key) {
     is_stamped(key, "TRACE_ON", ["true", "false"]);
-}
-
-/// A filesystem whose writes block until the value is dropped.
-struct Frozen<'a>(&'a Disk);
-
-impl<'a> Frozen<'a> {
-    fn of(disk: &'a Disk) -> Self {
-        assert!(Command::new("fsfreeze").arg("--freeze").arg(&disk.0).status().unwrap().success());
-        Frozen(disk)
-    }
-}
-
-impl Drop for Frozen<'_> {
-    fn drop(&mut self) {
-        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(&self.0.0).status();
-    }
 }
 
 fn flush_timeout(key: &Key) {

@@ -1,0 +1,143 @@
+//! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY` the newest records are
+//! readable before they are on the disk; one that the tail cache lacks is waited for.
+use crate::Io;
+use crate::shard::Shard;
+use glommio::timer::sleep;
+use smallvec::SmallVec;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+use tracing::error;
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::StoreError;
+use uringmq_store::log_reader::Stretch;
+
+/// Between two looks at [`OnDisk`]. The ring is written about twice as rarely.
+const WRITE_POLL: Duration = Duration::from_millis(1);
+
+/// How far the log's files reach, readable on every core. Written by the writer core alone.
+#[derive(Debug)]
+pub(crate) struct OnDisk {
+    /// The end of a record; `u64::MAX` without a ring, where nothing is readable before it is written.
+    pub(crate) to: AtomicU64,
+    /// A write failed: `to` stays where it is.
+    pub(crate) failed: AtomicBool,
+}
+
+/// The stored bytes of one record.
+pub(super) enum Stored {
+    Cached(Stretch<Io>),
+    Copied(Vec<u8>),
+}
+
+impl Stored {
+    pub(super) fn bytes(&self) -> &[u8] {
+        match self {
+            Stored::Cached(stretch) => stretch.bytes(),
+            Stored::Copied(bytes) => bytes,
+        }
+    }
+}
+
+pub(super) type Records = SmallVec<[Stored; 32]>;
+
+impl Shard {
+    /// Waits until the log's files have the byte at `at`, if it is below `limit`. Returns how far below `limit` they may be read.
+    pub(crate) async fn await_on_disk(&self, at: PhyOffset, limit: PhyOffset) -> Result<PhyOffset, StoreError> {
+        loop {
+            let on_disk = PhyOffset(self.on_disk.to.load(Ordering::Acquire));
+            if at < on_disk || at >= limit {
+                return Ok(limit.min(on_disk));
+            }
+            if self.on_disk.failed.load(Ordering::Acquire) {
+                return Err(StoreError::Poisoned { op: "write", at: on_disk });
+            }
+            sleep(WRITE_POLL).await;
+        }
+    }
+
+    /// Appends the stored bytes of one record to `out`: tail cache first, then the log. `bytes` 0 = unknown.
+    pub async fn read_record(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
+        self.take_quiet_hints();
+        if let Some(chunk) = self.tail.borrow().get(phy, bytes) {
+            out.extend_from_slice(chunk);
+            return Ok(());
+        }
+        let limit = self.await_on_disk(phy, self.marks.readable()).await?;
+        self.reader.read_record(phy, bytes, limit, out).await
+    }
+
+    /// The stored bytes of one record; `None` when it is gone, damaged or cannot be read: no later try would find it. `bytes` 0 = unknown.
+    pub async fn stored_record(&self, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut out = Vec::with_capacity(bytes as usize);
+        match self.read_record(phy, bytes, &mut out).await {
+            Ok(()) => Ok(Some(out)),
+            Err(StoreError::OutOfRange(_) | StoreError::Corrupt { .. }) => Ok(None),
+            Err(e) => Err(e),
+        }
+    }
+
+    /// About `bytes` of the log from the record at `at` on, below `limit`, with at least that record whole.
+    pub(super) async fn read_records(
+        &self,
+        at: PhyOffset,
+        bytes: usize,
+        limit: PhyOffset,
+    ) -> Result<Vec<u8>, StoreError> {
+        let mut cached = Vec::new();
+        while cached.len() < bytes && at + (cached.len() as u64) < limit {
+            match self.tail.borrow().rest(at + cached.len() as u64) {
+                Some(span) => cached.extend_from_slice(span),
+                None => break,
+            }
+        }
+        match cached.is_empty() {
+            true => self.reader.read_records(at, bytes, self.await_on_disk(at, limit).await?).await,
+            false => Ok(cached),
+        }
+    }
+
+    /// A record of the block cache, checked, without a copy.
+    pub(super) fn cached_record(&self, phy: PhyOffset, bytes: u32) -> Option<Stored> {
+        let limit = self.marks.readable().0.min(self.on_disk.to.load(Ordering::Acquire));
+        self.reader.cached_record(phy, bytes, PhyOffset(limit)).map(Stored::Cached)
+    }
+
+    /// Adds the records at `positions` to `records`, without those that are gone or damaged.
+    pub(super) async fn gather_records(
+        self: &Rc<Self>,
+        positions: &[(PhyOffset, u32, u32)],
+        records: &mut Records,
+    ) -> Result<(), StoreError> {
+        for &(phy, bytes, _) in positions {
+            if let Some(cached) = self.cached_record(phy, bytes) {
+                records.push(cached);
+                continue;
+            }
+            self.read_ahead();
+            match self.stored_copy(phy, bytes).await {
+                Ok(copy) => records.push(copy),
+                Err(StoreError::OutOfRange(_)) => {}
+                Err(e @ StoreError::Corrupt { .. }) => error!(error = %e, "skipped a damaged record"),
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(())
+    }
+
+    async fn stored_copy(&self, phy: PhyOffset, bytes: u32) -> Result<Stored, StoreError> {
+        let mut copy = Vec::with_capacity(bytes as usize);
+        self.read_record(phy, bytes, &mut copy).await.map(|()| Stored::Copied(copy))
+    }
+
+    /// Starts to read the blocks that sequential readers will want next.
+    pub(super) fn read_ahead(self: &Rc<Self>) {
+        let mut started = None;
+        // A task runs up to its first wait when it is spawned, and so takes its block off the list.
+        while let Some(next) = self.reader.wants_ahead().filter(|next| started != Some(*next)) {
+            started = Some(next);
+            let shard = self.clone();
+            glommio::spawn_local(async move { shard.reader.read_ahead().await }).detach();
+        }
+    }
+}

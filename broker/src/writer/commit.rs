@@ -1,0 +1,77 @@
+//! The steps of a batch that survives a kill: it goes to the slaves, becomes visible to consumers, and is acknowledged.
+use super::{Waiting, Writer, tell_all};
+use crate::shard::Shard;
+use crate::shard::committed::Committed;
+use crate::shard::mesh::Msg;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+use uringmq_store::commit_log::Written;
+use uringmq_store::io::glommio::OpKind;
+
+/// Written, and waiting for the sync or for the SyncStateSet.
+pub(super) struct Unsynced {
+    pub(super) waiting: Waiting,
+    pub(super) written: Written,
+    pub(super) since: Instant,
+    /// What was told to slaves already.
+    committed: Option<Committed>,
+}
+
+/// All steps at once, for ASYNC_FLUSH.
+pub(super) fn announce(shard: &Shard, mut waiting: Waiting, written: Written) {
+    if shard.config.borrow().confirms() {
+        return Unsynced::begin(shard, waiting, written).commit(shard, OpKind::Acked);
+    }
+    let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(written.to);
+    // Before the answers: whoever is told of a message may ask for it at once, on any shard (33, 37). A record in the ring can only be
+    // found by its hint.
+    shard.marks.written.store(written.to.0, Ordering::Release);
+    shard.marks.readable.store(written.to.0, Ordering::Release);
+    let tell = |waiting: &mut Waiting| tell_all(shard, waiting.committed(shard, written.from, written.to));
+    let hints_first = shard.config.borrow().uses_ring();
+    if hints_first {
+        tell(&mut waiting);
+    }
+    waiting.acknowledge(shard, OpKind::Acked, None, |run| slaves.is_none() || !run.wait_durable);
+    if slaves.is_some() {
+        waiting.acknowledge(shard, OpKind::Acked, slaves, |run| run.wait_durable);
+    }
+    if !hints_first {
+        tell(&mut waiting);
+    }
+}
+
+impl Unsynced {
+    /// Who waits for nothing is told at once; the others when disk and slaves have it, which both begin now.
+    pub(super) fn begin(shard: &Shard, mut waiting: Waiting, written: Written) -> Self {
+        let (marks, since) = (&shard.marks, Instant::now());
+        marks.written.store(written.to.0, Ordering::Release);
+        waiting.acknowledge(shard, OpKind::Acked, None, |run| !run.wait_durable);
+        let slaves = marks.slaves.load(Ordering::Relaxed) > 0;
+        let confirms = shard.config.borrow().confirms();
+        let committed = (slaves || confirms).then(|| waiting.committed(shard, written.from, written.to));
+        if let Some(early) = committed.as_ref().filter(|_| slaves) {
+            shard.mesh.push(shard.ha_shard, Msg::Written(early.spans.iter().cloned().collect()));
+        }
+        Unsynced { waiting, written, since, committed }
+    }
+
+    /// What the disk has as is asked of it: shown to consumers and answered, or held for the SyncStateSet where that confirms it.
+    pub(super) fn commit(self, shard: &Shard, kind: OpKind) {
+        let Unsynced { mut waiting, written: Written { from, to, .. }, committed, .. } = self;
+        if shard.config.borrow().confirms() {
+            let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
+            committed.since = Instant::now();
+            let writer = shard.get::<Writer>();
+            writer.unconfirmed.hold(committed);
+            waiting.acknowledge(shard, kind, Some(to), |run| run.wait_durable);
+            return writer.release(shard);
+        }
+        shard.marks.readable.store(to.0, Ordering::Release);
+        let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(to);
+        waiting.acknowledge(shard, kind, slaves, |run| run.wait_durable); // first: the hints can wait
+        let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
+        committed.since = Instant::now();
+        tell_all(shard, committed);
+    }
+}

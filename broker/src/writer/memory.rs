@@ -1,0 +1,229 @@
+//! `asyncFlushAck=MEMORY`: records are acknowledged once the [ring](uringmq_store::commit_log::ring) has them, and [`WriteBehind`] writes them in
+//! large pieces. A group that the ring cannot take, because it starts a segment or is too large, waits for its own write.
+use super::commit::announce;
+use super::{Waiting, Writer, await_checkpoint, refused_now, sync};
+use crate::Log;
+use crate::base::event::Event;
+use crate::base::progress::Progress;
+use crate::shard::Shard;
+use crate::shard::stages::Stage;
+use futures_lite::future;
+use glommio::timer::sleep;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tracing::{error, warn};
+use uringmq_store::StoreError;
+use uringmq_store::commit_log::Written;
+
+/// A write starts when so much waits for it, or when its oldest record has waited for [`LINGER`].
+const PIECE_BYTES: u64 = 384 * 1024;
+const LINGER: Duration = Duration::from_millis(2);
+
+/// The log of a master or a slave. It is missing during an ordinary write, and once it is closed.
+pub(super) type SharedLog = Rc<RefCell<Option<Log>>>;
+
+/// Writes what only the ring has.
+pub(super) struct WriteBehind {
+    log: SharedLog,
+    /// When the oldest record was kept that is in no write yet.
+    since: Cell<Option<Instant>>,
+    /// Somebody waits for the next write.
+    awaited: Cell<bool>,
+    bell: Event,
+    /// Counts the writes that have ended.
+    writes: Progress,
+}
+
+impl WriteBehind {
+    pub(super) fn start(shard: &Rc<Shard>, log: SharedLog) -> &WriteBehind {
+        let (since, awaited) = Default::default();
+        let new = WriteBehind { log, since, awaited, bell: Event::default(), writes: Progress::default() };
+        let behind = shard.get::<Writer>().behind.get_or_init(|| new);
+        let shard = shard.clone();
+        glommio::spawn_local(async move { shard.get::<Writer>().behind.get().expect("set above").run(&shard).await })
+            .detach();
+        behind
+    }
+
+    fn with_log<T>(&self, job: impl FnOnce(&mut Log) -> T) -> T {
+        job(self.log.borrow_mut().as_mut().expect("only taken out while the ring has nothing"))
+    }
+
+    fn unwritten(&self) -> u64 {
+        self.log.borrow().as_ref().map_or(0, Log::unwritten)
+    }
+
+    /// Puts what was placed in `log` into the ring, and has it written soon.
+    pub(super) fn keep(&self, log: &mut Log) -> Option<Written> {
+        let kept = log.keep_in_ring()?;
+        let is_first = self.since.get().is_none();
+        if is_first {
+            self.since.set(Some(Instant::now()));
+        }
+        if is_first || log.unwritten() >= PIECE_BYTES {
+            self.bell.set();
+        }
+        Some(kept)
+    }
+
+    async fn run(&self, shard: &Shard) {
+        loop {
+            self.await_due().await;
+            let written = self.write(shard).await;
+            if let Err(e) = &written {
+                let bytes = self.unwritten();
+                error!(error = %e, bytes, "writes are stopped; acknowledged messages stay in the ring, and the next start writes them");
+                shard.on_disk.failed.store(true, Ordering::Release);
+            }
+            self.writes.raise(self.writes.at() + 1);
+            if written.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn await_due(&self) {
+        let since = loop {
+            match self.since.get() {
+                Some(since) => break since,
+                None => self.bell.wait().await,
+            }
+        };
+        let enough = async {
+            while !self.awaited.get() && self.unwritten() < PIECE_BYTES {
+                self.bell.wait().await;
+            }
+        };
+        future::or(enough, sleep(LINGER.saturating_sub(since.elapsed()))).await;
+    }
+
+    async fn write(&self, shard: &Shard) -> Result<(), StoreError> {
+        let writer = shard.get::<Writer>();
+        if let Some((op, at)) = writer.keeper.poisoned() {
+            return Err(StoreError::Poisoned { op, at });
+        }
+        self.since.set(None);
+        self.awaited.set(false);
+        let begun = Instant::now();
+        let landed = self.with_log(|log| log.start(None, false)).run().await;
+        let Written { from, to, .. } = self.with_log(|log| log.land(landed))?;
+        shard.stages.since(Stage::Write, begun);
+        shard.on_disk.to.store(to.0, Ordering::Release);
+        writer.grown(shard, from, to);
+        Ok(())
+    }
+
+    /// Waits for the end of one write. Something must be unwritten.
+    async fn await_write(&self, shard: &Shard) -> Result<(), StoreError> {
+        if shard.on_disk.failed.load(Ordering::Acquire) {
+            let (op, at) = shard.get::<Writer>().keeper.poisoned().expect("a failed write of the ring stops the log");
+            return Err(StoreError::Poisoned { op, at });
+        }
+        self.awaited.set(true);
+        self.bell.set();
+        self.writes.reached(self.writes.at() + 1).await;
+        Ok(())
+    }
+
+    /// Waits until everything that the ring has now is written.
+    pub(super) async fn drain(&self, shard: &Shard) -> Result<(), StoreError> {
+        let on_disk = || shard.on_disk.to.load(Ordering::Acquire);
+        let end = on_disk() + self.unwritten();
+        while on_disk() < end {
+            self.await_write(shard).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the ring takes `bytes` (true), or is empty and still does not (false).
+    pub(super) async fn await_room(&self, shard: &Shard, bytes: usize) -> Result<bool, StoreError> {
+        while !self.with_log(|log| log.ring_takes(bytes)) {
+            if self.unwritten() == 0 {
+                return Ok(false);
+            }
+            self.await_write(shard).await?;
+        }
+        Ok(true)
+    }
+
+    /// Makes the log durable and removes the ring. After a failure the ring stays for the next start.
+    pub(super) async fn close(&self, shard: &Rc<Shard>) {
+        let removed = async {
+            sync(shard).await?;
+            let ring = self.with_log(Log::detach_ring).expect("all of it was synced");
+            ring.remove(&shard.io, &shard.config().store_root).await
+        };
+        if let Err(e) = removed.await {
+            warn!(error = %e, "the ring is kept for the next start");
+        }
+    }
+}
+
+/// The loop of a master's writer; ends when it is stopped and all is answered.
+pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
+    let writer = shard.get::<Writer>();
+    let behind = WriteBehind::start(&shard, Rc::new(RefCell::new(Some(log))));
+    loop {
+        behind.with_log(|log| acknowledge_arrived(&shard, behind, log));
+        let left = writer.inbox.borrow().front().map(|group| group.bytes.len());
+        match left {
+            // After a failed write, the log itself refuses the group.
+            Some(bytes) if !behind.await_room(&shard, bytes).await.unwrap_or(false) => {
+                write_alone(&shard, behind).await
+            }
+            Some(_) => {}
+            None if writer.stopping.get() => break,
+            None => writer.ready.wait().await,
+        }
+    }
+    behind.close(&shard).await;
+    writer.held.give_up(&shard);
+    writer.stopped.set();
+}
+
+/// Takes groups from the inbox as long as the ring has room for them.
+fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
+    let writer = shard.get::<Writer>();
+    for (key, next) in writer.next.take() {
+        log.set_next(key, next);
+    }
+    let (mut waiting, refused) = (Waiting::new(), refused_now(shard));
+    let mut inbox = writer.inbox.borrow_mut();
+    while inbox.front().is_some_and(|group| refused.is_some() || log.ring_takes(group.bytes.len())) {
+        waiting.place(shard, log, *inbox.pop_front().expect("front was there"), refused);
+    }
+    drop(inbox);
+    if !waiting.refused.is_empty() {
+        waiting.answer(shard, None, |_| false);
+    }
+    if let Some(kept) = behind.keep(log) {
+        announce(shard, waiting, kept);
+    }
+}
+
+/// Writes the first group of the inbox past the ring, which has nothing unwritten or has failed.
+async fn write_alone(shard: &Rc<Shard>, behind: &WriteBehind) {
+    let writer = shard.get::<Writer>();
+    await_checkpoint(shard, writer).await;
+    let group = writer.inbox.borrow_mut().pop_front().expect("only this task takes groups");
+    let mut waiting = Waiting::new();
+    behind.with_log(|log| waiting.place(shard, log, *group, refused_now(shard)));
+    waiting.answer(shard, None, |_| false);
+    if waiting.placed.is_empty() {
+        return;
+    }
+    let mut log = behind.log.take().expect("only this task takes it out");
+    let written = log.write(false).await;
+    behind.log.replace(Some(log));
+    match written {
+        Ok(written) => {
+            shard.on_disk.to.store(written.to.0, Ordering::Release);
+            announce(shard, waiting, written);
+            writer.grown(shard, written.from, written.to);
+            writer.tail_moved.set();
+        }
+        Err(e) => waiting.fail(shard, &e, |_| true),
+    }
+}

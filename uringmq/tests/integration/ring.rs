@@ -1,0 +1,231 @@
+//! `asyncFlushAck=MEMORY`: acknowledgement from the ring, and what becomes of the ring after a stop, a kill and a restart of the machine.
+use crate::common::{Client, Message, Pair, Process, Pull, Server, eventually, halves, stays, test_dir, uringmq};
+use crate::faults::full_disk::{Disk, Frozen};
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tempfile::TempDir;
+
+const TOPIC: &str = "Ring";
+const BODIES: [&[u8]; 3] = [b"written", b"only in the ring", b"only in the ring, too"];
+/// Of the ring's field `written`.
+const WRITTEN_AT: u64 = 32;
+
+/// A directory for rings, and the settings that use it.
+fn ring_dir() -> (TempDir, String) {
+    let dir = TempDir::new_in("/dev/shm").unwrap();
+    let settings =
+        format!("asyncFlushAck=MEMORY\nasyncFlushRingDir={}\nasyncFlushRingBytes=65536", dir.path().display());
+    (dir, settings)
+}
+
+fn rings(dir: &TempDir) -> Vec<PathBuf> {
+    fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+fn bodies(client: &mut Client) -> Vec<Vec<u8>> {
+    client.pull(&Pull::at(TOPIC, 0, 0).now()).messages.into_iter().map(|message| message.body).collect()
+}
+
+fn offset_of(msg_id: &str) -> u64 {
+    u64::from_str_radix(&msg_id[16..], 16).unwrap()
+}
+
+fn report(process: &Process) -> String {
+    fs::read_to_string(process.store().join("config/repairReport.json")).unwrap()
+}
+
+/// Exit status and output of `uringmq store WHAT`.
+fn store_tool(what: &str, store: &Path) -> (Option<i32>, String) {
+    let output = uringmq().args(["store", what]).arg(store).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// Kills the broker, and puts its first segment and its ring back to where the write from `from` on had not begun.
+fn kill_before_write(process: &mut Process, ring: &Path, from: u64) {
+    process.kill();
+    uringmq_store::late_writes::wait(&process.store().join("commitlog")).unwrap();
+    let open = |path: &Path| File::options().write(true).open(path).unwrap();
+    open(&process.store().join("commitlog/00000000000000000000")).write_all_at(&[0; 8192], from).unwrap();
+    open(ring).write_all_at(&from.to_le_bytes(), WRITTEN_AT).unwrap();
+}
+
+/// A killed broker that acknowledged [`BODIES`] and wrote only the first.
+fn killed(name: &str) -> (Server, TempDir) {
+    let (dir, settings) = ring_dir();
+    let mut server = Server::start(name, &settings);
+    let mut client = server.client();
+    let sent = BODIES.map(|body| client.sent(TOPIC, 0, "", body));
+    kill_before_write(&mut server, &rings(&dir)[0], offset_of(&sent[1].msg_id));
+    (server, dir)
+}
+
+#[test]
+fn the_next_start_replays_the_ring_whatever_its_own_setting() {
+    for (name, later) in [("ring-replay", "MEMORY"), ("ring-replay-write", "WRITE")] {
+        let (mut server, dir) = killed(name);
+        assert_eq!(fs::metadata(&rings(&dir)[0]).unwrap().mode() & 0o777, 0o600);
+        server.settings = server.settings.replace("MEMORY", later);
+        server.start_again();
+        assert_eq!(bodies(&mut server.client()), BODIES);
+        assert!(report(&server).contains("bytes from the ring"), "{}", report(&server));
+        assert_eq!(server.client().sent(TOPIC, 0, "", b"next").queue_offset, 3);
+        assert!(server.stop().success());
+        assert_eq!((rings(&dir), server.store().join("config/ring.json").exists()), (vec![], false));
+        assert_eq!(store_tool("check", &server.store()).0, Some(0));
+    }
+}
+
+#[test]
+fn the_repair_report_says_when_the_ring_was_gone() {
+    let (mut server, dir) = killed("ring-gone");
+    fs::remove_file(&rings(&dir)[0]).unwrap();
+    server.start_again();
+    assert_eq!(bodies(&mut server.client()), BODIES[..1]);
+    assert!(report(&server).contains("is gone"), "{}", report(&server));
+}
+
+#[test]
+fn a_ring_is_not_replayed_over_a_log_that_has_moved_on() {
+    let (mut server, dir) = killed("ring-moved-on");
+    let (ring, marker) = (rings(&dir), server.store().join("config/ring.json"));
+    // Without the marker, this broker is one that knows no ring.
+    let hidden = fs::read(&marker).unwrap();
+    fs::remove_file(&marker).unwrap();
+    server.settings.clear();
+    server.start_again();
+    server.client().sent(TOPIC, 0, "", b"other");
+    assert!(server.stop().success());
+    fs::write(&marker, hidden).unwrap();
+    server.start_again();
+    assert_eq!(bodies(&mut server.client()), [BODIES[0], b"other"]);
+    assert!(report(&server).contains("the commit log has changed since"), "{}", report(&server));
+    assert_eq!(rings(&dir), ring);
+}
+
+#[test]
+fn the_store_tool_replays_a_ring_but_not_into_a_copy_of_the_store() {
+    let (mut server, dir) = killed("ring-tool");
+    let copy = server.dir.join("copy");
+    assert!(
+        Command::new("cp").args(["-a", "--sparse=always"]).arg(server.store()).arg(&copy).status().unwrap().success()
+    );
+    let (status, said) = store_tool("replay", &copy);
+    assert!(status == Some(1) && said.contains("is gone"), "{said}");
+
+    let (_, said) = store_tool("dump", &server.store());
+    assert!(said.matches(TOPIC).count() == 1 && said.contains("uringmq store replay"), "{said}");
+    let (status, said) = store_tool("replay", &server.store());
+    assert!(status == Some(0) && said.contains("replayed"), "{said}");
+    assert_eq!(store_tool("dump", &server.store()).1.matches(TOPIC).count(), 3);
+    assert_eq!(store_tool("replay", &server.store()), (Some(0), "the store has no ring\n".to_owned()));
+    assert!(rings(&dir).is_empty());
+    server.start_again();
+    assert_eq!(bodies(&mut server.client()), BODIES);
+}
+
+#[test]
+fn a_ring_that_others_can_write_or_a_directory_on_disk_stops_the_start() {
+    let (mut server, dir) = killed("ring-refused");
+    let ring = &rings(&dir)[0];
+    fs::set_permissions(ring, fs::Permissions::from_mode(0o666)).unwrap();
+    assert!(server.refusal().contains("not a private file"));
+    fs::set_permissions(ring, fs::Permissions::from_mode(0o600)).unwrap();
+    server.settings = "asyncFlushAck=MEMORY\nasyncFlushRingDir=/proc".to_owned();
+    let said = server.refusal();
+    assert!(said.contains("not on tmpfs") && said.contains("asyncFlushRingDir"), "{said}");
+}
+
+/// `RING_FIXTURE_OUTPUT=FILE` writes such an archive.
+#[test]
+fn a_ring_of_format_1_is_replayed() {
+    let tar = |command: &mut Command| assert!(command.status().unwrap().success());
+    let (mut server, dir) = killed("ring-format");
+    let ring = &rings(&dir)[0];
+    if let Some(output) = std::env::var_os("RING_FIXTURE_OUTPUT") {
+        fs::copy(ring, server.dir.join("ring")).unwrap();
+        let without = ["--exclude=ring.json", "--exclude=uringmq-has-this-store-open", "--owner=0", "--group=0"];
+        tar(Command::new("tar")
+            .arg("-Sczf")
+            .arg(output)
+            .args(without)
+            .args(["store", "ring"])
+            .current_dir(&server.dir));
+    }
+    // The store's directory and the marker stay, because the ring's name depends on them.
+    for derived in ["commitlog", "consumequeue", "index"] {
+        fs::remove_dir_all(server.store().join(derived)).unwrap();
+    }
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ring-format-1.tar.gz");
+    tar(Command::new("tar").args(["--no-same-owner", "-xzf", fixture]).current_dir(&server.dir));
+    fs::write(ring, fs::read(server.dir.join("ring")).unwrap()).unwrap();
+    server.start_again();
+    assert_eq!(bodies(&mut server.client()), BODIES);
+}
+
+#[test]
+fn messages_of_any_size_are_readable_at_once_across_segments_and_without_a_tail_cache() {
+    let (_dir, settings) = ring_dir();
+    let mut server =
+        Server::start("ring-sizes", &format!("{settings}\nshards=3\ntailCacheBytes=1\nmappedFileSizeCommitLog=262144"));
+    let (mut producer, mut consumer) = (server.client(), server.client());
+    let sent: Vec<Vec<u8>> = (0..60u8).map(|n| vec![n; [10, 30_000, 100_000][usize::from(n) % 3]]).collect();
+    for (offset, body) in (0..).zip(&sent) {
+        producer.sent(TOPIC, 0, "", body);
+        producer.sent(TOPIC, 1, "", b"pushes it out of the cache");
+        assert!(consumer.pull(&Pull::at(TOPIC, 0, offset).now()).messages[0].body == *body, "{offset}");
+    }
+    server.kill();
+    server.start_again();
+    assert!(server.client().pull_all(TOPIC, 0, 0, sent.len()).into_iter().map(|message| message.body).eq(sent));
+}
+
+#[test]
+fn a_stalled_disk_holds_producers_back_only_when_the_ring_is_full() {
+    let Some(disk) = Disk::mount(&test_dir("ring-stalled-disk")) else { return eprintln!("skipped: cannot mount") };
+    let (_dir, settings) = ring_dir();
+    let server =
+        Server::start("ring-stalled", &format!("{settings}\nshards=3\nstorePathRootDir={}/store", disk.0.display()));
+    let (mut client, mut other) = (server.client(), server.client());
+    client.sent(TOPIC, 0, "", b"first");
+    other.pull(&Pull::at(TOPIC, 0, 0)); // creates the group
+    let frozen = Frozen::of(&disk);
+
+    let sent = client.sent(TOPIC, 0, "", b"second");
+    assert_eq!(bodies(&mut other), [&b"first"[..], b"second"]);
+    let viewed = other.ok(33, &[("offset", &offset_of(&sent.msg_id).to_string())], b"");
+    assert_eq!(Message::all(&viewed.body)[0].body, b"second");
+    let half = halves::send_half(&mut client, TOPIC, 1, "producers", "key", &[]);
+    halves::end(&mut other, "producers", &half, "8");
+    assert_eq!(other.pull(&Pull::at(TOPIC, 1, 0)).messages.len(), 1);
+
+    let filling = std::thread::spawn(move || (0..10).for_each(|_| _ = client.sent(TOPIC, 2, "", &[7; 10_000])));
+    assert!(eventually(|| other.bounds(TOPIC, 2).1 >= 5));
+    assert!(stays(|| other.bounds(TOPIC, 2).1 <= 6 && !filling.is_finished()));
+    drop(frozen);
+    filling.join().unwrap();
+    assert_eq!(other.pull_all(TOPIC, 2, 0, 10).len(), 10);
+}
+
+#[test]
+fn a_slave_confirms_from_its_ring_and_replays_it() {
+    let (dir, settings) = ring_dir();
+    let mut pair = Pair::new(
+        "ring-pair",
+        &settings,
+        "brokerRole=SYNC_MASTER\ninSyncReplicas=2\ntotalReplicas=2\nslaveTimeout=60000",
+    );
+    pair.master.start();
+    let of_master = rings(&dir);
+    pair.slave.start();
+    let ring = rings(&dir).into_iter().find(|ring| !of_master.contains(ring)).unwrap();
+    let mut client = pair.master.client();
+    assert!(eventually(|| client.send("Warm", 0, "", b"until the slave follows").code == 0));
+    let sent = BODIES.map(|body| client.sent(TOPIC, 0, "", body));
+    pair.master.kill();
+    kill_before_write(&mut pair.slave, &ring, offset_of(&sent[1].msg_id));
+    pair.slave.start();
+    assert!(report(&pair.slave).contains("bytes from the ring"), "{}", report(&pair.slave));
+    assert_eq!(pair.slave.client().bounds(TOPIC, 0), (0, 3));
+}
