@@ -227,5 +227,7 @@ fn a_slave_confirms_from_its_ring_and_replays_it() {
     kill_before_write(&mut pair.slave, &ring, offset_of(&sent[1].msg_id));
     pair.slave.start();
     assert!(report(&pair.slave).contains("bytes from the ring"), "{}", report(&pair.slave));
-    assert_eq!(pair.slave.client().bounds(TOPIC, 0), (0, 3));
+    // Not by a pull: the slave may not have copied the new topic's configuration before its master was killed.
+    assert!(pair.slave.stop().success());
+    assert_eq!(store_tool("dump", &pair.slave.store()).1.matches(TOPIC).count(), 3);
 }

@@ -99,12 +99,12 @@ fn position(msg_id: &str) -> u64 {
 }
 
 /// Sends of many sizes, every third with WAIT=false; the positions acknowledged, and whether they waited.
-fn load(mut client: Client, seed: u64) -> Vec<(u64, bool)> {
+fn load(mut client: Client, seed: u64, body_bytes_max: u64) -> Vec<(u64, bool)> {
     let waits = [props(&[("WAIT", "true")]), props(&[("WAIT", "false")])];
     let mut acknowledged = Vec::new();
     for n in 0..SENDS {
         let waits_too = !(n + seed).is_multiple_of(3);
-        let body = vec![b'd'; ((n * 7919 + seed * 104_729) % 60_000) as usize + 1];
+        let body = vec![b'd'; ((n * 7919 + seed * 104_729) % body_bytes_max) as usize + 1];
         let sent = client.sent(TOPIC, (n as i32) % QUEUES, &waits[usize::from(!waits_too)], &body);
         acknowledged.push((position(&sent.msg_id), waits_too));
     }
@@ -134,9 +134,12 @@ fn acknowledgements_follow_their_writes(flush: &str, shards: u32) {
     let settings = format!("flushDiskType={flush}\nshards={shards}\noperationLogPath={}", log.display());
     let mut server = Server::start(&format!("durability-{flush}-{shards}"), &settings);
     server.client().create_topic(TOPIC, QUEUES);
+    // A few bodies together must be enough for a second write beside the first.
+    let most = if flush == "SYNC_FLUSH" { 60_000 } else { 180_000 };
     let acknowledged: Vec<(u64, bool)> = std::thread::scope(|scope| {
         let loads: Vec<_> = (0..CLIENTS).map(|seed| (server.client(), seed)).collect();
-        let loads: Vec<_> = loads.into_iter().map(|(client, seed)| scope.spawn(move || load(client, seed))).collect();
+        let loads: Vec<_> =
+            loads.into_iter().map(|(client, seed)| scope.spawn(move || load(client, seed, most))).collect();
         loads.into_iter().flat_map(|load| load.join().expect("a load")).collect()
     });
     let end = acknowledged.iter().map(|(at, _)| *at).max().expect("some");
