@@ -69,7 +69,10 @@ class RebalanceTest extends Interop {
         DefaultMQProducer producer = producerFor(topic, QUEUES);
         Received received = new Received();
         DefaultMQPushConsumer first = start(strategy.make(), received);
+        // Else a member whose final share is empty passes before its first rebalance, which may still take all queues.
+        awaitShared(first);
         DefaultMQPushConsumer second = start(strategy.make(), received);
+        awaitShared(first, second);
         DefaultMQPushConsumer third = start(strategy.make(), received);
         awaitShared(first, second, third);
         sendAll(producer, topic, "three-", 60);
