@@ -49,11 +49,12 @@ side_by_side() {
   if [ "$code" -ne 0 ]; then fail; fi
 }
 
-# captured DIR STAGE: one stage of side_by_side. Status 255 tells xargs to start no further one.
+# captured DIR STAGE: one stage of side_by_side. None starts after a failure, but those that run are waited for.
 captured() {
+  if compgen -G "$1/*.failed" >/dev/null; then return; fi
   (run_stage "$2" && echo "$PASSED passed, $FAILED failed") >"$1/$2.log" 2>&1 </dev/null || touch "$1/$2.failed"
   flock "$1" cat "$1/$2.log"
-  if [ -f "$1/$2.failed" ]; then exit 255; fi
+  [ ! -f "$1/$2.failed" ]
 }
 
 # Adds the closing lines of cargo's test binaries and of the interop runner to the total.
