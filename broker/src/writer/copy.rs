@@ -95,6 +95,7 @@ async fn write(shard: &Rc<Shard>, log: &mut Log, piece: &Piece) -> Result<PhyOff
         for mark in [&marks.min, &marks.written, &marks.durable, &marks.readable] {
             mark.store(from.0, Ordering::Release);
         }
+        shard.on_disk.to.fetch_max(from.0, Ordering::AcqRel);
     }
     log.place_copy(from, &piece.bytes)?;
     let to = log.write(false).await?.to;
