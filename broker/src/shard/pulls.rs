@@ -8,7 +8,7 @@ use crate::shard::clients::Origin;
 use crate::shard::mesh::Msg;
 use crate::shard::property_filter::{Excluded, PropertyFilter};
 use crate::shard::queues::Queue;
-use crate::shard::records::{Records, Stored};
+use crate::shard::records::Records;
 use glommio::sync::Semaphore;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -506,13 +506,14 @@ impl Shard {
         }
         drop(chunks);
         drop(tail);
-        let mut records: Records = found.positions.iter().map_while(|p| self.cached_record(p.0, p.1)).collect();
-        if records.len() == found.positions.len() {
+        let mut records = Records::default();
+        let cached = self.gather_cached(&found.positions, &mut records);
+        if cached == found.positions.len() {
             return self.answer_cold(found, &records);
         }
         let shard = self.clone();
         glommio::spawn_local(async move {
-            match shard.gather_records(&found.positions[records.len()..], &mut records).await {
+            match shard.gather_records(&found.positions[cached..], &mut records).await {
                 Ok(()) => shard.answer_cold(found, &records),
                 Err(e) => shard.respond(found.origin, crate::base::responses::of_error(&e.into())),
             }
@@ -520,13 +521,14 @@ impl Shard {
         .detach();
     }
 
-    fn answer_cold(self: &Rc<Self>, mut found: PullFound, records: &[Stored]) {
-        if records.is_empty() {
+    fn answer_cold(self: &Rc<Self>, mut found: PullFound, records: &Records) {
+        let parts = records.parts();
+        if parts.is_empty() {
             found.status = PullStatus::MessageWasRemoving;
             found.code = code::PULL_RETRY_IMMEDIATELY;
         }
         self.read_ahead();
-        self.write_found(&found, &records.iter().map(Stored::bytes).collect::<SmallVec<[&[u8]; 32]>>());
+        self.write_found(&found, &parts);
     }
 
     fn write_found(&self, found: &PullFound, chunks: &[&[u8]]) {

@@ -24,14 +24,14 @@ pub(crate) struct OnDisk {
     pub(crate) failed: AtomicBool,
 }
 
-/// The stored bytes of one record.
-pub(super) enum Stored {
+/// Stored bytes of whole records.
+enum Stored {
     Cached(Stretch<Io>),
     Copied(Vec<u8>),
 }
 
 impl Stored {
-    pub(super) fn bytes(&self) -> &[u8] {
+    fn bytes(&self) -> &[u8] {
         match self {
             Stored::Cached(stretch) => stretch.bytes(),
             Stored::Copied(bytes) => bytes,
@@ -39,7 +39,24 @@ impl Stored {
     }
 }
 
-pub(super) type Records = SmallVec<[Stored; 32]>;
+/// The records of one response. Neighbours in the block cache share one element.
+#[derive(Default)]
+pub(super) struct Records(SmallVec<[Stored; 32]>);
+
+impl Records {
+    fn push(&mut self, record: Stored) {
+        if let (Some(Stored::Cached(last)), Stored::Cached(next)) = (self.0.last_mut(), &record)
+            && last.join(next)
+        {
+            return;
+        }
+        self.0.push(record);
+    }
+
+    pub(super) fn parts(&self) -> SmallVec<[&[u8]; 32]> {
+        self.0.iter().map(Stored::bytes).collect()
+    }
+}
 
 impl Shard {
     /// Waits until the log's files have the byte at `at`, if it is below `limit`. Returns how far below `limit` they may be read.
@@ -98,9 +115,15 @@ impl Shard {
     }
 
     /// A record of the block cache, checked, without a copy.
-    pub(super) fn cached_record(&self, phy: PhyOffset, bytes: u32) -> Option<Stored> {
+    fn cached_record(&self, phy: PhyOffset, bytes: u32) -> Option<Stored> {
         let limit = self.marks.readable().0.min(self.on_disk.to.load(Ordering::Acquire));
         self.reader.cached_record(phy, bytes, PhyOffset(limit)).map(Stored::Cached)
+    }
+
+    /// Adds the first records of `positions` as far as the block cache has them; how many.
+    pub(super) fn gather_cached(&self, positions: &[(PhyOffset, u32, u32)], records: &mut Records) -> usize {
+        let cached = positions.iter().map_while(|&(phy, bytes, _)| self.cached_record(phy, bytes));
+        cached.map(|record| records.push(record)).count()
     }
 
     /// Adds the records at `positions` to `records`, without those that are gone or damaged.

@@ -5,9 +5,11 @@
 //! caller's limit are cached, because they never change. If their segment is removed, a read either succeeds through the open descriptor or
 //! returns an error.
 //!
-//! The cache keeps the buffers of the reads themselves, and [`LogReader::cached_record`] lends slices of them.
+//! The cache keeps the buffers of the reads themselves, and [`LogReader::cached_record`] lends slices of them. Blocks that were served whole
+//! go early ([`super::served`]).
 use crate::commit_log::batch::{align_down, align_up};
 use crate::commit_log::segment::{Places, store_error};
+use crate::commit_log::served::Served;
 use crate::io::event::Event;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
 use crate::{StoreConfig, StoreError};
@@ -30,6 +32,8 @@ const FILES_MAX: usize = 64;
 const AHEAD_BLOCKS: usize = 3;
 /// Blocks noted for read-ahead; a note that is never taken up is pushed out.
 const AHEAD_MAX: usize = 8;
+/// From the start of a record that is checked. The processor's own prefetcher stops at every page.
+const PREFETCH_BYTES: usize = 2560;
 
 /// Cheap to keep one per shard. All methods take `&self`; nothing is borrowed across an await.
 pub struct LogReader<I: Io> {
@@ -44,6 +48,7 @@ pub struct LogReader<I: Io> {
     slots: RefCell<HashMap<u64, Slot<I>>>,
     cached_bytes: Cell<usize>,
     ahead: RefCell<VecDeque<Ahead>>,
+    served: RefCell<Served>,
 }
 
 /// Bytes of the log in the buffer of their read, which lives as long as any stretch of it.
@@ -55,6 +60,25 @@ pub struct Stretch<I: Io> {
 impl<I: Io> Stretch<I> {
     pub fn bytes(&self) -> &[u8] {
         &(*self.buf).as_ref()[self.range.clone()]
+    }
+
+    /// Extends this stretch by `next` if that follows it in the same buffer.
+    pub fn join(&mut self, next: &Self) -> bool {
+        let follows = Rc::ptr_eq(&self.buf, &next.buf) && self.range.end == next.range.start;
+        if follows {
+            self.range.end = next.range.end;
+        }
+        follows
+    }
+
+    /// A device's write leaves nothing in the processor's cache.
+    fn prefetch(&self) {
+        #[cfg(target_arch = "x86_64")]
+        for byte in (*self.buf).as_ref()[self.range.start..].iter().take(PREFETCH_BYTES).step_by(64) {
+            use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+            // SAFETY: a prefetch reads and changes nothing, and every x86-64 processor has SSE.
+            unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(byte).cast()) };
+        }
     }
 }
 
@@ -69,6 +93,7 @@ struct Slot<I: Io> {
     used: u64,
     /// A reader (not only read-ahead) was here.
     touched: bool,
+    served_bytes: u64,
     /// In log order, without gaps between them.
     pieces: Vec<Piece<I>>,
     /// A read of it is in flight.
@@ -139,6 +164,7 @@ impl<I: Io> LogReader<I> {
             slots: RefCell::new(HashMap::new()),
             cached_bytes: Cell::new(0),
             ahead: RefCell::new(VecDeque::new()),
+            served: RefCell::default(),
         }
     }
 
@@ -167,6 +193,11 @@ impl<I: Io> LogReader<I> {
             return None;
         }
         let stretch = self.cached(at.0, end, limit.0)?;
+        if stretch.range.len() < bytes as usize {
+            return None;
+        }
+        stretch.prefetch();
+        self.count_served(at.0, bytes.into());
         check(stretch.bytes(), at.0, bytes.into()).is_ok().then_some(stretch)
     }
 
@@ -315,6 +346,7 @@ impl<I: Io> LogReader<I> {
                 None => self.load(at, end - at, limit).await?,
                 Some(stretch) => {
                     out.extend_from_slice(stretch.bytes());
+                    self.count_served(at, stretch.range.len() as u64);
                     at += stretch.range.len() as u64;
                 }
             }
@@ -337,6 +369,19 @@ impl<I: Io> LogReader<I> {
             self.note_ahead(&slots, key, limit);
         }
         Some(stretch)
+    }
+
+    fn count_served(&self, at: u64, bytes: u64) {
+        let (key, mut slots) = (self.key(at), self.slots.borrow_mut());
+        let Some(slot) = slots.get_mut(&key) else { return };
+        slot.served_bytes += bytes;
+        if (BLOCK_BYTES..BLOCK_BYTES + bytes).contains(&slot.served_bytes)
+            && let Some(old) = self.served.borrow_mut().whole(key)
+            && slots.get(&old).is_some_and(|slot| slot.loading.is_none())
+        {
+            let freed = slots.remove(&old).map_or(0, |slot| slot.bytes());
+            self.cached_bytes.set(self.cached_bytes.get() - freed);
+        }
     }
 
     /// A reader who comes from the block before will go on to the next ones.
@@ -412,7 +457,10 @@ impl<I: Io> LogReader<I> {
     fn plan(&self, key: u64, at: u64, want: u64, limit: u64) -> Plan {
         let mut slots = self.slots.borrow_mut();
         let follows = self.follows(&slots, key);
-        let slot = slots.entry(key).or_insert(Slot { used: 0, touched: false, pieces: Vec::new(), loading: None });
+        let slot = slots.entry(key).or_insert_with(|| {
+            self.served.borrow_mut().loading(key);
+            Slot { used: 0, touched: false, served_bytes: 0, pieces: Vec::new(), loading: None }
+        });
         if let Some(loading) = &slot.loading {
             return Plan::Wait(loading.clone());
         }
