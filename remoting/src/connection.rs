@@ -1,6 +1,8 @@
 //! A framed connection, which reads frames and writes responses in batches. Each socket has one owner. A connection can also send
 //! requests, as a client or from server to client, and matches their responses by `opaque`.
+use crate::backlog::{Backlog, SOCKET_BYTES};
 use crate::calls::Calls;
+use crate::pressure::{Holding, ROUND};
 use crate::reader::{self, End, Reader};
 use crate::shared::Shared;
 use crate::wait::{Bell, Line};
@@ -9,7 +11,6 @@ use futures_lite::future::or;
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
 use glommio::timer::Timer;
-use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -24,6 +25,11 @@ use thiserror::Error;
 use tracing::debug;
 use uringmq_proto::command::{self, Head, OwnedCommand, Response, Value};
 
+pub use crate::backlog::Reserved;
+pub use crate::conns::Conns;
+
+/// While the memory for responses is half used, a connection with more than this to send is not read.
+const PRESSED_OUT_BYTES: usize = 64 * 1024;
 /// A smaller body is copied, so that it shares one write with the other output of its turn.
 const VECTORED_BYTES_MIN: usize = 16 * 1024;
 
@@ -65,7 +71,11 @@ pub struct Conn {
     out_bytes: Cell<usize>,
     /// Of the output being written, what is left.
     sending_bytes: Cell<usize>,
+    backlog: Backlog,
+    /// What is read and not handed over.
+    input: Holding,
     held_bytes: Cell<usize>,
+    congested: Cell<bool>,
     paused: Cell<bool>,
     reader: Bell,
     writer: Bell,
@@ -112,13 +122,15 @@ impl Conn {
         if before == 0 && !out.is_empty() {
             self.writer.ring();
         }
+        self.count_backlog();
+        self.check_overdraft(out.len().saturating_sub(before));
     }
 
     /// Sends a frame whose body is the concatenation of `body`. A large body goes from where it lies to the socket by one vectored write; only
     /// what the socket does not take at once is copied. So a slow reader keeps no cache memory alive.
     pub fn write_frame(&self, head: &Head<'_>, body: &[&[u8]]) {
-        let is_large = body.iter().map(|part| part.len()).sum::<usize>() >= VECTORED_BYTES_MIN;
-        if !is_large || self.sending_bytes.get() > 0 {
+        let body_bytes: usize = body.iter().map(|part| part.len()).sum();
+        if body_bytes < VECTORED_BYTES_MIN || self.sending_bytes.get() > 0 {
             return self.write(|out| command::write_frame(out, head, body));
         }
         self.write(|out| {
@@ -127,6 +139,7 @@ impl Conn {
             }
             let mut sent = self.send_vectored(out, body);
             sent -= out.drain(..sent.min(out.len())).len();
+            out.reserve(body_bytes - sent);
             for part in body {
                 out.extend_from_slice(part.get(sent..).unwrap_or_default());
                 sent = sent.saturating_sub(part.len());
@@ -135,7 +148,7 @@ impl Conn {
         if !self.has_output() {
             self.shared.put_spare(self.out.take());
         }
-        self.ring_if_paused();
+        self.backlog_shrank();
     }
 
     /// How many bytes the socket took. The write task meets an error again, and handles it.
@@ -144,8 +157,16 @@ impl Conn {
         let slices: Vec<IoSlice<'_>> = parts.take(libc::UIO_MAXIOV as usize).map(IoSlice::new).collect();
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         let sent = self.with_socket(|socket| socket.send_vectored_with_flags(&slices, flags)).unwrap_or(0);
-        self.active.set(self.active.get() || sent > 0);
+        if sent > 0 {
+            self.note_sent(sent);
+        }
         sent
+    }
+
+    fn note_sent(&self, bytes: usize) {
+        self.active.set(true);
+        self.backlog.sent_bytes.set(self.backlog.sent_bytes.get() + bytes as u64);
+        self.backlog.holding.resume();
     }
 
     pub fn respond(&self, opaque: i32, response: &Response) {
@@ -184,13 +205,22 @@ impl Conn {
     /// Counts `bytes` of a request in flight; reading pauses above `held_bytes_high`. Each `hold` is matched by a `release`.
     pub fn hold(&self, bytes: usize) {
         self.held_bytes.set(self.held_bytes.get() + bytes);
+        self.congested.set(false);
     }
 
     pub fn release(&self, bytes: usize) {
         let held = self.held_bytes.get();
         assert!(bytes <= held, "released {bytes} bytes of {held} held");
         self.held_bytes.set(held - bytes);
+        if held - bytes <= self.limits.held_bytes_high / 2 {
+            self.congested.set(false);
+        }
         self.ring_if_paused();
+    }
+
+    /// Whether it is read although it holds too much: see [`Service::refuses_when_congested`]. A `hold` pauses it again.
+    pub fn is_congested(&self) -> bool {
+        self.congested.get()
     }
 
     /// Sends what waits, then closes. `why` goes to the log.
@@ -214,6 +244,14 @@ impl Conn {
 
     pub(crate) fn calls(&self) -> &Calls {
         &self.calls
+    }
+
+    pub(crate) fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    pub(crate) fn input(&self) -> &Holding {
+        &self.input
     }
 
     /// Rung when reading may go on, or must end.
@@ -242,14 +280,27 @@ impl Conn {
             None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
             Some(socket) => Pin::new(socket).poll_write(cx, buf),
         };
-        if polled.is_ready() {
-            self.active.set(true);
+        match polled {
+            Poll::Ready(Ok(bytes)) => self.note_sent(bytes),
+            Poll::Pending if !self.backlog.holding.is_stalled() => {
+                self.backlog.holding.stall(&self.shared.responses, self.shared.watch());
+            }
+            Poll::Ready(Err(_)) | Poll::Pending => {}
         }
         polled
     }
 
     pub(crate) fn has_output(&self) -> bool {
         self.out_bytes.get() > 0
+    }
+
+    /// Output that the writer has not taken.
+    pub(crate) fn gathered_bytes(&self) -> usize {
+        self.out_bytes.get()
+    }
+
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.out_bytes.get() + self.sending_bytes.get()
     }
 
     /// The output gathered so far, with `spare` (empty) in its place; `None` when there is none or it cannot leave any more.
@@ -260,12 +311,16 @@ impl Conn {
         let output = self.out.replace(spare);
         self.out_bytes.set(0);
         self.sending_bytes.set(output.len());
+        self.backlog.buffer_bytes.set(output.len());
         Some(output)
     }
 
     pub(crate) fn set_sending(&self, bytes: usize) {
         self.sending_bytes.set(bytes);
-        self.ring_if_paused();
+        if bytes == 0 {
+            self.backlog.buffer_bytes.set(0);
+        }
+        self.backlog_shrank();
     }
 
     pub(crate) fn set_frame_since(&self, since: Option<Instant>) {
@@ -275,14 +330,20 @@ impl Conn {
     /// Above the high mark of output or held bytes; once so, until both are at half.
     pub(crate) fn must_pause(&self) -> bool {
         let divisor = if self.paused.get() { 2 } else { 1 };
-        let waiting = self.out_bytes.get() + self.sending_bytes.get();
-        let high = waiting > self.limits.out_bytes_high / divisor
-            || self.held_bytes.get() > self.limits.held_bytes_high / divisor;
+        let unsent = self.unsent_bytes();
+        let high = unsent + self.backlog.promised_bytes() > self.limits.out_bytes_high / divisor
+            || (unsent > PRESSED_OUT_BYTES && !self.shared.responses.account.is_below(2))
+            || (self.held_bytes.get() > self.limits.held_bytes_high / divisor && !self.congested.get());
         self.paused.set(high);
         high
     }
 
-    fn ring_if_paused(&self) {
+    /// Held bytes do not pause it any more, until they fall or grow.
+    pub(crate) fn set_congested(&self) {
+        self.congested.set(self.held_bytes.get() > self.limits.held_bytes_high / 2);
+    }
+
+    pub(crate) fn ring_if_paused(&self) {
         if self.paused.get() && !self.must_pause() {
             self.reader.ring();
         }
@@ -296,10 +357,20 @@ impl Conn {
         }
     }
 
+    /// Aborts it for the peer's fault, with a log line. A reset also frees what the kernel keeps for it.
+    pub(crate) fn evict(&self, fault: &str) {
+        if self.phase.get() != Phase::Shut {
+            self.shared.complain(self.peer, fault);
+            let _ = self.with_socket(|socket| socket.set_linger(Some(Duration::ZERO))); // it is closed either way
+            self.abort();
+        }
+    }
+
     fn leave_open(&self, phase: Phase) {
         self.phase.set(phase);
         self.reader.ring();
         self.writer.ring();
+        self.backlog.line.wake_all();
         self.closing.wake_all();
     }
 
@@ -337,7 +408,7 @@ impl Conn {
     }
 
     /// Called now and then: closes the connection when nothing moved for `idle_ms`, or one frame takes as long.
-    fn check_idle(&self, now: Instant) {
+    pub(crate) fn check_idle(&self, now: Instant) {
         let idle = Duration::from_millis(self.limits.idle_ms);
         if self.active.take() {
             self.quiet_since.set(now);
@@ -345,11 +416,18 @@ impl Conn {
         if idle.is_zero() {
             return;
         }
-        if now.saturating_duration_since(self.quiet_since.get()) > idle {
-            // Output that did not move for so long will not move now.
-            if self.sending_bytes.get() > 0 { self.abort() } else { self.close("idle") }
-        } else if self.frame_since.get().is_some_and(|since| now.saturating_duration_since(since) > idle) {
+        let is_over = |since: Instant| now.saturating_duration_since(since) > idle;
+        let (is_quiet, ms) = (is_over(self.quiet_since.get()), self.limits.idle_ms);
+        let stalled = ROUND.saturating_mul(self.backlog.holding.stalled_rounds(self.shared.round()) as u32);
+        if stalled > idle || (is_quiet && self.sending_bytes.get() > 0) {
+            self.evict(&format!("has not read its responses for {ms} ms"));
+        } else if self.frame_since.get().is_some_and(is_over) || (is_quiet && self.input.is_stalled()) {
+            if self.is_open() {
+                self.shared.complain(self.peer, &format!("has not completed a frame in {ms} ms"));
+            }
             self.close("timed out receiving a frame");
+        } else if is_quiet {
+            self.close("idle");
         }
     }
 }
@@ -360,86 +438,16 @@ impl std::fmt::Debug for Conn {
     }
 }
 
-/// The connections of one shard, by id.
-#[derive(Default)]
-pub struct Conns {
-    table: RefCell<HashMap<u64, Rc<Conn>>>,
-    shared: Rc<Shared>,
-    shard: Cell<u16>,
-    emptied: Line,
-    /// The idle timer runs, looking so often.
-    ticking: Cell<bool>,
-    tick_ms: Cell<Option<u64>>,
-}
-
-impl Conns {
-    pub fn get(&self, id: ConnId) -> Option<Rc<Conn>> {
-        self.table.borrow().get(&id.serial).cloned()
-    }
-
-    pub fn count(&self) -> usize {
-        self.table.borrow().len()
-    }
-
-    pub fn for_each(&self, mut each: impl FnMut(&Rc<Conn>)) {
-        let all: Vec<Rc<Conn>> = self.table.borrow().values().cloned().collect();
-        all.iter().for_each(&mut each);
-    }
-
-    /// Closes every connection after what waits was sent; see [`Conns::emptied`] for their end.
-    pub fn close_all(&self, why: &'static str) {
-        self.for_each(|conn| conn.close(why));
-    }
-
-    /// Resolves when no connection is left (each has then had its `on_close`).
-    pub async fn emptied(&self) {
-        let place = self.emptied.place();
-        poll_fn(|cx| {
-            if self.count() == 0 {
-                return Poll::Ready(());
-            }
-            place.park(cx);
-            Poll::Pending
-        })
-        .await
-    }
-
-    fn remove(&self, conn: &Conn) {
-        self.table.borrow_mut().remove(&conn.id.serial);
-        if self.count() == 0 {
-            self.emptied.wake_all();
-        }
-    }
-
-    /// Starts the idle timer of this shard unless it runs; it ends with the last connection. One coarse timer: a timer per read
-    /// would cost more than the read.
-    fn tick(self: &Rc<Self>, idle_ms: u64) {
-        if idle_ms == 0 {
-            return;
-        }
-        let tick_ms = (idle_ms / 8).clamp(10, 5_000);
-        self.tick_ms.set(Some(self.tick_ms.get().map_or(tick_ms, |other| other.min(tick_ms))));
-        if self.ticking.replace(true) {
-            return;
-        }
-        let conns = self.clone();
-        glommio::spawn_local(async move {
-            while conns.count() > 0 {
-                Timer::new(Duration::from_millis(conns.tick_ms.get().unwrap_or(tick_ms))).await;
-                let now = Instant::now();
-                conns.for_each(|conn| conn.check_idle(now));
-            }
-            conns.ticking.set(false);
-        })
-        .detach();
-    }
-}
-
 /// Runs one accepted or connected socket to its end: reads, hands requests to `service`, routes answers to their callers.
 pub async fn run<S: Service>(stream: TcpStream, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
     conns.shard.set(shard);
     match open(stream, &conns, &limits) {
-        Ok(conn) => drive(conn, conns, service).await,
+        Ok(conn) => {
+            if let Err(error) = conn.with_socket(|socket| socket.set_tcp_notsent_lowat(SOCKET_BYTES as u32)) {
+                debug!(%error, "cannot limit the socket's unsent bytes");
+            }
+            drive(conn, conns, service).await
+        }
         Err(error) => debug!(%error, "connection closed before it could be served"),
     }
 }
@@ -455,14 +463,17 @@ pub(crate) fn open(stream: TcpStream, conns: &Rc<Conns>, limits: &Limits) -> io:
         peer,
         local,
         limits: limits.clone(),
-        shared: conns.shared.clone(),
+        shared: conns.shared().clone(),
         calls: Calls::default(),
         phase: Cell::new(Phase::Open),
         socket: RefCell::new(Some(stream)),
         out: RefCell::default(),
         out_bytes: Cell::new(0),
         sending_bytes: Cell::new(0),
+        backlog: Backlog::default(),
+        input: Holding::default(),
         held_bytes: Cell::new(0),
+        congested: Cell::new(false),
         paused: Cell::new(false),
         reader: Bell::default(),
         writer: Bell::default(),
@@ -473,8 +484,7 @@ pub(crate) fn open(stream: TcpStream, conns: &Rc<Conns>, limits: &Limits) -> io:
         quiet_since: Cell::new(Instant::now()),
         frame_since: Cell::new(None),
     });
-    conns.table.borrow_mut().insert(serial, conn.clone());
-    conns.tick(limits.idle_ms);
+    conns.insert(conn.clone());
     Ok(conn)
 }
 
@@ -488,11 +498,14 @@ pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service:
         writing.closing.wake_all();
     })
     .detach();
-    match Reader::new(&conn, &*service).run().await {
+    let end = Reader::new(&conn, &*service).run().await;
+    conn.input.set(&conn.shared.requests, 0);
+    conn.input.resume();
+    match end {
         End::Eof => conn.close("the peer closed"),
         End::Closing => reader::discard(&conn).await,
         End::Broken(reason) => {
-            conns.shared.complain(conn.peer, &reason);
+            conn.shared.complain(conn.peer, &format!("sent {reason}"));
             conn.abort();
         }
         End::Failed(error) => {
@@ -506,6 +519,9 @@ pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service:
     conn.wait_until(|conn| conn.write_ended.get()).await;
     conn.abort();
     *conn.socket.borrow_mut() = None;
+    conn.out.take();
+    conn.out_bytes.set(0);
+    conn.set_sending(0);
     conns.remove(&conn);
     service.on_close(&conn);
 }

@@ -3,10 +3,14 @@
 //!
 //! A connection runs as two tasks on the shard that owns its socket. One reads and dispatches frames, and the other writes the buffered
 //! output. Queuing output is synchronous, so all responses produced in one event loop iteration go out in one write.
+mod backlog;
 mod calls;
 pub mod client;
 pub mod connection;
+mod conns;
 pub mod listener;
+pub mod memory;
+mod pressure;
 mod reader;
 mod shared;
 pub mod stop;
@@ -39,6 +43,11 @@ pub trait Service: 'static {
     fn frame_bytes_max(&self) -> usize {
         FRAME_BYTES_MAX
     }
+    /// True if `on_request` refuses what would add to the held bytes while [`Conn::is_congested`]. A connection whose held bytes do not fall
+    /// within a second is then read again, so that its other requests pass.
+    fn refuses_when_congested(&self) -> bool {
+        false
+    }
     /// An answer that no [`Conn::call`] waits for: a late one, or one to a request written by [`Conn::write`] with an opaque of its
     /// maker's choice (do not mix the two on one connection).
     fn on_answer(&self, conn: &Rc<Conn>, answer: &Command<'_>) {
@@ -64,7 +73,7 @@ pub struct Limits {
     /// A connection stops reading while more than this waits to be sent, or is held by requests in flight.
     pub out_bytes_high: usize,
     pub held_bytes_high: usize,
-    /// All partly received frames of a shard together. A frame above a quarter of `read_bytes` is read only once its bytes are reserved.
+    /// All partly received frames of a shard together. A frame takes its memory as its bytes arrive.
     pub receive_budget_bytes: usize,
 }
 

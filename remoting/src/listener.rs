@@ -31,10 +31,19 @@ const EXHAUSTED_REST: Duration = Duration::from_millis(200);
 /// The connections that all listeners of the process have accepted and not ended, and their limit.
 static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
 static CONNECTIONS_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
+static CONFIGURED_MAX: AtomicUsize = AtomicUsize::new(CONNECTIONS_DEFAULT_MAX);
+
+/// Whatever the open-file limit allows.
+pub const CONNECTIONS_DEFAULT_MAX: usize = 100_000;
 
 /// From now on a connection beyond so many is closed at once, so that its client can try another server and files can still be opened.
 pub fn limit_connections(most: usize) {
     CONNECTIONS_MAX.store(most, Ordering::Relaxed);
+}
+
+/// As [`limit_connections`], for the key `maxConnections`. The lower of the two limits holds.
+pub fn configure_connections(most: usize) {
+    CONFIGURED_MAX.store(most, Ordering::Relaxed);
 }
 
 /// Sockets handed to one shard, and how many it has. Made once per server before the shards start; cloned into each.
@@ -130,14 +139,17 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
     let mut accepting = Accepting::new(bound, gate);
     let mut refusals = RefusalLog::default();
     while let Some(stream) = accepting.next().await {
-        let most = CONNECTIONS_MAX.load(Ordering::Relaxed);
+        let by_files = CONNECTIONS_MAX.load(Ordering::Relaxed);
+        let most = by_files.min(CONFIGURED_MAX.load(Ordering::Relaxed));
         if CONNECTIONS.load(Ordering::Relaxed) >= most {
             let stream = stream.bind_to_executor();
             let line = || {
                 let peer = stream.peer_addr().map_or("a client".to_owned(), |peer| peer.to_string());
-                format!(
-                    "closed the connection of {peer}: the open-file limit allows {most} connections; raise it (ulimit -n)"
-                )
+                let (limit, cure) = match most < by_files {
+                    true => ("maxConnections", ""),
+                    false => ("the open-file limit", "; raise it (ulimit -n)"),
+                };
+                format!("closed the connection of {peer}: {limit} allows {most} connections{cure}")
             };
             if let Some(line) = refusals.paced(Instant::now(), line) {
                 warn!("{line}");

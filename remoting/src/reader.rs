@@ -1,18 +1,29 @@
 //! The read task of a connection. After each read it dispatches all complete frames and keeps the start of the next one.
 //!
 //! Data is read into the shard's buffer and frames are dispatched from there, so only an incomplete trailing frame is copied. A large
-//! frame is read into a dedicated buffer, whose size is reserved from the budget first.
+//! frame is read into a buffer of its own, which grows as the bytes arrive. Once half of the memory for such frames is used, a frame that has to
+//! grow waits until all of its rest can be reserved, so that half-read frames never block each other.
 use crate::Service;
 use crate::connection::Conn;
-use crate::shared::Partial;
 use crate::turn::yield_to_io;
+use futures_lite::future::or;
+use glommio::timer::Timer;
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use uringmq_proto::command::Command;
 use uringmq_proto::frame::{FrameError, Split, split_within};
+
+/// What any connection may read at a time and keep, even when memory is short.
+const FREE_BYTES: usize = 8 * 1024;
+/// A large frame's buffer grows to so many times what has arrived.
+const GROWTH: usize = 4;
+/// Less than this is no progress, so that a trickle cannot keep memory.
+const PROGRESS_BYTES: usize = 16 * 1024;
+/// How long held bytes pause a connection of a service that can refuse requests instead.
+const HELD_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Why reading ended.
 pub(crate) enum End {
@@ -28,9 +39,8 @@ pub(crate) enum End {
 pub(crate) struct Reader<'a, S> {
     conn: &'a Rc<Conn>,
     service: &'a S,
-    /// The start of the next frame, or what a pause left unread; with its place in the budget.
+    /// The start of the next frame, or what a pause left unread.
     rest: Vec<u8>,
-    counted: Option<Partial>,
     /// `rest` begins with a whole frame that a pause held back.
     held_back: bool,
     /// Length of the frame that `rest` begins, 0 when not known.
@@ -41,7 +51,7 @@ pub(crate) struct Reader<'a, S> {
 
 impl<'a, S: Service> Reader<'a, S> {
     pub(crate) fn new(conn: &'a Rc<Conn>, service: &'a S) -> Self {
-        Reader { conn, service, rest: Vec::new(), counted: None, held_back: false, need: 0, first: true }
+        Reader { conn, service, rest: Vec::new(), held_back: false, need: 0, first: true }
     }
 
     /// Reads until the connection ends.
@@ -55,7 +65,16 @@ impl<'a, S: Service> Reader<'a, S> {
 
     async fn turn(&mut self) -> Result<(), End> {
         while self.conn.is_open() && self.conn.must_pause() {
-            self.conn.reader_bell().heard().await;
+            self.conn.input().resume();
+            let too_long = async {
+                match self.service.refuses_when_congested() {
+                    true => _ = Timer::new(HELD_PAUSE_MAX).await,
+                    false => std::future::pending().await,
+                }
+                self.conn.set_congested();
+            };
+            or(self.conn.reader_bell().heard(), too_long).await;
+            self.hold(self.rest.capacity());
         }
         if !self.conn.is_open() {
             return Err(End::Closing);
@@ -64,13 +83,20 @@ impl<'a, S: Service> Reader<'a, S> {
             let rest = std::mem::take(&mut self.rest);
             return self.hand_over(&rest);
         }
-        if self.need > self.conn.limits().read_bytes / 4 { self.read_large().await } else { self.read_small().await }
+        let small_bytes = (self.conn.limits().read_bytes / 4).min(self.read_bytes());
+        if self.need > small_bytes { self.read_large().await } else { self.read_small().await }
+    }
+
+    fn read_bytes(&self) -> usize {
+        let most = self.conn.limits().read_bytes;
+        if self.conn.shared().requests.account.is_below(3) { most } else { most.min(FREE_BYTES) }
     }
 
     async fn read_small(&mut self) -> Result<(), End> {
-        let (kept, read_bytes) = (self.rest.len(), self.conn.limits().read_bytes);
+        let (kept, mut read_bytes) = (self.rest.len(), 0);
         let shared = self.conn.shared().clone();
         let (mut scratch, read) = poll_fn(|cx| {
+            read_bytes = self.read_bytes();
             let mut scratch = shared.take_scratch(kept + read_bytes);
             match self.conn.poll_read(cx, &mut scratch[kept..kept + read_bytes]) {
                 Poll::Ready(read) => Poll::Ready((scratch, read)),
@@ -91,6 +117,9 @@ impl<'a, S: Service> Reader<'a, S> {
         };
         shared.put_scratch(scratch);
         if handed? == read_bytes {
+            if read_bytes < self.conn.limits().read_bytes {
+                shared.requests.account.pool().note_shortage();
+            }
             // The socket may never run dry; others have their turn.
             yield_to_io().await;
         }
@@ -98,26 +127,58 @@ impl<'a, S: Service> Reader<'a, S> {
     }
 
     async fn read_large(&mut self) -> Result<(), End> {
-        let budget_bytes = self.conn.limits().receive_budget_bytes;
-        self.counted = None;
-        let reserved = self.conn.shared().reserve_partial(self.need, budget_bytes, self.conn).await;
-        let reserved = reserved.ok_or(End::Closing)?;
-        let mut frame = vec![0; self.need];
-        let mut got = self.rest.len();
-        frame[..got].copy_from_slice(&self.rest);
-        self.rest = Vec::new();
+        let mut frame = std::mem::take(&mut self.rest);
+        let (mut got, mut counted, mut whole) = (frame.len(), frame.len(), None);
         self.conn.set_frame_since(Some(Instant::now()));
-        while got < frame.len() {
+        while got < self.need {
+            if got == frame.len() {
+                let account = &self.conn.shared().requests.account;
+                let mut bytes = (got * GROWTH).max(FREE_BYTES).min(self.need);
+                if bytes > FREE_BYTES && account.used() + bytes - got > account.limit() / 2 {
+                    whole = Some(self.await_memory().await?);
+                    bytes = self.need;
+                }
+                frame.reserve_exact(bytes - got);
+                frame.resize(bytes, 0);
+                self.hold(bytes);
+            }
             got += received(poll_fn(|cx| self.conn.poll_read(cx, &mut frame[got..])).await)?;
             if !self.conn.is_open() {
                 return Err(End::Closing);
             }
+            if got - counted >= PROGRESS_BYTES {
+                counted = got;
+                self.hold(frame.len());
+            }
         }
         self.conn.set_frame_since(None);
         let handed = self.hand_over(&frame);
-        drop(reserved);
+        drop((frame, whole));
         yield_to_io().await;
         handed
+    }
+
+    /// Waits until the whole rest of a frame may be taken. One frame of a shard always may.
+    async fn await_memory(&self) -> Result<Whole<'a>, End> {
+        let conn: &'a Conn = self.conn;
+        let (shared, place) = (conn.shared(), conn.shared().requests.line.place());
+        conn.input().resume();
+        poll_fn(|cx| {
+            if !conn.is_open() {
+                return Poll::Ready(Err(End::Closing));
+            }
+            if shared.requests.account.is_below(4) || shared.whole_frames.get() == 0 {
+                shared.whole_frames.set(shared.whole_frames.get() + 1);
+                return Poll::Ready(Ok(Whole(conn)));
+            }
+            shared.requests.account.pool().note_shortage();
+            shared.watch();
+            place.park(cx);
+            // A close rings. What was rung before is heard first, so that the bell then listens for this task.
+            while conn.reader_bell().poll_heard(cx).is_ready() {}
+            Poll::Pending
+        })
+        .await
     }
 
     /// Hands the whole frames of `buf` over, until one brings a pause, and keeps what is left.
@@ -167,13 +228,30 @@ impl<'a, S: Service> Reader<'a, S> {
         if rest.is_empty() {
             if self.rest.capacity() > 0 {
                 self.rest = Vec::new();
-                self.counted = None;
             }
-            return;
+        } else {
+            self.rest.clear();
+            self.rest.reserve_exact(rest.len());
+            self.rest.extend_from_slice(rest);
         }
-        self.counted = Some(self.conn.shared().count_partial(rest.len()));
-        self.rest.clear();
-        self.rest.extend_from_slice(rest);
+        self.hold(self.rest.capacity());
+    }
+
+    /// Counts the memory that waits for more from the peer, and starts the time that the peer has for it.
+    fn hold(&self, bytes: usize) {
+        let (input, shared) = (self.conn.input(), self.conn.shared());
+        input.set(&shared.requests, bytes);
+        if bytes > 0 { input.stall(&shared.requests, shared.watch()) } else { input.resume() }
+    }
+}
+
+/// Counts a frame whose whole rest is reserved.
+struct Whole<'a>(&'a Conn);
+
+impl Drop for Whole<'_> {
+    fn drop(&mut self) {
+        let count = &self.0.shared().whole_frames;
+        count.set(count.get() - 1);
     }
 }
 

@@ -54,6 +54,23 @@ impl Line {
         }
     }
 
+    /// Wakes so many of the newest and of the oldest, in turns.
+    pub(crate) fn wake_ends(&self, count: usize) {
+        let waiting = self.waiting.borrow();
+        for ((_, new), (_, old)) in waiting.iter().rev().zip(waiting.iter()).take(count) {
+            new.wake_by_ref();
+            old.wake_by_ref();
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.borrow().len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     pub(crate) fn wake_all(&self) {
         self.waiting.borrow().iter().for_each(|(_, waker)| waker.wake_by_ref());
     }

@@ -1,0 +1,152 @@
+//! The responses that a connection has not sent yet, and the admission of large ones. A handler reserves a response's bytes before it reads
+//! them. As the memory for responses fills, connections with unsent responses wait first, then those that have not yet shown that they read.
+use crate::connection::Conn;
+use crate::pressure::Holding;
+use crate::wait::Line;
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+
+/// Unsent bytes that the kernel keeps for a socket (`TCP_NOTSENT_LOWAT`). Without a limit it keeps megabytes that nobody here counts.
+pub(crate) const SOCKET_BYTES: usize = 256 * 1024;
+/// A connection whose socket is not full may always have so much.
+const FREE_BYTES: usize = 16 * 1024;
+/// More than the socket buffers of a peer that never reads.
+const PROOF_BYTES: u64 = 2 << 20;
+/// The task that waits for a reservation.
+const WAITER_BYTES: usize = 2048;
+
+#[derive(Default)]
+pub(crate) struct Backlog {
+    pub(crate) holding: Holding,
+    /// The buffer that is being written.
+    pub(crate) buffer_bytes: Cell<usize>,
+    pub(crate) sent_bytes: Cell<u64>,
+    reserved_bytes: Cell<usize>,
+    /// Reservations that wait, in their order, and what they ask for.
+    pub(crate) line: Line,
+    wanted_bytes: Cell<usize>,
+}
+
+impl Backlog {
+    /// Bytes of responses that are still to be made.
+    pub(crate) fn promised_bytes(&self) -> usize {
+        self.reserved_bytes.get() + self.wanted_bytes.get()
+    }
+}
+
+/// Memory for one response. To be dropped once the response is written to its connection.
+pub struct Reserved {
+    conn: Rc<Conn>,
+    bytes: usize,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        let reserved = &self.conn.backlog().reserved_bytes;
+        reserved.set(reserved.get() - self.bytes);
+        self.conn.backlog_shrank();
+    }
+}
+
+/// Counts a reservation while it waits.
+struct Wanted<'a>(&'a Conn, usize);
+
+impl Drop for Wanted<'_> {
+    fn drop(&mut self) {
+        let wanted = &self.0.backlog().wanted_bytes;
+        wanted.set(wanted.get() - self.1);
+        self.0.backlog_shrank();
+    }
+}
+
+enum Verdict {
+    Granted,
+    /// Until its own responses have left.
+    Behind,
+    /// Until other connections free memory.
+    Short,
+}
+
+impl Conn {
+    /// As [`Conn::reserve`], if that would not wait.
+    pub fn try_reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
+        (self.backlog().line.is_empty() && matches!(self.judge(bytes), Verdict::Granted)).then(|| self.grant(bytes))
+    }
+
+    /// Waits until a response of `bytes` may be made. `None` when the connection closes first.
+    pub async fn reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
+        let (backlog, shared) = (self.backlog(), self.shared());
+        let wanted = Wanted(self, bytes.max(WAITER_BYTES));
+        backlog.wanted_bytes.set(backlog.wanted_bytes.get() + wanted.1);
+        let (own, mut common) = (backlog.line.place(), None);
+        poll_fn(|cx| {
+            if !self.is_open() {
+                return Poll::Ready(None);
+            }
+            match if own.is_first() { self.judge(bytes) } else { Verdict::Behind } {
+                Verdict::Granted => return Poll::Ready(Some(self.grant(bytes))),
+                Verdict::Behind => common = None,
+                Verdict::Short => {
+                    shared.responses.account.pool().note_shortage();
+                    common.get_or_insert_with(|| shared.responses.line.place()).park(cx);
+                }
+            }
+            own.park(cx);
+            self.count_backlog();
+            shared.watch();
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn judge(&self, bytes: usize) -> Verdict {
+        let (backlog, account) = (self.backlog(), &self.shared().responses.account);
+        let has = self.unsent_bytes() + backlog.reserved_bytes.get();
+        let is_full = backlog.holding.is_stalled();
+        if has >= if is_full { SOCKET_BYTES } else { self.limits().out_bytes_high } {
+            return Verdict::Behind;
+        }
+        let will_read = !is_full && (bytes <= SOCKET_BYTES || backlog.sent_bytes.get() >= PROOF_BYTES);
+        let quarters = 2 + usize::from(has == 0) + usize::from(will_read);
+        match account.is_below(quarters) || (!is_full && has + bytes <= FREE_BYTES) {
+            true => Verdict::Granted,
+            false if is_full => Verdict::Behind,
+            false => Verdict::Short,
+        }
+    }
+
+    fn grant(self: &Rc<Self>, bytes: usize) -> Reserved {
+        let reserved = &self.backlog().reserved_bytes;
+        reserved.set(reserved.get() + bytes);
+        self.count_backlog();
+        Reserved { conn: self.clone(), bytes }
+    }
+
+    pub(crate) fn count_backlog(&self) {
+        let backlog = self.backlog();
+        let made = self.gathered_bytes() + backlog.buffer_bytes.get();
+        let bytes = made + backlog.reserved_bytes.get() + backlog.line.len() * WAITER_BYTES;
+        backlog.holding.set(&self.shared().responses, bytes);
+    }
+
+    pub(crate) fn backlog_shrank(&self) {
+        self.count_backlog();
+        self.backlog().line.wake_first();
+        self.ring_if_paused();
+    }
+
+    /// Responses without a reservation cannot wait. A peer whose socket is full gets no more of them once the memory is well overdrawn.
+    pub(crate) fn check_overdraft(&self, written_bytes: usize) {
+        let backlog = self.backlog();
+        let is_unreserved = written_bytes > WAITER_BYTES && backlog.reserved_bytes.get() == 0;
+        if backlog.holding.is_stalled()
+            && is_unreserved
+            && self.gathered_bytes() > SOCKET_BYTES
+            && !self.shared().responses.account.is_below(5)
+        {
+            self.evict(&format!("has not read {} bytes of responses, and memory is short", self.unsent_bytes()));
+        }
+    }
+}

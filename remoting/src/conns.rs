@@ -1,0 +1,111 @@
+//! The table of a shard's connections, and the timer that closes idle ones.
+use crate::ConnId;
+use crate::connection::Conn;
+use crate::memory::Pool;
+use crate::shared::Shared;
+use crate::wait::Line;
+use glommio::timer::Timer;
+use hashbrown::HashMap;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// The connections of one shard, by id.
+#[derive(Default)]
+pub struct Conns {
+    table: RefCell<HashMap<u64, Rc<Conn>>>,
+    shared: Rc<Shared>,
+    pub(crate) shard: Cell<u16>,
+    emptied: Line,
+    /// The idle timer runs, looking so often.
+    ticking: Cell<bool>,
+    tick_ms: Cell<Option<u64>>,
+}
+
+impl Conns {
+    /// Connections whose partly received frames and unsent responses count against pools of the process, in place of
+    /// [`Limits::receive_budget_bytes`](crate::Limits::receive_budget_bytes).
+    pub fn within(requests: Arc<Pool>, responses: Arc<Pool>) -> Self {
+        Conns { shared: Rc::new(Shared::within(requests, responses)), ..Conns::default() }
+    }
+
+    /// What those two pools hold.
+    pub fn buffered_bytes(&self) -> (usize, usize) {
+        (self.shared.requests.account.used(), self.shared.responses.account.used())
+    }
+
+    pub fn get(&self, id: ConnId) -> Option<Rc<Conn>> {
+        self.table.borrow().get(&id.serial).cloned()
+    }
+
+    pub fn count(&self) -> usize {
+        self.table.borrow().len()
+    }
+
+    pub fn for_each(&self, mut each: impl FnMut(&Rc<Conn>)) {
+        let all: Vec<Rc<Conn>> = self.table.borrow().values().cloned().collect();
+        all.iter().for_each(&mut each);
+    }
+
+    /// Closes every connection after what waits was sent; see [`Conns::emptied`] for their end.
+    pub fn close_all(&self, why: &'static str) {
+        self.for_each(|conn| conn.close(why));
+    }
+
+    /// Resolves when no connection is left (each has then had its `on_close`).
+    pub async fn emptied(&self) {
+        let place = self.emptied.place();
+        poll_fn(|cx| {
+            if self.count() == 0 {
+                return Poll::Ready(());
+            }
+            place.park(cx);
+            Poll::Pending
+        })
+        .await
+    }
+
+    pub(crate) fn shared(&self) -> &Rc<Shared> {
+        &self.shared
+    }
+
+    pub(crate) fn insert(self: &Rc<Self>, conn: Rc<Conn>) {
+        self.shared.join(self, conn.limits());
+        let idle_ms = conn.limits().idle_ms;
+        self.table.borrow_mut().insert(conn.id().serial, conn);
+        self.tick(idle_ms);
+    }
+
+    pub(crate) fn remove(&self, conn: &Conn) {
+        self.table.borrow_mut().remove(&conn.id().serial);
+        if self.count() == 0 {
+            self.emptied.wake_all();
+        }
+    }
+
+    /// Starts the idle timer of this shard unless it runs; it ends with the last connection. One coarse timer: a timer per read
+    /// would cost more than the read.
+    fn tick(self: &Rc<Self>, idle_ms: u64) {
+        if idle_ms == 0 {
+            return;
+        }
+        let tick_ms = (idle_ms / 8).clamp(10, 5_000);
+        self.tick_ms.set(Some(self.tick_ms.get().map_or(tick_ms, |other| other.min(tick_ms))));
+        if self.ticking.replace(true) {
+            return;
+        }
+        let conns = self.clone();
+        glommio::spawn_local(async move {
+            while conns.count() > 0 {
+                Timer::new(Duration::from_millis(conns.tick_ms.get().unwrap_or(tick_ms))).await;
+                let now = Instant::now();
+                conns.for_each(|conn| conn.check_idle(now));
+            }
+            conns.ticking.set(false);
+        })
+        .detach();
+    }
+}

@@ -1,0 +1,134 @@
+//! Counts the bytes of one kind that a process holds, across its cores. Counting refuses nothing: the code that is about to take memory
+//! compares the count with the limit.
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+/// A core tells the others of its changes once they add up to so much.
+const STEP_BYTES: usize = 64 * 1024;
+
+#[derive(Debug, Default)]
+pub struct Pool {
+    limit: AtomicUsize,
+    used: AtomicIsize,
+    /// How often somebody was held back for lack of this memory.
+    shortages: AtomicU64,
+}
+
+impl Pool {
+    pub fn new(limit_bytes: usize) -> Arc<Self> {
+        Arc::new(Pool { limit: limit_bytes.into(), ..Pool::default() })
+    }
+
+    /// For slow paths whose memory moves between cores: the others see it at once.
+    pub fn add(&self, bytes: usize) {
+        self.used.fetch_add(bytes as isize, Relaxed);
+    }
+
+    pub fn sub(&self, bytes: usize) {
+        self.used.fetch_sub(bytes as isize, Relaxed);
+    }
+
+    /// As `add`, until the result is dropped.
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        self.add(bytes);
+        Charge { pool: self.clone(), bytes }
+    }
+
+    pub(crate) fn set_limit(&self, bytes: usize) {
+        self.limit.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn note_shortage(&self) {
+        self.shortages.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn shortages(&self) -> u64 {
+        self.shortages.load(Relaxed)
+    }
+}
+
+pub struct Charge {
+    pool: Arc<Pool>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.pool.sub(self.bytes);
+    }
+}
+
+/// One core's part of a [`Pool`]. It rarely writes to memory that the cores share.
+#[derive(Debug, Default)]
+pub struct Account {
+    pool: Arc<Pool>,
+    own: Cell<usize>,
+    /// What the pool has of `own`.
+    published: Cell<usize>,
+}
+
+impl Account {
+    pub fn new(pool: Arc<Pool>) -> Self {
+        Account { pool, own: Cell::new(0), published: Cell::new(0) }
+    }
+
+    pub fn pool(&self) -> &Arc<Pool> {
+        &self.pool
+    }
+
+    pub fn add(&self, bytes: usize) {
+        self.set(self.own.get() + bytes);
+    }
+
+    pub fn sub(&self, bytes: usize) {
+        self.set(self.own.get() - bytes);
+    }
+
+    pub(crate) fn set(&self, own: usize) {
+        self.own.set(own);
+        if own.abs_diff(self.published.get()) >= STEP_BYTES {
+            self.pool.used.fetch_add(own as isize - self.published.replace(own) as isize, Relaxed);
+        }
+    }
+
+    /// What this core holds.
+    pub fn own(&self) -> usize {
+        self.own.get()
+    }
+
+    /// What the process holds.
+    pub fn used(&self) -> usize {
+        (self.pool.used.load(Relaxed) - self.published.get() as isize).max(0) as usize + self.own.get()
+    }
+
+    pub fn limit(&self) -> usize {
+        self.pool.limit.load(Relaxed)
+    }
+
+    /// Whether the process holds less than so many quarters of the limit.
+    pub fn is_below(&self, quarters: usize) -> bool {
+        self.used() < (self.limit() / 4).saturating_mul(quarters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_core_sees_its_own_bytes_at_once_and_those_of_others_in_steps() {
+        let pool = Pool::new(4 * STEP_BYTES);
+        let (one, other) = (Account::new(pool.clone()), Account::new(pool.clone()));
+        one.add(100);
+        assert_eq!((one.used(), other.used()), (100, 0));
+        one.add(2 * STEP_BYTES);
+        assert_eq!(other.used(), 2 * STEP_BYTES + 100);
+        assert!(other.is_below(3) && !other.is_below(2));
+        let charge = pool.charge(7);
+        one.sub(2 * STEP_BYTES);
+        assert_eq!((one.used(), other.used()), (107, 107));
+        drop(charge);
+        assert_eq!(other.used(), 100);
+    }
+}
