@@ -17,6 +17,7 @@ mod recovery;
 mod compat;
 
 pub use compat::*;
+pub use state::journal;
 
 use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, Form, extension};
 use io::Io;

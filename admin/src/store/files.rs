@@ -10,6 +10,7 @@ use uringmq_proto::body;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::names::LMQ_PREFIX;
 use uringmq_store::consume_queue::Form;
+use uringmq_store::journal;
 use uringmq_store::lock;
 
 /// One file as it was found.
@@ -139,7 +140,11 @@ pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, Form>>, 
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(ToolError::io("read", &path)(e)),
         text => text.ok(),
     };
-    let file = text.and_then(|text| body::parse::<TopicConfigSerializeWrapper>(&text).ok());
+    let mut file = text.and_then(|text| body::parse::<TopicConfigSerializeWrapper>(&text).ok());
+    let path = journal::path::<TopicConfigSerializeWrapper>(root);
+    if let (Some(file), Ok(text)) = (&mut file, fs::read(&path)) {
+        journal::apply(&text, file).map_err(|why| ToolError::Unusable(format!("{}: {why}", path.display())))?;
+    }
     let form = |topic: &TopicConfig| match topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH)
     {
         true => Form::Batch,

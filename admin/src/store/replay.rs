@@ -1,9 +1,13 @@
-//! `replay`: writes the messages that a killed broker acknowledged from its ring (`asyncFlushAck=MEMORY`) to the commit log. A UringMQ
-//! broker does this itself when it starts; the Apache broker does not know the ring.
+//! `replay`: writes the messages that a killed broker acknowledged from its ring (`asyncFlushAck=MEMORY`) to the commit log, and folds
+//! the journals of its tables. A UringMQ broker does this itself when it starts; the Apache broker knows neither.
 use super::{DAMAGED, Place, ReadConfig, SOUND, ToolError, on_executor};
 use clap::Args;
+use std::path::Path;
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_store::commit_log::replay::{Replay, replay};
 use uringmq_store::io::glommio::GlommioIo;
+use uringmq_store::journal::{self, Journaled, Replayed};
 
 #[derive(Args, Debug)]
 pub(crate) struct ReplayArgs {
@@ -21,5 +25,22 @@ pub(crate) fn main(args: ReplayArgs, read_config: ReadConfig) -> Result<i32, Too
         None if replayed == Replay::NoRing => println!("the store has no ring"),
         None => println!("the commit log already had all messages of the ring"),
     }
-    Ok(if replayed.may_have_lost() { DAMAGED } else { SOUND })
+    let folded = [fold::<TopicConfigSerializeWrapper>(&held.root)?, fold::<SubscriptionGroupWrapper>(&held.root)?];
+    Ok(if replayed.may_have_lost() || folded.contains(&false) { DAMAGED } else { SOUND })
+}
+
+/// Whether the table has all changes of its journal now.
+fn fold<T: Journaled>(root: &Path) -> Result<bool, ToolError> {
+    let root = root.to_owned();
+    match on_executor(move || async move { Ok(journal::fold::<_, T>(&GlommioIo::starting(), &root).await?) })? {
+        Replayed::NoJournal => Ok(true),
+        Replayed::Applied { changes, damaged } => {
+            println!("{}: wrote {changes} changes from its journal; {damaged} damaged lines", T::FILE);
+            Ok(damaged == 0)
+        }
+        Replayed::Outdated => {
+            println!("{} is newer than its journal, which is kept as .outdated", T::FILE);
+            Ok(false)
+        }
+    }
 }

@@ -1,0 +1,345 @@
+//! The journal of a large JSON table: the changes since `<name>` was saved whole, in `<name>.journal`. A change then costs one synced
+//! append. The broker folds the journal into the table within seconds and removes it, so a stopped store has none.
+//!
+//! Format 1 is text. After the line `uringmq table journal 1`, each line is a CRC-32 in 8 hex digits, a blank, and a [`Patch`] as JSON. The
+//! first patch is empty and has the data version of the table that the journal continues. A line with a wrong CRC is skipped.
+//!
+//! A patch states the whole new value of its entries, so replaying it over a table that already has it changes nothing.
+use crate::io::{Access, File, Io, Open, write_all};
+use crate::state::json_table::{self, beside};
+use crate::{StoreError, file_failed as failed};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
+use uringmq_proto::{body, fastjson};
+
+const HEAD: &[u8] = b"uringmq table journal 1\n";
+/// What the heads of all formats begin with.
+const HEAD_OF_ANY: &[u8] = b"uringmq table journal ";
+const CRC_CHARS: usize = 8;
+
+/// A table that may have a journal.
+pub trait Journaled: Default + Serialize + DeserializeOwned {
+    /// Its name in `config/`.
+    const FILE: &'static str;
+    fn version(&mut self) -> &mut DataVersion;
+    /// Replaces the entries of `names` by those that `part` has.
+    fn replace(&mut self, names: &[String], part: Self);
+}
+
+impl Journaled for TopicConfigSerializeWrapper {
+    const FILE: &'static str = "topics.json";
+    fn version(&mut self) -> &mut DataVersion {
+        &mut self.data_version
+    }
+    fn replace(&mut self, names: &[String], part: Self) {
+        names.iter().for_each(|name| drop(self.topic_config_table.remove(name)));
+        self.topic_config_table.extend(part.topic_config_table);
+    }
+}
+
+impl Journaled for SubscriptionGroupWrapper {
+    const FILE: &'static str = "subscriptionGroup.json";
+    fn version(&mut self) -> &mut DataVersion {
+        &mut self.data_version
+    }
+    fn replace(&mut self, names: &[String], part: Self) {
+        for name in names {
+            self.subscription_group_table.remove(name);
+            self.forbidden_table.remove(name);
+        }
+        self.subscription_group_table.extend(part.subscription_group_table);
+        self.forbidden_table.extend(part.forbidden_table);
+    }
+}
+
+/// The entries that changed. A name that `table` lacks was deleted.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Patch<T> {
+    pub names: Vec<String>,
+    /// With the data version after the change.
+    pub table: T,
+}
+
+fn line_of<T: Journaled>(patch: &Patch<T>) -> Vec<u8> {
+    let json = serde_json::to_vec(patch).expect("tables have string keys");
+    [format!("{:08x} ", crc32fast::hash(&json)).as_bytes(), &json, b"\n"].concat()
+}
+
+fn patch_of<T: Journaled>(line: &[u8]) -> Option<Patch<T>> {
+    let (crc, rest) = line.split_at_checked(CRC_CHARS)?;
+    let (crc, json) = (u32::from_str_radix(std::str::from_utf8(crc).ok()?, 16).ok()?, rest.strip_prefix(b" ")?);
+    serde_json::from_slice(json).ok().filter(|_| crc32fast::hash(json) == crc)
+}
+
+fn start_of<T: Journaled>(version: DataVersion) -> Vec<u8> {
+    let mut empty = Patch::<T>::default();
+    *empty.table.version() = version;
+    [HEAD, &line_of(&empty)].concat()
+}
+
+/// What a journal did to its table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replayed {
+    NoJournal,
+    /// `damaged` lines were skipped, not counting a last one that was cut short.
+    Applied {
+        changes: usize,
+        damaged: usize,
+    },
+    /// The table was written later, for example by the Apache broker. It is unchanged.
+    Outdated,
+}
+
+/// Applies a journal's text.
+///
+/// # Errors
+/// It has a later format.
+pub fn apply<T: Journaled>(text: &[u8], table: &mut T) -> Result<Replayed, String> {
+    if text.starts_with(HEAD_OF_ANY) && !text.starts_with(HEAD) {
+        return Err("the journal has a format that this version does not know".to_owned());
+    }
+    let lines: Vec<Option<Patch<T>>> = text.split(|byte| *byte == b'\n').skip(1).map(patch_of).collect();
+    let damaged = lines.iter().rev().skip_while(|line| line.is_none()).filter(|line| line.is_none()).count();
+    let mut patches: Vec<Patch<T>> = lines.into_iter().flatten().collect();
+    let versions: Vec<DataVersion> = patches.iter_mut().map(|patch| *patch.table.version()).collect();
+    let own = *table.version();
+    // An older table is a backup, or none at all.
+    let is_older = |first: &DataVersion| own.counter <= first.counter && own.timestamp <= first.timestamp;
+    if !versions.contains(&own) && !versions.first().is_none_or(is_older) {
+        return Ok(Replayed::Outdated);
+    }
+    let changes = patches.iter().map(|patch| patch.names.len()).sum();
+    patches.into_iter().for_each(|patch| table.replace(&patch.names, patch.table));
+    *table.version() = versions.last().copied().unwrap_or(own);
+    Ok(Replayed::Applied { changes, damaged })
+}
+
+fn table_path<T: Journaled>(root: &Path) -> PathBuf {
+    root.join("config").join(T::FILE)
+}
+
+/// Where the journal of a store's table is.
+pub fn path<T: Journaled>(root: &Path) -> PathBuf {
+    beside(&table_path::<T>(root), ".journal")
+}
+
+/// Applies the journal, if there is one, to the table as it was loaded. Changes no file.
+pub async fn replay<I: Io, T: Journaled>(io: &I, root: &Path, table: &mut Option<T>) -> Result<Replayed, StoreError> {
+    let path = path::<T>(root);
+    let Some(text) = json_table::read(io, &path).await? else { return Ok(Replayed::NoJournal) };
+    apply(&text, table.get_or_insert_default()).map_err(|what| StoreError::Refused { path, what })
+}
+
+/// Keeps an outdated journal as `.outdated`.
+pub async fn set_aside<I: Io, T: Journaled>(io: &I, root: &Path) -> Result<PathBuf, StoreError> {
+    let path = path::<T>(root);
+    let kept = beside(&path, ".outdated");
+    io.rename(&path, &kept).await.map_err(|e| failed("rename", &path, e))?;
+    Ok(kept)
+}
+
+/// Folds the journal of a store that no broker has open.
+pub async fn fold<I: Io, T: Journaled>(io: &I, root: &Path) -> Result<Replayed, StoreError> {
+    if json_table::read(io, &path::<T>(root)).await?.is_none() {
+        return Ok(Replayed::NoJournal);
+    }
+    let file = table_path::<T>(root);
+    let mut table = json_table::load(io, &file, |text| body::parse::<T>(text).map_err(|e| e.to_string())).await?;
+    let replayed = replay(io, root, &mut table).await?;
+    if replayed == Replayed::Outdated {
+        set_aside::<I, T>(io, root).await?;
+    } else {
+        json_table::save(io, &file, &fastjson::to_vec_pretty(&table)).await?;
+        Journal::<I, T>::new(io.clone(), root).remove().await?;
+    }
+    Ok(replayed)
+}
+
+/// A place in a journal, after the patch with this version.
+#[derive(Clone, Copy, Debug)]
+pub struct Place {
+    at: usize,
+    pub version: DataVersion,
+}
+
+/// A journal that is being written. After an error it takes nothing more until the table is saved whole and `remove` has succeeded.
+pub struct Journal<I: Io, T> {
+    io: I,
+    path: PathBuf,
+    /// What the file has; empty without one.
+    text: Vec<u8>,
+    version: DataVersion,
+    file: Option<I::File>,
+    table: std::marker::PhantomData<T>,
+}
+
+impl<I: Io, T: Journaled> Journal<I, T> {
+    pub fn new(io: I, root: &Path) -> Self {
+        let (path, version) = (path::<T>(root), DataVersion::default());
+        Journal { io, path, text: Vec::new(), version, file: None, table: std::marker::PhantomData }
+    }
+
+    /// After the last patch; `None` without one.
+    pub fn end(&self) -> Option<Place> {
+        (!self.text.is_empty()).then_some(Place { at: self.text.len(), version: self.version })
+    }
+
+    /// Durable when it returns. `saved` is the version of the table's file.
+    pub async fn append(&mut self, saved: DataVersion, mut patch: Patch<T>) -> Result<(), StoreError> {
+        let line = line_of(&patch);
+        if self.text.is_empty() {
+            self.rewrite([start_of::<T>(saved), line].concat()).await?;
+        } else {
+            if self.file.is_none() {
+                let opened = self.io.open(&self.path, Open { access: Access::Write, direct: false }).await;
+                self.file = Some(opened.map_err(|e| failed("open", &self.path, e))?);
+            }
+            let file = self.file.as_ref().expect("opened above");
+            let mut buf = file.buffer(line.len());
+            buf.as_mut().copy_from_slice(&line);
+            write_all(file, self.text.len() as u64, buf).await.0.map_err(|e| failed("write", &self.path, e))?;
+            file.datasync().await.map_err(|e| failed("sync", &self.path, e))?;
+            self.text.extend(line);
+        }
+        self.version = *patch.table.version();
+        Ok(())
+    }
+
+    /// The table's file now has everything before `place`, and its version.
+    pub async fn drop_before(&mut self, place: Place) -> Result<(), StoreError> {
+        match &self.text[place.at..] {
+            [] => self.remove().await,
+            rest => self.rewrite([&start_of::<T>(place.version), rest].concat()).await,
+        }
+    }
+
+    async fn rewrite(&mut self, text: Vec<u8>) -> Result<(), StoreError> {
+        self.file = None;
+        json_table::save_alone(&self.io, &self.path, &text).await?;
+        self.text = text;
+        Ok(())
+    }
+
+    /// The table's file has everything.
+    pub async fn remove(&mut self) -> Result<(), StoreError> {
+        (self.file, self.text) = (None, Vec::new());
+        match self.io.remove(&self.path).await {
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(failed("remove", &self.path, e)),
+            _ => {
+                let dir = self.path.parent().expect("it is in config/");
+                self.io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))
+            }
+        }
+    }
+}
+
+#[cfg(all(test, feature = "sim"))]
+mod tests {
+    use super::*;
+    use crate::io::sim::{Faults, SimIo, block_on};
+    use uringmq_proto::body::topic::TopicConfig;
+
+    type Topics = TopicConfigSerializeWrapper;
+    const ROOT: &str = "/s";
+
+    fn version(step: i64) -> DataVersion {
+        DataVersion { counter: step, state_version: 0, timestamp: 100 + step }
+    }
+
+    /// Step n sets one of three topics to n queues; every fourth step deletes it instead.
+    fn patch(step: i64) -> Patch<Topics> {
+        let name = format!("T{}", step % 3);
+        let entry = (step % 4 != 0).then(|| (name.clone(), TopicConfig::new(&name, step as i32)));
+        let table = Topics {
+            data_version: version(step),
+            topic_config_table: entry.into_iter().collect(),
+            ..Topics::default()
+        };
+        Patch { names: vec![name], table }
+    }
+
+    fn after(steps: i64) -> Topics {
+        let mut table = Topics { data_version: version(steps), ..Topics::default() };
+        (1..=steps).map(patch).for_each(|patch| table.replace(&patch.names, patch.table));
+        table
+    }
+
+    /// Folds at steps 3 and 9 with appends beside them, and at the end. `acknowledged` follows the steps.
+    async fn work(io: &SimIo, acknowledged: &mut i64) -> Result<(), StoreError> {
+        let (file, mut saved) = (table_path::<Topics>(ROOT.as_ref()), version(0));
+        let (mut journal, mut folding) = (Journal::<_, Topics>::new(io.clone(), ROOT.as_ref()), None);
+        json_table::save(io, &file, &fastjson::to_vec(&after(0))).await?;
+        for step in 1..=12 {
+            journal.append(saved, patch(step)).await?;
+            *acknowledged = step;
+            if step % 6 == 3 {
+                folding = journal.end();
+            } else if let Some(place) = folding.take_if(|_| step % 6 == 5) {
+                // The table is read while it changes, so it has a later step too.
+                let table = Topics { data_version: place.version, ..after(step - 1) };
+                json_table::save(io, &file, &fastjson::to_vec(&table)).await?;
+                journal.drop_before(place).await?;
+                saved = place.version;
+            }
+        }
+        fold::<_, Topics>(io, ROOT.as_ref()).await.map(drop)
+    }
+
+    #[test]
+    fn a_crash_at_any_operation_keeps_what_was_acknowledged() {
+        let finished = (1..1000).find(|at| {
+            let (io, mut acknowledged) = (SimIo::new(*at, Faults::crash_at(*at)), 0);
+            io.plant_dir(Path::new("/s/config"));
+            let done = block_on(work(&io, &mut acknowledged));
+            for io in (0..4).map(|choice| io.after_crash_of(choice)) {
+                let folded = block_on(fold::<_, Topics>(&io, ROOT.as_ref())).unwrap();
+                assert!(
+                    matches!(folded, Replayed::NoJournal | Replayed::Applied { damaged: 0, .. }),
+                    "{at}: {folded:?}"
+                );
+                assert_eq!(io.contents(&path::<Topics>(ROOT.as_ref())), None);
+                let text = io.contents(&table_path::<Topics>(ROOT.as_ref()));
+                let table = text.map_or(after(0), |text| body::parse(&text).unwrap());
+                assert!(
+                    [after(acknowledged), after(acknowledged + 1)].contains(&table),
+                    "{at}: {acknowledged}, {table:?}"
+                );
+            }
+            done.is_ok()
+        });
+        assert!(finished.is_some_and(|operations| operations > 50), "{finished:?}");
+    }
+
+    fn text(from: i64, to: i64) -> Vec<u8> {
+        (from + 1..=to).fold(start_of::<Topics>(version(from)), |text, step| [text, line_of(&patch(step))].concat())
+    }
+
+    #[test]
+    fn a_journal_fits_its_table_and_a_backup_but_no_later_table() {
+        for (mut table, fits) in [(after(2), true), (after(1), true), (Topics::default(), true), (after(9), false)] {
+            let expected = if fits {
+                (Replayed::Applied { changes: 4, damaged: 0 }, after(6))
+            } else {
+                (Replayed::Outdated, after(9))
+            };
+            assert_eq!((apply(&text(2, 6), &mut table).unwrap(), table), expected);
+        }
+        // The Apache broker made one change to the table, later than all of the journal's.
+        let mut table = Topics { data_version: DataVersion { timestamp: 900, ..version(3) }, ..after(2) };
+        assert_eq!(apply(&text(2, 6), &mut table), Ok(Replayed::Outdated));
+        assert!(apply(b"uringmq table journal 2\n", &mut table).is_err());
+    }
+
+    #[test]
+    fn a_damaged_line_costs_only_its_own_change() {
+        let (mut damaged, mut table) = (text(0, 3), after(0));
+        damaged[text(0, 1).len() + 30] ^= 1;
+        damaged.extend(&line_of(&patch(4))[..40]);
+        assert_eq!(apply(&damaged, &mut table), Ok(Replayed::Applied { changes: 2, damaged: 1 }));
+        assert_eq!(table.topic_config_table.keys().collect::<Vec<_>>(), ["T0", "T1"]);
+    }
+}
