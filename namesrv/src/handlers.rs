@@ -4,7 +4,7 @@ use crate::route_table::{Registration, UnitTopics, keep_zone};
 use crate::{Answer, Ask, Namesrv, NamesrvError};
 use tracing::{debug, info};
 use uringmq_proto::body;
-use uringmq_proto::body::register::RegisterBrokerBody;
+use uringmq_proto::body::register::{Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerMemberGroupBody, TopicRouteData};
 use uringmq_proto::body::stats::{KvTable, TopicList};
 use uringmq_proto::body::topic::DataVersion;
@@ -89,7 +89,8 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'
         body: &body,
         conn: ask.conn.id(),
     };
-    let registered = server.table.borrow_mut().register(&registration, server.now_ms());
+    let part = ask.cmd.ext.get(Part::FIELD).map(Part::of);
+    let registered = server.table.borrow_mut().register_part(&registration, part, server.now_ms());
     debug!(broker = header.broker_name, id = header.broker_id, addr = header.broker_addr, "broker registered");
     server.tell(registered.notice);
     let mut response = Response::ok();

@@ -16,7 +16,7 @@ pub use lookup::{UnitTopics, keep_zone};
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use uringmq_proto::body::mapping::TopicQueueMappingInfo;
-use uringmq_proto::body::register::RegisterBrokerBody;
+use uringmq_proto::body::register::{Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerData, QueueData, TopicRouteData};
 use uringmq_proto::body::topic::{DataVersion, TopicConfig};
 use uringmq_proto::names::perm;
@@ -122,6 +122,8 @@ pub struct RouteTable {
     mappings: BTreeMap<String, BTreeMap<String, TopicQueueMappingInfo>>,
     /// Broker names whose write permission was taken until it is added again.
     wiped: BTreeSet<String>,
+    /// By broker name, the topics so far of a table that comes in parts; only with `deleteTopicWithBrokerRegistration`.
+    gathered: HashMap<String, BTreeSet<String>>,
 }
 
 impl RouteTable {
@@ -136,6 +138,11 @@ impl RouteTable {
 
     /// Applies a broker's registration, which covers either all its topics or a single one.
     pub fn register(&mut self, ask: &Registration<'_>, now_ms: i64) -> Registered {
+        self.register_part(ask, None, now_ms)
+    }
+
+    /// As `register`, for a request that may say which part of the broker's topics it has.
+    pub fn register_part(&mut self, ask: &Registration<'_>, part: Option<Part>, now_ms: i64) -> Registered {
         let key = BrokerKey::new(ask.cluster, ask.addr);
         let version = ask.body.topic_config_serialize_wrapper.data_version;
         if self.is_outdated(ask, version) {
@@ -143,7 +150,7 @@ impl RouteTable {
             return Registered::default();
         }
         let group = self.join(ask);
-        self.write_topics(ask, &key, &group);
+        self.write_topics(ask, part, &key, &group);
         let former = self.live.get(&key);
         let topics = ask.body.topic_config_serialize_wrapper.topic_config_table.len();
         let live = Live {
@@ -201,17 +208,17 @@ impl RouteTable {
     }
 
     /// Takes the topics of a registration, if it comes from one who may change them.
-    fn write_topics(&mut self, ask: &Registration<'_>, key: &BrokerKey, group: &Joined) {
+    fn write_topics(&mut self, ask: &Registration<'_>, part: Option<Part>, key: &BrokerKey, group: &Joined) {
         if ask.id != MASTER_ID && !group.prime_slave {
             return;
         }
         let wrapper = &ask.body.topic_config_serialize_wrapper;
         let mappings = wrapper.topic_queue_mapping_info_map.as_ref().filter(|map| !map.is_empty());
         let changed = self.live.get(key).is_none_or(|live| live.data_version != wrapper.data_version) || group.first;
-        // A registration of one topic is a change of that topic, not a list of all.
-        let whole_list = wrapper.topic_config_table.len() > 1 && mappings.is_none();
-        if self.rules.delete_topic_with_broker_registration && whole_list {
-            self.drop_absent_topics(ask.name, &wrapper.topic_config_table);
+        if !self.rules.delete_topic_with_broker_registration || mappings.is_some() {
+            self.gathered.remove(ask.name);
+        } else if let Some(all) = self.gather(ask.name, part, &wrapper.topic_config_table) {
+            self.drop_absent_topics(ask.name, &all);
         }
         let no_write = (group.prime_slave && group.acting) || self.wiped.contains(ask.name);
         for (name, topic) in &wrapper.topic_config_table {
@@ -228,9 +235,27 @@ impl RouteTable {
         }
     }
 
-    fn drop_absent_topics(&mut self, broker: &str, table: &BTreeMap<String, TopicConfig>) {
+    /// All topics of a broker, once they are known.
+    fn gather(
+        &mut self,
+        broker: &str,
+        part: Option<Part>,
+        table: &BTreeMap<String, TopicConfig>,
+    ) -> Option<BTreeSet<String>> {
+        let names = table.keys().cloned();
+        match part {
+            // A registration of one topic is a change of that topic, not a list of all.
+            None if table.len() > 1 => return Some(names.collect()),
+            None | Some(Part::Changed) => {}
+            Some(Part::First) => drop(self.gathered.insert(broker.to_owned(), names.collect())),
+            Some(Part::Middle | Part::Last) => self.gathered.get_mut(broker)?.extend(names),
+        }
+        (part == Some(Part::Last)).then(|| self.gathered.remove(broker))?
+    }
+
+    fn drop_absent_topics(&mut self, broker: &str, all: &BTreeSet<String>) {
         self.topics.retain(|topic, brokers| {
-            if !table.contains_key(topic) {
+            if !all.contains(topic) {
                 brokers.remove(broker);
             }
             !brokers.is_empty()
@@ -320,6 +345,7 @@ impl RouteTable {
     fn forget(&mut self, name: &str) {
         self.brokers.remove(name);
         self.wiped.remove(name);
+        self.gathered.remove(name);
         self.clusters.retain(|_, names| {
             names.remove(name);
             !names.is_empty()

@@ -51,6 +51,10 @@ pub struct Command<'a> {
     pub body: &'a [u8],
 }
 
+/// The most extFields of one header. Each takes 48 bytes, and every look-up passes over them.
+pub const EXT_FIELDS_MAX: usize = 10_000;
+pub(crate) const TOO_MANY_FIELDS: &str = "more than 10000 extFields";
+
 /// extFields in the order received; a later duplicate wins on look-up.
 #[derive(Debug, Default)]
 pub struct Ext<'a>(pub Vec<(Cow<'a, str>, Cow<'a, str>)>);

@@ -43,6 +43,9 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
         if !key.is_empty() && !value.is_empty() {
             ext.0.push((key, value));
         }
+        if ext.0.len() > crate::command::EXT_FIELDS_MAX {
+            return Err(DecodeError::Header(crate::command::TOO_MANY_FIELDS));
+        }
     }
     Ok(Command {
         code,

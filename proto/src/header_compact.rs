@@ -64,6 +64,7 @@ fn fields<'a>(mut rest: &'a str, ext: &mut Vec<(Cow<'a, str>, Cow<'a, str>)>) ->
             rest = behind;
         }
         match rest.strip_prefix(',') {
+            Some(_) if ext.len() == crate::command::EXT_FIELDS_MAX => return None,
             Some(more) => rest = more,
             None => return rest.strip_prefix('}'),
         }

@@ -429,6 +429,9 @@ impl<'a> Parser<'a> {
                 Some((key, value)) => ext.0.push((Cow::Borrowed(key), Cow::Borrowed(value))),
                 None => self.odd_member(ext)?,
             }
+            if ext.0.len() > crate::command::EXT_FIELDS_MAX {
+                return bad(crate::command::TOO_MANY_FIELDS);
+            }
             more = self.more()?;
         }
         Ok(())

@@ -100,6 +100,21 @@ fn topics_go_with_the_registration_where_that_is_asked_for() {
     assert!(table.route("T2").is_none() && table.route("T3").is_some());
 }
 
+#[test]
+fn only_the_last_part_of_a_table_deletes_what_no_part_had() {
+    let mut table = table(Rules { delete_topic_with_broker_registration: true, ..Rules::default() });
+    table.register(&from(0, "m:1", A, &body(1, &["T1", "T2", "T3", "T4"])), 0);
+    let mut routes_after = |part, counter, topics: &[&str]| {
+        table.register_part(&from(0, "m:1", A, &body(counter, topics)), Some(part), 1);
+        ["T1", "T2", "T3", "T4"].map(|topic| table.route(topic).is_some())
+    };
+    assert_eq!(routes_after(Part::Changed, 2, &["T1", "T2"]), [true; 4]);
+    assert_eq!(routes_after(Part::Last, 3, &["T3", "T4"]), [true; 4], "without its first part");
+    assert_eq!(routes_after(Part::First, 4, &["T0", "T1"]), [true; 4]);
+    assert_eq!(routes_after(Part::Middle, 5, &["T3"]), [true; 4]);
+    assert_eq!(routes_after(Part::Last, 6, &["T4"]), [true, false, true, true]);
+}
+
 /// Known fault N03.
 #[test]
 fn a_single_topic_first_then_the_whole_table() {

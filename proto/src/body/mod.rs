@@ -17,6 +17,7 @@ pub mod controller;
 pub mod filter;
 pub mod group;
 pub mod heartbeat;
+pub mod large;
 pub mod lite;
 pub mod lock;
 pub mod mapping;
@@ -53,9 +54,47 @@ pub fn parse_request_list<T: DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, Bo
     Ok(Vec::deserialize(Lenient(request_value(body)?))?)
 }
 
+/// The most values and member names in a request's JSON. Each takes about 100 bytes while it is parsed.
+pub const REQUEST_ITEMS_MAX: usize = 500_000;
+/// The deepest nesting of it.
+pub const REQUEST_DEPTH_MAX: usize = 100;
+
+/// Refuses a text beyond those two limits before anything is built from it.
+fn check_size(body: &[u8]) -> Result<(), BodyError> {
+    let refused = |why: String| Err(BodyError::Json(serde_json::Error::custom(why)));
+    let (mut bytes, mut items, mut depth) = (body.iter(), 0, 0usize);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' | b'\'' => {
+                while let Some(inner) = bytes.next().filter(|inner| *inner != byte) {
+                    if *inner == b'\\' {
+                        bytes.next();
+                    }
+                }
+            }
+            b'{' | b'[' => (items, depth) = (items + 1, depth + 1),
+            b'}' | b']' => depth = depth.saturating_sub(1),
+            b',' | b':' => items += 1,
+            _ => {}
+        }
+        if depth > REQUEST_DEPTH_MAX {
+            return refused(format!("its JSON is nested more than {REQUEST_DEPTH_MAX} levels deep"));
+        }
+        if items > REQUEST_ITEMS_MAX {
+            return refused(format!("its JSON has more than {REQUEST_ITEMS_MAX} values and names"));
+        }
+    }
+    Ok(())
+}
+
 fn request_value(body: &[u8]) -> Result<Value, BodyError> {
+    check_size(body)?;
     let text = String::from_utf8_lossy(body);
-    let relaxed = || serde_json::from_slice(&relaxed_json::to_strict(&text)?).ok();
+    let relaxed = || {
+        let strict = relaxed_json::to_strict(&text)?;
+        check_size(&strict).ok()?; // a quote in a comment may have hidden the rest
+        serde_json::from_slice(&strict).ok()
+    };
     fastjson::from_slice(text.as_bytes()).or_else(|error| {
         relaxed().ok_or(match body.trim_ascii_start().first() {
             None => BodyError::Missing,

@@ -26,6 +26,36 @@ pub const MAPPING_VERSION: i32 = 413;
 /// Largest body after inflating: about a million topics. A zip bomb stops here.
 pub const INFLATED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// Which of its topics a UringMQ broker registers with one request, in the field [`Part::FIELD`]. Apache's NameServer ignores the field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// Those that changed.
+    Changed,
+    /// The parts of a table that is sent in several requests.
+    First,
+    Middle,
+    Last,
+}
+
+impl Part {
+    /// Absent when one request has all topics.
+    pub const FIELD: &str = "topicsPart";
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Part::Changed => "changed",
+            Part::First => "first",
+            Part::Middle => "middle",
+            Part::Last => "last",
+        }
+    }
+
+    /// A name of a later version counts as `Changed`, which deletes nothing.
+    pub fn of(name: &str) -> Part {
+        [Part::First, Part::Middle, Part::Last].into_iter().find(|part| part.name() == name).unwrap_or(Part::Changed)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RegisterBrokerBody {
@@ -75,8 +105,7 @@ impl RegisterBrokerBody {
             put_count(&mut plain, mappings.clone().count());
             mappings.for_each(|mapping| put_block(&mut plain, &fastjson::to_vec(mapping)));
         }
-        let mut zlib = ZlibEncoder::new(Vec::new(), Compression::default());
-        zlib.write_all(&plain).and_then(|()| zlib.finish()).expect("a Vec takes every write")
+        deflate(&plain, Compression::default())
     }
 
     /// Reads the compressed form from a broker of `version`. No length is believed before it is checked against what is there.
@@ -84,7 +113,7 @@ impl RegisterBrokerBody {
         if body.is_empty() {
             return Err(BodyError::Missing.into());
         }
-        let plain = inflate(body)?;
+        let plain = inflate(body, INFLATED_BYTES_MAX)?;
         let mut blocks = Blocks(&plain);
         let data_version: DataVersion = fastjson::from_slice(blocks.block()?)?;
         let mut topic_config_table = BTreeMap::new();
@@ -159,11 +188,16 @@ fn parse_topic(block: &[u8]) -> Result<TopicConfig, RegisterError> {
     })
 }
 
-fn inflate(body: &[u8]) -> Result<Vec<u8>, RegisterError> {
+pub(super) fn deflate(plain: &[u8], level: Compression) -> Vec<u8> {
+    let mut zlib = ZlibEncoder::new(Vec::new(), level);
+    zlib.write_all(plain).and_then(|()| zlib.finish()).expect("a Vec takes every write")
+}
+
+pub(super) fn inflate(body: &[u8], bytes_max: usize) -> Result<Vec<u8>, RegisterError> {
     let mut plain = Vec::new();
-    let mut limited = ZlibDecoder::new(body).take(INFLATED_BYTES_MAX as u64 + 1);
+    let mut limited = ZlibDecoder::new(body).take(bytes_max as u64 + 1);
     limited.read_to_end(&mut plain).map_err(RegisterError::Inflate)?;
-    if plain.len() > INFLATED_BYTES_MAX { Err(RegisterError::TooLarge) } else { Ok(plain) }
+    if plain.len() > bytes_max { Err(RegisterError::TooLarge) } else { Ok(plain) }
 }
 
 struct Blocks<'a>(&'a [u8]);
