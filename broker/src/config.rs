@@ -5,10 +5,13 @@
 //! - `accepted.rs` lists the ignored keys and the rejected values.
 //! - `values.rs` parses and formats values.
 //! - `machine.rs` provides the machine information that defaults depend on.
+//! - `memory.rs` divides the memory ceiling, and `rates.rs` parses rate limits.
 //! - `rules.rs` checks constraints between values.
 mod accepted;
 mod keys;
 mod machine;
+pub(crate) mod memory;
+mod rates;
 mod rules;
 
 /// Most queues of one topic. Routes, pops and statistics list every queue.
@@ -20,6 +23,7 @@ mod values;
 
 pub use keys::BrokerConfig;
 pub use machine::{Address, Machine};
+pub use rates::Rates;
 pub use uringmq_proto::settings::key::Effect;
 pub use uringmq_proto::settings::listed::UpdateError;
 pub use uringmq_proto::settings::{ConfigError, ConfigValue, Place};
@@ -74,7 +78,7 @@ impl Settings for BrokerConfig {
     const MISSPELT: &'static [(&'static str, &'static str)] = accepted::MISSPELT;
 
     fn check(&self) -> Result<(), Fault> {
-        self.check_identity().and_then(|()| self.check_store())
+        self.check_identity().and_then(|()| self.check_store()).and_then(|()| self.check_memory())
     }
 
     fn black_list(&self) -> &str {
@@ -303,12 +307,6 @@ impl BrokerConfig {
     /// Whether records are acknowledged from the ring.
     pub fn uses_ring(&self) -> bool {
         self.flush_disk_type == FlushDiskType::AsyncFlush && self.async_flush_ack == AsyncFlushAck::Memory
-    }
-
-    /// One shard's part of `readCacheBytes`. A sequential reader needs a few blocks, however many shards there are.
-    pub(crate) fn read_cache_share(&self, shards: usize) -> usize {
-        const SHARE_BYTES_MIN: usize = 4 << 20;
-        (self.read_cache_bytes / shards).max(SHARE_BYTES_MIN.min(self.read_cache_bytes))
     }
 
     /// The configuration in the store's words.

@@ -1,5 +1,6 @@
 //! Reports the CPU cores available to the process and the machine's memory.
 use std::io;
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 /// Rings made from now on take completions when their shard enters the kernel, instead of interrupting it: for a shard that no other one
@@ -31,6 +32,27 @@ pub fn memory_bytes() -> u64 {
     // SAFETY: sysconf takes no pointers.
     let (pages, page) = unsafe { (libc::sysconf(libc::_SC_PHYS_PAGES), libc::sysconf(libc::_SC_PAGESIZE)) };
     u64::try_from(pages).unwrap_or(0) * u64::try_from(page).unwrap_or(0)
+}
+
+/// The machine's memory, or the limit of this process's cgroup if that is lower. Blocking.
+pub(crate) fn available_memory_bytes() -> u64 {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    cgroup_limit(&groups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX).min(memory_bytes())
+}
+
+/// The lowest limit on the way up from the groups of `/proc/self/cgroup`. A container may see only the last part of that way.
+fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
+    let limit_of = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => (mount.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => (mount.join("memory"), "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        let read = |dir: &Path| std::fs::read_to_string(root.join(dir).join(file)).ok()?.trim().parse::<u64>().ok();
+        Path::new(group.trim_start_matches('/')).ancestors().filter_map(read).min()
+    };
+    groups.lines().filter_map(limit_of).min()
 }
 
 /// A limit of this process, soft and hard.
@@ -71,6 +93,18 @@ mod tests {
         small_pages();
         // SAFETY: takes numbers only, changes nothing.
         assert_eq!(unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0, 0, 0, 0) }, 1);
+    }
+
+    #[test]
+    fn the_lowest_limit_of_either_cgroup_version_counts() {
+        let mount = tempfile::tempdir().unwrap();
+        let files = [("a/b/memory.max", "max\n"), ("a/memory.max", "700\n"), ("memory/memory.limit_in_bytes", "500\n")];
+        for (path, text) in files.map(|(path, text)| (mount.path().join(path), text)) {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        let limits = ["0::/a/b", "4:cpu,memory:/docker/1\n0::/a/b", "1:cpu:/a\n0::/"];
+        assert_eq!(limits.map(|groups| cgroup_limit(groups, mount.path())), [Some(700), Some(500), None]);
     }
 
     #[test]

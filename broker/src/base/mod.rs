@@ -1,4 +1,5 @@
 //! Utilities shared by all layers: errors, response codes, queue placement, wake-up primitives and machine information.
+pub(crate) mod aside;
 pub mod descriptors;
 pub mod error;
 pub mod event;

@@ -2,12 +2,15 @@
 //! configuration struct, its parsing and printing, run-time updates and `docs/configuration.md` are all generated from this table.
 //! Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says "UringMQ only".
 use super::QUEUES_MAX;
+use super::memory::CACHE_BYTES_DEFAULT;
+use super::rates::Rates;
 use super::values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, TopicNames};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use uringmq_proto::settings::key::Limit;
 use uringmq_proto::settings::update::Pending;
 use uringmq_proto::{frame, ha, listed_config};
+use uringmq_remoting::listener::CONNECTIONS_DEFAULT_MAX;
 
 /// The largest body whose send still fits the largest frame.
 const MESSAGE_BYTES_MAX: i64 = (frame::LARGE_FRAME_BYTES_MAX - frame::HEADER_ROOM_BYTES) as i64;
@@ -420,6 +423,23 @@ listed_config! {
     /// An empty slave starts at the master's last segment instead of its first.
     "syncFromLastFile" => sync_from_last_file: bool = false, Restart;
 
+    ["Limits (UringMQ only)"]
+    /// The ceiling for caches, requests and responses; at least 32 MiB. 0: the smaller of 1 GiB and half of the cgroup's or the machine's
+    /// memory.
+    "memoryLimitBytes" => memory_limit_bytes: usize = 0, Restart;
+    /// The most client connections of the process.
+    "maxConnections" => connections_max: usize = CONNECTIONS_DEFAULT_MAX, Restart, 1..;
+    /// The most topics, including system and retry topics.
+    "maxTopics" => topics_max: usize = 300_000, AtOnce, 1..;
+    /// The most consumer groups, and the most producer groups.
+    "maxGroups" => groups_max: usize = 200_000, AtOnce, 1..;
+    /// The most queues of all topics together, including light queues.
+    "maxQueues" => queues_max: u64 = 5_000_000, AtOnce, 1..;
+    /// Messages a second that a topic accepts, such as `Orders:5000;*:20000`. `*` stands for each other topic.
+    "sendRateByTopic" => topic_rates: Rates<String> = Rates::default(), AtOnce;
+    /// Messages a second that a client's IP address may send, such as `10.0.0.7:100;*:20000`.
+    "sendRateByClient" => client_rates: Rates<IpAddr> = Rates::default(), AtOnce;
+
     ["Cores and memory (UringMQ only)"]
     /// The executor threads. 0: one for each core of `cpuSet`, or for each usable core (one of two), within the CPU quota and the
     /// locked-memory limit.
@@ -432,10 +452,10 @@ listed_config! {
     "writerConnections" => writer_connections: i64 = -1, Restart, -1..=1;
     /// How long an idle executor spins before it sleeps. Lowers latency and costs processor time.
     "spinBeforeParkUs" => spin_before_park_us: u64 = 0, Restart;
-    /// The cache of the newest records, for the whole process.
-    "tailCacheBytes" => tail_cache_bytes: usize = 64 << 20, Restart;
-    /// The block cache for older records. The shards divide it, but none gets less than 4 MiB of it.
-    "readCacheBytes" => read_cache_bytes: usize = 64 << 20, Restart;
+    /// The cache of the newest records, for the whole process. Up to the default, it is cut to an eighth of `memoryLimitBytes`.
+    "tailCacheBytes" => tail_cache_bytes: usize = CACHE_BYTES_DEFAULT, Restart;
+    /// The block cache for older records, cut in the same way. The shards divide it, but each gets 4 MiB if `memoryLimitBytes` has the room.
+    "readCacheBytes" => read_cache_bytes: usize = CACHE_BYTES_DEFAULT, Restart;
     /// How far ahead of the log's end a new segment is filled with zeros. 0: not at all.
     "warmAheadBytes" => warm_ahead_bytes: u64 = 256 << 20, Restart;
     /// A table in `config/` whose file and backup are both damaged is moved to `.broken` instead of stopping the start.

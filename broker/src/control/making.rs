@@ -15,11 +15,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::types::PhyOffset;
+use uringmq_remoting::memory::Charge;
 use uringmq_store::{StoreError, deleted_topics};
 
 #[derive(Default)]
 pub struct Making {
     waiting: RefCell<HashMap<String, Vec<Forward>>>,
+    charges: RefCell<HashMap<String, Vec<Charge>>>,
 }
 
 impl Making {
@@ -37,8 +39,14 @@ impl Making {
         Ok(())
     }
 
+    /// Keeps the memory of a waiting request counted until the topic is there.
+    pub(crate) fn count(&self, topic: &str, charge: Charge) {
+        self.charges.borrow_mut().entry_ref(topic).or_default().push(charge);
+    }
+
     /// The topic is there: those that waited, in the order of their coming.
     pub fn end(&self, topic: &str) -> Vec<Forward> {
+        self.charges.borrow_mut().remove(topic);
         self.waiting.borrow_mut().remove(topic).unwrap_or_default()
     }
 }

@@ -1,6 +1,8 @@
 //! The control role, which runs on shard 0. It is the only code that modifies topics, groups and client membership. It applies a change
-//! to its own tables, then publishes immutable snapshots to every shard, persists the tables and registers the change with the
+//! to its own tables, then publishes it to every shard, persists the tables and registers the change with the
 //! NameServers.
+mod journaled;
+pub(crate) mod listing;
 pub mod making;
 pub mod peers;
 pub mod persist;
@@ -21,6 +23,7 @@ use crate::metadata::groups::{AutoCreate, Groups, Thresholds};
 use crate::metadata::locks::Locks;
 use crate::metadata::mappings::Mappings;
 use crate::metadata::modes::Modes;
+use crate::metadata::ranges;
 use crate::metadata::snapshot::{FilterTable, Group, GroupTable, Topic};
 use crate::metadata::topics::{Policy, Topics};
 use crate::shard::Shard;
@@ -28,7 +31,7 @@ use crate::shard::components::{Component, Slot};
 use crate::shard::mesh::Msg;
 use futures_lite::future;
 use glommio::timer::Timer;
-use hashbrown::HashMap;
+use journaled::JournaledFile;
 use making::{Deletions, Making};
 use peers::Peers;
 use persist::{OffsetsFile, Saver};
@@ -85,10 +88,10 @@ pub struct Control {
     pub deletions: Rc<Deletions>,
     /// Of whoever notes deleted topics.
     pub deleted_turn: Turn,
-    /// The groups as published last.
-    published: RefCell<HashMap<Arc<str>, Arc<Group>>>,
-    topics_file: Saver,
-    groups_file: Saver,
+    /// Of whoever makes a response that lists a large table.
+    pub(crate) listing_turn: Turn,
+    topics_file: JournaledFile,
+    groups_file: JournaledFile,
     modes_file: Saver,
     mappings_file: Saver,
     filters_file: Saver,
@@ -115,7 +118,7 @@ impl Control {
     /// A table that is there but unreadable, as its backup is too: the broker must not start from nothing.
     pub async fn load(io: &Io, config: &BrokerConfig, queues: &[QueueState]) -> Result<Self, StoreError> {
         let now_ms = io.now_ms();
-        let file = persist::read(io, config, "topics.json", metadata::topics::parse_file).await?;
+        let (file, topics_file) = JournaledFile::load(io, config, metadata::topics::parse_file).await?;
         let (mut topics, mut topics_made) =
             Topics::load(&names::boot_topics(&boot_names(config)), file, on_disk(queues), now_ms);
         // The revive topic only grows, so that it tells a later start with a lower reviveQueueNum which queues were in use.
@@ -126,7 +129,7 @@ impl Control {
             topics.store(TopicConfig { read_queue_nums: count, write_queue_nums: count, ..revive }, now_ms);
             topics_made = true;
         }
-        let file = persist::read(io, config, "subscriptionGroup.json", metadata::groups::parse_file).await?;
+        let (file, groups_file) = JournaledFile::load(io, config, metadata::groups::parse_file).await?;
         let (mut groups, groups_made) = Groups::load(file, now_ms);
         if config.light_queues() {
             topics.show_lights();
@@ -156,9 +159,9 @@ impl Control {
             making: Making::default(),
             deletions: Rc::default(),
             deleted_turn: Turn::default(),
-            published: RefCell::default(),
-            topics_file: Saver::new("topics.json"),
-            groups_file: Saver::new("subscriptionGroup.json"),
+            listing_turn: Turn::default(),
+            topics_file,
+            groups_file,
             modes_file: Saver::new("messageRequestMode.json"),
             mappings_file: Saver::new("topicQueueMapping.json"),
             filters_file: Saver::new("consumerFilter.json"),
@@ -166,17 +169,24 @@ impl Control {
             stopping: Cell::new(false),
         };
         if topics_made {
-            control.topics_file.want();
+            control.topics_file.want_whole();
         }
         if groups_made {
-            control.groups_file.want();
+            control.groups_file.want_whole();
         }
         Ok(control)
     }
 
-    /// Shows all tables to every shard.
+    /// Shows all tables to every shard, at the start.
     pub fn publish(&self, shard: &Shard) {
-        self.publish_topics(shard);
+        self.topics.borrow_mut().take_changes();
+        let topics = self.topics.borrow().snapshot();
+        let groups = self.groups.borrow();
+        let by_name = groups.all().keys().filter_map(|name| Some((name.clone(), self.group(name)?))).collect();
+        let groups = Arc::new(GroupTable { by_name });
+        push_to_others(shard, || Msg::Topics(topics.clone()));
+        push_to_others(shard, || Msg::Groups(groups.clone()));
+        (*shard.topics.borrow_mut(), *shard.groups.borrow_mut()) = (topics, groups);
         if !self.mappings.borrow().all().is_empty() {
             self.publish_mappings(shard);
         }
@@ -185,35 +195,38 @@ impl Control {
             self.publish_filters(shard, table);
             self.filters.borrow_mut().born(shown, shard.now_ms());
         }
-        let names: Vec<Arc<str>> = self.groups.borrow().all().keys().cloned().collect();
-        self.publish_groups(shard, &names);
     }
 
-    /// Shows the topics to every shard; this one sees them at once.
+    /// Shows the changes of the topics to every shard; this one sees them at once.
     pub fn publish_topics(&self, shard: &Shard) {
-        let table = self.topics.borrow().snapshot();
-        *shard.topics.borrow_mut() = table.clone();
-        shard.mesh.push_all(|| Msg::Topics(table.clone()));
+        let changes: Arc<[_]> = self.topics.borrow_mut().take_changes().into();
+        if changes.is_empty() {
+            return;
+        }
+        let (own, aftermath) = (changes.clone(), shard.change_topics(&changes));
+        shard.mesh.push(shard.id, Msg::Run(Box::new(move |shard| shard.follow_topics(&own, aftermath))));
+        push_to_others(shard, || {
+            let changes = changes.clone();
+            Msg::Run(Box::new(move |shard| shard.follow_topics(&changes, shard.change_topics(&changes))))
+        });
     }
 
-    /// Shows the groups to every shard, of which `changed` may have changed; this one sees them at once.
+    /// Shows these groups to every shard; this one sees them at once.
     pub fn publish_groups(&self, shard: &Shard, changed: &[Arc<str>]) {
-        let mut published = self.published.borrow_mut();
-        let (groups, clients) = (self.groups.borrow(), self.clients.borrow());
-        for name in changed {
-            match groups.get(name) {
-                None => drop(published.remove(name)),
-                Some(config) => {
-                    let online = clients.group(name).map(metadata::clients::ConsumerGroup::online);
-                    let forbidden = groups.unreadable(name);
-                    let group = Group { name: name.clone(), config: config.clone(), online, forbidden };
-                    published.insert(name.clone(), Arc::new(group));
-                }
-            }
-        }
-        let table = Arc::new(GroupTable { by_name: published.clone() });
-        *shard.groups.borrow_mut() = table.clone();
-        shard.mesh.push_all(|| Msg::Groups(table.clone()));
+        let changes: Arc<[_]> = changed.iter().map(|name| (name.clone(), self.group(name))).collect();
+        shard.change_groups(&changes);
+        push_to_others(shard, || {
+            let changes = changes.clone();
+            Msg::Run(Box::new(move |shard| shard.change_groups(&changes)))
+        });
+    }
+
+    /// As the shards see it.
+    fn group(&self, name: &Arc<str>) -> Option<Arc<Group>> {
+        let groups = self.groups.borrow();
+        let (config, forbidden) = (groups.get(name)?.clone(), groups.unreadable(name));
+        let online = self.clients.borrow().group(name).map(metadata::clients::ConsumerGroup::online);
+        Some(Arc::new(Group { name: name.clone(), config, online, forbidden }))
     }
 
     /// Topics were made or altered: publishes, saves, and tells the NameServers about these.
@@ -306,6 +319,10 @@ impl Control {
     }
 }
 
+fn push_to_others(shard: &Shard, make: impl Fn() -> Msg) {
+    (0..shard.shards).filter(|to| *to != shard.id).for_each(|to| shard.mesh.push(to, make()));
+}
+
 /// What the configuration says about making topics.
 pub fn policy(config: &BrokerConfig) -> Policy {
     Policy { guard_system_topics: config.validate_system_topic, mixed: config.mixed_message_type }
@@ -353,7 +370,7 @@ pub async fn topic_forms(
     io: &Io,
     config: &BrokerConfig,
 ) -> Result<std::collections::HashMap<String, Form>, StoreError> {
-    let file = persist::read(io, config, "topics.json", metadata::topics::parse_file).await?;
+    let (file, _) = journaled::read(io, config, metadata::topics::parse_file).await?;
     let topics = file.into_iter().flat_map(|file| file.topic_config_table);
     Ok(topics.map(|(name, topic)| (name, metadata::attributes::form_of(&topic))).collect())
 }
@@ -374,15 +391,18 @@ pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<S
 /// Sees that these light queues can be stored in and read, as far as `maxLmqConsumeQueueNum` allows where `enableLmqQuota` is on. On shard 0.
 ///
 /// # Errors
-/// That limit.
+/// That limit, or `maxQueues`.
 pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
     let (control, config) = (shard.get::<Control>(), shard.config());
     let max = if config.lmq_quota { config.lmq_queues_max } else { usize::MAX };
-    let (mut made, mut over) = (false, None);
+    let (mut made, mut over, mut room) = (false, None, Ok(()));
     {
         let mut topics = control.topics.borrow_mut();
         for name in names.filter(|name| names::is_light_queue(name)) {
-            made |= topics.make_light(name, max);
+            if !topics.has_light(name) {
+                room = room.and_then(|()| ranges::check_queue_count(&config, &topics, 1));
+            }
+            made |= room.is_ok() && topics.make_light(name, max);
             if !topics.has_light(name) {
                 over = Some(name.to_owned());
             }
@@ -391,6 +411,7 @@ pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> R
     if made {
         control.publish_topics(shard);
     }
+    room?;
     match over {
         None => Ok(()),
         Some(name) => {
@@ -404,14 +425,24 @@ pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> R
 
 /// The configuration of a group, made when it is unknown and may come into being. On shard 0.
 pub fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGroupConfig> {
+    try_ensure_group(shard, name).ok().flatten()
+}
+
+/// As [`ensure_group`].
+///
+/// # Errors
+/// `maxGroups`.
+pub(crate) fn try_ensure_group(shard: &Shard, name: &str) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
     let control = shard.get::<Control>();
     let auto = auto_create(&shard.config.borrow());
+    let (count, is_new) = (control.groups.borrow().count(), control.groups.borrow().get(name).is_none());
+    ranges::check_group_count(&shard.config.borrow(), count, is_new.into())?;
     let found = control.groups.borrow_mut().find_or_make(name, auto, shard.now_ms()).map(|(c, made)| (c.clone(), made));
-    let (config, made) = found?;
+    let Some((config, made)) = found else { return Ok(None) };
     if made {
         let _ = control.groups_changed(shard, &[name.into()]);
     }
-    Some(config)
+    Ok(Some(config))
 }
 
 /// Topics that have queue files, with the number of queues that their highest id stands for.
@@ -432,9 +463,8 @@ pub fn is_stopping(shard: &Shard) -> bool {
 /// Starts the savers, the periodic tasks and the registration; on shard 0, once it can be connected to. Returns when the NameServers
 /// that answer know the broker, or after a second.
 pub async fn start(shard: &Rc<Shard>) {
-    let savers: [(SaverOf, TextOf); 5] = [
-        (|c| &c.topics_file, |c| c.topics.borrow().file_text()),
-        (|c| &c.groups_file, |c| c.groups.borrow().file_text()),
+    journaled::start(shard);
+    let savers: [(SaverOf, TextOf); 3] = [
         (|c| &c.modes_file, |c| c.modes.borrow().file_text()),
         (|c| &c.mappings_file, |c| c.mappings.borrow().file_text()),
         (|c| &c.filters_file, |c| c.filters.borrow().file_text()),
@@ -460,7 +490,8 @@ pub async fn unregister(shard: &Rc<Shard>) {
 pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     control.stopping.set(true);
-    let (topics, groups, modes) = (control.topics_file.want(), control.groups_file.want(), control.modes_file.want());
+    let (topics, groups, modes) =
+        (control.topics_file.want_whole(), control.groups_file.want_whole(), control.modes_file.want());
     control.topics_file.saved(topics).await?;
     control.groups_file.saved(groups).await?;
     control.modes_file.saved(modes).await?;

@@ -1,16 +1,19 @@
-//! Persists the tables in `<root>/config/` in Apache's JSON formats, each through a [`TableFile`]. Topics, groups and request modes are saved as soon as they change.
+//! Persists the tables in `<root>/config/` in Apache's JSON formats, each through a [`TableFile`]. Request modes, mappings and filters are saved as soon as they change,
+//! and so are topics and groups (`journaled.rs`).
 //! One save runs at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
 //! every `flushConsumerOffsetInterval`.
 #[doc(hidden)]
 pub use crate::compat::in_control_persist::*;
 
 use crate::Io;
+use crate::base::aside::aside;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::event::Event;
 use crate::base::progress::Progress;
 use crate::config::BrokerConfig;
 use crate::control::{Control, is_stopping, make_lights};
 use crate::shard::Shard;
+use crate::shard::offsets::Rows;
 use futures_lite::future;
 use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
@@ -30,7 +33,7 @@ use uringmq_store::json_table::{self, Broken};
 use uringmq_store::turn::Turn;
 
 /// After a failed save, even when nothing else changes; also how often a file is compared with what was saved.
-const RETRY: Duration = Duration::from_secs(5);
+pub(super) const RETRY: Duration = Duration::from_secs(5);
 /// Before the first save of offsets (Apache's broker waits as long).
 const OFFSETS_FIRST: Duration = Duration::from_secs(10);
 const OFFSETS_FILE: &str = "consumerOffset.json";
@@ -117,6 +120,11 @@ impl TableFile {
         self.changed.set(true);
     }
 
+    /// Whether another process rewrote it.
+    pub(super) async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
+        self.watched.get() && self.watch.is_foreign(shard, file).await
+    }
+
     /// Saves `text` if the file is out of date, and returns whether it did. It first waits for a save under way, so every change that was
     /// marked before the call is durable when it returns.
     pub(crate) async fn save(
@@ -126,7 +134,7 @@ impl TableFile {
         text: impl Future<Output = Result<Vec<u8>, StoreError>>,
     ) -> Result<bool, StoreError> {
         let _turn = self.turn.take().await;
-        let is_due = self.changed.replace(false) || (self.watched.get() && self.watch.is_foreign(shard, file).await);
+        let is_due = self.changed.replace(false) || self.is_foreign(shard, file).await;
         if !is_due {
             return Ok(false);
         }
@@ -143,7 +151,7 @@ impl TableFile {
 /// Saves a [`TableFile`] as soon as its table changes, for requests that wait for the save.
 pub struct Saver {
     file: &'static str,
-    table: TableFile,
+    pub(super) table: TableFile,
     wanted: Cell<u64>,
     /// The last change that was saved, or could not be.
     done: Progress,
@@ -187,14 +195,19 @@ impl Saver {
         }
     }
 
+    /// Of the last change.
+    pub(super) fn ticket(&self) -> u64 {
+        self.wanted.get()
+    }
+
     /// Waits for a change.
-    async fn due(&self) {
+    pub(super) async fn due(&self) {
         if self.wanted.get() <= self.done.at() {
             self.bell.wait().await;
         }
     }
 
-    fn finish(&self, ticket: u64, outcome: Result<(), StoreError>) {
+    pub(super) fn finish(&self, ticket: u64, outcome: Result<(), StoreError>) {
         let why = outcome.err().map(|e| e.to_string());
         if let Some(why) = &why {
             error!(file = self.file, error = why, "failed to save table; retrying");
@@ -214,7 +227,7 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
             Timer::new(RETRY).await;
         };
         future::or(saver.due(), retry).await;
-        let ticket = saver.wanted.get();
+        let ticket = saver.ticket();
         let outcome = saver.table.save(&shard, saver.file, async { Ok(text(control)) }).await;
         saver.finish(ticket, outcome.map(drop));
     }
@@ -276,9 +289,6 @@ fn newer(own: ConsumerOffsetTable, other: Option<ConsumerOffsetTable>) -> Consum
     other
 }
 
-/// Rows as shards export them: `topic@group`, queue, offset.
-type Rows = Vec<(String, u32, i64)>;
-
 /// Saves the consumer offsets of all shards if any changed. Saves never overlap: a call waits for the one under way and then does its
 /// own, so what was committed before the call is saved when it returns.
 pub async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
@@ -304,8 +314,8 @@ async fn offsets_text(
     counts: &mut (usize, u64),
 ) -> Result<Vec<u8>, StoreError> {
     let export = |s: Rc<Shard>| async move {
-        let topics = s.topics.borrow().clone();
-        (s.offsets.export(&topics), s.offsets.commits())
+        s.offsets.mark_clean();
+        (s.offsets.rows(&s.topics.borrow()), s.offsets.commits())
     };
     let parts = shard.run_on_all(export).await;
     if parts.len() < shard.shards as usize {
@@ -313,9 +323,20 @@ async fn offsets_text(
     }
     let commits = parts.iter().map(|(_, commits)| commits).sum();
     step_version(file, commits, shard.config().consumer_offset_version_step, shard.now_ms());
-    let rows: Rows = parts.into_iter().flat_map(|(rows, _)| rows).collect();
-    *counts = (rows.len(), commits);
-    Ok(fastjson::to_vec_pretty(&table_of(file.version.get(), rows, name == LIGHT_OFFSETS_FILE)))
+    let parts: Vec<Rows> = parts.into_iter().map(|(rows, _)| rows).collect();
+    *counts = (parts.iter().map(Rows::count).sum(), commits);
+    Ok(with_table(parts, file.version.get(), name == LIGHT_OFFSETS_FILE, |table| fastjson::to_vec_pretty(&table)).await)
+}
+
+/// Makes the stored form of the shards' rows and gives it to `then`, off the shard if they are many.
+async fn with_table<T: Send + 'static>(
+    parts: Vec<Rows>,
+    version: DataVersion,
+    light: bool,
+    then: impl FnOnce(ConsumerOffsetTable) -> T + Send + 'static,
+) -> T {
+    let count = parts.iter().map(Rows::count).sum();
+    aside(count, move || then(table_of(version, parts.into_iter().flat_map(Rows::into_named), light))).await
 }
 
 /// One step for each `step` commits.
@@ -331,7 +352,11 @@ fn step_version(file: &OffsetsFile, commits: u64, step: u64, now_ms: i64) {
 }
 
 /// The stored form.
-fn table_of(version: DataVersion, rows: Rows, light: bool) -> ConsumerOffsetTable {
+fn table_of(
+    version: DataVersion,
+    rows: impl IntoIterator<Item = (String, u32, i64)>,
+    light: bool,
+) -> ConsumerOffsetTable {
     let mut table = ConsumerOffsetTable { data_version: version, ..ConsumerOffsetTable::default() };
     let mut topics: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, queue, offset) in rows {
@@ -353,19 +378,18 @@ fn table_of(version: DataVersion, rows: Rows, light: bool) -> ConsumerOffsetTabl
     table
 }
 
-/// The table as it stands, for code 43.
+/// The table as it stands.
 pub async fn offsets_table(shard: &Rc<Shard>) -> ConsumerOffsetTable {
-    let look = |s: Rc<Shard>| async move {
-        let topics = s.topics.borrow().clone();
-        let dirty = s.offsets.dirty();
-        let rows = s.offsets.export(&topics);
-        if dirty {
-            s.offsets.mark_dirty();
-        }
-        rows
-    };
-    let rows = shard.run_on_all(look).await.into_iter().flatten().collect();
-    table_of(shard.get::<Control>().offsets_file.version.get(), rows, shard.config().light_queues())
+    with_offsets_table(shard, |table| table).await
+}
+
+/// What `then` makes of the table as it stands, off the shard if that is large.
+pub(crate) async fn with_offsets_table<T: Send + 'static>(
+    shard: &Rc<Shard>,
+    then: impl FnOnce(ConsumerOffsetTable) -> T + Send + 'static,
+) -> T {
+    let parts = shard.run_on_all(|s| async move { s.offsets.rows(&s.topics.borrow()) }).await;
+    with_table(parts, shard.get::<Control>().offsets_file.version.get(), shard.config().light_queues(), then).await
 }
 
 /// Saves offsets now and then, until the broker stops.

@@ -14,7 +14,7 @@ use crate::shard::Shard;
 use futures_lite::future;
 use glommio::timer::Timer;
 use hashbrown::HashMap;
-use payload::Payloads;
+use payload::{PART_TOPICS, Parts};
 use server::{Health, LinkError, News, Server};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
+use uringmq_proto::body::register::Part;
 use uringmq_proto::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ClusterInfo, TopicRouteData};
 use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DataVersion;
@@ -51,7 +52,6 @@ pub struct Registration {
     conns: Rc<Conns>,
     /// Number of the last thing there was to tell.
     ticket: Cell<u64>,
-    payloads: Payloads,
     /// Of a slave: its master, as a NameServer said when this broker registered there last.
     master: RefCell<Option<Master>>,
     routes: RefCell<HashMap<String, RouteSeen>>,
@@ -372,22 +372,36 @@ async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: News) -> Result<(), 
     let connect_timeout = Duration::from_millis(config.connect_timeout_ms);
     let conn = server.connect(&registration.conns, &limits, connect_timeout).await?;
     let timeout = Duration::from_millis(config.register_timeout_ms);
-    if let News::Topics(topics) = &news {
-        let body = registration.payloads.some(shard, topics);
-        match register(shard, &conn, &body, timeout).await {
+    let is_refused = matches!(news, News::Topics(_));
+    if let News::Topics(topics) = news {
+        match register(shard, &conn, Parts::new(shard, Some(topics)), timeout).await {
             Err(LinkError::Refused { code, remark }) => {
                 debug!(namesrv = %server.at, code, remark, "incremental registration rejected; sending all topics");
             }
             other => return other,
         }
-    } else if !config.force_register && !is_changed(shard, &conn, timeout).await? {
-        return Ok(());
     }
-    let body = registration.payloads.all(shard);
-    register(shard, &conn, &body, timeout).await
+    let mut all = Parts::new(shard, None);
+    if !is_refused && (!config.force_register || shard.get::<Control>().topics.borrow().count() > PART_TOPICS) {
+        all.is_new = is_changed(shard, &conn, timeout).await?;
+    }
+    if all.is_new || config.force_register { register(shard, &conn, all, timeout).await } else { Ok(()) }
 }
 
-async fn register(shard: &Rc<Shard>, conn: &Conn, body: &[u8], timeout: Duration) -> Result<(), LinkError> {
+async fn register(shard: &Rc<Shard>, conn: &Conn, mut parts: Parts, timeout: Duration) -> Result<(), LinkError> {
+    // After the broker has unregistered, a further part would register it again.
+    while let Some((body, part)) = parts.next(shard).filter(|_| !is_stopping(shard)) {
+        register_part(shard, conn, (&body, part), timeout).await?;
+    }
+    Ok(())
+}
+
+async fn register_part(
+    shard: &Rc<Shard>,
+    conn: &Conn,
+    (body, part): (&[u8], Option<Part>),
+    timeout: Duration,
+) -> Result<(), LinkError> {
     let config = shard.config();
     let mut ext = identity(shard);
     ext.extend([
@@ -396,6 +410,7 @@ async fn register(shard: &Rc<Shard>, conn: &Conn, body: &[u8], timeout: Duration
         ("compressed", Value::from(config.compressed_register)),
         ("bodyCrc32", Value::from(record::body_crc(body))),
     ]);
+    ext.extend(part.map(|part| (Part::FIELD, Value::from(part.name()))));
     if config.slave_acting_master {
         ext.push(("heartbeatTimeoutMillis", Value::from(config.broker_not_active_ms)));
     }

@@ -211,6 +211,7 @@ pub async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         put(&mut table, &format!("stageUs.{name}"), stages::told(&histogram));
     }
     add_process(&mut table, shard);
+    add_memory(&mut table, shard);
     add_counts(&mut table, shard, &totals);
     add_log(&mut table, shard).await;
     add_disk(&mut table, shard).await;
@@ -238,6 +239,17 @@ fn add_process(table: &mut Table, shard: &Shard) {
     put(table, "bootTimestamp", started_ms);
     put(table, "runtime", up_time((now_ms - started_ms).max(0) as u64 / 1000));
     put(table, "startAcceptSendRequestTimeStamp", config.accept_sends_from_ms);
+}
+
+/// The ceiling, and what counts against it beside the caches.
+fn add_memory(table: &mut Table, shard: &Shard) {
+    let (requests, responses) = shard.conns.buffered_bytes();
+    put(table, "memory.limitBytes", shard.memory.limit_bytes);
+    put(table, "memory.requestBytes", requests);
+    put(table, "memory.responseBytes", responses);
+    put(table, "memory.sendBytes", shard.appends.memory.used());
+    put(table, "memory.workBytes", shard.memory.work.used());
+    put(table, "memory.heldBytes", shard.memory.held.used());
 }
 
 /// As Java writes it.

@@ -4,7 +4,7 @@ use crate::base::error::BrokerError;
 use crate::control::{self, Control};
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::clients::Beat;
-use crate::metadata::topics;
+use crate::metadata::{ranges, topics};
 use crate::shard::Shard;
 use serde::de::DeserializeOwned;
 use std::rc::Rc;
@@ -44,12 +44,15 @@ struct Changes {
     groups: Vec<Arc<str>>,
     notify: Vec<Arc<str>>,
     send_all: bool,
+    /// A limit kept a part from being heard.
+    refused: Option<BrokerError>,
 }
 
 /// 34. Answered at once: neither the disk nor a NameServer delays it (known fault N06).
 pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let data: HeartbeatData = body(req)?;
     not_blank("clientID", &data.client_id)?;
+    ranges::check_length("clientID", &data.client_id)?;
     let beat = Beat {
         client_id: &data.client_id,
         conn: req.origin.conn,
@@ -69,7 +72,13 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     let control = shard.get::<Control>();
     let now_ms = shard.now_ms();
     for producer in data.producer_data_set.iter().filter(|producer| !producer.group_name.trim().is_empty()) {
-        control.clients.borrow_mut().hear_producer(&beat, &producer.group_name, now_ms);
+        let (mut clients, name) = (control.clients.borrow_mut(), &producer.group_name);
+        let is_new = clients.producers(name).is_none();
+        let room = ranges::check_group_count(&shard.config.borrow(), clients.producer_group_count(), is_new.into());
+        match room.and_then(|()| ranges::check_length("groupName", name)) {
+            Ok(()) => clients.hear_producer(&beat, name, now_ms),
+            Err(e) => changes.refused = Some(e),
+        }
     }
     if !changes.topics.is_empty() {
         let _ = control.topics_changed(shard, &changes.topics);
@@ -78,6 +87,7 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
         control.publish_groups(shard, &changes.groups);
     }
     changes.notify.iter().for_each(|group| control::notify_members(shard, group, true));
+    changes.refused.map_or(Ok(()), Err)?;
     let sub_change = beat.fingerprint == 0 || changes.send_all;
     Ok(Response::ok().with("IS_SUPPORT_HEART_BEAT_V2", true).with("IS_SUB_CHANGE", sub_change).into())
 }
@@ -85,19 +95,25 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
 /// One consumer of a heartbeat. A group that may not come into being is skipped.
 fn hear_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, said: &ConsumerData, changes: &mut Changes) {
     let control = shard.get::<Control>();
-    let Some(config) = control::ensure_group(shard, &said.group_name) else { return };
+    let found = control::try_ensure_group(shard, &said.group_name).map_err(|e| changes.refused = Some(e));
+    let Ok(Some(config)) = found else { return };
     let now_ms = shard.now_ms();
     let ordered = |topic: &str| control.topics.borrow().get(topic).is_some_and(|topic| topic.config.order);
     // A light heartbeat names no topics: it says nothing about order.
     let order = (!beat.without_sub).then(|| said.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
     let flag = if said.unit_mode { topics::UNIT_SUB } else { 0 };
     let retry_topic = names::retry_topic(&said.group_name);
-    let ensured = control.topics.borrow_mut().ensure(&retry_topic, config.retry_queue_nums, flag, order, now_ms);
-    match ensured {
-        Ok((topic, true)) => changes.topics.push(topic.name.clone()),
-        Ok((_, false)) => {}
-        Err(e) => warn!(group = said.group_name, error = %e, "failed to create retry topic"),
+    let mut topics = control.topics.borrow_mut();
+    let new =
+        topics.get(&retry_topic).is_none().then_some((retry_topic.as_str(), config.retry_queue_nums.max(1) as u64));
+    let room = ranges::check_topic_count(&shard.config.borrow(), &topics, new);
+    match room.map(|()| topics.ensure(&retry_topic, config.retry_queue_nums, flag, order, now_ms)) {
+        Ok(Ok((topic, true))) => changes.topics.push(topic.name.clone()),
+        Ok(Ok((_, false))) => {}
+        Ok(Err(e)) => warn!(group = said.group_name, error = %e, "failed to create retry topic"),
+        Err(e) => changes.refused = Some(e),
     }
+    drop(topics);
     let heard = control.clients.borrow_mut().hear_consumer(beat, said, now_ms);
     if !beat.without_sub {
         control.filters_heard(said, now_ms);

@@ -88,7 +88,7 @@ pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
 }
 
 fn group(shard: &Shard, name: &str) -> Result<SubscriptionGroupConfig, BrokerError> {
-    control::ensure_group(shard, name).ok_or_else(|| BrokerError::NoGroup(name.to_owned()))
+    control::try_ensure_group(shard, name)?.ok_or_else(|| BrokerError::NoGroup(name.to_owned()))
 }
 
 fn refused(e: topics::TopicError) -> BrokerError {
@@ -103,8 +103,9 @@ fn forward_of(req: &Request<'_>) -> Forward {
 fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
     let pending = shard.get::<Control>().deletions.pending();
     if pending {
-        let (shard, again) = (shard.clone(), forward_of(req));
+        let (shard, again, task) = (shard.clone(), forward_of(req), shard.memory.task(req.frame.len()));
         glommio::spawn_local(async move {
+            let _task = task;
             shard.get::<Control>().deletions.over().await;
             shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
         })
@@ -121,8 +122,10 @@ fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Resu
     let enabled = shard.config.borrow().auto_create_topic;
     let template =
         Template { default_topic: h.default_topic, queues: h.default_topic_queue_nums, unit: h.unit_mode, enabled };
-    let now_ms = shard.now_ms();
-    with_topic(shard, req, h.topic, |topics| topics.auto_create(h.topic, template, now_ms))
+    let (now_ms, most) = (shard.now_ms(), shard.topic(h.default_topic).map_or(0, |t| t.config.write_queue_nums));
+    with_topic(shard, req, (h.topic, h.default_topic_queue_nums.min(most)), |topics| {
+        topics.auto_create(h.topic, template, now_ms)
+    })
 }
 
 fn topic_for_retries(
@@ -133,18 +136,21 @@ fn topic_for_retries(
     unit: bool,
 ) -> Result<Answer, BrokerError> {
     let (flag, now_ms) = (if unit { topics::UNIT_SUB } else { 0 }, shard.now_ms());
-    with_topic(shard, req, name, |topics| topics.ensure(name, queues, flag, None, now_ms).map(|(topic, _)| Some(topic)))
+    with_topic(shard, req, (name, queues), |topics| {
+        topics.ensure(name, queues, flag, None, now_ms).map(|(topic, _)| Some(topic))
+    })
 }
 
 /// Has the request run again once the topic that `make` gives is there.
 fn with_topic(
     shard: &Rc<Shard>,
     req: &Request<'_>,
-    name: &str,
+    (name, queues): (&str, i32),
     make: impl FnOnce(&mut topics::Topics) -> Result<Option<Arc<Topic>>, topics::TopicError>,
 ) -> Result<Answer, BrokerError> {
     let control = shard.get::<Control>();
     if control.making.join(name, forward_of(req)).is_ok() {
+        control.making.count(name, shard.memory.task(req.frame.len()));
         return Ok(Answer::Later);
     }
     if control.topics.borrow().get(name).is_some() {
@@ -153,10 +159,12 @@ fn with_topic(
     if waits_for_deletions(shard, req) {
         return Ok(Answer::Later);
     }
+    ranges::check_topic_count(&shard.config(), &control.topics.borrow(), [(name, queues.max(0) as u64)])?;
     let made = make(&mut control.topics.borrow_mut()).map_err(refused)?;
     let Some(topic) = made else { return Err(BrokerError::NoTopic(name.to_owned())) };
     info!(topic = %topic.name, queues = topic.config.write_queue_nums, by = %req.origin.peer, "topic auto-created by a send");
     control.making.begin(name, forward_of(req));
+    control.making.count(name, shard.memory.task(req.frame.len()));
     let (saved, shard) = (control.topics_made(), shard.clone());
     glommio::spawn_local(async move {
         let control = shard.get::<Control>();

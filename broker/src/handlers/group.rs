@@ -7,7 +7,6 @@ use crate::handlers::offset;
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::groups::GroupError;
 use crate::metadata::ranges;
-use crate::metadata::topics::page_range;
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,8 +15,10 @@ use uringmq_proto::body::group::{GroupForbiddenBody, SubscriptionGroupConfig, Su
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
-use uringmq_proto::headers::admin::{DeleteSubscriptionGroup, GetAllSubscriptionGroup, GroupForbidden, GroupOnly};
+use uringmq_proto::headers::admin::{DeleteSubscriptionGroup, GroupForbidden, GroupOnly};
 use uringmq_proto::{fastjson, names};
+
+pub use super::listing::all_group_configs;
 
 fn refused(e: GroupError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
@@ -47,6 +48,8 @@ async fn create_all(
             groups.check(config.clone()).map_err(refused)?;
             ranges::check_group(config)?;
         }
+        let new = wanted.iter().filter(|config| groups.get(&config.group_name).is_none()).count();
+        ranges::check_group_count(&shard.config(), groups.count(), new)?;
         let mut changed: Vec<Arc<str>> = Vec::new();
         for config in wanted {
             let name: Arc<str> = config.group_name.as_str().into();
@@ -89,20 +92,10 @@ pub async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
 /// 352. A group that may come into being does so by this.
 pub fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
-    match control::ensure_group(shard, h.group) {
+    match control::try_ensure_group(shard, h.group)? {
         Some(config) => Ok(json_answer(&config)),
         None => Err(BrokerError::refused(code::SUBSCRIPTION_GROUP_NOT_EXIST, "No group in this broker")),
     }
-}
-
-/// 201.
-pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
-    let h = GetAllSubscriptionGroup::decode(req.cmd)?;
-    let groups = shard.get::<Control>().groups.borrow();
-    let (skip, take) = page_range(h.group_seq, h.max_group_num);
-    let table = groups.wrapper(groups.all().iter().skip(skip).take(take));
-    let response = Response::ok().with("totalGroupNum", groups.count() as u64);
-    Ok(response.body(fastjson::to_vec(&table)).into())
 }
 
 /// 353. Without `readable` it only asks.

@@ -4,7 +4,9 @@ use crate::base::join::run_all;
 use crate::control::Control;
 use crate::handlers::client::{body, not_blank};
 use crate::handlers::request::Request;
+use crate::metadata::ranges;
 use crate::shard::Shard;
+use hashbrown::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::debug;
@@ -22,11 +24,16 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask = asked(req)?;
     let LockBatchRequest { client_id, consumer_group, mq_set, .. } = &ask;
+    let names = mq_set.iter().flat_map(|queue| [("topic", &queue.topic), ("brokerName", &queue.broker_name)]);
+    for (field, name) in names.chain([("clientId", client_id), ("consumerGroup", consumer_group)]) {
+        ranges::check_length(field, name)?;
+    }
+    ranges::check_lock_count(shard.get::<Control>().locks.borrow().count_with(consumer_group, mq_set))?;
     let mut locked = shard.get::<Control>().locks.borrow_mut().lock(consumer_group, client_id, mq_set, shard.now_ms());
     let quorum = shard.config().total_replicas / 2 + 1;
     if is_strict(shard, &ask) && quorum > 1 {
         let answers = of_replicas(shard, request::LOCK_BATCH_MQ, ask).await;
-        let theirs: Vec<Vec<MessageQueue>> = answers.iter().map(locked_of).collect();
+        let theirs: Vec<HashSet<_>> = answers.iter().map(|answer| locked_of(answer).into_iter().collect()).collect();
         locked.retain(|queue| 1 + theirs.iter().filter(|set| set.contains(queue)).count() >= quorum);
     }
     Ok(Response::ok().body(fastjson::to_vec(&LockBatchResponse { lock_ok_mq_set: locked })))

@@ -6,7 +6,7 @@ use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::base::error::stopping;
 use crate::base::responses;
-use crate::control::{self, Control, persist};
+use crate::control::{self, Control};
 use crate::handlers::relay;
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::ranges;
@@ -265,10 +265,7 @@ pub async fn search<E>(
     })
 }
 
-/// 43, on control: what every group committed, as `consumerOffset.json` holds it.
-pub async fn all_consumer_offsets(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    Ok(Response::ok().body(fastjson::to_vec(&persist::offsets_table(shard).await)))
-}
+pub use super::listing::all_consumer_offsets;
 
 /// Where a reset is to lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -162,8 +162,9 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         filter,
         by_properties,
     };
-    let shard = shard.clone();
+    let (shard, task) = (shard.clone(), shard.memory.task(req.frame.len()));
     glommio::spawn_local(async move {
+        let _task = task;
         match job.run(&shard).await {
             Ok(outcome) if !outcome.found && job.until_ms > shard.now_ms() && !shard.doors.is_closed() => {
                 let origin = job.origin;
@@ -211,8 +212,9 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
         filter: Arc::new(Subscription::everything()),
         by_properties: PropertyFilter::None,
     };
-    let shard = shard.clone();
+    let (shard, task) = (shard.clone(), shard.memory.task(0));
     glommio::spawn_local(async move {
+        let _task = task;
         let response = match job.run(&shard).await {
             Ok(outcome) => outcome.response,
             Err(e) => no_pop(responses::of_error(&e), 0),

@@ -19,6 +19,9 @@ use uringmq_proto::message;
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::types::{QueueKey, TopicId};
 
+/// A held pull outlives its connection, so its time is limited. Clients ask for 15 to 20 s.
+const SUSPEND_MS_MAX: u64 = 300_000;
+
 pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let mut h = PullMessage::decode(req.cmd)?;
     let place = match static_topic::for_pull(shard, req.cmd, (h.topic, h.queue_id, h.queue_offset)) {
@@ -79,6 +82,7 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     };
     let key = QueueKey { topic: read, queue: h.queue_id as u32 };
     let suspend_ms = if config.long_polling { h.suspend_timeout_ms.max(0) as u64 } else { config.short_polling_ms };
+    let suspend_ms = suspend_ms.min(SUSPEND_MS_MAX);
     let sys_flags = SysFlags { topic: topic.config.topic_sys_flag, group: group.config.group_sys_flag };
     let ask = PullAsk {
         origin: req.origin,
@@ -94,6 +98,11 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
         delta: place.map(|place| place.delta),
     };
     let owner = shard.owner(key);
+    if shard.mesh.is_jammed(owner) {
+        return Err(BrokerError::Busy(
+            format!("[OVERLOAD]system busy, too many requests wait for shard {owner}").into(),
+        ));
+    }
     shard.mesh.push(owner, Msg::Pull(Box::new(ask)));
     Ok(Answer::Later)
 }

@@ -5,6 +5,7 @@ use crate::handlers::request::Request;
 use crate::handlers::stats::subscription_data;
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
@@ -31,6 +32,7 @@ const ENTRIES_MAX: u64 = 1000;
 /// 33, on the connection's shard. The log holds no list of its records' starts, so what is found must say that it stands there.
 pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewMessage::decode(req.cmd)?;
+    let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
     match read_at(shard, h.offset).await? {
         Some(bytes) => Ok(Response::ok().body(bytes)),
         None => {
@@ -106,6 +108,7 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     let kind = KeyKind::of(h.index_type, h.unique_key)?;
     let config = shard.config();
     let most = wanted(h.max_num, kind, config.query_count_max, config.query_count_default);
+    let _reserved = shard.reserve_response(req.origin, ANSWER_BYTES_MAX / 2).await?;
     let (found, (last_ms, last_phy)) = match &shard.index {
         Some(index) if most > 0 && !h.key.is_empty() => {
             let range = (h.begin_timestamp_ms, h.end_timestamp_ms);
@@ -114,13 +117,7 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
         Some(index) => (Vec::new(), index.last()),
         None => Default::default(),
     };
-    let mut body = Vec::new();
-    for bytes in &found {
-        if !body.is_empty() && body.len() + bytes.len() > ANSWER_BYTES_MAX {
-            break;
-        }
-        body.extend_from_slice(bytes);
-    }
+    let body = found.concat();
     // As Apache's, which looks no further when the index has nothing.
     let (answer, last_ms, last_phy) = match body.is_empty() {
         true => {
@@ -132,7 +129,7 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     Ok(answer.with("indexLastUpdateTimestamp", last_ms).with("indexLastUpdatePhyoffset", last_phy.0))
 }
 
-/// The newest `most` records with this key whose store time lies in the range, in log order.
+/// The newest `most` records with this key whose store time lies in the range, in log order; of them, the first that fit a response.
 async fn find(
     shard: &Shard,
     kind: KeyKind,
@@ -148,20 +145,23 @@ async fn find(
     loop {
         let mut offsets = index.query(hash, candidates, begin_ms.saturating_sub(INDEX_STEP_MS), end_ms).await?;
         let all = offsets.len() < candidates;
-        let mut found = Vec::new();
+        let (mut found, mut count, mut kept_bytes) = (VecDeque::new(), 0, 0);
         offsets.sort_unstable_by(|a, b| b.cmp(a));
         offsets.dedup();
         for phy in offsets {
-            if found.len() == most {
+            if count == most {
                 break;
             }
             if let Some(bytes) = read_match(shard, phy, kind, topic, key, (begin_ms, end_ms)).await? {
-                found.push(bytes);
+                (count, kept_bytes) = (count + 1, kept_bytes + bytes.len());
+                found.push_front(bytes);
+                while kept_bytes > ANSWER_BYTES_MAX && found.len() > 1 {
+                    kept_bytes -= found.pop_back().map_or(0, |newest| newest.len());
+                }
             }
         }
-        if all || found.len() == most {
-            found.reverse();
-            return Ok(found);
+        if all || count == most {
+            return Ok(found.into());
         }
         candidates = candidates.saturating_mul(4);
     }

@@ -37,7 +37,7 @@ pub enum Home {
     Owner,
 }
 
-/// Only `Write` is refused under overload and on a slave.
+/// Only `Write` is refused on a slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Write,

@@ -3,7 +3,7 @@ use crate::base::error::BrokerError;
 use crate::delivery::light_queues::{self, LightKeys};
 use crate::delivery::timer::put::{self, Fate, Wish};
 use crate::handlers::request::{Answer, Request};
-use crate::handlers::{create, static_topic};
+use crate::handlers::{create, send_rate, static_topic};
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Topic, TopicTable};
 use crate::shard::Shard;
@@ -167,6 +167,10 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
         h.queue_id = i32::try_from(place.queue).unwrap_or(i32::MAX);
     }
     admit(shard, h.topic, now)?;
+    if !(req.retried || config.topic_rates.is_empty() && config.client_rates.is_empty()) {
+        let messages = if h.batch { message::batch_items(req.cmd.body).map_while(Result::ok).count() } else { 1 };
+        send_rate::admit(&config, h.topic, req.origin.peer.ip(), messages)?;
+    }
     // Borrowed, not cloned: a counter that all cores touch would cost more than the rest of the checks.
     let topics = shard.topics.borrow();
     let to_control = h.topic.starts_with(names::RETRY_PREFIX);

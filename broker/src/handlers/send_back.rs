@@ -63,7 +63,10 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
         retry_topic: topic,
     };
     let (shard, origin): (Rc<Shard>, Origin) = (shard.clone(), req.origin);
+    let task = shard.memory.task(0);
     glommio::spawn_local(async move {
+        let _task = task;
+        shard.await_append_room().await;
         let stored = back.store(&shard).await;
         let response = stored.map_or_else(|e| responses::of_error(&e), |()| Response::ok());
         shard.respond(origin, response);

@@ -6,7 +6,7 @@ use crate::delivery::lite::Lite;
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::ranges;
-use crate::metadata::topics::{TopicError, config_of_header, page_range};
+use crate::metadata::topics::{TopicError, config_of_header, queues_of};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,8 +15,10 @@ use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::body::topic::{CreateTopicList, TopicConfig, TopicConfigAndMapping};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
-use uringmq_proto::headers::topic::{CreateTopic, GetAllTopicConfig, GetTopicConfig, TopicOnly};
-use uringmq_proto::{fastjson, names};
+use uringmq_proto::headers::topic::{CreateTopic, GetTopicConfig, TopicOnly};
+use uringmq_proto::names;
+
+pub use super::listing::all_topic_configs;
 
 pub(super) fn refused(e: TopicError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
@@ -52,6 +54,8 @@ pub(super) async fn create_all(
                 ranges::check_new_topic(&shard.config(), &config.topic_name)?;
             }
         }
+        let queues = wanted.iter().map(|config| (config.topic_name.as_str(), queues_of(config)));
+        ranges::check_topic_count(&shard.config(), &topics, queues)?;
         let mut changed: Vec<Arc<str>> = Vec::new();
         for config in wanted {
             let topic = topics.put(config, policy, shard.now_ms()).map_err(refused)?;
@@ -119,20 +123,6 @@ pub fn topic_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     };
     let mapping_detail = if h.lo { shard.get::<Control>().mappings.borrow().get(h.topic).cloned() } else { None };
     Ok(json_answer(&TopicConfigAndMapping { mapping_detail, config }))
-}
-
-/// 21.
-pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
-    let h = GetAllTopicConfig::decode(req.cmd)?;
-    let topics = shard.get::<Control>().topics.borrow();
-    let (skip, take) = page_range(h.topic_seq, h.max_topic_num);
-    let mut table = topics.wrapper(topics.all().skip(skip).take(take));
-    let mappings = shard.get::<Control>().mappings.borrow();
-    table.mapping_data_version = Some(mappings.version());
-    table.topic_queue_mapping_detail_map = Some(mappings.all().clone());
-    table.topic_queue_mapping_info_map = Some(Default::default());
-    let response = Response::ok().with("totalTopicNum", topics.count() as u64);
-    Ok(response.body(fastjson::to_vec(&table)).into())
 }
 
 /// 305.

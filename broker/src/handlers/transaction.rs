@@ -55,7 +55,10 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
         from_check: h.from_transaction_check,
     };
     let (shard, group, origin) = (shard.clone(), h.producer_group.to_owned(), req.origin);
+    let task = shard.memory.task(group.len());
     glommio::spawn_local(async move {
+        let _task = task;
+        shard.await_append_room().await;
         let response = end(&shard, &group, named, commit).await.unwrap_or_else(|e| {
             debug!(group, ?named, commit, error = %e, "failed to end transaction");
             responses::of_error(&e)

@@ -1,8 +1,8 @@
 //! Tracks connected producers and consumers by group and connection, and each consumer group's subscriptions. The control role owns
 //! this state and passes in the current time. This module sends nothing; it reports which groups changed.
 use crate::metadata::snapshot::{OnlineGroup, Sql, Subscription};
-use hashbrown::HashMap;
-use std::collections::BTreeMap;
+use hashbrown::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tracing::warn;
@@ -112,7 +112,8 @@ impl ConsumerGroup {
             }
         }
         let before = self.subscriptions.len();
-        self.subscriptions.retain(|topic, _| said.iter().any(|new| new.topic == *topic));
+        let named: HashSet<&str> = said.iter().map(|new| new.topic.as_str()).collect();
+        self.subscriptions.retain(|topic, _| named.contains(topic.as_str()));
         changed |= self.subscriptions.len() < before;
         self.filters.retain(|topic, _| self.subscriptions.contains_key(topic));
         (changed, changed | renewed)
@@ -150,7 +151,7 @@ fn filter_of(said: &SubscriptionData, old: Option<Sql>) -> Subscription {
         let named = said.tags_set.iter().map(String::as_str).chain(said.sub_string.split("||").map(str::trim));
         codes.clone_from(&said.code_set);
         codes.extend(named.filter(|tag| !tag.is_empty()).map(|tag| message::java_hash(tag, 0)));
-        let mut seen = hashbrown::HashSet::new();
+        let mut seen = HashSet::new();
         codes.retain(|code| seen.insert(*code));
     }
     Subscription {
@@ -191,8 +192,8 @@ pub struct Heard {
 /// Which groups a connection is in.
 #[derive(Debug, Default)]
 struct Memberships {
-    consumer: Vec<Arc<str>>,
-    producer: Vec<Arc<str>>,
+    consumer: BTreeSet<Arc<str>>,
+    producer: BTreeSet<Arc<str>>,
 }
 
 /// Consumer groups that lost a member, and whether they are gone with it.
@@ -230,6 +231,10 @@ impl Clients {
     /// The producers of a group; `None` when nobody is there.
     pub fn producers(&self, group: &str) -> Option<impl Iterator<Item = &Client>> {
         self.producers.get(group).map(BTreeMap::values)
+    }
+
+    pub(crate) fn producer_group_count(&self) -> usize {
+        self.producers.len()
     }
 
     /// A producer by its client id, in whatever group (code 326).
@@ -277,10 +282,7 @@ impl Clients {
             let knows_nothing = beat.without_sub && group.subscriptions.is_empty();
             heard.send_all = (stored != 0 && stored != beat.fingerprint) || knows_nothing;
         }
-        let of_conn = self.by_conn.entry(beat.conn).or_default();
-        if !of_conn.consumer.contains(&name) {
-            of_conn.consumer.push(name);
-        }
+        self.by_conn.entry(beat.conn).or_default().consumer.insert(name);
         heard
     }
 
@@ -288,22 +290,19 @@ impl Clients {
     pub fn hear_producer(&mut self, beat: &Beat<'_>, group: &str, now_ms: i64) {
         let name = self.producers.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone());
         join(self.producers.entry(name.clone()).or_default(), beat, now_ms);
-        let of_conn = self.by_conn.entry(beat.conn).or_default();
-        if !of_conn.producer.contains(&name) {
-            of_conn.producer.push(name);
-        }
+        self.by_conn.entry(beat.conn).or_default().producer.insert(name);
     }
 
     /// Takes a client out of a consumer group (code 35); `None` when it is not in it (known fault N05).
     pub fn leave_consumer(&mut self, conn: ConnId, group: &str) -> Option<Left> {
         let left = self.remove_member(conn, group)?;
-        self.forget(conn, |of_conn| of_conn.consumer.retain(|name| &**name != group));
+        self.forget(conn, |of_conn| _ = of_conn.consumer.remove(group));
         Some(left)
     }
 
     pub fn leave_producer(&mut self, conn: ConnId, group: &str) {
         self.remove_producer(conn, group);
-        self.forget(conn, |of_conn| of_conn.producer.retain(|name| &**name != group));
+        self.forget(conn, |of_conn| _ = of_conn.producer.remove(group));
     }
 
     /// A connection is gone: out of all its groups.

@@ -1,12 +1,14 @@
 //! The table of subscription groups and of the topics that each is forbidden to read. The control role owns this state.
 use crate::metadata::attributes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use thiserror::Error;
 use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
+use uringmq_store::journal::Patch;
 
 /// The bit of the forbidden table that takes reading away.
 const FORBID_READ: i32 = 1 << 2;
@@ -46,6 +48,8 @@ pub struct Groups {
     version: DataVersion,
     /// Groups with names of light queues come into being without a trace.
     light: bool,
+    /// What changed since the table was saved.
+    unsaved: BTreeSet<Arc<str>>,
 }
 
 /// `subscriptionGroup.json`, or why it is not one.
@@ -85,7 +89,7 @@ impl Groups {
         if made && version != fresh {
             version = version.next(version.state_version, now_ms);
         }
-        (Groups { configs, forbidden, version, light: false }, made)
+        (Groups { configs, forbidden, version, light: false, unsaved: BTreeSet::new() }, made)
     }
 
     /// From now on a group with a light queue's name is known as soon as it is asked for, and in no table (`enableLmq`).
@@ -103,6 +107,37 @@ impl Groups {
 
     pub fn all(&self) -> &BTreeMap<Arc<str>, SubscriptionGroupConfig> {
         &self.configs
+    }
+
+    fn is_light(&self, name: &str) -> bool {
+        self.light && names::is_light_queue(name)
+    }
+
+    /// The groups that tables list, from behind a name on.
+    pub(crate) fn after(&self, name: Option<&str>) -> impl Iterator<Item = (&Arc<str>, &SubscriptionGroupConfig)> {
+        let from = name.map_or(Bound::Unbounded, Bound::Excluded);
+        self.configs.range::<str, _>((from, Bound::Unbounded)).filter(|(name, _)| !self.is_light(name))
+    }
+
+    /// How many groups tables list.
+    pub(crate) fn listed_count(&self) -> usize {
+        let from = self.configs.range::<str, _>((Bound::Included(names::LMQ_PREFIX), Bound::Unbounded));
+        let lights = from.take_while(|(name, _)| name.starts_with(names::LMQ_PREFIX));
+        self.count() - lights.filter(|(name, _)| self.is_light(name)).count()
+    }
+
+    /// What has not been saved; `None` if it is more than `most` groups.
+    pub(crate) fn take_patch(&mut self, most: usize) -> Option<Patch<SubscriptionGroupWrapper>> {
+        let names = Some(std::mem::take(&mut self.unsaved)).filter(|names| names.len() <= most)?;
+        let names: Vec<String> = names.iter().map(|name| name.to_string()).collect();
+        let config = |name: &String| Some((name.clone(), self.get(name).filter(|_| !self.is_light(name))?.clone()));
+        let forbidden = |name: &String| Some((name.clone(), self.forbidden.get(name)?.clone()));
+        let table = SubscriptionGroupWrapper {
+            data_version: self.version,
+            forbidden_table: names.iter().filter_map(forbidden).collect(),
+            subscription_group_table: names.iter().filter_map(config).collect(),
+        };
+        Some(Patch { names, table })
     }
 
     pub fn version(&self) -> DataVersion {
@@ -123,7 +158,7 @@ impl Groups {
             data_version: self.version,
             forbidden_table: self.forbidden.clone(),
             subscription_group_table: groups
-                .filter(|(name, _)| !self.light || !names::is_light_queue(name))
+                .filter(|(name, _)| !self.is_light(name))
                 .map(|(name, config)| (name.to_string(), config.clone()))
                 .collect(),
         }
@@ -146,8 +181,8 @@ impl Groups {
         if self.configs.get(config.group_name.as_str()) == Some(&config) {
             return Ok(false);
         }
+        self.changed(&config.group_name, now_ms);
         self.configs.insert(config.group_name.as_str().into(), config);
-        self.step_version(now_ms);
         Ok(true)
     }
 
@@ -160,14 +195,14 @@ impl Groups {
     ) -> Option<(&SubscriptionGroupConfig, bool)> {
         let known = self.configs.contains_key(name);
         if !known {
-            let light = self.light && names::is_light_queue(name);
+            let light = self.is_light(name);
             let allowed = light || auto.any || (auto.system && name.starts_with(names::SYSTEM_GROUP_PREFIX));
             if !allowed || names::check_group(name).is_err() {
                 return None;
             }
             self.configs.insert(name.into(), SubscriptionGroupConfig::new(name));
             if !light {
-                self.step_version(now_ms);
+                self.changed(name, now_ms);
             }
         }
         self.configs.get(name).map(|config| (config, !known))
@@ -177,7 +212,7 @@ impl Groups {
     pub fn delete(&mut self, name: &str, now_ms: i64) -> bool {
         let gone = self.configs.remove(name).is_some() | self.forbidden.remove(name).is_some();
         if gone {
-            self.step_version(now_ms);
+            self.changed(name, now_ms);
         }
         gone
     }
@@ -204,7 +239,7 @@ impl Groups {
         if topics.is_empty() {
             self.forbidden.remove(group);
         }
-        self.step_version(now_ms);
+        self.changed(group, now_ms);
         true
     }
 
@@ -212,7 +247,9 @@ impl Groups {
     pub fn copy(&mut self, table: SubscriptionGroupWrapper) -> Vec<Arc<str>> {
         let configs: BTreeMap<Arc<str>, SubscriptionGroupConfig> =
             table.subscription_group_table.into_iter().map(|(name, config)| (name.into(), config)).collect();
-        let names = self.configs.keys().chain(configs.keys());
+        let forbidden: Vec<Arc<str>> =
+            self.forbidden.keys().chain(table.forbidden_table.keys()).map(|name| name.as_str().into()).collect();
+        let names = self.configs.keys().chain(configs.keys()).chain(&forbidden);
         let differs = |name: &&Arc<str>| {
             self.configs.get(*name) != configs.get(*name)
                 || self.forbidden.get(&***name) != table.forbidden_table.get(&***name)
@@ -220,11 +257,13 @@ impl Groups {
         let mut changed: Vec<Arc<str>> = names.filter(differs).cloned().collect();
         changed.sort_unstable();
         changed.dedup();
+        self.unsaved.extend(changed.iter().cloned());
         (self.configs, self.forbidden, self.version) = (configs, table.forbidden_table, table.data_version);
         changed
     }
 
-    fn step_version(&mut self, now_ms: i64) {
+    fn changed(&mut self, name: &str, now_ms: i64) {
+        self.unsaved.insert(name.into());
         self.version = self.version.next(self.version.state_version, now_ms);
     }
 }

@@ -1,7 +1,7 @@
 //! Queue locks for orderly consumers (`LOCK_BATCH_MQ`, `UNLOCK_BATCH_MQ`), stored as group -> queue -> holder and lock time. The
 //! control role owns this state and passes in the current time. A lock expires unless it is renewed; a client crash does not release
 //! it.
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -12,11 +12,12 @@ pub const LOCK_LIVE_MS: i64 = 60_000;
 #[derive(Debug)]
 pub struct Locks<Q> {
     groups: HashMap<Arc<str>, HashMap<Q, Lock>>,
+    count: usize,
 }
 
 impl<Q> Default for Locks<Q> {
     fn default() -> Self {
-        Locks { groups: HashMap::new() }
+        Locks { groups: HashMap::new(), count: 0 }
     }
 }
 
@@ -39,9 +40,12 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
             return Vec::new();
         }
         let held = self.groups.entry_ref(group).or_default();
-        let mut mine = Vec::with_capacity(queues.len());
-        for queue in queues {
-            let free = || Lock { client_id: client_id.to_owned(), renewed_ms: now_ms };
+        let (mut mine, mut seen) = (Vec::with_capacity(queues.len()), HashSet::new());
+        for queue in queues.iter().filter(|queue| seen.insert(*queue)) {
+            let free = || {
+                self.count += 1;
+                Lock { client_id: client_id.to_owned(), renewed_ms: now_ms }
+            };
             let lock = held.entry(queue.clone()).or_insert_with(free);
             if lock.client_id != client_id && lock.is_live(now_ms) {
                 continue;
@@ -50,11 +54,16 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
                 client_id.clone_into(&mut lock.client_id);
             }
             lock.renewed_ms = now_ms;
-            if !mine.contains(queue) {
-                mine.push(queue.clone());
-            }
+            mine.push(queue.clone());
         }
         mine
+    }
+
+    /// How many locks there would be after a `lock`, and how many of them would be new.
+    pub(crate) fn count_with(&self, group: &str, queues: &[Q]) -> (usize, usize) {
+        let held = self.groups.get(group);
+        let new = queues.iter().filter(|queue| held.is_none_or(|held| !held.contains_key(*queue))).count();
+        (self.count + new, new)
     }
 
     /// Releases those of `queues` that are the client's.
@@ -63,6 +72,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         for queue in queues {
             if held.get(queue).is_some_and(|lock| lock.client_id == client_id) {
                 held.remove(queue);
+                self.count -= 1;
             }
         }
         if held.is_empty() {
@@ -81,6 +91,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
             held.retain(|_, lock| lock.is_live(now_ms));
             !held.is_empty()
         });
+        self.count = self.groups.values().map(HashMap::len).sum();
     }
 }
 

@@ -2,6 +2,7 @@
 //! data still loads.
 use crate::base::error::BrokerError;
 use crate::config::{BrokerConfig, QUEUES_MAX};
+use crate::metadata::topics::{Topics, queues_of};
 use std::ops::RangeInclusive;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::TopicConfig;
@@ -11,6 +12,9 @@ use uringmq_proto::names;
 /// No consume queue gets further: the position of its 20-byte entry must fit 63 bits.
 pub const OFFSET_MAX: i64 = i64::MAX / 20;
 const ANY_INT: i64 = i32::MAX as i64;
+const LOCKS_MAX: u64 = 1_000_000;
+/// Of names that have no rule of their own, such as client ids.
+const NAME_BYTES_MAX: usize = 1024;
 
 /// Refuses a number outside its range.
 pub fn check(field: &str, value: impl Into<i64>, range: RangeInclusive<i64>) -> Result<(), BrokerError> {
@@ -37,6 +41,51 @@ pub fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), BrokerEr
     let remark =
         format!("The specified topic is longer than topic max length {} (maxTopicLength)", config.topic_bytes_max);
     Err(BrokerError::refused(code::INVALID_PARAMETER, remark))
+}
+
+pub fn check_length(field: &str, name: &str) -> Result<(), BrokerError> {
+    check(&format!("the length of {field}"), name.len() as i64, 0..=NAME_BYTES_MAX as i64)
+}
+
+/// Refuses `more` entries that would make `total` of them. A table that is over its limit already can still be changed.
+fn check_count(what: &str, (total, more): (u64, u64), (most, key): (u64, &str)) -> Result<(), BrokerError> {
+    if more == 0 || total <= most {
+        return Ok(());
+    }
+    Err(BrokerError::refused(
+        code::SYSTEM_ERROR,
+        format!("too many {what}: {total} would exceed the limit of {most}{key}"),
+    ))
+}
+
+pub fn check_lock_count((total, new): (usize, usize)) -> Result<(), BrokerError> {
+    check_count("queue locks", (total as u64, new as u64), (LOCKS_MAX, ""))
+}
+
+/// `maxGroups`, for `new` groups beside `count`.
+pub fn check_group_count(config: &BrokerConfig, count: usize, new: usize) -> Result<(), BrokerError> {
+    check_count("groups", ((count + new) as u64, new as u64), (config.groups_max as u64, " (maxGroups)"))
+}
+
+/// `maxQueues`, for `more` queues.
+pub fn check_queue_count(config: &BrokerConfig, topics: &Topics, more: u64) -> Result<(), BrokerError> {
+    check_count("queues", (topics.queue_count() + more, more), (config.queues_max, " (maxQueues)"))
+}
+
+/// `maxTopics` and `maxQueues`, for topics that are to have so many queues.
+pub fn check_topic_count<'a>(
+    config: &BrokerConfig,
+    topics: &Topics,
+    wanted: impl IntoIterator<Item = (&'a str, u64)>,
+) -> Result<(), BrokerError> {
+    let (mut new, mut more) = (0, 0);
+    for (name, queues) in wanted {
+        let before = topics.get(name).map(|topic| queues_of(&topic.config));
+        new += u64::from(before.is_none());
+        more += queues.saturating_sub(before.unwrap_or(0));
+    }
+    check_count("topics", (topics.count() as u64 + new, new), (config.topics_max as u64, " (maxTopics)"))?;
+    check_queue_count(config, topics, more)
 }
 
 pub fn check_group(group: &SubscriptionGroupConfig) -> Result<(), BrokerError> {

@@ -1,4 +1,5 @@
-//! The snapshots that the control role publishes to every shard. Each is an immutable table behind an `Arc`; a shard keeps the newest.
+//! The tables that the control role publishes to every shard. Entries are immutable and shared. Each shard has its own index of topics and
+//! groups, which it patches in place unless a task still holds it as a snapshot.
 use crate::metadata::attributes;
 use hashbrown::HashMap;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ impl Topic {
 }
 
 /// All topics. A topic deleted and made again has another id.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct TopicTable {
     pub by_name: HashMap<Arc<str>, Arc<Topic>>,
     /// Topics of which only queue files were found at the start: they do not exist for clients, but their queues are kept.
@@ -34,7 +35,29 @@ pub struct TopicTable {
     pub by_id: Vec<Option<Arc<Topic>>>,
 }
 
+/// What an id stands for from now on.
+#[derive(Debug)]
+pub(crate) struct TopicChange {
+    pub(crate) id: TopicId,
+    /// `None`: it is deleted.
+    pub(crate) topic: Option<Arc<Topic>>,
+    /// Whether it is in `by_name`, and in `unlisted`.
+    pub(crate) visible: bool,
+    pub(crate) unlisted: bool,
+}
+
 impl TopicTable {
+    /// Returns what the id stood for. Changes must come in the order of their ids, so that a name is freed before it is taken again.
+    pub(crate) fn change(&mut self, change: &TopicChange) -> Option<Arc<Topic>> {
+        let at = change.id.0 as usize;
+        self.by_id.resize(self.by_id.len().max(at + 1), None);
+        let old = std::mem::replace(&mut self.by_id[at], change.topic.clone());
+        for (table, belongs) in [(&mut self.by_name, change.visible), (&mut self.unlisted, change.unlisted)] {
+            old.as_ref().and_then(|old| table.remove(&old.name));
+            table.extend(change.topic.iter().filter(|_| belongs).map(|topic| (topic.name.clone(), topic.clone())));
+        }
+        old
+    }
     pub fn get(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name)
     }
@@ -143,7 +166,7 @@ pub struct OnlineGroup {
     pub subscriptions: HashMap<Arc<str>, Arc<Subscription>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct GroupTable {
     pub by_name: HashMap<Arc<str>, Arc<Group>>,
 }

@@ -5,9 +5,9 @@
 //! id, so that its queues are loaded and kept, but clients cannot see it and it is not written to any table file. If the topic is
 //! recreated, it gets the same id and therefore its old queues.
 use crate::metadata::attributes::{self, Attributes};
-use crate::metadata::snapshot::{Topic, TopicTable};
+use crate::metadata::snapshot::{Topic, TopicChange, TopicTable};
 use hashbrown::{HashMap, HashSet};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use thiserror::Error;
@@ -19,6 +19,7 @@ use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, BootTopic, perm};
 use uringmq_proto::types::TopicId;
 use uringmq_store::consume_queue::Form;
+use uringmq_store::journal::Patch;
 
 /// topicSysFlag: has unit subscribers.
 pub const UNIT_SUB: i32 = 2;
@@ -86,6 +87,17 @@ pub struct Topics {
     boot: HashSet<String>,
     /// Clients may read light queues.
     light: bool,
+    /// Of all ids: their queues, and those that are light queues.
+    queues: u64,
+    lights: usize,
+    /// What changed since the shards were told, and since the table was saved.
+    unpublished: BTreeSet<TopicId>,
+    unsaved: BTreeSet<Arc<str>>,
+}
+
+/// How many queues count against `maxQueues` for a topic.
+pub(crate) fn queues_of(config: &TopicConfig) -> u64 {
+    config.read_queue_nums.max(config.write_queue_nums).max(0) as u64
 }
 
 /// `topics.json`, or why it is not one.
@@ -118,6 +130,10 @@ impl Topics {
             version: DataVersion { counter: 0, state_version: 0, timestamp: now_ms },
             boot: boot.iter().map(|topic| topic.name.clone()).collect(),
             light: false,
+            queues: 0,
+            lights: 0,
+            unpublished: BTreeSet::new(),
+            unsaved: BTreeSet::new(),
         };
         let file = file.map(|file| (file.data_version, file.topic_config_table));
         let (version, stored) = file.map_or((None, BTreeMap::new()), |(version, stored)| (Some(version), stored));
@@ -136,6 +152,7 @@ impl Topics {
         for (name, queues, form) in on_disk {
             topics.insert_unlisted(&name, queues, form);
         }
+        topics.unsaved.clear();
         (topics, made)
     }
 
@@ -155,6 +172,49 @@ impl Topics {
     /// In the order of names.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.listed.values()
+    }
+
+    /// As `all`, from behind a name on.
+    pub(crate) fn after(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<Topic>> {
+        let from = name.map_or(Bound::Unbounded, Bound::Excluded);
+        self.listed.range::<str, _>((from, Bound::Unbounded)).map(|(_, topic)| topic)
+    }
+
+    pub(crate) fn queue_count(&self) -> u64 {
+        self.queues
+    }
+
+    /// What the shards have not been told, in the order of ids.
+    pub(crate) fn take_changes(&mut self) -> Vec<TopicChange> {
+        let ids = std::mem::take(&mut self.unpublished);
+        let change = |id: TopicId| {
+            let topic = self.by_id[id.0 as usize].clone();
+            let name = topic.as_ref().map(|topic| &*topic.name);
+            let unlisted = name.is_some_and(|name| self.unlisted.contains_key(name));
+            let visible = name.is_some_and(|name| !unlisted || (self.light && name.starts_with(names::LMQ_PREFIX)));
+            TopicChange { id, topic, visible, unlisted }
+        };
+        ids.into_iter().map(change).collect()
+    }
+
+    /// What has not been saved; `None` if it is more than `most` topics.
+    pub(crate) fn take_patch(&mut self, most: usize) -> Option<Patch<TopicConfigSerializeWrapper>> {
+        let names = Some(std::mem::take(&mut self.unsaved)).filter(|names| names.len() <= most)?;
+        let table = self.wrapper(names.iter().filter_map(|name| self.listed.get(name)));
+        Some(Patch { names: names.iter().map(|name| name.to_string()).collect(), table })
+    }
+
+    /// Every change of a topic passes here.
+    fn set(&mut self, id: TopicId, topic: Option<Arc<Topic>>) {
+        let counts = |topic: &Option<Arc<Topic>>| {
+            topic
+                .as_ref()
+                .map_or((0, 0), |t| (queues_of(&t.config), usize::from(t.name.starts_with(names::LMQ_PREFIX))))
+        };
+        let (new, old) = (counts(&topic), counts(&self.by_id[id.0 as usize]));
+        (self.queues, self.lights) = (self.queues + new.0 - old.0, self.lights + new.1 - old.1);
+        self.by_id[id.0 as usize] = topic;
+        self.unpublished.insert(id);
     }
 
     pub fn version(&self) -> DataVersion {
@@ -320,9 +380,9 @@ impl Topics {
             false => self.listed.remove(name),
         };
         let gone: Vec<Arc<Topic>> = names.into_iter().filter_map(take).collect();
-        for topic in &gone {
-            self.by_id[topic.id.0 as usize] = None;
-        }
+        gone.iter().for_each(|topic| self.set(topic.id, None));
+        let listed = gone.iter().filter(|topic| !(light && names::is_light_queue(&topic.name)));
+        self.unsaved.extend(listed.map(|topic| topic.name.clone()));
         // Light queues are in no table that has a version.
         if gone.iter().any(|topic| !(light && names::is_light_queue(&topic.name))) {
             self.step_version(now_ms);
@@ -335,9 +395,7 @@ impl Topics {
         let (kept, gone): (BTreeMap<_, _>, BTreeMap<_, _>) =
             std::mem::take(&mut self.unlisted).into_iter().partition(|(name, _)| names::is_light_queue(name));
         self.unlisted = kept;
-        for topic in gone.values() {
-            self.by_id[topic.id.0 as usize] = None;
-        }
+        gone.values().for_each(|topic| self.set(topic.id, None));
         gone.into_keys().collect()
     }
 
@@ -393,7 +451,8 @@ impl Topics {
             (config.topic_name.as_str().into(), TopicId(self.by_id.len() as u32 - 1))
         });
         let topic = Arc::new(Topic { id, name: name.clone(), config });
-        self.by_id[id.0 as usize] = Some(topic.clone());
+        self.set(id, Some(topic.clone()));
+        self.unsaved.insert(name.clone());
         self.listed.insert(name, topic);
     }
 
@@ -405,7 +464,8 @@ impl Topics {
         gone.extend(lites);
         for name in &gone {
             let topic = self.listed.remove(name).or_else(|| self.unlisted.remove(name)).expect("one of their keys");
-            self.by_id[topic.id.0 as usize] = None;
+            self.set(topic.id, None);
+            self.unsaved.insert(name.clone());
         }
         let mut changed: Vec<Arc<str>> = Vec::new();
         for (name, config) in table.topic_config_table {
@@ -428,10 +488,7 @@ impl Topics {
     /// Sees that a light queue has an id, which is all that it needs: it is in no table. True when it is new. Nothing, and false, when there are
     /// `max` of them already.
     pub fn make_light(&mut self, name: &str, max: usize) -> bool {
-        if self.unlisted.contains_key(name)
-            || !names::is_light_queue(name)
-            || (max < usize::MAX && self.lights().count() >= max)
-        {
+        if self.unlisted.contains_key(name) || !names::is_light_queue(name) || self.lights >= max {
             return false;
         }
         self.insert_unlisted(name, 1, Form::Plain);
@@ -476,7 +533,8 @@ impl Topics {
             config.attributes.insert(QUEUE_TYPE.to_owned(), QUEUE_TYPE_BATCH.to_owned());
         }
         let topic = Arc::new(Topic { id, name: name.into(), config });
-        self.by_id.push(Some(topic.clone()));
+        self.by_id.push(None);
+        self.set(id, Some(topic.clone()));
         self.unlisted.insert(topic.name.clone(), topic);
     }
 }
@@ -761,5 +819,33 @@ mod tests {
             assert!(names.iter().any(|known| known == name), "{name}: {names:?}");
         }
         assert!(!names.iter().any(|name| name == "T") && names.is_sorted());
+    }
+
+    #[test]
+    fn changes_bring_a_shards_table_to_the_same_state_as_a_snapshot() {
+        let mut random = fastrand::Rng::with_seed(22);
+        let mut topics = Topics::load(&[], None, [("T1".to_owned(), 2, Form::Plain)], 7).0;
+        topics.show_lights();
+        let mut table = TopicTable::default();
+        for step in 0..2000 {
+            let (name, light) = (format!("T{}", random.u8(..4)), format!("%LMQ%{}", random.u8(..3)));
+            match random.u8(..7) {
+                0 | 1 => drop(topics.put(TopicConfig::new(&name, random.i32(0..9)), POLICY, step)),
+                2 => drop(topics.delete([name.as_str(), light.as_str()], step)),
+                3 => drop(topics.make_light(&light, 2)),
+                4 => drop(topics.adopt([(name, 3, Form::Plain)])),
+                5 => drop(topics.delete_unlisted()),
+                _ => {
+                    topics.take_changes().iter().for_each(|change| drop(table.change(change)));
+                    let shown = |table: &TopicTable| {
+                        let sorted = |of: &HashMap<Arc<str>, Arc<Topic>>| format!("{:?}", BTreeMap::from_iter(of));
+                        (sorted(&table.by_name), sorted(&table.unlisted), format!("{:?}", table.by_id))
+                    };
+                    assert_eq!(shown(&table), shown(&topics.snapshot()), "step {step}");
+                    let queues = table.by_id.iter().flatten().map(|topic| queues_of(&topic.config));
+                    assert_eq!((topics.queue_count(), topics.lights), (queues.sum(), topics.lights().count()));
+                }
+            }
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Copies the master's tables to a slave, like Apache's `SlaveSynchronize`: topics with static topic mappings, groups, consumer offsets,
 //! delay offsets, timer progress and request modes. Runs on shard 0 and uses ordinary requests to the master's broker port. Tables arrive
 //! in pages, as Apache's brokers return them, or in a single response from older brokers.
+use crate::base::aside::aside;
 use crate::config::HostPort;
 use crate::control::registration::resolve::resolve;
 use crate::control::{Control, making};
@@ -18,6 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::large::{self, AFTER, COMPRESSED};
 use uringmq_proto::body::offset::{ConsumerOffsetTable, DelayOffsetTable};
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::{request, response};
@@ -27,6 +29,7 @@ use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_remoting::Limits;
 use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
+use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::timer_check::{CHECK_BYTES, TimerCheck};
 
 /// Topics and groups are looked at so often, between the rounds: what has a version of its own costs next to nothing when it did not change. Apache's
@@ -36,6 +39,10 @@ const GLANCE: Duration = Duration::from_millis(500);
 const LOOK: Duration = Duration::from_millis(50);
 /// For one answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// For the table of all offsets.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(30);
+/// About what an entry takes in a response.
+const ENTRY_BYTES: usize = 100;
 /// Entries of a page; Apache's splitMetadataSize.
 const PAGE: i32 = 2000;
 /// A table that changes while its pages are fetched is begun anew so often, then next time.
@@ -159,8 +166,7 @@ async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen, stored:
 
 /// How far consumers, delays and timers are, and how groups are served.
 async fn copy_progress(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
-    let offsets: ConsumerOffsetTable = ask(conn, request::GET_ALL_CONSUMER_OFFSET, &[]).await?;
-    copy_offsets(shard, offsets).await;
+    copy_offsets(shard, fetch_offsets(conn).await?).await;
     let delays: DelayOffsetTable = ask(conn, request::GET_ALL_DELAY_OFFSET, &[]).await?;
     shard.get::<Delay>().copy(&delays);
     copy_timers(shard, conn).await?;
@@ -172,6 +178,18 @@ async fn copy_progress(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> 
         shard.get::<Control>().modes_copied();
     }
     Ok(())
+}
+
+async fn fetch_offsets(conn: &Conn) -> Result<ConsumerOffsetTable, SyncError> {
+    let code = request::GET_ALL_CONSUMER_OFFSET;
+    let answer = call_within(conn, code, &[(COMPRESSED, true.into())], OFFSETS_TIMEOUT).await?;
+    let is_compressed = answer.get(COMPRESSED) == Some("true");
+    let entries = if is_compressed { usize::MAX } else { answer.body.len() / ENTRY_BYTES };
+    let parse = move || {
+        let text = if is_compressed { large::decompress(&answer.body)? } else { answer.body };
+        fastjson::from_slice(&text).map_err(|e| e.to_string())
+    };
+    aside(entries, parse).await.map_err(|why| SyncError::Body { code, why })
 }
 
 /// How far the master's timers are, and what waits there; a master without timers refuses to say.
@@ -193,7 +211,16 @@ async fn copy_timers(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
 }
 
 pub async fn call(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<OwnedCommand, SyncError> {
-    let answer = conn.call(code, ext, &[], TIMEOUT).await?;
+    call_within(conn, code, ext, TIMEOUT).await
+}
+
+async fn call_within(
+    conn: &Conn,
+    code: i32,
+    ext: &[(&str, Value<'_>)],
+    timeout: Duration,
+) -> Result<OwnedCommand, SyncError> {
+    let answer = conn.call(code, ext, &[], timeout).await?;
     match answer.code {
         response::SUCCESS => Ok(answer),
         answered => Err(SyncError::Refused { code, answered, remark: answer.remark.unwrap_or_default() }),
@@ -211,11 +238,11 @@ async fn page(
     conn: &Conn,
     code: i32,
     names: [&str; 3],
-    (from, most): (usize, i32),
+    (from, after, most): (usize, &str, i32),
     version: Option<DataVersion>,
 ) -> Result<(OwnedCommand, Option<usize>), SyncError> {
     let [seq, max, total] = names;
-    let mut ext = vec![(seq, Value::I64(from as i64)), (max, Value::I64(most.into()))];
+    let mut ext = vec![(seq, Value::I64(from as i64)), (max, Value::I64(most.into())), (AFTER, after.into())];
     let version = version.map(|version| String::from_utf8_lossy(&fastjson::to_vec(&version)).into_owned());
     ext.extend(version.map(|version| ("dataVersion", Value::from(version))));
     let answer = call(conn, code, &ext).await?;
@@ -231,6 +258,7 @@ trait Paged: Sized {
     fn parse(text: &[u8]) -> Result<Self, String>;
     fn versions(&self) -> Versions;
     fn count(&self) -> usize;
+    fn last_name(&self) -> Option<&String>;
     fn add(&mut self, page: Self);
 }
 
@@ -245,6 +273,9 @@ impl Paged for TopicConfigSerializeWrapper {
     }
     fn count(&self) -> usize {
         self.topic_config_table.len()
+    }
+    fn last_name(&self) -> Option<&String> {
+        self.topic_config_table.keys().next_back()
     }
     /// The mappings are on every page, all of them.
     fn add(&mut self, page: Self) {
@@ -264,6 +295,9 @@ impl Paged for SubscriptionGroupWrapper {
     fn count(&self) -> usize {
         self.subscription_group_table.len()
     }
+    fn last_name(&self) -> Option<&String> {
+        self.subscription_group_table.keys().next_back()
+    }
     fn add(&mut self, page: Self) {
         self.subscription_group_table.extend(page.subscription_group_table);
         self.forbidden_table.extend(page.forbidden_table);
@@ -278,21 +312,26 @@ async fn fetch<T: Paged>(conn: &Conn, known: Option<Versions>, unpaged: &mut boo
     };
     'anew: for _ in 0..PAGE_TRIES {
         let first = if known.is_some() { 1 } else { PAGE };
-        let (answer, total) = page(conn, T::CODE, T::NAMES, (0, first), None).await?;
+        let (answer, total) = page(conn, T::CODE, T::NAMES, (0, "", first), None).await?;
         let mut table: T = parse(&answer)?;
         *unpaged = total.is_none();
         if Some(table.versions()) == known {
             return Ok(None);
         }
-        let total = total.unwrap_or(0);
-        while table.count() < total {
+        // A UringMQ master continues behind a name, so its table may change meanwhile. The next round then sees a new version.
+        let (total, by_name) = (total.unwrap_or(0), answer.get(AFTER).is_some());
+        while by_name || table.count() < total {
             let before = table.count();
             let [version, _] = table.versions();
-            let (answer, _) = page(conn, T::CODE, T::NAMES, (before, PAGE), Some(version)).await?;
+            let after = table.last_name().map_or("", String::as_str);
+            let (answer, _) = page(conn, T::CODE, T::NAMES, (before, after, PAGE), Some(version)).await?;
             let next: T = parse(&answer)?;
             let steady = next.versions() == table.versions();
             table.add(next);
-            if !steady || table.count() == before {
+            if by_name && table.count() - before < PAGE as usize {
+                break;
+            }
+            if !by_name && (!steady || table.count() == before) {
                 continue 'anew;
             }
         }
@@ -338,13 +377,19 @@ async fn end_orphans(shard: &Rc<Shard>, met: TopicId, stored: PhyOffset) {
 /// Every shard takes its part; what the master does not have stays.
 async fn copy_offsets(shard: &Rc<Shard>, table: ConsumerOffsetTable) {
     let table = Arc::new(table);
+    let shared = table.clone();
     shard
         .run_on_all(move |s| {
-            let table = table.clone();
+            let table = shared.clone();
             async move {
-                let topics = s.topics.borrow().clone();
-                s.offsets.copy(s.id, s.shards, &topics, table.rows());
+                let mut rows = table.rows().peekable();
+                while rows.peek().is_some() {
+                    let page: Vec<_> = rows.by_ref().take(PAGE as usize).collect();
+                    s.offsets.copy(s.id, s.shards, &s.topics.borrow(), page.iter().copied());
+                    yield_to_io().await;
+                }
             }
         })
         .await;
+    aside(table.offset_table.len(), move || drop(table)).await;
 }

@@ -1,8 +1,8 @@
 //! Dispatches a shard's input: messages from other shards, and events from its own data path.
-use crate::control::Control;
 use crate::delivery::pop::{Pop, park};
 use crate::delivery::{lite, timer};
 use crate::handlers::send;
+use crate::metadata::snapshot::Topic;
 use crate::replication::Replication;
 use crate::server::intake;
 use crate::shard::Shard;
@@ -15,6 +15,7 @@ use crate::writer::Writer;
 use glommio::timer::sleep;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_proto::types::TopicId;
 
 /// The receive loop's body.
 pub(super) fn handle(shard: &Rc<Shard>, msg: Msg) {
@@ -33,20 +34,7 @@ pub(super) fn handle(shard: &Rc<Shard>, msg: Msg) {
         Msg::Forward(f) => intake::on_forward(shard, *f),
         Msg::Respond(answer) => shard.respond(answer.0, answer.1),
         Msg::Retry(f) => intake::on_retry(shard, *f),
-        Msg::Topics(t) => {
-            // Control has the newest already: by an older one, what was made since would count as deleted.
-            let t = if shard.try_get::<Control>().is_some() { shard.topics.borrow().clone() } else { t };
-            let gone = shard.queues.drop_deleted(&t);
-            let rebuild = shard.follows() && shard.queues.drop_changed(&t);
-            shard.offsets.drop_deleted(&t);
-            *shard.topics.borrow_mut() = t;
-            if rebuild {
-                shard.dispatch_again();
-            }
-            // A topic made anew starts at 0, and this tells whoever waits for the old one (known fault F05).
-            gone.iter().for_each(|queue| shard.release_held(queue));
-            park::rung(shard, None);
-        }
+        Msg::Topics(t) => *shard.topics.borrow_mut() = t,
         Msg::Groups(g) => *shard.groups.borrow_mut() = g,
         Msg::Run(job) => job(shard.clone()),
     }
@@ -86,6 +74,11 @@ impl ShardEvents for Events {
     fn queue_changed(&self, shard: &Shard, queue: &Queue) {
         lite::announce(shard, queue);
         park::wake_pollers(shard, queue);
+    }
+
+    fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>) {
+        park::rung(shard, Some(id));
+        topic.inspect(|topic| park::ring_retried(shard, &topic.name));
     }
 
     fn ticked(&self, shard: &Shard) {

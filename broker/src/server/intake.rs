@@ -8,8 +8,8 @@ use crate::handlers::request::{Answer, Handler, Home, Lane, Request, Row};
 use crate::handlers::{create, static_topic};
 use crate::server::requests;
 use crate::shard::Shard;
-use crate::shard::appends::IN_FLIGHT_BYTES_MAX;
 use crate::shard::clients::Origin;
+use crate::shard::memory::busy;
 use crate::shard::mesh::{Forward, Msg};
 use std::rc::Rc;
 use uringmq_proto::codes::request as code;
@@ -37,7 +37,11 @@ impl Service for BrokerService {
             fast: self.fast,
         };
         let req = Request { cmd, frame, origin, retried: false };
-        take_request(&self.shard, &req);
+        take_request(&self.shard, conn, &req);
+    }
+
+    fn refuses_when_congested(&self) -> bool {
+        true
     }
 
     fn frame_bytes_max(&self) -> usize {
@@ -67,16 +71,12 @@ fn with_frame<T>(bytes: &[u8], f: impl FnOnce(&Command<'_>) -> T) -> Option<T> {
 }
 
 /// A request as its connection's shard sees it: admission, then its home.
-fn take_request(shard: &Rc<Shard>, req: &Request<'_>) {
+fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>) {
     let row = match requests::row(req.cmd.code) {
         Some(row) if row.fast || !req.origin.fast => row,
         _ => return finish(shard, req, Err(BrokerError::UnknownCode(req.cmd.code))),
     };
-    if row.lane == Lane::Write && shard.appends.in_flight_bytes() > IN_FLIGHT_BYTES_MAX {
-        let busy = BrokerError::Busy("[OVERLOAD]system busy, too many appends in flight".into());
-        return finish(shard, req, Err(busy));
-    }
-    if let Some(refusal) = refused_here(shard, row) {
+    if let Some(refusal) = overloaded(shard, conn, req).or_else(|| refused_here(shard, row)) {
         return finish(shard, req, Err(refusal));
     }
     if let Some(outcome) = static_topic::take(shard, row, req) {
@@ -92,6 +92,29 @@ fn take_request(shard: &Rc<Shard>, req: &Request<'_>) {
     } else {
         shard.forward(home, req.frame, req.origin);
     }
+}
+
+/// Sends and large requests are refused first, so that heartbeats, offsets, pulls, acknowledgements and admin requests still pass.
+fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerError> {
+    const SENDS: [i32; 5] = [
+        code::SEND_MESSAGE_V2,
+        code::SEND_MESSAGE,
+        code::SEND_BATCH_MESSAGE,
+        code::SEND_REPLY_MESSAGE,
+        code::SEND_REPLY_MESSAGE_V2,
+    ];
+    const LARGE_BYTES: usize = 64 * 1024;
+    let (is_send, sends, work) = (SENDS.contains(&req.cmd.code), &shard.appends.memory, &shard.memory.work);
+    if is_send && !sends.is_below(4) {
+        return Some(busy("messages that wait for the disk or for slaves", sends));
+    }
+    // A one-way send would be lost unnoticed, so its connection is paused instead.
+    if is_send && conn.is_congested() && !req.origin.oneway {
+        let remark = "[OVERLOAD]system busy, too many messages of this connection wait for the disk or for slaves";
+        return Some(BrokerError::Busy(remark.into()));
+    }
+    let quarters = if is_send || req.frame.len() > LARGE_BYTES { 3 } else { 4 };
+    (!work.is_below(quarters)).then(|| busy("requests in progress", work))
 }
 
 /// What a slave does not serve, in Apache's words: sends, and pulls unless slaveReadEnable.
@@ -124,10 +147,11 @@ fn handle(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
         }
         Handler::Task(handler) => {
             let shard = shard.clone();
-            let (origin, code) = (req.origin, row.code);
+            let (origin, code, charge) = (req.origin, row.code, shard.memory.task(req.frame.len()));
             let task = handler(shard.clone(), Rc::new(req.frame.to_vec()), origin);
             glommio::spawn_local(async move {
                 let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
+                drop(charge);
                 shard.respond_or_refuse(origin, code, response);
             })
             .detach();

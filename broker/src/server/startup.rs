@@ -25,6 +25,7 @@ use crate::server::locked_memory::Reserve;
 use crate::server::start_checks;
 use crate::shard::appends::Appends;
 use crate::shard::components::Components;
+use crate::shard::memory::{Memory, Pools};
 use crate::shard::mesh::{Mesh, Wires};
 use crate::shard::queue_info::bounds;
 use crate::shard::records::OnDisk;
@@ -47,7 +48,6 @@ use std::time::{Duration, Instant};
 use tracing::{error, info, warn};
 use uringmq_proto::epochs::Epochs;
 use uringmq_remoting::Limits;
-use uringmq_remoting::connection::Conns;
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_store::commit_log::replay::replay;
@@ -92,6 +92,7 @@ struct Parts {
     /// Controller mode.
     replicas: Option<(Replicas, Epochs)>,
     memory_bytes: u64,
+    pools: Pools,
     stop: StopHandle,
     outcome: flume::Sender<Result<(), String>>,
 }
@@ -146,6 +147,12 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
         start_checks::check(shards, &config.store_root, &[&config.commit_log_dir]).map_err(|e| e.to_string())?;
     checked.warnings.iter().for_each(|text| warn!("{text}"));
     descriptors::share_out(shards);
+    listener::configure_connections(config.connections_max);
+    let available_bytes = machine::available_memory_bytes();
+    let pools = Pools::new(config.memory_plan(available_bytes, shards));
+    if pools.plan.limit as u64 > available_bytes {
+        warn!(limit = pools.plan.limit, available_bytes, "memoryLimitBytes is more than this process may use");
+    }
     let mut lock = checked.lock; // held until the process ends its work
     if let Err(e) = lock.guard(&config.commit_log_dir) {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
@@ -178,7 +185,7 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
         _ => Some(bind_ha(&mut config)?),
     };
     store.topic_forms.clear(); // recovery's
-    store.read_cache_bytes = config.read_cache_share(shards);
+    store.read_cache_bytes = pools.plan.read_cache_a_shard;
     let cores = Cores::place(&config, &cpus, shards);
     let (outcome, outcomes) = flume::unbounded();
     let spread = spread(&config, shards, cores.writer as usize);
@@ -208,7 +215,8 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
         }),
         store,
         opened: Arc::new(opened),
-        wires: Wires::new(shards as u16),
+        wires: Wires::new(shards as u16).within(pools.work.clone()),
+        pools,
         spread: spread(),
         fast_spread: spread(),
         shards: shards as u16,
@@ -475,7 +483,8 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         store_host: parts.store_host,
         memory_bytes: parts.memory_bytes,
         mesh: Mesh::new(id, &parts.wires),
-        conns: Rc::new(Conns::default()),
+        memory: Memory::new(&parts.pools),
+        conns: Rc::new(parts.pools.conns()),
         gate: Gate::new(),
         doors: Gate::new(),
         topics: RefCell::default(),
@@ -485,8 +494,9 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         on_disk: parts.on_disk.clone(),
         stirred: Default::default(),
         reader: LogReader::new(io.clone(), &parts.store),
-        tail: RefCell::new(shard::tail_cache::TailCache::new(config.tail_cache_bytes)),
-        appends: Appends::new(parts.store.delay_levels_ms.clone(), config.stamp.clone()),
+        tail: RefCell::new(shard::tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
+        appends: Appends::new(parts.store.delay_levels_ms.clone(), config.stamp.clone())
+            .within(parts.pools.sends.clone()),
         queues: shard::queues::Queues::new(io.clone(), parts.store.clone()),
         offsets: shard::offsets::Offsets::default(),
         dispatch: shard::dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms),

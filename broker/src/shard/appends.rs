@@ -14,13 +14,18 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, EncodeError, NewRecord, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::Conn;
+use uringmq_remoting::memory::{Account, Pool};
 use uringmq_store::consume_queue::Form;
 use uringmq_store::{StoreError, dispatch};
 
 /// A group is pushed when it holds so much, or at the end of the turn.
 const GROUP_BYTES: usize = 256 * 1024;
-/// Records encoded and not yet answered, per shard; beyond it sends are refused as busy.
+#[deprecated = "the limit is a share of memoryLimitBytes"]
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// What a run takes beside its records, until it is answered.
+const RUN_BYTES: usize = 384;
+/// With more than this on its way to the disk, a small group gives up its spare room.
+const BACKLOG_BYTES: usize = 1024 * 1024;
 /// A fresh buffer; one that grew is kept as it is.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Digits of the largest queue offset.
@@ -206,6 +211,7 @@ pub struct Appends {
     /// With its bytes, and when its group was begun.
     pending: RefCell<Slab<(Pending, usize, Instant)>>,
     in_flight_bytes: Cell<usize>,
+    pub(crate) memory: Account,
     /// The time of the sends of this turn.
     turn_ms: Cell<Option<i64>>,
     spare: RefCell<Vec<Vec<u8>>>,
@@ -220,11 +226,15 @@ impl Appends {
             group: RefCell::default(),
             pending: RefCell::default(),
             in_flight_bytes: Cell::new(0),
+            memory: Account::default(),
             turn_ms: Cell::new(None),
             spare: RefCell::default(),
             delay_levels_ms,
             stamp,
         }
+    }
+    pub(crate) fn within(self, pool: Arc<Pool>) -> Self {
+        Appends { memory: Account::new(pool), ..self }
     }
     #[deprecated = "it does not follow changes of regionId and traceOn at run time"]
     pub fn stamp(&self) -> &str {
@@ -250,6 +260,15 @@ impl Appends {
     pub fn buffer(&self, bytes: usize) -> Vec<u8> {
         let used = self.spare.borrow_mut().pop().filter(|used| used.capacity() >= bytes);
         used.unwrap_or_else(|| Vec::with_capacity(bytes))
+    }
+
+    fn shrink(&self, group: &mut AppendGroup) {
+        let exact = group.bytes.as_slice().to_vec();
+        self.recycle(std::mem::replace(&mut group.bytes, exact));
+        group.lens.shrink_to_fit();
+        group.records.shrink_to_fit();
+        group.hashes.shrink_to_fit();
+        group.runs.shrink_to_fit();
     }
 
     fn new_group(&self, from: crate::base::placement::ShardId) -> Box<AppendGroup> {
@@ -415,6 +434,7 @@ impl<'s> RunBuilder<'s> {
         }
         let token = self.appends.pending.borrow_mut().insert((pending, bytes, group.stamps.begun)) as u32;
         self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() + bytes);
+        self.appends.memory.add(bytes + RUN_BYTES);
         group.runs.push(Run { token, numbered, wait_durable, ..self.start });
         let (at, first_record) = (group.bytes.len() as u32, group.records.len() as u32);
         let first_light = group.lights.len() as u32;
@@ -490,6 +510,9 @@ impl Shard {
             }
         };
         if let Some(mut group) = group {
+            if self.appends.in_flight_bytes() > BACKLOG_BYTES && group.bytes.len() < group.bytes.capacity() / 2 {
+                self.appends.shrink(&mut group);
+            }
             group.stamps.pushed = Instant::now();
             self.stages.took(Stage::Gather, group.stamps.pushed - group.stamps.begun);
             self.mesh.push(self.writer_shard, Msg::Append(group));
@@ -561,6 +584,7 @@ impl Shard {
         for (token, outcome) in appended.acks {
             let (pending, bytes, _) = self.appends.pending.borrow_mut().remove(token as usize);
             self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() - bytes);
+            self.appends.memory.sub(bytes + RUN_BYTES);
             match pending {
                 Pending::Send(send) => answer(send, outcome),
                 Pending::Wait(tx) => {

@@ -1,6 +1,8 @@
 //! The calls from a shard's data path to the layers above it. `server` implements them.
+use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
+use uringmq_proto::types::TopicId;
 
 pub trait ShardEvents {
     /// The commit log has new bytes for slaves.
@@ -9,6 +11,8 @@ pub trait ShardEvents {
     fn watched_queue_grew(&self, shard: &Shard);
     /// A queue has new entries, for consumers that wait by other means than a held pull.
     fn queue_changed(&self, shard: &Shard, queue: &Queue);
+    /// A topic was created or changed, or deleted if there is none.
+    fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>);
     /// Each tick of the shard's timer.
     fn ticked(&self, shard: &Shard);
     /// Idle queues have given back their memory; other idle state may go too.

@@ -13,11 +13,13 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::command::Response;
+use uringmq_remoting::memory::Pool;
 use uringmq_remoting::turn::yield_to_io;
 
 /// Elements of one channel. More wait in the sender's outbox, which stays small because each element stands for a request admitted
 /// at a socket.
 const CHANNEL_MESSAGES: usize = 4096;
+const JAM_MESSAGES: usize = 4 * CHANNEL_MESSAGES;
 /// Hints that wait for a sleeping shard. The writer wakes it before there are so many.
 pub(crate) const QUIET_HINTS_MAX: usize = 2048;
 /// Messages taken in one go before other tasks of the core get their turn.
@@ -47,13 +49,23 @@ pub enum Msg {
     Respond(Box<(Origin, Response)>),
     /// control -> the shard of the connection: run it again, what was missing is there now.
     Retry(Box<Forward>),
-    /// control -> every shard. The newest snapshot wins.
+    /// control -> every shard, at the start. Changes follow as jobs.
     Topics(Arc<TopicTable>),
     Groups(Arc<GroupTable>),
     /// any -> any. Used by [`Shard::run_on`], whose caller sees a lost one as a stop.
     Run(Job),
 }
 const _: () = assert!(std::mem::size_of::<Msg>() <= 24); // thousands sit in queues
+
+impl Msg {
+    /// What it keeps of a request while it waits for its shard.
+    fn request_bytes(&self) -> Option<usize> {
+        match self {
+            Msg::Forward(forward) | Msg::Retry(forward) => Some(forward.frame.len() + size_of::<Forward>()),
+            _ => None,
+        }
+    }
+}
 
 /// A request on its way to its home shard.
 pub struct Forward {
@@ -68,13 +80,19 @@ pub struct Wires {
     receivers: Vec<flume::Receiver<Msg>>,
     quiet_senders: Vec<flume::Sender<Arc<Committed>>>,
     quiet_receivers: Vec<flume::Receiver<Arc<Committed>>>,
+    work: Arc<Pool>,
 }
 
 impl Wires {
     pub fn new(shards: u16) -> Self {
         let (senders, receivers) = (0..shards).map(|_| flume::bounded(CHANNEL_MESSAGES)).unzip();
         let (quiet_senders, quiet_receivers) = (0..shards).map(|_| flume::bounded(QUIET_HINTS_MAX)).unzip();
-        Wires { senders, receivers, quiet_senders, quiet_receivers }
+        Wires { senders, receivers, quiet_senders, quiet_receivers, work: Arc::default() }
+    }
+
+    /// Requests on their way count against `work`.
+    pub(crate) fn within(self, work: Arc<Pool>) -> Self {
+        Wires { work, ..self }
     }
 }
 
@@ -88,6 +106,7 @@ pub struct Mesh {
     local_ready: Event,
     quiet_senders: Vec<flume::Sender<Arc<Committed>>>,
     quiet: flume::Receiver<Arc<Committed>>,
+    work: Arc<Pool>,
 }
 
 #[derive(Default)]
@@ -107,11 +126,15 @@ impl Mesh {
             local_ready: Event::default(),
             quiet_senders: wires.quiet_senders.clone(),
             quiet: wires.quiet_receivers[me as usize].clone(),
+            work: wires.work.clone(),
         }
     }
 
     /// Sends without waiting; messages to one shard arrive in the order of pushing.
     pub fn push(&self, to: ShardId, msg: Msg) {
+        if let Some(bytes) = msg.request_bytes() {
+            self.work.add(bytes);
+        }
         if to == self.me {
             self.local.borrow_mut().push_back(msg);
             self.local_ready.set();
@@ -150,6 +173,11 @@ impl Mesh {
         self.outboxes[to as usize].waiting.borrow().len()
     }
 
+    /// Whether shard `to` is so far behind that requests for it are refused.
+    pub(crate) fn is_jammed(&self, to: ShardId) -> bool {
+        if to == self.me { self.local.borrow().len() > JAM_MESSAGES } else { self.backlog(to) > JAM_MESSAGES }
+    }
+
     /// Empties the outbox to `to` as the channel takes it; one task per destination.
     pub async fn run_outbox(&self, to: ShardId) {
         let outbox = &self.outboxes[to as usize];
@@ -170,6 +198,12 @@ impl Mesh {
 
     /// Waits for a message, then hands over what is there, up to one turn. `on` is synchronous, so no receive loop waits for another.
     pub async fn receive(&self, mut on: impl FnMut(Msg)) {
+        let mut on = |msg: Msg| {
+            if let Some(bytes) = msg.request_bytes() {
+                self.work.sub(bytes);
+            }
+            on(msg);
+        };
         let mut taken = 0;
         while taken < TURN_MESSAGES {
             let next = self.local.borrow_mut().pop_front();

@@ -6,6 +6,8 @@ pub mod committed;
 pub mod components;
 pub mod dispatch;
 pub mod events;
+mod held;
+pub(crate) mod memory;
 pub mod mesh;
 pub mod offsets;
 pub mod property_filter;
@@ -14,6 +16,7 @@ pub mod queue_info;
 pub mod queues;
 pub(crate) mod records;
 pub mod stages;
+pub(crate) mod tables;
 pub mod tail_cache;
 pub mod upkeep;
 
@@ -115,6 +118,7 @@ pub struct Shard {
     pub store_host: SocketAddr,
     /// Of the machine; Java's measure of what is "in memory".
     pub memory_bytes: u64,
+    pub(crate) memory: memory::Memory,
     pub mesh: Mesh,
     pub conns: Rc<Conns>,
     /// Closed last: background tasks end with it.

@@ -84,6 +84,32 @@ impl Tables {
     }
 }
 
+/// A copy of one shard's committed offsets.
+pub(crate) struct Rows {
+    rows: Vec<(QueueKey, GroupNo, i64)>,
+    topics: Vec<(TopicId, Arc<str>)>,
+    groups: Vec<Arc<str>>,
+    ghosts: BTreeMap<String, BTreeMap<u32, i64>>,
+}
+
+impl Rows {
+    pub(crate) fn count(&self) -> usize {
+        self.rows.len() + self.ghosts.len()
+    }
+
+    /// `topic@group`, queue and offset.
+    pub(crate) fn into_named(self) -> impl Iterator<Item = (String, u32, i64)> {
+        let (topics, groups): (HashMap<_, _>, _) = (self.topics.into_iter().collect(), self.groups);
+        let known = self.rows.into_iter().filter_map(move |(key, no, offset)| {
+            Some((format!("{}{AT}{}", topics.get(&key.topic)?, groups[no as usize]), key.queue, offset))
+        });
+        let ghosts = self.ghosts.into_iter();
+        known.chain(
+            ghosts.flat_map(|(name, queues)| queues.into_iter().map(move |(queue, at)| (name.clone(), queue, at))),
+        )
+    }
+}
+
 /// One shard's consumer offsets.
 #[derive(Default)]
 pub struct Offsets {
@@ -186,14 +212,23 @@ impl Offsets {
     /// dirty.
     pub fn export(&self, topics: &TopicTable) -> Vec<(String, u32, i64)> {
         self.dirty.set(false);
+        self.rows(topics).into_named().collect()
+    }
+
+    /// As `export`, but it stays dirty, and the slow part is left to [`Rows::into_named`].
+    pub(crate) fn rows(&self, topics: &TopicTable) -> Rows {
         let tables = self.tables.borrow();
-        let known = tables.progress.iter().filter(|(_, row)| row.committed >= 0).filter_map(|((key, no), row)| {
-            let topic = topics.by_id(key.topic)?;
-            Some((format!("{}{AT}{}", topic.name, tables.names[*no as usize]), key.queue, row.committed))
-        });
-        let ghosts = tables.ghosts.iter();
-        let ghosts = ghosts.flat_map(|(name, queues)| queues.iter().map(|(queue, at)| (name.clone(), *queue, *at)));
-        known.chain(ghosts).collect()
+        let committed = tables.progress.iter().filter(|(_, row)| row.committed >= 0);
+        Rows {
+            rows: committed.map(|((key, no), row)| (*key, *no, row.committed)).collect(),
+            topics: tables.rows.keys().filter_map(|id| Some((*id, topics.by_id(*id)?.name.clone()))).collect(),
+            groups: tables.names.clone(),
+            ghosts: tables.ghosts.clone(),
+        }
+    }
+
+    pub(crate) fn mark_clean(&self) {
+        self.dirty.set(false);
     }
 
     /// Takes its part of the stored table: the queues that shard `me` of `shards` owns and, on shard 0, what names no known topic.
@@ -267,6 +302,16 @@ impl Offsets {
             changed |= tables.remove(|key, _| topics.by_id(key.topic).is_none());
         }
         if changed {
+            self.note();
+        }
+    }
+
+    /// As `drop_deleted` does for the stored rows of one topic that was unknown.
+    pub(crate) fn drop_unknown(&self, topic: &str) {
+        let (ghosts, prefix) = (&mut self.tables.borrow_mut().ghosts, format!("{topic}{AT}"));
+        let names = ghosts.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix));
+        for name in names.cloned().collect::<Vec<_>>() {
+            ghosts.remove(&name);
             self.note();
         }
     }

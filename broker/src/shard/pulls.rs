@@ -1,4 +1,4 @@
-//! Serves pull requests. The shard that owns the queue finds the record positions or holds the request (long polling). The connection's
+//! Serves pull requests. The shard that owns the queue finds the record positions or holds the request (`held.rs`). The connection's
 //! shard reads the records and sends the response.
 use crate::base::descriptors;
 use crate::config::BrokerRole;
@@ -19,13 +19,12 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
+use uringmq_remoting::connection::Reserved;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
 /// Entries looked at by one pull with a filter (`maxFilterMessageSize` 16000 / 20).
 const FILTERED_ENTRIES: usize = 800;
-/// A held pull that new entries do not match is answered with the moved offset after so long (Java's hold service period).
-const RECHECK_MS: i64 = 5000;
 
 /// shard of the connection -> owner of the queue.
 pub struct PullAsk {
@@ -89,7 +88,7 @@ impl PullStatus {
             PullStatus::MessageWasRemoving => "MESSAGE_WAS_REMOVING",
         }
     }
-    fn code(self, asked: i64) -> i32 {
+    pub(super) fn code(self, asked: i64) -> i32 {
         match self {
             PullStatus::Found => code::SUCCESS,
             PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving => code::PULL_RETRY_IMMEDIATELY,
@@ -135,7 +134,7 @@ pub struct Look {
 }
 
 impl Look {
-    fn nothing(status: PullStatus, next: i64) -> Self {
+    pub(super) fn nothing(status: PullStatus, next: i64) -> Self {
         Look { status, next, slow: false, positions: Positions::new(), messages: 0 }
     }
 }
@@ -157,7 +156,7 @@ impl Shard {
     }
 
     /// Looks once; what needs the queue's files goes on in a task. `first`: it may be held, and its commit counts.
-    fn look_and_answer(self: &Rc<Self>, mut ask: PullAsk, first: bool) {
+    pub(super) fn look_and_answer(self: &Rc<Self>, mut ask: PullAsk, first: bool) {
         match self.look_hot(&ask, ask.offset) {
             Some(look) => {
                 if first {
@@ -166,8 +165,9 @@ impl Shard {
                 self.hold_or_answer(ask, look, first);
             }
             None => {
-                let shard = self.clone();
+                let (shard, task) = (self.clone(), self.memory.task(0));
                 glommio::spawn_local(async move {
+                    let _task = task;
                     let outcome = shard.look_cold(&ask).await;
                     if first {
                         shard.commit_of(&mut ask);
@@ -237,7 +237,7 @@ impl Shard {
     }
 
     /// Looks from `from` on, at or behind the asked offset. `None` when the entries, or records that must be looked at, are not in memory.
-    fn look_hot(&self, ask: &PullAsk, from: i64) -> Option<Look> {
+    pub(super) fn look_hot(&self, ask: &PullAsk, from: i64) -> Option<Look> {
         let (queue, min, max) = self.bounds(ask.key);
         if let Some(look) = self.outside(ask.offset, min, max) {
             return Some(look);
@@ -358,100 +358,7 @@ impl Shard {
         }
     }
 
-    fn hold_or_answer(self: &Rc<Self>, mut ask: PullAsk, look: Look, first: bool) {
-        let nothing = look.status.code(ask.offset) == code::PULL_NOT_FOUND;
-        // A slave holds nobody who can go to its master.
-        let elsewhere = self.doors.is_closed() || (self.follows() && self.master_is_there());
-        if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !elsewhere) {
-            ask.commit = None;
-            let now = self.now_ms();
-            let (until_ms, recheck_ms) = (now.saturating_add(suspend_ms as i64), now + RECHECK_MS);
-            let held = Held { looked_to: ask.offset, until_ms, recheck_ms, ask };
-            return self.hold(held);
-        }
-        self.answer_pull(&ask, look);
-    }
-
-    fn hold(self: &Rc<Self>, held: Held) {
-        let topics = self.topics.borrow().clone();
-        match self.queues.get_or_make(held.ask.key, &topics) {
-            Some(queue) => {
-                self.queues.holding(held.ask.key);
-                self.stirred.set();
-                queue.held.borrow_mut().push(held);
-            }
-            None => self.answer_pull(&held.ask, Look::nothing(PullStatus::NoMessageInQueue, 0)),
-        }
-    }
-
-    /// Entries came for these queues.
-    pub(super) fn wake_held(self: &Rc<Self>, woken: Vec<QueueKey>) {
-        for key in &woken {
-            let Some(queue) = self.queues.get(*key) else { continue };
-            queue.untouch();
-            self.events.queue_changed(self, &queue);
-            let all = std::mem::take(&mut *queue.held.borrow_mut());
-            for held in all {
-                self.wake_one(&queue, held);
-            }
-        }
-        self.queues.recycle(woken);
-    }
-
-    fn wake_one(self: &Rc<Self>, queue: &Rc<Queue>, mut held: Held) {
-        if held.looked_to == queue.cq.max().0 as i64 {
-            return queue.held.borrow_mut().push(held); // it has seen what it is woken for
-        }
-        match self.look_hot(&held.ask, held.looked_to) {
-            Some(look) if look.status.code(held.ask.offset) == code::PULL_NOT_FOUND => {
-                queue.held.borrow_mut().push(held);
-            }
-            // Nothing that it wants: it waits on, and the timer answers with the moved offset.
-            Some(look) if look.status == PullStatus::NoMatchedMessage && look.next == queue.cq.max().0 as i64 => {
-                held.looked_to = look.next;
-                queue.held.borrow_mut().push(held);
-            }
-            Some(look) => self.answer_pull(&held.ask, look),
-            None => self.look_and_answer(held.ask, false),
-        }
-    }
-
-    /// The timer's look at held pulls: expired ones are answered as they stand, the others looked at again every 5 s without filter.
-    pub fn check_held(self: &Rc<Self>, now_ms: i64) {
-        for queue in self.queues.all_holding() {
-            let due: Vec<Held> = {
-                let mut held = queue.held.borrow_mut();
-                let max = queue.cq.max().0 as i64;
-                held.extract_if(.., |h| {
-                    let expired = h.until_ms <= now_ms;
-                    let moved = h.recheck_ms <= now_ms && max > h.ask.offset;
-                    if h.recheck_ms <= now_ms {
-                        h.recheck_ms = now_ms + RECHECK_MS;
-                    }
-                    expired || moved
-                })
-                .collect()
-            };
-            for h in due {
-                self.look_and_answer(h.ask, false);
-            }
-        }
-    }
-
-    /// When the first held pull expires.
-    pub(super) fn next_held_ms(&self) -> Option<i64> {
-        let first_of = |queue: &Rc<Queue>| queue.held.borrow().iter().map(|held| held.until_ms).min();
-        self.queues.all_holding().iter().filter_map(first_of).min()
-    }
-
-    /// Answers every held pull as it stands: the topic is going, or the broker stops.
-    pub fn release_held(self: &Rc<Self>, queue: &Rc<Queue>) {
-        for h in std::mem::take(&mut *queue.held.borrow_mut()) {
-            self.look_and_answer(h.ask, false);
-        }
-    }
-
-    fn answer_pull(self: &Rc<Self>, ask: &PullAsk, look: Look) {
+    pub(super) fn answer_pull(self: &Rc<Self>, ask: &PullAsk, look: Look) {
         let (_, min, max) = self.bounds(ask.key);
         let suggested = self.suggested(ask, look.slow);
         let plain = look.status.code(ask.offset);
@@ -490,9 +397,24 @@ impl Shard {
 
     /// On the connection's shard: fetch the bytes, answer.
     pub(crate) fn on_pull_found(self: &Rc<Self>, found: PullFound) {
-        if found.origin.oneway {
-            return;
+        let Some(conn) = self.conns.get(found.origin.conn).filter(|_| !found.origin.oneway) else { return };
+        let bytes = found.positions.iter().map(|(_, bytes, _)| *bytes as usize).sum();
+        if bytes == 0 {
+            return self.write_found(&found, &[]);
         }
+        if let Some(reserved) = conn.try_reserve(bytes) {
+            return self.read_found(found, reserved);
+        }
+        let shard = self.clone();
+        glommio::spawn_local(async move {
+            if let Some(reserved) = conn.reserve(bytes).await {
+                shard.read_found(found, reserved);
+            }
+        })
+        .detach();
+    }
+
+    fn read_found(self: &Rc<Self>, found: PullFound, reserved: Reserved) {
         let tail = self.tail.borrow();
         let mut chunks: SmallVec<[&[u8]; 32]> = SmallVec::new();
         for (phy, bytes, _) in &found.positions {
@@ -513,6 +435,7 @@ impl Shard {
         }
         let shard = self.clone();
         glommio::spawn_local(async move {
+            let _reserved = reserved;
             match shard.gather_records(&found.positions[cached..], &mut records).await {
                 Ok(()) => shard.answer_cold(found, &records),
                 Err(e) => shard.respond(found.origin, crate::base::responses::of_error(&e.into())),

@@ -7,12 +7,13 @@ use crate::{ConsumeQueue, Io};
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tracing::warn;
 use uringmq_proto::names;
-use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
+use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_store::StoreConfig;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
@@ -33,6 +34,8 @@ pub struct Queue {
     pub lite_notice: Option<Arc<AtomicBool>>,
     /// In the list of queues to wake already.
     touched: Cell<bool>,
+    /// When its held pulls are checked next.
+    due_ms: Cell<i64>,
 }
 
 impl Queue {
@@ -57,6 +60,8 @@ pub struct Queues {
     spare: RefCell<Vec<Vec<QueueKey>>>,
     /// Queues that (may) have held pulls.
     holding: RefCell<HashSet<QueueKey>>,
+    /// The same by the time of their next check: time, topic id, queue.
+    due: RefCell<BTreeSet<(i64, u32, u32)>>,
     /// Queues of deleted topics so far, and those of them whose files are gone.
     dropped: Cell<u64>,
     removed: Rc<Progress>,
@@ -70,6 +75,7 @@ impl Queues {
             table: RefCell::default(),
             spare: RefCell::default(),
             holding: RefCell::default(),
+            due: RefCell::default(),
             dropped: Cell::new(0),
             removed: Rc::default(),
         }
@@ -111,6 +117,7 @@ impl Queues {
             held: RefCell::default(),
             pollers: RefCell::default(),
             touched: Cell::new(false),
+            due_ms: Cell::new(i64::MAX),
         }
     }
 
@@ -152,6 +159,7 @@ impl Queues {
         let key = former.key;
         let queue = self.put_empty(key, former.cq.form(), former.topic.clone());
         queue.held.swap(&former.held);
+        queue.due_ms.swap(&former.due_ms);
         queue.pollers.swap(&former.pollers);
         let next = queue.clone();
         // A task runs up to its first wait when it is spawned, so no flush comes before it.
@@ -171,19 +179,39 @@ impl Queues {
     pub fn holding(&self, key: QueueKey) {
         self.holding.borrow_mut().insert(key);
     }
+
+    /// Has the held pulls of a queue checked at `due_ms`, unless that happens sooner.
+    pub(super) fn check_at(&self, queue: &Queue, due_ms: i64) {
+        if due_ms < queue.due_ms.get() {
+            let (key, mut due) = (queue.key, self.due.borrow_mut());
+            due.remove(&(queue.due_ms.replace(due_ms), key.topic.0, key.queue));
+            due.insert((due_ms, key.topic.0, key.queue));
+            self.holding(key);
+        }
+    }
+
+    pub(super) fn next_due_ms(&self) -> Option<i64> {
+        self.due.borrow().first().map(|(due_ms, ..)| *due_ms)
+    }
+
+    /// A queue whose check is due. The caller asks for the next one if pulls remain.
+    pub(super) fn take_due(&self, now_ms: i64) -> Option<Rc<Queue>> {
+        while self.next_due_ms()? <= now_ms {
+            let (_, topic, queue) = self.due.borrow_mut().pop_first()?;
+            let key = QueueKey { topic: TopicId(topic), queue };
+            self.holding.borrow_mut().remove(&key);
+            if let Some(queue) = self.get(key) {
+                queue.due_ms.set(i64::MAX);
+                return Some(queue);
+            }
+        }
+        None
+    }
+
     /// The queues with held pulls.
     pub fn all_holding(&self) -> Vec<Rc<Queue>> {
-        let table = self.table.borrow();
-        let mut holding = self.holding.borrow_mut();
-        let mut all = Vec::with_capacity(holding.len());
-        holding.retain(|key| match table.get(key) {
-            Some(q) if !q.held.borrow().is_empty() => {
-                all.push(q.clone());
-                true
-            }
-            _ => false,
-        });
-        all
+        let holding = self.holding.borrow();
+        holding.iter().filter_map(|key| self.get(*key)).filter(|queue| !queue.held.borrow().is_empty()).collect()
     }
 
     /// An empty list for keys of queues to wake.
@@ -226,6 +254,11 @@ impl Queues {
         let before = table.len();
         table.retain(|key, queue| topics.by_id(key.topic).is_none_or(|topic| topic.form() == queue.cq.form()));
         table.len() < before
+    }
+
+    /// Whether this queue is not in the table any more.
+    pub(super) fn has_replaced(&self, queue: &Rc<Queue>) -> bool {
+        self.get(queue.key).is_none_or(|now| !Rc::ptr_eq(&now, queue))
     }
 
     /// Resolves when the files of all queues dropped so far are gone.

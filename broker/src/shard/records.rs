@@ -2,6 +2,7 @@
 //! readable before they are on the disk; one that the tail cache lacks is waited for.
 use crate::Io;
 use crate::shard::Shard;
+use futures_lite::future::poll_once;
 use glommio::timer::sleep;
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -51,6 +52,13 @@ impl Records {
             return;
         }
         self.0.push(record);
+    }
+
+    /// Before a wait, so that blocks which the cache drops meanwhile are freed.
+    fn detach(&mut self) {
+        for record in self.0.iter_mut().filter(|record| matches!(record, Stored::Cached(_))) {
+            *record = Stored::Copied(record.bytes().to_vec());
+        }
     }
 
     pub(super) fn parts(&self) -> SmallVec<[&[u8]; 32]> {
@@ -138,7 +146,15 @@ impl Shard {
                 continue;
             }
             self.read_ahead();
-            match self.stored_copy(phy, bytes).await {
+            let mut read = std::pin::pin!(self.stored_copy(phy, bytes));
+            let copy = match poll_once(&mut read).await {
+                Some(copy) => copy,
+                None => {
+                    records.detach();
+                    read.await
+                }
+            };
+            match copy {
                 Ok(copy) => records.push(copy),
                 Err(StoreError::OutOfRange(_)) => {}
                 Err(e @ StoreError::Corrupt { .. }) => error!(error = %e, "skipped a damaged record"),
@@ -149,6 +165,7 @@ impl Shard {
     }
 
     async fn stored_copy(&self, phy: PhyOffset, bytes: u32) -> Result<Stored, StoreError> {
+        let _permit = self.memory.cold_reads.acquire_permit(1).await; // never closed
         let mut copy = Vec::with_capacity(bytes as usize);
         self.read_record(phy, bytes, &mut copy).await.map(|()| Stored::Copied(copy))
     }

@@ -70,7 +70,8 @@ async fn await_tick(shard: &Shard) {
             true
         };
         let due = async {
-            let left_ms = shard.next_held_ms().map_or(IDLE_TICK_MS, |due_ms| due_ms.saturating_sub(shard.now_ms()));
+            let left_ms =
+                shard.queues.next_due_ms().map_or(IDLE_TICK_MS, |due_ms| due_ms.saturating_sub(shard.now_ms()));
             sleep(Duration::from_millis(left_ms.clamp(TICK_MS as i64, IDLE_TICK_MS) as u64)).await;
             false
         };

@@ -1,63 +1,78 @@
-//! Builds the body of a registration request, for all topics or a subset. Topic permissions are limited to the broker's own
-//! permissions. The full table is encoded once per version, regardless of the number of NameServers.
+//! Builds the bodies of registration requests. A large table is sent in parts, so that no frame is too large and neither side stalls. Topic
+//! permissions are limited to the broker's own permissions.
 use crate::control::Control;
+use crate::metadata::snapshot::Topic;
 use crate::metadata::topics::Topics;
 use crate::shard::Shard;
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::ops::Bound;
 use std::sync::Arc;
-use uringmq_proto::body::register::RegisterBrokerBody;
+use uringmq_proto::body::register::{Part, RegisterBrokerBody};
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::command;
 use uringmq_proto::names::perm;
 
+pub(super) const PART_TOPICS: usize = 1000;
+
 /// What a body is made of besides the topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Form {
-    version: DataVersion,
     permission: i32,
     compressed: bool,
 }
 
-#[derive(Default)]
-pub struct Payloads {
-    whole: RefCell<Option<(Form, Rc<Vec<u8>>)>>,
+/// The requests of one registration. Each is made when its turn comes; a topic that changes meanwhile is registered again.
+pub(super) struct Parts {
+    /// `None`: all topics.
+    names: Option<BTreeSet<Arc<str>>>,
+    version: DataVersion,
+    /// The NameServer has another version. It takes known topics only from a request whose version is new to it, so each part needs its own.
+    pub(super) is_new: bool,
+    made: i64,
+    after: Option<Arc<str>>,
 }
 
-fn form(shard: &Shard) -> Form {
-    let config = shard.config.borrow();
-    Form {
-        version: shard.get::<Control>().topics.borrow().version(),
-        permission: config.broker_permission as i32,
-        compressed: config.compressed_register,
+impl Parts {
+    pub(super) fn new(shard: &Shard, names: Option<BTreeSet<Arc<str>>>) -> Self {
+        Parts { names, version: shard.get::<Control>().topics.borrow().version(), is_new: true, made: 0, after: None }
     }
-}
 
-impl Payloads {
-    /// The whole table.
-    pub fn all(&self, shard: &Shard) -> Rc<Vec<u8>> {
-        let form = form(shard);
-        if let Some((of, body)) = &*self.whole.borrow()
-            && *of == form
-        {
-            return body.clone();
+    /// The next body, and which part it is unless it has all topics.
+    pub(super) fn next(&mut self, shard: &Shard) -> Option<(Vec<u8>, Option<Part>)> {
+        let (wrapper, part) = self.next_table(&shard.get::<Control>().topics.borrow())?;
+        let config = shard.config();
+        let form = Form { permission: config.broker_permission as i32, compressed: config.compressed_register };
+        Some((encode(with_mappings(wrapper, shard), form), part))
+    }
+
+    fn next_table(&mut self, topics: &Topics) -> Option<(TopicConfigSerializeWrapper, Option<Part>)> {
+        if self.made > 0 && self.after.is_none() {
+            return None;
         }
-        let topics = shard.get::<Control>().topics.borrow();
-        let body = Rc::new(encode(with_mappings(topics.wrapper(topics.all()), shard), form));
-        *self.whole.borrow_mut() = Some((form, body.clone()));
-        body
+        let after = self.after.take();
+        let mut page: Vec<&Arc<Topic>> = match &self.names {
+            None => topics.after(after.as_deref()).take(PART_TOPICS + 1).collect(),
+            Some(names) => {
+                let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+                let names = names.range::<str, _>((from, Bound::Unbounded));
+                names.filter_map(|name| topics.get(name)).take(PART_TOPICS + 1).collect()
+            }
+        };
+        let is_last = page.len() <= PART_TOPICS;
+        page.truncate(PART_TOPICS);
+        self.after = page.last().filter(|_| !is_last).map(|topic| topic.name.clone());
+        self.made += 1;
+        let back = if self.is_new && !is_last { self.made } else { 0 };
+        let data_version = DataVersion { timestamp: self.version.timestamp.wrapping_sub(back), ..self.version };
+        let part = match (self.made == 1, is_last) {
+            _ if self.names.is_some() => Some(Part::Changed),
+            (true, true) => None,
+            (true, false) => Some(Part::First),
+            (false, false) => Some(Part::Middle),
+            (false, true) => Some(Part::Last),
+        };
+        Some((TopicConfigSerializeWrapper { data_version, ..topics.wrapper(page.into_iter()) }, part))
     }
-
-    /// Some topics, with the version of all; those that are gone meanwhile are left out.
-    pub fn some(&self, shard: &Shard, names: &BTreeSet<Arc<str>>) -> Rc<Vec<u8>> {
-        let wrapper = only(&shard.get::<Control>().topics.borrow(), names);
-        Rc::new(encode(with_mappings(wrapper, shard), form(shard)))
-    }
-}
-
-fn only(topics: &Topics, names: &BTreeSet<Arc<str>>) -> TopicConfigSerializeWrapper {
-    topics.wrapper(names.iter().filter_map(|name| topics.get(name)))
 }
 
 /// Tells of those of its topics that are static.
@@ -94,7 +109,30 @@ mod tests {
     }
 
     fn form(permission: i32, compressed: bool) -> Form {
-        Form { version: DataVersion::default(), permission, compressed }
+        Form { permission, compressed }
+    }
+
+    fn parts(
+        topics: &Topics,
+        names: Option<BTreeSet<Arc<str>>>,
+        is_new: bool,
+    ) -> Vec<(TopicConfigSerializeWrapper, Option<Part>)> {
+        let mut parts = Parts { names, version: topics.version(), is_new, made: 0, after: None };
+        std::iter::from_fn(|| parts.next_table(topics)).collect()
+    }
+
+    #[test]
+    fn a_large_table_goes_in_parts_of_which_the_last_has_its_version() {
+        let mut topics = topics();
+        assert_eq!(parts(&topics, None, true), [(topics.wrapper(topics.all()), None)]);
+        (0..2 * PART_TOPICS).for_each(|n| drop(topics.ensure(&format!("T{n}"), 1, 0, None, 5)));
+        for (is_new, timestamps) in [(true, [4, 3, 5]), (false, [5, 5, 5])] {
+            let parts = parts(&topics, None, is_new);
+            let told: Vec<_> = parts.iter().map(|(table, part)| (table.data_version.timestamp, *part)).collect();
+            assert!(told.into_iter().eq(timestamps.into_iter().zip([Part::First, Part::Middle, Part::Last].map(Some))));
+            let names = parts.iter().flat_map(|(table, _)| table.topic_config_table.keys().map(String::as_str));
+            assert!(names.eq(topics.all().map(|topic| &*topic.name)));
+        }
     }
 
     #[test]
@@ -114,9 +152,10 @@ mod tests {
     #[test]
     fn a_change_carries_its_topics_and_the_version_of_all() {
         let topics = topics();
-        let names = ["B", "gone"].map(Arc::from).into_iter().collect();
+        let (table, part) = parts(&topics, Some(["B", "gone"].map(Arc::from).into()), true).remove(0);
+        assert_eq!(part, Some(Part::Changed));
         for compressed in [false, true] {
-            let bytes = encode(only(&topics, &names), form(6, compressed));
+            let bytes = encode(table.clone(), form(6, compressed));
             let body = match compressed {
                 true => RegisterBrokerBody::decode_compressed(&bytes, command::VERSION).unwrap(),
                 false => RegisterBrokerBody::decode_plain(&bytes).unwrap(),

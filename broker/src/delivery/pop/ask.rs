@@ -7,6 +7,7 @@ use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
+use crate::shard::memory::TASK_BYTES;
 use crate::shard::property_filter::PropertyFilter;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -168,6 +169,17 @@ impl Job {
     /// # Errors
     /// When nothing was taken because of one.
     pub async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
+        let (ask, taken) = self.take(shard).await?;
+        self.answer(shard, &ask, taken).await
+    }
+
+    /// What it keeps while it waits.
+    pub(crate) fn bytes(&self) -> usize {
+        TASK_BYTES + 3 * self.filter.expression.len() + self.attempt.as_deref().map_or(0, str::len)
+    }
+
+    /// The first half of `run`, which does not depend on how fast the client reads.
+    pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<(Arc<Ask>, Taken), BrokerError> {
         let turn = shard.get::<Pop>().next_turn();
         let ranked = self.by_priority(turn);
         let retry_first = {
@@ -180,12 +192,16 @@ impl Job {
         let taken = take_all(shard, &ask, groups, self.max).await;
         match taken.failed {
             Some(e) if taken.parts.is_empty() => Err(e),
-            _ => self.answer(shard, &ask, taken).await,
+            _ => Ok((ask, taken)),
         }
     }
 
-    async fn answer(&self, shard: &Rc<Shard>, ask: &Ask, taken: Taken) -> Result<Outcome, BrokerError> {
-        let (mut infos, mut body) = (Infos::default(), Vec::new());
+    pub(super) async fn answer(&self, shard: &Rc<Shard>, ask: &Ask, taken: Taken) -> Result<Outcome, BrokerError> {
+        let _reserved = match taken.bytes() {
+            0 => None,
+            bytes => Some(shard.reserve_response(self.origin, bytes).await?),
+        };
+        let (mut infos, mut body) = (Infos::default(), Vec::with_capacity(taken.bytes()));
         for part in &taken.parts {
             self.write_part(shard, ask, part, &mut infos, &mut body).await?;
         }

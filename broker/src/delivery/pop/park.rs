@@ -7,9 +7,8 @@ use crate::base::placement::ShardId;
 use crate::base::responses;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::ask::{Job, by_owner};
-use crate::delivery::pop::take::{self, Mode, Target};
+use crate::delivery::pop::take::{self, Ask, Mode, Taken, Target};
 use crate::shard::Shard;
-use crate::shard::clients::Origin;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use futures_lite::future;
@@ -21,6 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::command::Response;
+use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
 
 /// A line is looked at again after so long, whatever rings.
@@ -44,16 +44,22 @@ impl Waiter {
     }
 
     /// The answer when its time is over.
-    async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Response {
+    async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Reply {
         match self {
-            Waiter::Pop(job) if stops => job.nothing(shard),
-            Waiter::Pop(job) => match job.run(shard).await {
-                Ok(outcome) => outcome.response,
-                Err(e) => refused(&e),
+            Waiter::Pop(job) if stops => Reply::Ready(job.nothing(shard)),
+            Waiter::Pop(job) => match job.take(shard).await {
+                Ok((ask, taken)) => Reply::Taken(ask, taken),
+                Err(e) => Reply::Ready(refused(&e)),
             },
-            Waiter::Notify(_) => notified(false, false),
+            Waiter::Notify(_) => Reply::Ready(notified(false, false)),
         }
     }
+}
+
+enum Reply {
+    Ready(Response),
+    /// Its messages are still to be read.
+    Taken(Arc<Ask>, Taken),
 }
 
 pub fn notified(has_message: bool, full: bool) -> Response {
@@ -136,20 +142,18 @@ async fn answer_overdue(shard: &Rc<Shard>, line: &Line) {
     let mut overdue = Vec::new();
     {
         let mut waiting = line.waiting.borrow_mut();
-        let before = waiting.len();
-        waiting.retain(|waiter| shard.conns.get(waiter.job().origin.conn).is_some());
-        unpark(shard, before - waiting.len());
         for _ in 0..waiting.len() {
             let Some(waiter) = waiting.pop_front() else { break };
             match stops || waiter.job().until_ms <= now_ms {
+                _ if shard.conns.get(waiter.job().origin.conn).is_none() => unpark(shard, waiter.job()),
                 true => overdue.push(waiter),
                 false => waiting.push_back(waiter),
             }
         }
     }
     for waiter in overdue {
-        let response = waiter.expired(shard, stops).await;
-        answer_waiter(shard, waiter.job().origin, response);
+        let last = waiter.expired(shard, stops).await;
+        answer_waiter(shard, waiter, last);
     }
 }
 
@@ -158,21 +162,20 @@ async fn try_one(shard: &Rc<Shard>, line: &Line) -> bool {
     let Some(waiter) = line.waiting.borrow().front().cloned() else { return false };
     let answer = match &*waiter {
         Waiter::Pop(job) => match job.refresh(shard) {
-            Err(e) => Some(refused(&e)),
-            Ok(()) => match job.run(shard).await {
-                Ok(outcome) => outcome.found.then_some(outcome.response),
-                Err(e) => Some(refused(&e)),
+            Err(e) => Some(Reply::Ready(refused(&e))),
+            Ok(()) => match job.take(shard).await {
+                Ok((ask, taken)) => (!taken.parts.is_empty()).then_some(Reply::Taken(ask, taken)),
+                Err(e) => Some(Reply::Ready(refused(&e))),
             },
         },
         Waiter::Notify(job) => match available(shard, job).await {
-            Some(true) => Some(notified(true, false)),
             Some(false) => None,
-            None => Some(notified(false, false)),
+            there => Some(Reply::Ready(notified(there.is_some(), false))),
         },
     };
-    let Some(response) = answer else { return false };
+    let Some(reply) = answer else { return false };
     line.waiting.borrow_mut().pop_front();
-    answer_waiter(shard, waiter.job().origin, response);
+    answer_waiter(shard, waiter, reply);
     true
 }
 
@@ -271,7 +274,7 @@ fn look(
     all
 }
 
-/// Has a request wait; false when too many do (`maxPopPollingSize`, `popPollingSize`; each shard counts its own).
+/// Has a request wait; false when too many do (`maxPopPollingSize`, `popPollingSize`, which each shard counts for itself, and the memory ceiling).
 pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     let parked = &shard.get::<Pop>().parked;
     let key: LineKey = {
@@ -284,7 +287,8 @@ pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     };
     let known = parked.lines.borrow().get(&key).cloned();
     let full = known.as_ref().is_some_and(|line| line.waiting.borrow().len() > line_max);
-    if full || parked.total.get() >= total_max {
+    let job = waiter.job();
+    if full || parked.total.get() >= total_max || shard.memory.hold(job.origin.conn, job.bytes()).is_err() {
         return false;
     }
     parked.total.set(parked.total.get() + 1);
@@ -336,12 +340,31 @@ pub fn rung(shard: &Shard, topic: Option<TopicId>) {
     }
 }
 
-fn unpark(shard: &Shard, count: usize) {
-    let total = &shard.get::<Pop>().parked.total;
-    total.set(total.get() - count);
+/// On the waiters' shard: this topic is new or has changed, and may be the retry topic of one that pops wait for.
+pub(crate) fn ring_retried(shard: &Shard, name: &str) {
+    let Some(rest) = name.strip_prefix(names::RETRY_PREFIX) else { return };
+    for (at, _) in rest.match_indices(['_', '+']) {
+        shard.topic(&rest[at + 1..]).inspect(|retried| rung(shard, Some(retried.id)));
+    }
 }
 
-fn answer_waiter(shard: &Shard, origin: Origin, response: Response) {
-    unpark(shard, 1);
-    shard.respond(origin, response);
+fn unpark(shard: &Shard, job: &Job) {
+    let total = &shard.get::<Pop>().parked.total;
+    total.set(total.get() - 1);
+    shard.memory.release(job.origin.conn, job.bytes());
+}
+
+/// Messages are read by a task of their own, so that a client that does not read holds up nobody in its line.
+fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
+    unpark(shard, waiter.job());
+    let (ask, taken) = match reply {
+        Reply::Ready(response) => return shard.respond(waiter.job().origin, response),
+        Reply::Taken(ask, taken) => (ask, taken),
+    };
+    let shard = shard.clone();
+    glommio::spawn_local(async move {
+        let outcome = waiter.job().answer(&shard, &ask, taken).await;
+        shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
+    })
+    .detach();
 }

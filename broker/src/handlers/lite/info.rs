@@ -73,7 +73,7 @@ async fn facts(shard: &Rc<Shard>, queue: &str, group: Option<&str>, wanted: Want
 /// 200074.
 pub async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let written = written(shard).await;
-    let offset_table_size = persist::offsets_table(shard).await.offset_table.len();
+    let offset_table_size = persist::with_offsets_table(shard, |table| table.offset_table.len()).await;
     let orders = shard.run_on_all(|s| async move { s.get::<Pop>().orders.count(|key| is_lite(&s, key)) });
     let order_info_count = orders.await.into_iter().sum();
     let (event_map_size, lite_subscription_count) = shard.get::<Lite>().registry.borrow().counts();

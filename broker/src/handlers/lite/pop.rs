@@ -59,7 +59,11 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
     with_members(shard, h, |members| members.hear(h.client_id, shard.now_ms()));
     loop {
         let ask = Arc::new(check(shard, origin, h)?);
-        let given = take_due(shard, h, &ask).await?;
+        let next = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
+        let (reserved, given) = match next.is_some_and(|at| at <= Instant::now()) {
+            true => (Some(shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?), take_due(shard, h, &ask).await?),
+            false => (None, Given::default()),
+        };
         let left_ms = until_ms.saturating_sub(shard.now_ms());
         if !given.body.is_empty() {
             return Ok(answer(code::SUCCESS, &ask, given));
@@ -69,6 +73,10 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         }
         if shard.get::<Lite>().waiters.are_too_many(shard, h) {
             return Ok(answer(code::POLLING_FULL, &ask, given));
+        }
+        drop(reserved);
+        if !shard.memory.work.is_below(2) {
+            return Ok(answer(code::POLLING_FULL, &ask, given)); // it counts as a request in progress
         }
         let longest = Duration::from_millis(left_ms.min(RECHECK_MS) as u64);
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();

@@ -1,0 +1,112 @@
+//! Divides `memoryLimitBytes` among its uses.
+use super::BrokerConfig;
+use uringmq_proto::settings::listed::Fault;
+
+pub(super) const CACHE_BYTES_DEFAULT: usize = 64 << 20;
+const LIMIT_BYTES_MIN: usize = 32 << 20;
+const LIMIT_BYTES_DEFAULT: usize = 1 << 30;
+/// A sequential reader needs a few blocks, however many shards there are.
+const READ_SHARE_BYTES_MIN: usize = 4 << 20;
+
+/// All in bytes, and for the whole process unless they say otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemoryPlan {
+    pub(crate) limit: usize,
+    pub(crate) tail_cache: usize,
+    pub(crate) read_cache_a_shard: usize,
+    /// Frames that are partly read.
+    pub(crate) requests: usize,
+    /// Responses that are being made or sent.
+    pub(crate) responses: usize,
+    /// Messages that wait for the disk or for slaves.
+    pub(crate) sends: usize,
+    /// Other requests in progress.
+    pub(crate) work: usize,
+    /// Pulls and pops that wait for messages.
+    pub(crate) held: usize,
+}
+
+impl BrokerConfig {
+    /// For a process that may use `available_bytes` in all.
+    pub(crate) fn memory_plan(&self, available_bytes: u64, shards: usize) -> MemoryPlan {
+        let half = usize::try_from(available_bytes / 2).unwrap_or(usize::MAX);
+        let limit = match self.memory_limit_bytes {
+            0 => half.clamp(LIMIT_BYTES_MIN, LIMIT_BYTES_DEFAULT).max(self.large_cache_bytes().saturating_mul(2)),
+            given => given,
+        };
+        let cut = |asked: usize| if asked > CACHE_BYTES_DEFAULT { asked } else { asked.min(limit / 8) };
+        let (tail_cache, read_cache) = (cut(self.tail_cache_bytes), cut(self.read_cache_bytes));
+        let least = READ_SHARE_BYTES_MIN.min(read_cache).min(limit / 4 / shards);
+        let read_cache_a_shard = (read_cache / shards).max(least);
+        // Three twelfths are left for the program, the tables and the connections themselves.
+        let twelfth = limit.saturating_sub(tail_cache).saturating_sub(read_cache_a_shard * shards) / 12;
+        MemoryPlan {
+            limit,
+            tail_cache,
+            read_cache_a_shard,
+            requests: 2 * twelfth,
+            responses: 3 * twelfth,
+            sends: 2 * twelfth,
+            work: twelfth,
+            held: twelfth,
+        }
+    }
+
+    /// Caches above their default are never cut.
+    fn large_cache_bytes(&self) -> usize {
+        let caches = [self.tail_cache_bytes, self.read_cache_bytes].into_iter();
+        caches.filter(|bytes| *bytes > CACHE_BYTES_DEFAULT).fold(0, usize::saturating_add)
+    }
+
+    pub(super) fn check_memory(&self) -> Result<(), Fault> {
+        let (limit, caches) = (self.memory_limit_bytes, self.large_cache_bytes());
+        let why = match limit {
+            0 => return Ok(()),
+            1..LIMIT_BYTES_MIN => format!("must be 0 or at least {LIMIT_BYTES_MIN}"),
+            _ if limit / 2 < caches => {
+                format!("must be at least twice the {caches} of tailCacheBytes and readCacheBytes")
+            }
+            _ => return Ok(()),
+        };
+        Err(("memoryLimitBytes", why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn config(limit: usize, tail: usize) -> BrokerConfig {
+        let mut config = BrokerConfig::default();
+        (config.memory_limit_bytes, config.tail_cache_bytes) = (limit * MIB, tail * MIB);
+        config
+    }
+
+    #[test]
+    fn the_default_is_half_of_a_small_machine_and_grows_with_large_caches() {
+        let limit = |tail, machine: u64| config(0, tail).memory_plan(machine << 20, 1).limit / MIB;
+        assert_eq!([limit(64, 24_000), limit(64, 512), limit(64, 16), limit(4096, 24_000)], [1024, 256, 32, 8192]);
+    }
+
+    #[test]
+    fn the_shares_stay_below_the_ceiling() {
+        let plan = config(256, 64).memory_plan(1 << 40, 2);
+        let shares = [plan.tail_cache, plan.read_cache_a_shard, plan.requests, plan.responses, plan.sends, plan.held];
+        assert_eq!(shares.map(|bytes| bytes / MIB), [32, 16, 32, 48, 32, 16]);
+        for (limit, tail, shards) in [(32, 64, 1), (32, 64, 64), (256, 128, 1024), (1024, 64, 32)] {
+            let p = config(limit, tail).memory_plan(1 << 40, shards);
+            let all =
+                p.tail_cache + p.read_cache_a_shard * shards + p.requests + p.responses + p.sends + p.work + p.held;
+            assert!(p.work > 0 && all < p.limit, "{p:?}");
+        }
+    }
+
+    #[test]
+    fn a_ceiling_without_room_is_refused() {
+        assert!(config(31, 64).check_memory().unwrap_err().1.contains("33554432"));
+        assert!(config(255, 128).check_memory().unwrap_err().1.contains("tailCacheBytes"));
+        assert!(config(256, 128).check_memory().is_ok());
+    }
+}

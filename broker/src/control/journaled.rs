@@ -1,0 +1,249 @@
+//! Saves the topics and the groups. A small table is saved whole after each change, so its file is always complete for the Apache broker. A
+//! change of a large one goes to its [`journal`], which is folded into the file in the background.
+use crate::Io;
+use crate::base::aside::aside;
+use crate::base::error::BrokerError;
+use crate::config::BrokerConfig;
+use crate::control::Control;
+use crate::control::listing::{self, Range};
+use crate::control::persist::{self, RETRY, Saver};
+use crate::shard::Shard;
+use futures_lite::future::{self, or};
+use glommio::Task;
+use glommio::timer::Timer;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Instant;
+use tracing::{error, info, warn};
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
+use uringmq_proto::fastjson;
+use uringmq_store::StoreError;
+use uringmq_store::journal::{self, Journal, Journaled, Patch, Place, Replayed};
+
+/// Up to here, saving a table whole costs little more than its syncs.
+const SMALL_ENTRIES: usize = 200;
+/// A larger change is saved with the whole table, off the shard.
+const PATCH_ENTRIES_MAX: usize = 2000;
+
+trait Table: Journaled + Send + 'static {
+    fn file(control: &Control) -> &JournaledFile;
+    fn count(control: &Control) -> usize;
+    fn take_patch(control: &Control) -> Option<Patch<Self>>;
+    async fn copy(shard: &Shard) -> Self;
+}
+
+impl Table for TopicConfigSerializeWrapper {
+    fn file(control: &Control) -> &JournaledFile {
+        &control.topics_file
+    }
+    fn count(control: &Control) -> usize {
+        control.topics.borrow().count()
+    }
+    fn take_patch(control: &Control) -> Option<Patch<Self>> {
+        control.topics.borrow_mut().take_patch(PATCH_ENTRIES_MAX)
+    }
+    async fn copy(shard: &Shard) -> Self {
+        listing::topics(shard, Range::ALL).await
+    }
+}
+
+impl Table for SubscriptionGroupWrapper {
+    fn file(control: &Control) -> &JournaledFile {
+        &control.groups_file
+    }
+    fn count(control: &Control) -> usize {
+        control.groups.borrow().count()
+    }
+    fn take_patch(control: &Control) -> Option<Patch<Self>> {
+        control.groups.borrow_mut().take_patch(PATCH_ENTRIES_MAX)
+    }
+    async fn copy(shard: &Shard) -> Self {
+        listing::groups(shard, Range::ALL).await
+    }
+}
+
+/// A table's file with its journal applied.
+pub(super) async fn read<T: Journaled>(
+    io: &Io,
+    config: &BrokerConfig,
+    parse: impl Fn(&[u8]) -> Result<T, String>,
+) -> Result<(Option<T>, Replayed), StoreError> {
+    let mut table = persist::read(io, config, T::FILE, parse).await?;
+    let replayed = journal::replay(io, &config.store_root, &mut table).await?;
+    Ok((table, replayed))
+}
+
+pub(super) struct JournaledFile {
+    saver: Saver,
+    /// Of the file, without the journal.
+    version: Cell<DataVersion>,
+    /// The next save is of the whole table.
+    whole: Cell<bool>,
+    /// There may be a journal's file.
+    has_journal: Cell<bool>,
+}
+
+impl JournaledFile {
+    pub(super) async fn load<T: Journaled>(
+        io: &Io,
+        config: &BrokerConfig,
+        parse: impl Fn(&[u8]) -> Result<T, String>,
+    ) -> Result<(Option<T>, Self), StoreError> {
+        let (mut table, replayed) = read(io, config, parse).await?;
+        let version = table.as_mut().map(|table| *table.version()).unwrap_or_default().into();
+        let has_journal = matches!(replayed, Replayed::Applied { .. });
+        let file =
+            JournaledFile { saver: Saver::new(T::FILE), version, whole: false.into(), has_journal: has_journal.into() };
+        match replayed {
+            Replayed::NoJournal => {}
+            Replayed::Applied { changes, damaged: 0 } => info!(file = T::FILE, changes, "table journal replayed"),
+            Replayed::Applied { changes, damaged } => {
+                error!(file = T::FILE, changes, damaged, "skipped damaged lines of a table journal")
+            }
+            Replayed::Outdated => {
+                let kept = journal::set_aside::<_, T>(io, &config.store_root).await?;
+                warn!(file = T::FILE, kept_as = %kept.display(), "table is newer than its journal; ignoring the journal");
+            }
+        }
+        if has_journal {
+            file.want_whole();
+        }
+        Ok((table, file))
+    }
+
+    /// As [`Saver::want`].
+    pub(super) fn want(&self) -> u64 {
+        self.saver.want()
+    }
+
+    /// As `want`; afterwards there is no journal.
+    pub(super) fn want_whole(&self) -> u64 {
+        self.whole.set(true);
+        self.saver.want()
+    }
+
+    pub(super) async fn saved(&self, ticket: u64) -> Result<(), BrokerError> {
+        self.saver.saved(ticket).await
+    }
+}
+
+pub(super) fn start(shard: &Rc<Shard>) {
+    glommio::spawn_local(run::<TopicConfigSerializeWrapper>(shard.clone())).detach();
+    glommio::spawn_local(run::<SubscriptionGroupWrapper>(shard.clone())).detach();
+}
+
+/// Saves the whole table under `version`, or else under its own.
+async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Result<(), StoreError> {
+    let control = shard.get::<Control>();
+    let (file, mut written) = (T::file(control), DataVersion::default());
+    let text = async {
+        let mut table = T::copy(shard).await;
+        written = version.unwrap_or(*table.version());
+        *table.version() = written;
+        Ok(aside(T::count(control), move || fastjson::to_vec_pretty(&table)).await)
+    };
+    file.saver.table.mark_changed();
+    file.saver.table.save(shard, T::FILE, text).await?;
+    file.version.set(written);
+    Ok(())
+}
+
+type Fold = (Place, Task<Result<(), StoreError>>);
+
+/// The one task that writes a table's journal.
+struct Keeper<T> {
+    shard: Rc<Shard>,
+    journal: Journal<Io, T>,
+    fold: Option<Fold>,
+}
+
+async fn run<T: Table>(shard: Rc<Shard>) {
+    let journal = Journal::new(shard.io.clone(), &shard.config().store_root);
+    let mut keeper = Keeper::<T> { shard: shard.clone(), journal, fold: None };
+    let (file, mut tick) = (T::file(shard.get::<Control>()), Instant::now() + RETRY);
+    file.saver.table.note(&shard, T::FILE).await;
+    loop {
+        let folded = async {
+            match &mut keeper.fold {
+                Some((place, task)) => Some((*place, task.await)),
+                None => future::pending().await,
+            }
+        };
+        let due = async {
+            or(file.saver.due(), async { _ = Timer::new(tick.saturating_duration_since(Instant::now())).await }).await;
+            None
+        };
+        if let Some((place, outcome)) = or(folded, due).await {
+            keeper.fold = None;
+            keeper.end_fold(place, outcome).await;
+            tick = Instant::now() + RETRY;
+            continue;
+        }
+        let is_tick = Instant::now() >= tick;
+        if is_tick && keeper.journal.end().is_none() && file.saver.table.is_foreign(&shard, T::FILE).await {
+            file.whole.set(true);
+        }
+        let ticket = file.saver.ticket();
+        let outcome = keeper.save().await;
+        file.whole.set(file.whole.get() || outcome.is_err());
+        file.saver.finish(ticket, outcome);
+        if is_tick {
+            tick = Instant::now() + RETRY;
+            keeper.begin_fold();
+        }
+    }
+}
+
+impl<T: Table> Keeper<T> {
+    /// Makes all changes so far durable.
+    async fn save(&mut self) -> Result<(), StoreError> {
+        let control = self.shard.get::<Control>();
+        let (file, end) = (T::file(control), self.journal.end());
+        let (patch, whole) = (T::take_patch(control), file.whole.take());
+        if let Some(mut patch) = patch.filter(|_| !whole) {
+            if patch.names.is_empty() && *patch.table.version() == end.map_or(file.version.get(), |end| end.version) {
+                return Ok(());
+            }
+            if end.is_some() || T::count(control) > SMALL_ENTRIES {
+                file.has_journal.set(true);
+                match self.journal.append(file.version.get(), patch).await {
+                    Ok(()) => return Ok(()),
+                    Err(e) => {
+                        warn!(file = T::FILE, error = %e, "failed to append to a table journal; saving the table")
+                    }
+                }
+            }
+        }
+        if let Some((_, fold)) = self.fold.take() {
+            let _ = fold.await; // the save below replaces what it wrote
+        }
+        save_whole::<T>(&self.shard, None).await?;
+        if file.has_journal.get() {
+            self.journal.remove().await?;
+            file.has_journal.set(false);
+        }
+        Ok(())
+    }
+
+    fn begin_fold(&mut self) {
+        let whole = T::file(self.shard.get::<Control>()).whole.get();
+        if let Some(place) = self.journal.end().filter(|_| self.fold.is_none() && !whole) {
+            let shard = self.shard.clone();
+            let task = glommio::spawn_local(async move { save_whole::<T>(&shard, Some(place.version)).await });
+            self.fold = Some((place, task));
+        }
+    }
+
+    async fn end_fold(&mut self, place: Place, saved: Result<(), StoreError>) {
+        let file = T::file(self.shard.get::<Control>());
+        let dropped = async {
+            saved?;
+            self.journal.drop_before(place).await.inspect_err(|_| file.whole.set(true))
+        };
+        match dropped.await {
+            Ok(()) => file.has_journal.set(self.journal.end().is_some()),
+            Err(e) => error!(file = T::FILE, error = %e, "failed to fold a table journal; retrying"),
+        }
+    }
+}

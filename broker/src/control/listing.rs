@@ -1,0 +1,63 @@
+//! Copies the table of topics or of groups a page at a time, so that the shard serves requests in between. A copy has the data version of its
+//! start, and may have later changes.
+use crate::base::aside::INLINE_ENTRIES_MAX;
+use crate::control::Control;
+use crate::shard::Shard;
+use std::collections::BTreeMap;
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
+use uringmq_remoting::turn::yield_to_io;
+
+/// A table with fewer entries is copied without a wait.
+const STEP_ENTRIES: usize = INLINE_ENTRIES_MAX;
+
+/// Which entries, in the order of their names.
+#[derive(Clone, Debug)]
+pub(crate) struct Range {
+    pub(crate) after: Option<String>,
+    pub(crate) skip: usize,
+    pub(crate) take: usize,
+}
+
+impl Range {
+    pub(crate) const ALL: Range = Range { after: None, skip: 0, take: usize::MAX };
+}
+
+async fn fill<T>(table: &mut BTreeMap<String, T>, mut range: Range, page: impl Fn(&Range) -> Vec<(String, T)>) {
+    let take = range.take;
+    loop {
+        range.take = STEP_ENTRIES.min(take - table.len());
+        let page = page(&range);
+        let is_last = page.len() < STEP_ENTRIES;
+        (range.after, range.skip) = (page.last().map(|(name, _)| name.clone()), 0);
+        table.extend(page);
+        if is_last {
+            return;
+        }
+        yield_to_io().await;
+    }
+}
+
+pub(crate) async fn topics(shard: &Shard, range: Range) -> TopicConfigSerializeWrapper {
+    let topics = &shard.get::<Control>().topics;
+    let mut table = topics.borrow().wrapper(std::iter::empty());
+    let page = |range: &Range| {
+        let topics = topics.borrow();
+        let page = topics.after(range.after.as_deref()).skip(range.skip).take(range.take);
+        page.map(|topic| (topic.name.to_string(), topic.config.clone())).collect()
+    };
+    fill(&mut table.topic_config_table, range, page).await;
+    table
+}
+
+pub(crate) async fn groups(shard: &Shard, range: Range) -> SubscriptionGroupWrapper {
+    let groups = &shard.get::<Control>().groups;
+    let mut table = groups.borrow().wrapper(std::iter::empty());
+    let page = |range: &Range| {
+        let groups = groups.borrow();
+        let page = groups.after(range.after.as_deref()).skip(range.skip).take(range.take);
+        page.map(|(name, config)| (name.to_string(), config.clone())).collect()
+    };
+    fill(&mut table.subscription_group_table, range, page).await;
+    table
+}

@@ -1,0 +1,136 @@
+//! Responses that list a table: GET_ALL_TOPIC_CONFIG (21), GET_ALL_CONSUMER_OFFSET (43) and GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201). A
+//! large one is made off the shard, one at a time, and in a shorter form if it would not fit a frame.
+use crate::base::aside::{INLINE_ENTRIES_MAX, aside};
+use crate::base::error::BrokerError;
+use crate::base::responses;
+use crate::control::listing::{self, Range};
+use crate::control::{Control, persist};
+use crate::handlers::request::{Answer, Request};
+use crate::metadata::topics::page_range;
+use crate::shard::Shard;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use uringmq_proto::body::large::{self, AFTER, COMPRESSED};
+use uringmq_proto::codes::response as code;
+use uringmq_proto::command::Response;
+use uringmq_proto::fastjson;
+use uringmq_proto::frame::FRAME_BYTES_MAX;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::GetAllSubscriptionGroup;
+use uringmq_proto::headers::topic::GetAllTopicConfig;
+
+const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
+/// About what a topic or a group takes in a response.
+const ENTRY_BYTES: usize = 512;
+/// Reserved for the offsets, whose number only the shards know.
+const OFFSETS_BYTES: usize = 1 << 20;
+
+fn range_of(req: &Request<'_>, seq: Option<i32>, max: Option<i32>) -> Range {
+    let (skip, take) = page_range(seq, max);
+    match req.cmd.ext.get(AFTER) {
+        Some(name) => Range { after: Some(name.to_owned()), skip: 0, take },
+        None => Range { after: None, skip, take },
+    }
+}
+
+/// `text`, or else its shorter form.
+fn fitting(text: Vec<u8>, shorter: impl FnOnce() -> Vec<u8>) -> Result<Response, BrokerError> {
+    let text = Some(text).filter(|text| text.len() <= BODY_BYTES_MAX).unwrap_or_else(shorter);
+    if text.len() <= BODY_BYTES_MAX {
+        return Ok(Response::ok().body(text));
+    }
+    let remark =
+        format!("the table takes {} bytes, and a response can have {BODY_BYTES_MAX}; ask for a part of it", text.len());
+    Err(BrokerError::refused(code::SYSTEM_ERROR, remark))
+}
+
+/// Responds with what `make` gives for `range` of a table that has `total` entries, named in the field `total_field`.
+fn answer(
+    shard: &Rc<Shard>,
+    req: &Request<'_>,
+    (range, total_field, total): (Range, &'static str, usize),
+    make: impl AsyncFnOnce(&Shard, Range) -> Result<Response, BrokerError> + 'static,
+) -> Result<Answer, BrokerError> {
+    let (entries, by_name) = (total.min(range.take), range.after.is_some());
+    let marked = move |response: Response| {
+        let response = response.with(total_field, total as u64);
+        if by_name { response.with(AFTER, true) } else { response }
+    };
+    if entries < INLINE_ENTRIES_MAX {
+        let Poll::Ready(made) = pin!(make(shard, range)).poll(&mut Context::from_waker(Waker::noop())) else {
+            unreachable!("a small table is listed without a wait")
+        };
+        return made.map(|response| marked(response).into());
+    }
+    let (shard, origin, code, task) = (shard.clone(), req.origin, req.cmd.code, shard.memory.task(0));
+    glommio::spawn_local(async move {
+        let Ok(_reserved) = shard.reserve_response(origin, (entries * ENTRY_BYTES).min(BODY_BYTES_MAX)).await else {
+            return;
+        };
+        let _turn = shard.get::<Control>().listing_turn.take().await;
+        let response = make(&shard, range).await.map_or_else(|e| responses::of_error(&e), marked);
+        shard.respond_or_refuse(origin, code, response);
+        drop(task);
+    })
+    .detach();
+    Ok(Answer::Later)
+}
+
+/// 21.
+pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let h = GetAllTopicConfig::decode(req.cmd)?;
+    let (range, total) = (range_of(req, h.topic_seq, h.max_topic_num), shard.get::<Control>().topics.borrow().count());
+    answer(shard, req, (range, "totalTopicNum", total), async |shard, range| {
+        let mut table = listing::topics(shard, range).await;
+        {
+            let mappings = shard.get::<Control>().mappings.borrow();
+            table.mapping_data_version = Some(mappings.version());
+            table.topic_queue_mapping_detail_map = Some(mappings.all().clone());
+            table.topic_queue_mapping_info_map = Some(Default::default());
+        }
+        let entries = table.topic_config_table.len();
+        let encode = move || {
+            fitting(fastjson::to_vec(&table), || {
+                let entries = std::mem::take(&mut table.topic_config_table);
+                large::without_defaults(&table, "topicConfigTable", &entries)
+            })
+        };
+        aside(entries, encode).await
+    })
+}
+
+/// 201.
+pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let h = GetAllSubscriptionGroup::decode(req.cmd)?;
+    let total = shard.get::<Control>().groups.borrow().listed_count();
+    answer(shard, req, (range_of(req, h.group_seq, h.max_group_num), "totalGroupNum", total), async |shard, range| {
+        let mut table = listing::groups(shard, range).await;
+        let entries = table.subscription_group_table.len();
+        let encode = move || {
+            fitting(fastjson::to_vec(&table), || {
+                let entries = std::mem::take(&mut table.subscription_group_table);
+                large::without_defaults(&table, "subscriptionGroupTable", &entries)
+            })
+        };
+        aside(entries, encode).await
+    })
+}
+
+/// 43. The shorter form lacks the map from groups to topics, which follows from the offsets.
+pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let may_compress = req.cmd.ext.get(COMPRESSED) == Some("true");
+    let _reserved = shard.reserve_response(req.origin, OFFSETS_BYTES).await?;
+    let _turn = shard.get::<Control>().listing_turn.take().await;
+    persist::with_offsets_table(shard, move |mut table| {
+        let text = fastjson::to_vec(&table);
+        if may_compress && text.len() > OFFSETS_BYTES {
+            return Ok(Response::ok().with(COMPRESSED, true).body(large::compress(&text)));
+        }
+        fitting(text, || {
+            table.group_topic_map.clear();
+            fastjson::to_vec(&table)
+        })
+    })
+    .await
+}

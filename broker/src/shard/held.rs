@@ -1,0 +1,124 @@
+//! Long polling: pulls that wait on their queue's owner until a message arrives or their time is over.
+use crate::base::responses;
+use crate::shard::Shard;
+use crate::shard::pulls::{Held, Look, PullAsk, PullStatus};
+use crate::shard::queues::Queue;
+use std::rc::Rc;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::types::QueueKey;
+
+/// A held pull that new entries do not match is answered with the moved offset after so long (Java's hold service period).
+const RECHECK_MS: i64 = 5000;
+
+/// With a subscription of its own, as text and as tag codes.
+fn bytes_of(ask: &PullAsk) -> usize {
+    2 * size_of::<Held>() + 3 * ask.filter.expression.len()
+}
+
+impl Held {
+    fn due_ms(&self) -> i64 {
+        self.until_ms.min(self.recheck_ms)
+    }
+}
+
+impl Shard {
+    pub(super) fn hold_or_answer(self: &Rc<Self>, mut ask: PullAsk, look: Look, first: bool) {
+        let nothing = look.status.code(ask.offset) == code::PULL_NOT_FOUND;
+        // A slave holds nobody who can go to its master.
+        let elsewhere = self.doors.is_closed() || (self.follows() && self.master_is_there());
+        if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !elsewhere) {
+            ask.commit = None;
+            let now = self.now_ms();
+            let (until_ms, recheck_ms) = (now.saturating_add(suspend_ms as i64), now + RECHECK_MS);
+            let held = Held { looked_to: ask.offset, until_ms, recheck_ms, ask };
+            return self.hold(held);
+        }
+        self.answer_pull(&ask, look);
+    }
+
+    fn hold(self: &Rc<Self>, held: Held) {
+        let Some(queue) = self.queues.get_or_make(held.ask.key, &self.topics.borrow()) else {
+            return self.answer_pull(&held.ask, Look::nothing(PullStatus::NoMessageInQueue, 0));
+        };
+        let origin = held.ask.origin;
+        if let Err(full) = self.memory.hold(origin.conn, bytes_of(&held.ask)) {
+            return self.respond_or_refuse(
+                origin,
+                uringmq_proto::codes::request::PULL_MESSAGE,
+                responses::of_error(&full),
+            );
+        }
+        self.queues.check_at(&queue, held.due_ms());
+        self.stirred.set();
+        queue.held.borrow_mut().push(held);
+    }
+
+    fn unhold(&self, held: Held) -> PullAsk {
+        self.memory.release(held.ask.origin.conn, bytes_of(&held.ask));
+        held.ask
+    }
+
+    /// Entries came for these queues.
+    pub(super) fn wake_held(self: &Rc<Self>, woken: Vec<QueueKey>) {
+        for key in &woken {
+            let Some(queue) = self.queues.get(*key) else { continue };
+            queue.untouch();
+            self.events.queue_changed(self, &queue);
+            let all = std::mem::take(&mut *queue.held.borrow_mut());
+            for held in all {
+                self.wake_one(&queue, held);
+            }
+        }
+        self.queues.recycle(woken);
+    }
+
+    fn wake_one(self: &Rc<Self>, queue: &Rc<Queue>, mut held: Held) {
+        if held.looked_to == queue.cq.max().0 as i64 {
+            return queue.held.borrow_mut().push(held); // it has seen what it is woken for
+        }
+        match self.look_hot(&held.ask, held.looked_to) {
+            Some(look) if look.status.code(held.ask.offset) == code::PULL_NOT_FOUND => {
+                queue.held.borrow_mut().push(held);
+            }
+            // Nothing that it wants: it waits on, and the timer answers with the moved offset.
+            Some(look) if look.status == PullStatus::NoMatchedMessage && look.next == queue.cq.max().0 as i64 => {
+                held.looked_to = look.next;
+                queue.held.borrow_mut().push(held);
+            }
+            Some(look) => self.answer_pull(&self.unhold(held), look),
+            None => self.look_and_answer(self.unhold(held), false),
+        }
+    }
+
+    /// The timer's look at held pulls: expired ones are answered as they stand, the others looked at again every 5 s without filter.
+    pub fn check_held(self: &Rc<Self>, now_ms: i64) {
+        while let Some(queue) = self.queues.take_due(now_ms) {
+            let due: Vec<Held> = {
+                let mut held = queue.held.borrow_mut();
+                let max = queue.cq.max().0 as i64;
+                held.extract_if(.., |h| {
+                    let expired = h.until_ms <= now_ms;
+                    let moved = h.recheck_ms <= now_ms && max > h.ask.offset;
+                    if h.recheck_ms <= now_ms {
+                        h.recheck_ms = now_ms + RECHECK_MS;
+                    }
+                    expired || moved
+                })
+                .collect()
+            };
+            if let Some(next_ms) = queue.held.borrow().iter().map(Held::due_ms).min() {
+                self.queues.check_at(&queue, next_ms);
+            }
+            for h in due {
+                self.look_and_answer(self.unhold(h), false);
+            }
+        }
+    }
+
+    /// Answers every held pull as it stands: the topic is going, or the broker stops.
+    pub fn release_held(self: &Rc<Self>, queue: &Rc<Queue>) {
+        for h in queue.held.take() {
+            self.look_and_answer(self.unhold(h), false);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! A shard's view of the memory ceiling: whether there is room for a send, another request, a held pull or a response.
+use crate::base::descriptors::COLD_LOOKS_MAX;
+use crate::base::error::BrokerError;
+use crate::config::memory::MemoryPlan;
+use crate::shard::Shard;
+use crate::shard::clients::Origin;
+use crate::shard::mesh::Msg;
+use glommio::sync::Semaphore;
+use glommio::timer::sleep;
+use hashbrown::HashMap;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use uringmq_remoting::ConnId;
+use uringmq_remoting::connection::{Conns, Reserved};
+use uringmq_remoting::memory::{Account, Charge, Pool};
+
+/// A request's task, without its frame.
+pub(crate) const TASK_BYTES: usize = 2048;
+/// What one connection may hold on a shard once half of the memory for held requests is used.
+const HELD_SHARE_BYTES: usize = 256 * 1024;
+const ROOM_POLL: Duration = Duration::from_millis(5);
+
+/// The process's pools, which all shards share.
+#[derive(Clone)]
+pub(crate) struct Pools {
+    pub(crate) plan: MemoryPlan,
+    requests: Arc<Pool>,
+    responses: Arc<Pool>,
+    pub(crate) sends: Arc<Pool>,
+    pub(crate) work: Arc<Pool>,
+    held: Arc<Pool>,
+}
+
+impl Pools {
+    pub(crate) fn new(plan: MemoryPlan) -> Self {
+        let [requests, responses, sends, work, held] =
+            [plan.requests, plan.responses, plan.sends, plan.work, plan.held].map(Pool::new);
+        Pools { plan, requests, responses, sends, work, held }
+    }
+
+    pub(crate) fn conns(&self) -> Conns {
+        Conns::within(self.requests.clone(), self.responses.clone())
+    }
+}
+
+pub(crate) struct Memory {
+    pub(crate) limit_bytes: usize,
+    pub(crate) work: Account,
+    pub(crate) held: Account,
+    held_by: RefCell<HashMap<ConnId, usize>>,
+    /// Pulls that read the log at a time. Each read has a buffer that the block cache does not count yet.
+    pub(super) cold_reads: Semaphore,
+}
+
+/// SYSTEM_BUSY for lack of the memory of `account`.
+pub(crate) fn busy(what: &str, account: &Account) -> BrokerError {
+    let (used, limit) = (account.used() >> 10, account.limit() >> 10);
+    BrokerError::Busy(format!("[OVERLOAD]system busy, {what} take {used} KiB of {limit} (memoryLimitBytes)").into())
+}
+
+impl Memory {
+    pub(crate) fn new(pools: &Pools) -> Self {
+        Memory {
+            limit_bytes: pools.plan.limit,
+            work: Account::new(pools.work.clone()),
+            held: Account::new(pools.held.clone()),
+            held_by: RefCell::default(),
+            cold_reads: Semaphore::new(COLD_LOOKS_MAX as u64),
+        }
+    }
+
+    /// Counts a request's task that keeps `bytes` of it.
+    pub(crate) fn task(&self, bytes: usize) -> Charge {
+        self.work.pool().charge(TASK_BYTES + bytes)
+    }
+
+    /// Counts a request that waits for messages, until `release`.
+    ///
+    /// # Errors
+    /// There is no room for it. The connections that hold the most are refused first.
+    pub(crate) fn hold(&self, conn: ConnId, bytes: usize) -> Result<(), BrokerError> {
+        let mut held_by = self.held_by.borrow_mut();
+        let has_its_share = || held_by.get(&conn).is_some_and(|held| *held >= HELD_SHARE_BYTES);
+        if !self.held.is_below(2) && (!self.held.is_below(4) || has_its_share()) {
+            return Err(busy("held pulls and pops", &self.held));
+        }
+        *held_by.entry(conn).or_default() += bytes;
+        self.held.add(bytes);
+        Ok(())
+    }
+
+    pub(crate) fn release(&self, conn: ConnId, bytes: usize) {
+        let mut held_by = self.held_by.borrow_mut();
+        let held = held_by.get_mut(&conn).expect("each release follows its hold");
+        *held -= bytes;
+        if *held == 0 {
+            held_by.remove(&conn);
+        }
+        self.held.sub(bytes);
+    }
+}
+
+/// Memory for one response, on whichever shard its connection is.
+pub(crate) struct Reservation {
+    _here: Option<Reserved>,
+    /// Its drop ends the task that has the reservation.
+    _there: Option<flume::Sender<()>>,
+}
+
+impl Shard {
+    /// Waits until the client of `origin` may be sent `bytes`.
+    ///
+    /// # Errors
+    /// Its connection is closed.
+    pub(crate) async fn reserve_response(&self, origin: Origin, bytes: usize) -> Result<Reservation, BrokerError> {
+        let closed = || BrokerError::Busy("[OVERLOAD]the connection closed before its response had memory".into());
+        if origin.conn.shard == self.id {
+            let conn = self.conns.get(origin.conn).ok_or_else(closed)?;
+            return Ok(Reservation { _here: Some(conn.reserve(bytes).await.ok_or_else(closed)?), _there: None });
+        }
+        let ((grant, granted), (keep, kept)) = (flume::bounded(1), flume::bounded::<()>(0));
+        let there = move |shard: Rc<Shard>| {
+            let Some(conn) = shard.conns.get(origin.conn) else { return };
+            glommio::spawn_local(async move {
+                if let Some(_reserved) = conn.reserve(bytes).await
+                    && grant.send(()).is_ok()
+                {
+                    let _ = kept.recv_async().await; // nothing is sent
+                }
+            })
+            .detach();
+        };
+        self.mesh.push(origin.conn.shard, Msg::Run(Box::new(there)));
+        granted.recv_async().await.map_err(|_| closed())?;
+        Ok(Reservation { _here: None, _there: Some(keep) })
+    }
+
+    /// For a small request that stores a copy of a message. It may use a quarter more than sends do, so it passes while they are refused.
+    pub(crate) async fn await_append_room(&self) {
+        while !self.appends.memory.is_below(5) && !self.doors.is_closed() {
+            sleep(ROOM_POLL).await;
+        }
+    }
+}
