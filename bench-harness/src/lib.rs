@@ -13,6 +13,8 @@ mod chaos;
 
 mod compare;
 
+mod limits;
+
 use crate::chaos::{cluster, kill};
 use crate::compare::sweep;
 use crate::load::{e2e, null, pull, send};
@@ -52,6 +54,7 @@ Examples:
   uringmq bench send --idle 5000 --conns 100 --rate 10000  busy connections among many idle ones
   uringmq bench e2e --rate 10000 --replay OldTopic         mixed: producers, tailing consumers, and one consumer that reads a backlog
   uringmq bench sweep --set shards=1,2 --set spinBeforeParkUs=0,50   throughput and latency of each combination
+  uringmq bench limits --set memoryLimitBytes=268435456    stalled clients, 50,000 topics, overload; checks memory and growth
   uringmq bench compare --apache-cache jars                compares both brokers on this machine
   uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
   uringmq bench compare ... --loads all --html report.html every load, with plots";
@@ -76,6 +79,8 @@ enum What {
     Sweep(sweep::SweepArgs),
     /// Measure the Apache broker and UringMQ alternately on this machine and print a Markdown table
     Compare(Box<compare::CompareArgs>),
+    /// Memory and processor time of a broker under stalled clients, large tables and overload
+    Limits(limits::LimitsArgs),
 }
 
 /// The target broker and topic, and the number of connections.
@@ -149,6 +154,7 @@ pub fn main(args: BenchArgs) -> i32 {
         What::Null(args) => null::main(args),
         What::Sweep(args) => sweep::main(args),
         What::Compare(args) => compare::main(*args),
+        What::Limits(args) => limits::main(args),
     };
     match outcome {
         Ok(()) => 0,

@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+pub(super) use crate::support::usage::{Costs, memory_kb};
+
 const STOP_MAX: Duration = Duration::from_secs(120);
 const START_MAX: Duration = Duration::from_secs(600); // Apache with many queues
-/// Of /proc/PID/stat: 100 ticks a second on every architecture (sysconf _SC_CLK_TCK).
-const US_PER_TICK: f64 = 10_000.0;
 
 /// Removes a directory, if it exists.
 pub(super) fn remove(dir: &Path) -> Result<(), BenchError> {
@@ -66,34 +66,6 @@ pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, B
     asked.ok_or_else(|| server.failure(&what()))
 }
 
-/// A figure of /proc/PID/status, such as VmRSS, in KB.
-pub(super) fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
-    let path = format!("/proc/{pid}/status");
-    let status = std::fs::read_to_string(&path).map_err(BenchError::io(path))?;
-    let of = |line: &str| line.strip_prefix(key)?.strip_prefix(':')?.trim().strip_suffix(" kB")?.parse::<f64>().ok();
-    status.lines().find_map(of).ok_or_else(|| BenchError::Process(format!("no {key} of process {pid}")))
-}
-
-/// What a process has used so far; zeros where the kernel does not tell.
-pub(super) struct Costs {
-    /// Written to disks.
-    pub(super) disk_bytes: f64,
-    /// On any core, for itself and in the kernel.
-    pub(super) cpu_us: f64,
-}
-
-impl Costs {
-    pub(super) fn of(pid: u32) -> Costs {
-        let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
-        let bytes = read("io").lines().find_map(|line| line.strip_prefix("write_bytes:")?.trim().parse().ok());
-        // Behind the name, which may hold anything: field 3 of proc(5) is the first, utime and stime are 14 and 15.
-        let stat = read("stat");
-        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-        let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
-        Costs { disk_bytes: bytes.unwrap_or_default(), cpu_us: ticks * US_PER_TICK }
-    }
-}
-
 /// What the broker answers over a connection of its own.
 pub(super) fn asked<T: Send + 'static>(
     broker: SocketAddr,
@@ -125,19 +97,6 @@ pub(super) fn stage(stages: &[(String, String)], name: &str, figure: &str) -> Op
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn costs_of_a_process_are_read() {
-        let mine = std::process::id();
-        let before = Costs::of(mine);
-        let mut work = 0u64;
-        let worked = (0..10_000).any(|_| {
-            work = (0..1_000_000u64).fold(work, |sum, n| std::hint::black_box(sum ^ n.wrapping_mul(sum | 1)));
-            Costs::of(mine).cpu_us > before.cpu_us
-        });
-        assert!(worked, "no time passed in this process");
-        assert_eq!(Costs::of(u32::MAX).cpu_us, 0.0, "no such process");
-    }
 
     #[test]
     fn the_writers_core_is_read_from_the_log() {

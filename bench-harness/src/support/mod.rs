@@ -8,3 +8,4 @@ pub(crate) mod plot;
 pub(crate) mod ports;
 pub(crate) mod process;
 pub(crate) mod report;
+pub(crate) mod usage;

@@ -176,24 +176,7 @@ impl Caller {
 
     /// Pulls once. Held at the end of the queue when `hold`.
     pub(crate) async fn pull(&self, topic: &str, ask: &PullAsk) -> Result<Pulled, BenchError> {
-        let header = PullMessage {
-            consumer_group: GROUP,
-            topic,
-            queue_id: ask.queue as i32,
-            queue_offset: ask.offset,
-            max_msg_nums: ask.max_msgs as i32,
-            sys_flag: pull_flag::SUBSCRIPTION | if ask.hold { pull_flag::SUSPEND } else { 0 },
-            commit_offset: 0,
-            suspend_timeout_ms: SUSPEND.as_millis() as i64,
-            subscription: Some("*"),
-            sub_version: 0,
-            expression_type: Some("TAG"),
-            max_msg_bytes: None,
-            request_source: None,
-            proxy_forward_client_id: None,
-            lite_topic: None,
-        };
-        let answer = self.call(request::PULL_MESSAGE, &header.ext(), self.pull_max).await?;
+        let answer = self.call(request::PULL_MESSAGE, &ask.header(topic).ext(), self.pull_max).await?;
         let what = "a pull";
         match answer.code {
             response::SUCCESS => {
@@ -270,6 +253,28 @@ pub(crate) struct PullAsk {
     pub(crate) offset: i64,
     pub(crate) max_msgs: u32,
     pub(crate) hold: bool,
+}
+
+impl PullAsk {
+    pub(crate) fn header<'a>(&self, topic: &'a str) -> PullMessage<'a> {
+        PullMessage {
+            consumer_group: GROUP,
+            topic,
+            queue_id: self.queue as i32,
+            queue_offset: self.offset,
+            max_msg_nums: self.max_msgs as i32,
+            sys_flag: pull_flag::SUBSCRIPTION | if self.hold { pull_flag::SUSPEND } else { 0 },
+            commit_offset: 0,
+            suspend_timeout_ms: SUSPEND.as_millis() as i64,
+            subscription: Some("*"),
+            sub_version: 0,
+            expression_type: Some("TAG"),
+            max_msg_bytes: None,
+            request_source: None,
+            proxy_forward_client_id: None,
+            lite_topic: None,
+        }
+    }
 }
 
 /// An answered pull: records back to back. `end`: there is nothing at this offset yet.

@@ -1,0 +1,155 @@
+//! Offers a broker three times its capacity, beside idle connections and stalled consumers, and reads back all that it acknowledged.
+use super::LimitsArgs;
+use super::stalled::Stalled;
+use super::subject::Subject;
+use crate::load::idle;
+use crate::support::error::BenchError;
+use crate::support::peer::{self, Caller, Outgoing, PullAsk, write_send};
+use futures_lite::future::zip;
+use glommio::timer::sleep;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use uringmq_proto::codes::response;
+use uringmq_proto::command::Command;
+use uringmq_remoting::Service;
+use uringmq_remoting::connection::{Conn, Conns};
+
+const TOPIC: &str = "Overload";
+const QUEUES: u32 = 8;
+const SENDERS: u32 = 64;
+/// In flight while the capacity is measured, and at most.
+const WINDOW_BYTES: u64 = 2 << 20;
+const BACKLOG_BYTES_MAX: u64 = 512 << 20;
+/// Written to one connection at a time.
+const BURST_BYTES: u64 = 32 << 10;
+const OVERLOAD: f64 = 3.0;
+const SETTLE_MAX: Duration = Duration::from_secs(60);
+
+/// A message's number is its opaque, its first four bytes, and its queue.
+#[derive(Default)]
+struct Tally {
+    sent: Cell<u64>,
+    accepted: Cell<u64>,
+    busy: Cell<u64>,
+    /// By queue: offset and number.
+    acknowledged: RefCell<[Vec<(u32, i32)>; QUEUES as usize]>,
+    fault: RefCell<Option<BenchError>>,
+}
+
+impl Service for Tally {
+    fn on_request(&self, _: &Rc<Conn>, _: &Command<'_>, _: &[u8]) {}
+
+    fn on_answer(&self, _: &Rc<Conn>, answer: &Command<'_>) {
+        match (answer.code, answer.ext.get("queueOffset").and_then(|offset| offset.parse().ok())) {
+            (response::SUCCESS, Some(offset)) => {
+                self.accepted.set(self.accepted.get() + 1);
+                self.acknowledged.borrow_mut()[(answer.opaque as u32 % QUEUES) as usize].push((offset, answer.opaque));
+            }
+            (response::SYSTEM_BUSY, _) => self.busy.set(self.busy.get() + 1),
+            _ => drop(self.fault.replace(Some(BenchError::refused("a send", &answer.into())))),
+        }
+    }
+
+    fn on_close(&self, _: &Rc<Conn>) {
+        self.fault.replace(Some(BenchError::Closed));
+    }
+}
+
+impl Tally {
+    fn in_flight(&self) -> u64 {
+        self.sent.get() - self.accepted.get() - self.busy.get()
+    }
+
+    /// Sends for `secs`, at `rate` or as fast as the window allows. Returns the messages a second that were sent and accepted.
+    async fn offer(
+        &self,
+        senders: &[Rc<Conn>],
+        size: u32,
+        secs: f64,
+        rate: Option<f64>,
+    ) -> Result<(f64, f64), BenchError> {
+        let (begun, sent, accepted) = (Instant::now(), self.sent.get(), self.accepted.get());
+        let messages = |bytes: u64| (bytes / u64::from(size)).max(1);
+        let window = messages(if rate.is_some() { BACKLOG_BYTES_MAX } else { WINDOW_BYTES });
+        let (mut body, mut senders) = (vec![b'o'; size as usize], senders.iter().cycle());
+        while begun.elapsed().as_secs_f64() < secs {
+            let due =
+                rate.map_or(u64::MAX, |rate| (rate * begun.elapsed().as_secs_f64()) as u64 - (self.sent.get() - sent));
+            let count = due.min(window.saturating_sub(self.in_flight())).min(messages(WINDOW_BYTES));
+            let mut conn = senders.next();
+            for nth in 1..=count {
+                let number = self.sent.replace(self.sent.get() + 1) as i32;
+                body[..4].copy_from_slice(&number.to_be_bytes());
+                let queue = number as u32 % QUEUES;
+                let message = Outgoing { topic: TOPIC, half: false, queue, properties: "", body: &body, batch: false };
+                conn.inspect(|conn| conn.write(|out| write_send(out, number, &message)));
+                if nth % messages(BURST_BYTES) == 0 {
+                    conn = senders.next();
+                }
+            }
+            self.fault.take().map_or(Ok(()), Err)?;
+            sleep(Duration::from_micros(500)).await;
+        }
+        let per_second = |count: u64| count as f64 / begun.elapsed().as_secs_f64();
+        let rates = (per_second(self.sent.get() - sent), per_second(self.accepted.get() - accepted));
+        while self.in_flight() > 0 && begun.elapsed() < Duration::from_secs_f64(secs) + SETTLE_MAX {
+            self.fault.take().map_or(Ok(()), Err)?;
+            sleep(Duration::from_millis(10)).await;
+        }
+        Ok(rates)
+    }
+
+    /// How many acknowledged messages of a queue are not at their offset.
+    async fn lost_of(&self, caller: &Caller, queue: u32) -> Result<usize, BenchError> {
+        let (acknowledged, mut stored) =
+            (std::mem::take(&mut self.acknowledged.borrow_mut()[queue as usize]), Vec::new());
+        loop {
+            let pulled =
+                caller.pull(TOPIC, &PullAsk { queue, offset: stored.len() as i64, max_msgs: 32, hold: false }).await?;
+            if pulled.body.is_empty() {
+                break;
+            }
+            for record in pulled.records(true) {
+                stored.push(
+                    record.map_err(BenchError::Wrong)?.body.first_chunk().map(|number| i32::from_be_bytes(*number)),
+                );
+            }
+        }
+        Ok(acknowledged.iter().filter(|(offset, number)| stored.get(*offset as usize) != Some(&Some(*number))).count())
+    }
+}
+
+pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
+    let subject = Subject::start(args, "warmAheadBytes=0").await?;
+    let (tally, conns, mut senders) = (Rc::new(Tally::default()), Rc::new(Conns::default()), Vec::new());
+    let mut stalled = Stalled::consumers(subject.broker, args.stalled).await?;
+    Caller::dial(subject.broker).await?.create_topic(TOPIC, QUEUES).await?;
+    for _ in 0..SENDERS {
+        senders.push(peer::dial(subject.broker, &conns, tally.clone()).await?);
+    }
+    let (_, capacity) = tally.offer(&senders, args.size, args.secs / 6.0, None).await?;
+    let idle = idle::open(subject.broker, args.conns.saturating_sub(SENDERS + args.stalled) as usize)?;
+    let load = async {
+        zip(tally.offer(&senders, args.size, args.secs, Some(OVERLOAD * capacity)), stalled.press(args.secs)).await.0
+    };
+    let ((offered, accepted), health) = subject.beside(args.size as usize, load).await?;
+    let (summary, all) = (subject.summary(&health)?, idle.len() as u32 + SENDERS + args.stalled);
+    let read_back = |queue| {
+        let (tally, broker) = (tally.clone(), subject.broker);
+        glommio::spawn_local(async move { tally.lost_of(&Caller::dial(broker).await?, queue).await })
+    };
+    let mut lost = 0;
+    for task in (0..QUEUES).map(read_back).collect::<Vec<_>>() {
+        lost += task.await?;
+    }
+    println!(
+        "overload: capacity {capacity:.0} msg/s; with {all} connections, {:.1} times that offered and {:.0} % accepted; {} refused as busy; \
+         {lost} of {} acknowledged lost; {summary}",
+        offered / capacity,
+        100.0 * accepted / capacity,
+        tally.busy.get(),
+        tally.accepted.get(),
+    );
+    if lost == 0 { Ok(()) } else { Err(BenchError::Wrong(format!("{lost} acknowledged messages are lost"))) }
+}

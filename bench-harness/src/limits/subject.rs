@@ -1,0 +1,125 @@
+//! The server that a case runs against, and the healthy client beside the case.
+use super::LimitsArgs;
+use crate::support::error::BenchError;
+use crate::support::peer::{Caller, Outgoing, PullAsk};
+use crate::support::ports::free_port;
+use crate::support::process::{Server, shown};
+use crate::support::usage::{Costs, memory_kb};
+use futures_lite::future::zip;
+use glommio::timer::sleep;
+use nix::sys::signal::Signal;
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use uringmq_proto::codes::response;
+
+const START_MAX: Duration = Duration::from_secs(120);
+const HEALTHY_TOPIC: &str = "Healthy";
+const HEALTHY_PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) struct Subject {
+    server: Server,
+    command: String,
+    dir: PathBuf,
+    pub(super) broker: SocketAddr,
+    pub(super) namesrv: SocketAddr,
+}
+
+/// What the healthy client saw.
+#[derive(Default)]
+pub(super) struct Health {
+    slowest: Duration,
+    busy: u32,
+}
+
+impl Subject {
+    pub(super) async fn start(args: &LimitsArgs, more: &str) -> Result<Self, BenchError> {
+        let port = || {
+            free_port().map(|port| SocketAddr::from(([127, 0, 0, 1], port))).map_err(BenchError::io("finding a port"))
+        };
+        let (broker, namesrv) = (port()?, port()?);
+        let dir = args.dir.join(format!("uringmq-limits-{}", broker.port()));
+        let conf = format!(
+            "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={}\nnamesrvAddr={namesrv}\nstorePathRootDir={}\n{more}\n{}\n",
+            broker.port(),
+            dir.join("store").display(),
+            args.set.join("\n")
+        );
+        let written = std::fs::create_dir(&dir).and_then(|()| std::fs::write(dir.join("broker.conf"), conf));
+        written.map_err(BenchError::io(format!("making {}", dir.display())))?;
+        let own = shown(&std::env::current_exe().map_err(BenchError::io("finding this binary"))?);
+        let command =
+            format!("{} standalone -c {}", args.server.as_ref().unwrap_or(&own), shown(&dir.join("broker.conf")));
+        let subject = Subject { server: Server::start(&command)?, command, dir, broker, namesrv };
+        subject.server.ready("uringmq ready", START_MAX).await?;
+        Ok(subject)
+    }
+
+    pub(super) async fn kill_and_restart(&mut self) -> Result<(), BenchError> {
+        self.server.signal(Signal::SIGKILL);
+        self.server.ended().await;
+        self.server = Server::start(&self.command)?;
+        self.server.ready("uringmq ready", START_MAX).await.map(drop)
+    }
+
+    /// An orderly stop, which writes all that was left for later.
+    pub(super) async fn stop(&self) {
+        self.server.signal(Signal::SIGTERM);
+        self.server.ended().await;
+    }
+
+    pub(super) fn cpu_secs(&self) -> f64 {
+        Costs::of(self.server.pid()).cpu_us / 1e6
+    }
+
+    /// The end of a case's line.
+    pub(super) fn summary(&self, health: &Health) -> Result<String, BenchError> {
+        let peak_mb = memory_kb(self.server.pid(), "VmHWM").map_err(|_| self.server.failure("ended"))? / 1024.0;
+        let busy = if health.busy > 0 { format!(", {} sends refused", health.busy) } else { String::new() };
+        Ok(format!("peak memory {peak_mb:.0} MiB; healthy client at most {} ms{busy}", health.slowest.as_millis()))
+    }
+
+    /// Runs `work` while a healthy client sends a message of `bytes` and pulls the last one, again and again.
+    pub(super) async fn beside<T>(
+        &self,
+        bytes: usize,
+        work: impl Future<Output = Result<T, BenchError>>,
+    ) -> Result<(T, Health), BenchError> {
+        let (caller, body) = (Caller::dial(self.broker).await?, vec![b'h'; bytes]);
+        let message =
+            Outgoing { topic: HEALTHY_TOPIC, half: false, queue: 0, properties: "", body: &body, batch: false };
+        caller.create_topic(HEALTHY_TOPIC, 1).await?;
+        let first = caller.send_for_offset(&message).await?;
+        let mut last = first.ok_or_else(|| self.server.failure("refused the healthy client's first message"))?;
+        let (done, mut health) = (Cell::new(false), Health::default());
+        let healthy = async {
+            while !done.get() {
+                sleep(HEALTHY_PAUSE).await;
+                let begun = Instant::now();
+                caller.pull(HEALTHY_TOPIC, &PullAsk { queue: 0, offset: last, max_msgs: 1, hold: true }).await?;
+                let (pulled, answer) = (Instant::now(), caller.send(&message).await?);
+                health.slowest = health.slowest.max(pulled - begun).max(pulled.elapsed());
+                match answer.code {
+                    response::SUCCESS => last += 1,
+                    response::SYSTEM_BUSY => health.busy += 1,
+                    _ => return Err(BenchError::refused("the healthy client's send", &answer)),
+                }
+            }
+            Ok(())
+        };
+        let (outcome, healthy) = zip(async { (work.await, done.set(true)).0 }, healthy).await;
+        match healthy.and(outcome) {
+            Err(_) if self.server.has_ended() => Err(self.server.failure("ended")),
+            outcome => Ok((outcome?, health)),
+        }
+    }
+}
+
+impl Drop for Subject {
+    fn drop(&mut self) {
+        self.server.signal(Signal::SIGKILL);
+        self.server.wait(START_MAX);
+        let _ = std::fs::remove_dir_all(&self.dir); // its name tells whose it is
+    }
+}
