@@ -150,6 +150,8 @@ sys.exit(bool(faults))
 PY
 }
 
+format() { cargo fmt --all --check && rustfmt --edition 2024 --check fuzz/targets/*.rs; }
+
 # One build for the Rust tests and for the servers that other stages start. `cargo build` would compile the store again, without its test features.
 build() { cargo test --no-run --quiet; }
 
@@ -253,6 +255,18 @@ cluster() (
   fi
 )
 
+# fuzz SECONDS: each target of fuzz/ for so long, under libFuzzer. It needs a nightly compiler, and a C++ one.
+fuzz() (
+  rustup run nightly cargo --version || rustup toolchain install nightly --profile minimal || return
+  command -v cargo-fuzz >/dev/null || cargo install --locked --debug cargo-fuzz || return
+  cp Cargo.lock fuzz/
+  for target in $(cargo fuzz list); do
+    # The parsers have no unsafe code, so a sanitizer would only slow them down.
+    cargo +nightly fuzz run --sanitizer none --debug-assertions --codegen-units 16 "$target" -- -max_total_time="$1" -timeout=20 -verbosity=0 -print_final_stats=1 || return
+    echo "1 passed, 0 failed"
+  done
+)
+
 # Two runs: the choice of Java classes would be taken for one of Go tests.
 interop_3() { interop --shards 3 --sync --only java5 --tests "$SHORT" && interop --shards 3 --sync --only go; }
 
@@ -264,7 +278,7 @@ SHORT='SendTest,PushTest,OrderlyTest,RetryTest,PullTest'
 run_stage() {
   case $1 in
     tools) stage tools tools ;;
-    format) stage format cargo fmt --all --check ;;
+    format) stage format format ;;
     clippy) stage clippy cargo clippy --all-targets --quiet -- -D warnings ;;
     lint) stage lint lint ;;
     tree) stage tree tree ;;
@@ -301,9 +315,10 @@ run_stage() {
     cluster) stage cluster cluster 55 clock,kill,pause,partition,kill ;;
     cluster-30) stage cluster-30 cluster 1800 kill,kill,pause,partition,one-way,slow,disk-full,slow-disk,clock ;;
     differential) stage differential bench-harness/interop/run-differential ;;
+    fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;

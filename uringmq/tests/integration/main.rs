@@ -7,6 +7,8 @@ mod failover;
 mod faults;
 mod immediate;
 mod kill;
+mod limits;
+mod parsers;
 mod release;
 mod replication;
 mod ring;

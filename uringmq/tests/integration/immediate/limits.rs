@@ -1,6 +1,6 @@
-//! Probes of the limits of a send, and of the properties that the broker adds to it.
+//! Probes of the limits of tables and of a send, and of the properties that the broker adds to it.
 use super::Key;
-use crate::common::{Pop, Server, eventually, send_ext, stays, test_dir};
+use crate::common::{Client, Pop, Pull, Server, eventually, send_ext, stays, test_dir};
 use crate::faults::full_disk::{Disk, Frozen};
 
 probes! { BROKER:
@@ -9,6 +9,84 @@ probes! { BROKER:
     region => "regionId",
     trace => "traceOn",
     flush_timeout => "syncFlushTimeout",
+    topic_count => "maxTopics",
+    group_count => "maxGroups",
+    queue_count => "maxQueues",
+    topic_rate => "sendRateByTopic",
+    client_rate => "sendRateByClient",
+}
+
+fn assert_names(key: &Key, remark: Option<String>) {
+    assert!(remark.as_ref().is_some_and(|remark| remark.contains(&format!("({})", key.name))), "{remark:?}");
+}
+
+fn beat(client: &mut Client, role: &str, group: &str) -> Option<String> {
+    client.call(34, &[], format!(r#"{{"clientID":"c","{role}DataSet":[{{"groupName":"{group}"}}]}}"#).as_bytes()).remark
+}
+
+fn topic_count(key: &Key) {
+    let server = Server::start(&key.dir(), "");
+    let mut client = server.client();
+    client.create_topic("Before", 1);
+    let count: usize = client.ok(21, &[], b"").get("totalTopicNum").unwrap().parse().unwrap();
+    key.set(&mut client, &(count + 1).to_string());
+    client.create_topic("Last", 1);
+    assert_names(key, client.try_create_topic("After", 1).remark);
+    assert_names(key, Some(client.send("After", 0, "", b"x").remark));
+    assert_names(key, beat(&mut client, "consumer", "needs-a-retry-topic"));
+    client.create_topic("Before", 2);
+    client.delete_topic("Last");
+    client.sent("After", 0, "", b"x");
+}
+
+fn group_count(key: &Key) {
+    let server = Server::start(&key.dir(), "");
+    let mut client = server.client();
+    client.create_topic("Read", 1);
+    assert_eq!([beat(&mut client, "consumer", "before"), beat(&mut client, "producer", "before")], [None, None]);
+    key.set(&mut client, "1");
+    assert_eq!([beat(&mut client, "consumer", "before"), beat(&mut client, "producer", "before")], [None, None]);
+    assert_names(key, beat(&mut client, "consumer", "after"));
+    assert_names(key, beat(&mut client, "producer", "after"));
+    assert_names(key, client.call(200, &[], br#"{"groupName":"after"}"#).remark);
+    let pull = client.ask_pull(&Pull::at("Read", 0, 0));
+    assert_names(key, client.answer_to(pull).remark);
+    client.ok(200, &[], br#"{"groupName":"before","retryMaxTimes":3}"#);
+}
+
+fn queue_count(key: &Key) {
+    let server = Server::start(&key.dir(), "enableLmq=true\nenableMultiDispatch=true");
+    let mut client = server.client();
+    client.create_topic("Wide", 5000);
+    key.set(&mut client, "5000");
+    assert_names(key, client.try_create_topic("More", 1).remark);
+    assert_names(key, client.try_create_topic("Wide", 5001).remark);
+    let light = |client: &mut Client| client.send("Wide", 0, "INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}", b"x");
+    assert_names(key, Some(light(&mut client).remark));
+    client.create_topic("Wide", 1);
+    assert_eq!(light(&mut client).code, 0);
+}
+
+/// A batch of 1,000 at one message a second leaves nothing for the rest of the test, on whichever shard.
+fn is_limited(key: &Key, value: &str, other_topic_code: i32) {
+    let server = Server::start(&key.dir(), "shards=2");
+    let (mut client, mut other, batch) = (server.client(), server.client(), vec![(&b"x"[..], ""); 1000]);
+    assert_eq!([(); 2].map(|()| client.send_batch("Limited", 0, &batch).code), [0, 0]);
+    key.set(&mut client, value);
+    assert_eq!(client.send_batch("Limited", 0, &batch).code, 0);
+    let refused = other.send("Limited", 0, "", b"x");
+    assert_eq!((refused.code, other.send("Other", 0, "", b"x").code), (2, other_topic_code));
+    assert_names(key, Some(refused.remark));
+    key.set(&mut client, "");
+    other.sent("Limited", 0, "", b"x");
+}
+
+fn topic_rate(key: &Key) {
+    is_limited(key, "Limited:1", 0);
+}
+
+fn client_rate(key: &Key) {
+    is_limited(key, "127.0.0.1:1", 2);
 }
 
 fn message_size(key: &Key) {

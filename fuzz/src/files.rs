@@ -1,0 +1,130 @@
+//! Configuration files and run-time updates, the tables in `config/` and their journals, and the store's small binary files. The first byte
+//! of an input selects the kind.
+use super::seeds::{Seeds, goldens, texts};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use uringmq_broker::config::{BrokerConfig, Machine};
+use uringmq_broker::metadata::{attributes, filters, groups, mappings, modes, topics};
+use uringmq_broker::replication::controller::identity::Identity;
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
+use uringmq_proto::body::{self, offset, pop, timer};
+use uringmq_proto::epochs::Epochs;
+use uringmq_proto::properties;
+use uringmq_proto::settings::listed::{Listed, Settings};
+use uringmq_store::consume_queue::{Form, extension};
+use uringmq_store::{checkpoint, index_file, journal, timer_check, timer_log};
+
+const KINDS: &[fn(&[u8])] = &[broker, other_servers, properties_file, tables, journals, small_texts, binary];
+
+pub fn seeds() -> Seeds {
+    let lines = |rows: Vec<(&str, String)>| -> Seeds {
+        let lines: Vec<String> = rows.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+        lines.chunks(6).map(|some| some.concat().into_bytes()).collect()
+    };
+    let limits = texts(&["sendRateByTopic=T:5;*:9\nsendRateByClient=[::1]:3\ncpuSet=0-3,5\nnamesrvAddr=a:1;[::1]:2"]);
+    let by_kind = [
+        [lines(BrokerConfig::default().rows()), limits].concat(),
+        [lines(uringmq_namesrv::NamesrvConfig::default().rows()), lines(uringmq_controller::ControllerConfig::default().rows())].concat(),
+        texts(&["# c\r\n! d\na = b\\\n  c\nk\\u00e9\\:x:\\t\\ud83d\\ude00 \n"]),
+        [goldens(&["file-", "body-groups"]), texts(&[r#"{"topicQueueMappingInfoMap":{"T":{"topic":"T","bname":"b","totalQueues":1,"hostedQueues":{0:[{"bname":"b"}]}}}}"#])].concat(),
+        texts(&[r#"{"names":["T"],"table":{"dataVersion":{"counter":1},"topicConfigTable":{"T":{"topicName":"T"}}}}"#]),
+        texts(&["2\n0\n1-0\n3-4096\n", "cluster#broker-a#2", "+queue.type=BatchCQ,-message.type"]),
+        vec![vec![0; 96], vec![1; 96]],
+    ];
+    let marked = |(kind, seeds): (u8, Seeds)| seeds.into_iter().map(move |seed| [vec![kind], seed].concat());
+    (0..).zip(by_kind).flat_map(marked).collect()
+}
+
+pub fn check(input: &[u8]) {
+    if let Some((kind, text)) = input.split_first() {
+        KINDS[usize::from(*kind) % KINDS.len()](text);
+    }
+}
+
+fn broker(input: &[u8]) {
+    // No name is looked up.
+    let resolve = |_: &str| Ok(Ipv4Addr::LOCALHOST.into());
+    let machine = Machine {
+        host_name: "h".into(),
+        home: "/none".into(),
+        addresses: Vec::new(),
+        namesrv_addr: None,
+        cpus: 4,
+        resolve,
+    };
+    let text = String::from_utf8_lossy(input);
+    if let Ok((config, _)) = BrokerConfig::from_text(None, &text, None, &machine) {
+        let _ = (config.to_store_config(), config.retention_policy(), config.frame_bytes_max(), config.update(&text));
+    }
+}
+
+fn other_servers(input: &[u8]) {
+    let (path, text) = (Path::new("-"), String::from_utf8_lossy(input));
+    let _ = uringmq_namesrv::NamesrvConfig::from_text(path, &text).map(|(config, _)| config.update(&text));
+    let _ = uringmq_controller::ControllerConfig::from_text(path, &text).map(|(config, _)| config.update(&text));
+}
+
+fn properties_file(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let pairs = |text: &str| {
+        properties::parse(text).map(|all| all.into_iter().map(|it| (it.key, it.value)).collect::<Vec<_>>())
+    };
+    let Ok(mut read) = pairs(&text) else { return };
+    let added = ("added".to_owned(), text.to_string());
+    let edited = properties::edit(&text, std::slice::from_ref(&added)).expect("it was parsed");
+    let mut after = pairs(&edited).expect("an edited file is readable");
+    assert!(after.contains(&added), "{edited:?}");
+    [&mut read, &mut after].into_iter().for_each(|pairs| pairs.retain(|(key, _)| *key != added.0));
+    assert_eq!(read, after, "{edited:?}");
+    let written = properties::write(&mut read);
+    assert_eq!(pairs(&written), Ok(read));
+}
+
+fn tables(text: &[u8]) {
+    if let Ok(file) = topics::parse_file(text) {
+        let table = topics::Topics::load(&[], Some(file), [], 0).0;
+        assert_eq!(topics::parse_file(&table.file_text()), Ok(table.wrapper(table.all())));
+    }
+    if let Ok(file) = groups::parse_file(text) {
+        let table = groups::Groups::load(Some(file), 0).0;
+        assert_eq!(groups::parse_file(&table.file_text()), Ok(table.wrapper(table.all().iter())));
+    }
+    let _ = mappings::parse_file(text).map(|file| mappings::Mappings::load(Some(file)).snapshot("b"));
+    let bloom = uringmq_filter::bloom::Bloom::new(32, 20).expect("the defaults");
+    let _ = filters::parse_file(text)
+        .map(|file| filters::Filters::load(bloom, Some(file), 0).table().map_of("T", |_| None));
+    let _ = body::parse::<offset::ConsumerOffsetTable>(text).map(|table| table.rows().count());
+    let _ = (body::parse::<offset::DelayOffsetTable>(text), body::parse::<pop::OrderInfoTable>(text));
+    let _ = (body::parse::<timer::TimerMetrics>(text), modes::parse_file(text), uringmq_namesrv::kv::Kv::decode(text));
+}
+
+/// As it is, and with the right checksum before each line.
+fn journals(input: &[u8]) {
+    let line = |json: &[u8]| [format!("{:08x} ", crc32fast::hash(json)).as_bytes(), json, b"\n"].concat();
+    let lines = input.split(|byte| *byte == b'\n').flat_map(line);
+    for text in [input.to_vec(), b"uringmq table journal 1\n".iter().copied().chain(lines).collect()] {
+        let _ = journal::apply(&text, &mut TopicConfigSerializeWrapper::default());
+        let _ = journal::apply(&text, &mut SubscriptionGroupWrapper::default());
+    }
+}
+
+fn small_texts(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    if let Ok(epochs) = Epochs::parse(&text) {
+        assert_eq!(Epochs::parse(&epochs.to_text()), Ok(epochs));
+    }
+    let _ = Identity::parse(&text);
+    let _ = attributes::parse(&text)
+        .map(|signed| (attributes::alter_topic(None, &signed), attributes::alter_group(None, &signed)));
+}
+
+fn binary(bytes: &[u8]) {
+    let _ =
+        (checkpoint::Checkpoint::decode(bytes), timer_check::TimerCheck::decode(bytes), timer_log::Unit::decode(bytes));
+    let _ = (
+        extension::Unit::decode(bytes),
+        index_file::Header::decode(bytes, &index_file::Layout { slots: 10, items: 40 }),
+    );
+    let _ = [Form::Plain, Form::Batch].map(|form| bytes.get(..form.entry_bytes()).map(|entry| form.decode(0, entry)));
+}

@@ -1,0 +1,218 @@
+//! Clients that stall or flood, under the smallest ceiling: 4 MiB for requests being read, 6 for responses, 4 for sends, and 2 each for
+//! requests in progress and held ones.
+use crate::common::{Client, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, send_ext, stays};
+use std::io::Write;
+use uringmq_proto::command::OwnedCommand;
+
+const SMALLEST: &str = "memoryLimitBytes=33554432\nshards=2";
+const MIB: usize = 1 << 20;
+
+/// A figure `memory.NAME` of the runtime info.
+fn memory(client: &mut Client, name: &str) -> usize {
+    let info: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).unwrap();
+    info["table"][format!("memory.{name}")].as_str().unwrap().parse().unwrap()
+}
+
+/// Other shards tell of their part in steps of 64 KiB.
+fn is_freed(client: &mut Client, name: &str) -> bool {
+    eventually(|| memory(client, name) <= 128 << 10)
+}
+
+fn peak_mib(server: &Server) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() >> 10
+}
+
+fn is_busy(answer: &OwnedCommand, resource: &str) -> bool {
+    answer.code == 2 && answer.remark.as_ref().is_some_and(|remark| remark.contains(resource))
+}
+
+/// 24 consumers ask for 16 MiB each in this way and read nothing.
+fn stalled_consumers(name: &str, ask: impl Fn(&mut Client, usize, i64)) {
+    let server = Server::start(name, SMALLEST);
+    let (mut healthy, body) = (server.client(), vec![7; MIB]);
+    (0..16).for_each(|_| drop(healthy.sent("Large", 0, "", &body)));
+    assert_eq!(healthy.pull_all("Large", 0, 0, 16).len(), 16);
+    let (before, mut stalled) = (peak_mib(&server), [(); 24].map(|()| server.client()));
+    for (nth, client) in stalled.iter_mut().enumerate() {
+        (0..16).for_each(|offset| ask(client, nth, offset));
+    }
+    assert!(
+        eventually(|| server.log().contains("responses, and memory is short; connection closed")),
+        "{}",
+        server.log()
+    );
+    let mut newcomer = server.client();
+    let sent = newcomer.sent("Large", 0, "", &body);
+    assert!(newcomer.pull_all("Large", 0, sent.queue_offset, 1)[0].body == body);
+    let grown = peak_mib(&server) - before;
+    assert!(grown < 64, "{grown} MiB more for 384 MiB of unread responses");
+    drop(stalled);
+    assert!(is_freed(&mut newcomer, "responseBytes") && is_freed(&mut newcomer, "workBytes"));
+}
+
+#[test]
+fn consumers_that_do_not_read_their_pulls_are_closed() {
+    stalled_consumers("limits-pulls", |client, _, offset| _ = client.ask_pull(&Pull::at("Large", 0, offset)));
+}
+
+#[test]
+fn consumers_that_do_not_read_their_pops_are_closed() {
+    stalled_consumers("limits-pops", |client, nth, _| _ = client.ask_pop(&Pop::of("Large", &format!("g{nth}")).held()));
+}
+
+#[test]
+fn clients_that_do_not_read_their_views_are_closed() {
+    stalled_consumers("limits-views", |client, _, _| {
+        _ = client.ask(33, 0, &[("offset", "0"), ("topic", "Large")], b"")
+    });
+}
+
+#[test]
+fn a_consumer_that_reads_late_gets_every_response() {
+    let server = Server::start("limits-late-reader", "shards=2");
+    let mut client = server.client();
+    (0..24u8).for_each(|nth| drop(client.sent("Large", 0, "", &vec![nth; MIB])));
+    client.pull_all("Large", 0, 0, 24);
+    let opaques: Vec<i32> = (0..24).map(|offset| client.ask_pull(&Pull::at("Large", 0, offset))).collect();
+    let mut other = server.client();
+    assert!(eventually(|| memory(&mut other, "responseBytes") >= MIB / 2));
+    assert!(stays(|| memory(&mut other, "responseBytes") <= 10 * MIB));
+    let mut answers = opaques.iter().map(|_| client.receive().unwrap()).collect::<Vec<_>>();
+    answers.sort_by_key(|answer| answer.opaque);
+    assert!(answers.iter().map(|answer| (answer.opaque, answer.body[MIB / 2])).eq(opaques.into_iter().zip(0..)));
+}
+
+#[test]
+fn producers_that_stop_in_a_frame_keep_nobody_waiting() {
+    let server = Server::start("limits-frames", SMALLEST);
+    let (mut healthy, frame) =
+        (server.client(), json_frame(310, 1, 0, &send_ext("Large", "0", "", "0"), &vec![1; 4_000_000]));
+    let begun: Vec<Client> = (0..100).map(|_| server.client()).collect();
+    begun.iter().for_each(|client| (&client.stream).write_all(&frame[..1000]).unwrap());
+    healthy.sent("Large", 0, "", &vec![2; MIB]);
+    assert!(memory(&mut healthy, "requestBytes") < MIB, "only what has arrived takes memory");
+    std::thread::scope(|scope| {
+        for client in &begun[..4] {
+            scope.spawn(|| (&client.stream).write_all(&frame[1000..frame.len() - 1]));
+        }
+        assert!(eventually(|| server.log().contains("unread requests, and memory is short; connection closed")));
+        healthy.sent("Large", 0, "", &vec![3; MIB]);
+        begun.iter().for_each(|client| _ = client.stream.shutdown(std::net::Shutdown::Both));
+    });
+    assert!(is_freed(&mut healthy, "requestBytes"));
+}
+
+#[test]
+fn frames_that_together_exceed_the_memory_all_arrive() {
+    let server = Server::start("limits-many-frames", "memoryLimitBytes=33554432\nshards=1");
+    server.client().create_topic("Large", 1);
+    // A sender that this machine stops for too long is closed, and one that finds the disk behind is refused.
+    let send =
+        || eventually(|| server.client().try_send("Large", 0, &vec![4; 2 * MIB]).is_some_and(|sent| sent.code == 0));
+    std::thread::scope(|scope| {
+        assert!([(); 8].map(|()| scope.spawn(send)).into_iter().all(|sender| sender.join().unwrap()))
+    });
+}
+
+#[test]
+fn without_a_shortage_a_stalled_connection_lasts_until_the_idle_time() {
+    let server = Server::start("limits-idle", "serverChannelMaxIdleTimeSeconds=2");
+    let (mut reader, mut writer) = (server.client(), server.client());
+    reader.sent("Large", 0, "", &vec![5; 3 * MIB]);
+    (0..4).for_each(|_| _ = reader.ask_pull(&Pull::at("Large", 0, 0)));
+    writer.write(&json_frame(310, 1, 0, &[], &[0; 500])[..100]);
+    for line in ["has not read its responses for 2000 ms", "has not completed a frame in 2000 ms"] {
+        assert!(eventually(|| server.log().contains(line)), "{}", server.log());
+    }
+}
+
+/// A master whose sends wait for a stopped slave.
+fn stuck_master(name: &str, settings: &str) -> (Pair, Client) {
+    let mut pair =
+        Pair::new(name, "", &format!("brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=3600000\n{settings}"));
+    pair.master.start();
+    pair.slave.start();
+    let mut client = pair.master.client();
+    assert!(eventually(|| client.send("Flood", 0, "", b"first").code == 0));
+    pair.slave.signal("STOP");
+    (pair, client)
+}
+
+/// Sends `count` messages of 256 KiB and other requests behind them on one connection.
+fn flood(name: &str, settings: &str, count: usize, resource: &str) {
+    let (pair, mut client) = stuck_master(name, settings);
+    (0..count).for_each(|_| _ = client.ask(310, 0, &send_ext("Flood", "0", "", "0"), &vec![6; MIB / 4]));
+    let marker = client.ask(30, 0, &[("topic", "Flood"), ("queueId", "0")], b"");
+    let refused: Vec<OwnedCommand> =
+        std::iter::from_fn(|| client.receive().filter(|answer| answer.opaque != marker)).collect();
+    assert!(!refused.is_empty() && refused.iter().all(|answer| is_busy(answer, resource)), "{:?}", refused.first());
+    client.heartbeat("g", "Flood", ("TAG", "*"), "CONSUME_FROM_LAST_OFFSET");
+    assert_eq!(client.commit("g", "Flood", 0, 1).code, 0);
+    assert_eq!(client.pull(&Pull::at("Flood", 0, 0)).code, 0);
+    pair.slave.signal("CONT");
+    (refused.len()..count).for_each(|_| assert_eq!(client.receive().unwrap().code, 0));
+    client.sent("Flood", 0, "", b"and it takes sends again");
+    assert!(is_freed(&mut client, "sendBytes"));
+}
+
+#[test]
+fn sends_beyond_the_memory_are_refused_while_other_requests_pass() {
+    flood("limits-flood", SMALLEST, 32, "messages that wait for the disk or for slaves take");
+}
+
+#[test]
+fn a_connection_with_too_many_sends_still_gets_its_other_requests_through() {
+    flood("limits-congested", "memoryLimitBytes=1073741824", 140, "too many messages of this connection");
+}
+
+#[test]
+fn the_connection_that_holds_the_most_pulls_is_refused_first() {
+    let server = Server::start("limits-held", SMALLEST);
+    let (mut greedy, mut modest, mut admin) = (server.client(), server.client(), server.client());
+    admin.create_topic("Quiet", 1);
+    admin.pull(&Pull::at("Quiet", 0, 0).now());
+    let tags = "a||".repeat(10_000) + "last";
+    let pull = Pull { suspend_ms: 3_600_000, ..Pull::at("Quiet", 0, 0).of(&tags) };
+    (0..30).for_each(|_| _ = greedy.ask_pull(&pull));
+    assert!(is_busy(&greedy.receive().unwrap(), "held pulls and pops take"));
+    let held = modest.ask_pull(&pull);
+    assert!(stays(|| memory(&mut admin, "heldBytes") < 3 * MIB / 2));
+    admin.sent("Quiet", 0, "TAGS\u{1}last\u{2}", b"x");
+    assert_eq!(modest.pulled(held).code, 0);
+    assert!(is_freed(&mut admin, "heldBytes"));
+}
+
+#[test]
+fn connections_beyond_the_limit_are_closed() {
+    let server = Server::start("limits-connections", "maxConnections=4");
+    // The broker's own connection to its NameServer is one of them.
+    let mut clients = [(); 4].map(|()| server.client());
+    let served = clients.each_mut().map(|client| (client.ask(26, 0, &[], b""), client.receive().is_some()).1);
+    assert_eq!(served, [true, true, true, false]);
+    assert!(eventually(|| server.log().contains("maxConnections allows 4 connections")));
+}
+
+#[test]
+fn oversized_json_is_refused_by_name() {
+    let server = Server::start("limits-json", "");
+    let mut client = server.client();
+    let long = format!("{{\"clientID\":\"c\",\"x\":[{}0]}}", "0,".repeat(500_000));
+    let deep = format!("{{\"x\":{}{}}}", "[".repeat(100), "]".repeat(100));
+    let id = format!("{{\"clientID\":\"{}\"}}", "c".repeat(1025));
+    for (body, part) in [(long, "more than 500000 values"), (deep, "more than 100 levels"), (id, "length of clientID")]
+    {
+        let remark = client.call(34, &[], body.as_bytes()).remark.unwrap();
+        assert!(remark.contains(part), "{remark}");
+    }
+    client.ok(34, &[], format!("{{\"clientID\":\"c\",\"x\":\"\\\"{}\"}}", "[,".repeat(600_000)).as_bytes());
+    for frame in [json_frame, binary_frame] {
+        for (fields, is_read) in [(10_000, true), (10_001, false)] {
+            let mut client = server.client();
+            client.raw(&frame(26, 1, 0, &vec![("k", "v"); fields], b""));
+            assert_eq!(client.receive().is_some(), is_read);
+        }
+    }
+    assert!(server.log().contains("more than 10000 extFields"));
+}

@@ -1,0 +1,215 @@
+//! Large tables: their journals, their registration in parts, the responses that list them, and a slave's copies.
+use crate::common::{BINARY, Client, Pair, Server, eventually};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::offset::ConsumerOffsetTable;
+use uringmq_proto::body::parse;
+use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
+
+fn create_topics(client: &mut Client, names: &[String]) {
+    let list: Vec<Value> =
+        names.iter().map(|name| json!({"topicName": name, "readQueueNums": 4, "writeQueueNums": 4})).collect();
+    client.ok(18, &[], json!({"topicConfigList": list}).to_string().as_bytes());
+}
+
+fn create_groups(client: &mut Client, names: &[String]) {
+    let list: Vec<Value> = names.iter().map(|name| json!({"groupName": name})).collect();
+    client.ok(225, &[], json!({"groupConfigList": list}).to_string().as_bytes());
+}
+
+fn names(prefix: &str, count: usize, width: usize) -> Vec<String> {
+    (0..count).map(|nth| format!("{prefix}{nth:0width$}")).collect()
+}
+
+fn topics(client: &mut Client) -> TopicConfigSerializeWrapper {
+    parse(&client.ok(21, &[], b"").body).unwrap()
+}
+
+fn groups(client: &mut Client) -> SubscriptionGroupWrapper {
+    parse(&client.ok(201, &[], b"").body).unwrap()
+}
+
+fn config(server: &Server, file: &str) -> PathBuf {
+    server.store().join("config").join(file)
+}
+
+fn journals(server: &Server) -> [bool; 2] {
+    ["topics.json.journal", "subscriptionGroup.json.journal"].map(|file| config(server, file).exists())
+}
+
+/// A server that was killed with changes of every kind in both journals.
+fn killed(name: &str) -> Server {
+    let mut server = Server::stopped(name, "shards=2");
+    // A fold may come just before the kill.
+    let has_journals = (0..10).any(|_| {
+        let _ = fs::remove_dir_all(server.store());
+        server.start_again();
+        let mut client = server.client();
+        create_topics(&mut client, &names("T", 300, 3));
+        create_groups(&mut client, &names("g", 300, 3));
+        client.delete_topic("T001");
+        client.create_topic("T002", 9);
+        client.ok(207, &[("groupName", "g001")], b"");
+        client.ok(353, &[("group", "g002"), ("topic", "T002"), ("readable", "false")], b"");
+        client.create_batch_topic("Batched", "1");
+        client.send_inner_batch("Batched", 0, "key", 3);
+        client.sent("Auto", 0, "", b"acknowledged");
+        server.kill();
+        journals(&server) == [true; 2] && !fs::read_to_string(config(&server, "topics.json")).unwrap().contains("Auto")
+    });
+    assert!(has_journals);
+    server
+}
+
+fn verify_tables(topics: &TopicConfigSerializeWrapper, groups: &SubscriptionGroupWrapper) {
+    let queues =
+        ["T000", "T001", "T002", "T299", "Auto"].map(|name| Some(topics.topic_config_table.get(name)?.read_queue_nums));
+    assert_eq!(queues, [Some(4), None, Some(9), Some(4), Some(4)]);
+    assert_eq!(
+        ["g000", "g001", "g299"].map(|name| groups.subscription_group_table.contains_key(name)),
+        [true, false, true]
+    );
+    assert_eq!(groups.forbidden_table["g002"]["T002"], 4);
+}
+
+fn verify_files(server: &Server) {
+    let text = |file| fs::read(config(server, file)).unwrap();
+    verify_tables(&parse(&text("topics.json")).unwrap(), &parse(&text("subscriptionGroup.json")).unwrap());
+}
+
+fn verify(server: &mut Server) {
+    server.start_again();
+    let mut client = server.client();
+    verify_tables(&topics(&mut client), &groups(&mut client));
+    assert_eq!(client.pull_all("Auto", 0, 0, 1)[0].body, b"acknowledged");
+    assert_eq!(client.bounds("Batched", 0), (0, 3));
+    assert!(eventually(|| journals(server) == [false; 2]));
+    verify_files(server);
+}
+
+fn tar(dir: &Path, words: &[&str]) {
+    assert!(Command::new("tar").current_dir(dir).args(words).status().unwrap().success());
+}
+
+#[test]
+fn journaled_changes_survive_a_kill_and_are_folded_while_the_broker_runs() {
+    let mut server = killed("limits-journal");
+    if let Ok(output) = std::env::var("JOURNAL_FIXTURE_OUTPUT") {
+        let without = ["--exclude=uringmq-has-this-store-open", "--owner=0", "--group=0", "--format=posix"];
+        tar(&server.dir, &[&["-Sczf", &output], &without[..], &["store"]].concat());
+    }
+    verify(&mut server);
+    let has = |server: &Server, name| fs::read_to_string(config(server, "topics.json")).unwrap().contains(name);
+    server.client().create_topic("Folded", 1);
+    assert!(eventually(|| has(&server, "Folded") && journals(&server) == [false; 2]));
+    server.client().create_topic("Stopped", 1);
+    assert!(server.stop().success());
+    assert!(has(&server, "Stopped") && journals(&server) == [false; 2]);
+}
+
+#[test]
+fn journals_of_format_1_are_replayed() {
+    let mut server = Server::stopped("limits-journal-format", "");
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/journal-format-1.tar.gz");
+    tar(&server.dir, &["--no-same-owner", "--warning=no-timestamp", "-xzf", fixture]);
+    assert_eq!(journals(&server), [true; 2]);
+    verify(&mut server);
+}
+
+#[test]
+fn store_replay_folds_the_journals() {
+    let server = killed("limits-journal-tool");
+    let output = Command::new(BINARY).args(["store", "replay"]).arg(server.store()).output().unwrap();
+    assert!(
+        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("topics.json: wrote"),
+        "{output:?}"
+    );
+    assert_eq!(journals(&server), [false; 2]);
+    verify_files(&server);
+}
+
+#[test]
+fn a_journal_is_not_replayed_over_a_table_that_another_broker_wrote_since() {
+    let mut server = killed("limits-journal-outdated");
+    let later = json!({"dataVersion": {"counter": 1, "timestamp": i64::MAX}, "topicConfigTable": {"Theirs": {}}});
+    fs::write(config(&server, "topics.json"), later.to_string()).unwrap();
+    server.start_again();
+    let table = topics(&mut server.client()).topic_config_table;
+    assert!(table.contains_key("Theirs") && !table.contains_key("Auto"));
+    assert!(
+        server.log().contains("newer than its journal") && config(&server, "topics.json.journal.outdated").exists()
+    );
+}
+
+#[test]
+fn a_table_is_registered_in_parts_and_known_topics_follow_a_change_of_permission() {
+    let mut server = Server::start("limits-parts", "");
+    let all = names("T", 2500, 4);
+    create_topics(&mut server.client(), &all);
+    server.kill();
+    server.start_again();
+    let mut namesrv = server.namesrv_client();
+    let mut all_have = |perm: i32| {
+        all.iter().step_by(100).chain(all.last()).all(|topic| {
+            let route = namesrv.call(105, &[("topic", topic)], b"");
+            String::from_utf8_lossy(&route.body).contains(&format!("\"perm\":{perm}"))
+        })
+    };
+    assert!(eventually(|| all_have(6)));
+    server.client().ok(25, &[], b"brokerPermission=4");
+    assert!(eventually(|| all_have(4)));
+}
+
+/// Long names bring the responses beyond a frame with fewer entries.
+#[test]
+fn tables_beyond_a_frame_are_listed_and_copied() {
+    const COUNT: usize = 26_000;
+    let mut pair = Pair::new("limits-listed", "", "");
+    let (all_topics, all_groups) = (names("%RETRY%", COUNT, 245), names("g", COUNT, 240));
+    let files = [
+        (
+            "topics.json",
+            json!({"topicConfigTable": Value::from_iter(all_topics.iter().map(|name| (name, json!({"readQueueNums": 1}))))}),
+        ),
+        (
+            "subscriptionGroup.json",
+            json!({"subscriptionGroupTable": Value::from_iter(all_groups.iter().map(|name| (name, json!({}))))}),
+        ),
+        (
+            "consumerOffset.json",
+            json!({"offsetTable": Value::from_iter(all_topics.iter().zip(&all_groups).map(|(t, g)| (format!("{t}@{g}"), json!({"0": 0}))))}),
+        ),
+    ];
+    let dir = pair.master.store().join("config");
+    fs::create_dir_all(&dir).unwrap();
+    files.iter().for_each(|(file, table)| fs::write(dir.join(file), table.to_string()).unwrap());
+    pair.master.start();
+    pair.slave.start();
+    let (mut master, mut slave) = (pair.master.client(), pair.slave.client());
+    // The master's table changes all the time while the slave copies it.
+    let mut nth = 0;
+    assert!(eventually(|| {
+        nth += 1;
+        master.create_topic("Changing", nth % 7 + 1);
+        slave.call(351, &[("topic", "Changing")], b"").code == 0
+    }));
+    assert!(eventually(|| slave.committed(&all_groups[COUNT - 1], &all_topics[COUNT - 1], 0) == Some(0)));
+    let has_all = |listed: BTreeSet<&String>, all: &[String]| all.iter().all(|name| listed.contains(name));
+    let listed = topics(&mut slave).topic_config_table;
+    assert!(has_all(listed.keys().collect(), &all_topics));
+    assert_eq!((listed[&all_topics[7]].read_queue_nums, listed[&all_topics[7]].perm), (1, 6));
+    assert!(has_all(groups(&mut slave).subscription_group_table.keys().collect(), &all_groups));
+    assert_eq!(parse::<ConsumerOffsetTable>(&master.ok(43, &[], b"").body).unwrap().rows().count(), COUNT);
+    let page = master.ok(21, &[("topicSeq", "24500"), ("maxTopicNum", "1000")], b"");
+    assert!(
+        parse::<TopicConfigSerializeWrapper>(&page.body)
+            .unwrap()
+            .topic_config_table
+            .keys()
+            .eq(&all_topics[24_500..25_500])
+    );
+}

@@ -1,0 +1,81 @@
+//! The properties of the fuzz targets, on seeded mutations of their seeds. `FUZZ_ROUNDS` sets how many.
+#[allow(dead_code)] // the corpus is for cargo-fuzz
+#[path = "../../../fuzz/src/lib.rs"]
+mod fuzz;
+
+use fastrand::Rng;
+
+/// Pieces that mean something to one of the parsers.
+const PIECES: &[&[u8]] = &[
+    b"\0",
+    b"\x01",
+    b"\x02",
+    b"\x7f\xff\xff\xff",
+    b"\xff",
+    b"\xc3",
+    b"\"",
+    b"'",
+    b"\\",
+    b"\\u0001",
+    b"{",
+    b"}",
+    b"[",
+    b"]",
+    b":",
+    b",",
+    b"-",
+    b"0",
+    b"\n",
+    b"=",
+    b"null",
+    b"9223372036854775807",
+    b"18446744073709551615",
+    b"2147483648",
+];
+
+fn mutate(random: &mut Rng, bytes: &mut Vec<u8>, other: &[u8]) {
+    let (at, piece) = (random.usize(..=bytes.len()), PIECES[random.usize(..PIECES.len())]);
+    let to = (at + random.usize(..8)).min(bytes.len());
+    match random.u8(..6) {
+        0 => bytes[at..to].iter_mut().take(1).for_each(|byte| *byte ^= 1 << random.u8(..8)),
+        1 => drop(bytes.splice(at..at, piece.iter().copied())),
+        2 => drop(bytes.splice(at..(at + piece.len()).min(bytes.len()), piece.iter().copied())),
+        3 => drop(bytes.drain(at..to)),
+        4 => bytes.truncate(at),
+        _ => drop(bytes.splice(at..to, other.iter().skip(random.usize(..=other.len())).take(40).copied())),
+    }
+}
+
+fn holds(seeds: Vec<Vec<u8>>, check: fn(&[u8])) {
+    assert!(seeds.len() >= 10);
+    let rounds = std::env::var("FUZZ_ROUNDS").map_or(8000, |rounds| rounds.parse().unwrap());
+    let mut random = Rng::with_seed(22);
+    for round in 0..rounds {
+        let mut input = seeds[round % seeds.len()].clone();
+        let other = &seeds[random.usize(..seeds.len())];
+        for _ in 0..if round < seeds.len() { 0 } else { random.u8(1..4) } {
+            mutate(&mut random, &mut input, other);
+        }
+        assert!(std::panic::catch_unwind(|| check(&input)).is_ok(), "round {round}: {}", input.escape_ascii());
+    }
+}
+
+#[test]
+fn frames() {
+    holds(fuzz::frames::seeds(), fuzz::frames::check);
+}
+
+#[test]
+fn bodies() {
+    holds(fuzz::bodies::seeds(), fuzz::bodies::check);
+}
+
+#[test]
+fn messages() {
+    holds(fuzz::messages::seeds(), fuzz::messages::check);
+}
+
+#[test]
+fn files() {
+    holds(fuzz::files::seeds(), fuzz::files::check);
+}
