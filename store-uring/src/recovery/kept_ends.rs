@@ -50,11 +50,13 @@ impl<I: Io> Recovery<'_, I> {
         }
     }
 
-    /// Once the new files are synced.
+    /// Once the new files are written. They may be those of a recovery that was killed before it synced them.
     pub(super) async fn forget_ends(&self) -> Result<(), StoreError> {
         if !self.has_kept_ends {
             return Ok(());
         }
+        let root = &self.config.root;
+        self.io.sync_all(root).await.map_err(|e| file_failed("sync", root, e))?;
         let (path, dir) = (self.kept_ends_path(), self.config.root.join("config"));
         self.io.remove(&path).await.map_err(|e| file_failed("remove", &path, e))?;
         self.io.sync_dir(&dir).await.map_err(|e| file_failed("sync", &dir, e))

@@ -98,3 +98,9 @@ fn replays_seed_61_with_changed_settings() {
 fn replays_seed_2000001() {
     run::run(2_000_001);
 }
+
+/// The same, but it was killed before it synced the new file, and the next recovery took that file for durable.
+#[test]
+fn replays_seed_1000113() {
+    run::run(1_000_113);
+}
