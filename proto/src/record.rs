@@ -280,6 +280,7 @@ impl<'a> Fields<'a> {
 ///
 /// `Short` is only answered to a plausible head, so that its `wants` is worth reading; it may still be larger than any segment.
 /// A property text that is not UTF-8 throughout (some clients' batches) is given up to where it stops being so.
+#[inline]
 pub fn parse(buf: &[u8], check_crc: bool) -> Result<Found<'_>, RecordError> {
     let Some(head) = buf.first_chunk::<BLANK_BYTES_MIN>() else {
         return Err(RecordError::Short { has: buf.len(), wants: BLANK_BYTES_MIN });

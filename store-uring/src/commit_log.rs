@@ -17,7 +17,6 @@ pub mod replay;
 pub mod retention;
 pub mod ring;
 pub mod segment;
-mod served;
 
 use crate::commit_log::batch::{Batch, Part, align_down, align_up};
 use crate::commit_log::segment::{Places, Segment, store_error};

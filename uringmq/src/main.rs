@@ -14,9 +14,10 @@ use cli::{Cli, What};
 use std::io::IsTerminal;
 use tracing_subscriber::EnvFilter;
 use uringmq_broker::stop_signal::is_leftover;
+use uringmq_store::io::blocks::WithBlocks;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: WithBlocks<mimalloc::MiMalloc> = WithBlocks(mimalloc::MiMalloc);
 
 fn main() {
     let cli = Cli::try_parse().unwrap_or_else(|error| {

@@ -52,6 +52,7 @@ use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_store::commit_log::replay::replay;
 use uringmq_store::commit_log::ring::Ring;
+use uringmq_store::io::blocks;
 use uringmq_store::io::glommio::OpLog;
 use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
@@ -158,6 +159,9 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
     }
     late_writes::wait(&config.commit_log_dir).map_err(|e| e.to_string())?;
+    if let Err(e) = blocks::reserve(pools.plan.read_cache_a_shard * shards) {
+        info!(error = %e, "no huge pages for the block cache");
+    }
     let bound = bind(&config, config.listen_addr(), "listenPort")?;
     let fast = match config.listen_port {
         0 => None,

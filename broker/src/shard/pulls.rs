@@ -146,6 +146,15 @@ struct Caps {
     bytes: usize,
 }
 
+impl Caps {
+    fn of(config: &crate::config::BrokerConfig, is_hot: bool) -> Self {
+        match is_hot {
+            true => Caps { count: config.pull_count_max_hot as usize, bytes: config.pull_bytes_max_hot },
+            false => Caps { count: config.pull_count_max_cold as usize, bytes: config.pull_bytes_max_cold },
+        }
+    }
+}
+
 impl Shard {
     pub(crate) fn on_pull(self: &Rc<Self>, ask: PullAsk) {
         if let Some(to) = self.offsets.take_reset(ask.key, &ask.group.name) {
@@ -297,7 +306,7 @@ impl Shard {
         matches: impl Fn(usize, &Entry) -> Option<bool>,
     ) -> Option<Look> {
         let config = self.config.borrow();
-        let log_min = self.marks.min();
+        let (log_min, hot_from) = (self.marks.min(), self.hot_from(&config));
         let mut positions = Positions::new();
         let (mut bytes, mut messages) = (0usize, 0usize);
         let mut next = from;
@@ -309,7 +318,7 @@ impl Shard {
                 break;
             }
             if e.phy >= log_min && !e.is_hole() && matches(index, e)? {
-                let caps = self.caps(&config, e.phy);
+                let caps = Caps::of(&config, e.phy >= hot_from);
                 let over = count > caps.count || bytes + e.bytes as usize > caps.bytes.min(RECORDS_BYTES_MAX);
                 if over && !positions.is_empty() {
                     break;
@@ -328,7 +337,7 @@ impl Shard {
         } else {
             PullStatus::NoMatchedMessage
         };
-        let slow = last.is_some_and(|e| !self.is_hot(&config, e.phy));
+        let slow = last.is_some_and(|e| e.phy < hot_from);
         Some(Look { status, next, slow, positions, messages: messages as u64 })
     }
 
@@ -347,15 +356,11 @@ impl Shard {
 
     /// Java's test for "in memory" is the distance from the end of the log, against a share of the machine's memory.
     pub fn is_hot(&self, config: &crate::config::BrokerConfig, phy: PhyOffset) -> bool {
-        self.marks.readable().0.saturating_sub(phy.0) <= self.memory_bytes / 100 * config.hot_percent as u64
+        phy >= self.hot_from(config)
     }
 
-    fn caps(&self, config: &crate::config::BrokerConfig, phy: PhyOffset) -> Caps {
-        if self.is_hot(config, phy) {
-            Caps { count: config.pull_count_max_hot as usize, bytes: config.pull_bytes_max_hot }
-        } else {
-            Caps { count: config.pull_count_max_cold as usize, bytes: config.pull_bytes_max_cold }
-        }
+    fn hot_from(&self, config: &crate::config::BrokerConfig) -> PhyOffset {
+        PhyOffset(self.marks.readable().0.saturating_sub(self.memory_bytes / 100 * config.hot_percent as u64))
     }
 
     pub(super) fn answer_pull(self: &Rc<Self>, ask: &PullAsk, look: Look) {

@@ -45,15 +45,6 @@ impl Stored {
 pub(super) struct Records(SmallVec<[Stored; 32]>);
 
 impl Records {
-    fn push(&mut self, record: Stored) {
-        if let (Some(Stored::Cached(last)), Stored::Cached(next)) = (self.0.last_mut(), &record)
-            && last.join(next)
-        {
-            return;
-        }
-        self.0.push(record);
-    }
-
     /// Before a wait, so that blocks which the cache drops meanwhile are freed.
     fn detach(&mut self) {
         for record in self.0.iter_mut().filter(|record| matches!(record, Stored::Cached(_))) {
@@ -122,29 +113,27 @@ impl Shard {
         }
     }
 
-    /// A record of the block cache, checked, without a copy.
-    fn cached_record(&self, phy: PhyOffset, bytes: u32) -> Option<Stored> {
-        let limit = self.marks.readable().0.min(self.on_disk.to.load(Ordering::Acquire));
-        self.reader.cached_record(phy, bytes, PhyOffset(limit)).map(Stored::Cached)
-    }
-
-    /// Adds the first records of `positions` as far as the block cache has them; how many.
+    /// Adds the first records of `positions` as far as the block cache has them, checked and without a copy; how many.
     pub(super) fn gather_cached(&self, positions: &[(PhyOffset, u32, u32)], records: &mut Records) -> usize {
-        let cached = positions.iter().map_while(|&(phy, bytes, _)| self.cached_record(phy, bytes));
-        cached.map(|record| records.push(record)).count()
+        let limit = PhyOffset(self.marks.readable().0.min(self.on_disk.to.load(Ordering::Acquire)));
+        let mut gathered = 0;
+        while let Some(run) = positions[gathered..].chunk_by(|one, next| one.0 + u64::from(one.1) == next.0).next()
+            && let Some((stretch, count)) = self.reader.cached_records(run[0].0, run.iter().map(|at| at.1), limit)
+        {
+            records.0.push(Stored::Cached(stretch));
+            gathered += count;
+        }
+        gathered
     }
 
     /// Adds the records at `positions` to `records`, without those that are gone or damaged.
     pub(super) async fn gather_records(
         self: &Rc<Self>,
-        positions: &[(PhyOffset, u32, u32)],
+        mut positions: &[(PhyOffset, u32, u32)],
         records: &mut Records,
     ) -> Result<(), StoreError> {
-        for &(phy, bytes, _) in positions {
-            if let Some(cached) = self.cached_record(phy, bytes) {
-                records.push(cached);
-                continue;
-            }
+        while let Some((&(phy, bytes, _), rest)) = positions[self.gather_cached(positions, records)..].split_first() {
+            positions = rest;
             self.read_ahead();
             let mut read = std::pin::pin!(self.stored_copy(phy, bytes));
             let copy = match poll_once(&mut read).await {
@@ -155,7 +144,7 @@ impl Shard {
                 }
             };
             match copy {
-                Ok(copy) => records.push(copy),
+                Ok(copy) => records.0.push(copy),
                 Err(StoreError::OutOfRange(_)) => {}
                 Err(e @ StoreError::Corrupt { .. }) => error!(error = %e, "skipped a damaged record"),
                 Err(e) => return Err(e),

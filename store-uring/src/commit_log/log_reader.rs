@@ -5,11 +5,10 @@
 //! caller's limit are cached, because they never change. If their segment is removed, a read either succeeds through the open descriptor or
 //! returns an error.
 //!
-//! The cache keeps the buffers of the reads themselves, and [`LogReader::cached_record`] lends slices of them. Blocks that were served whole
-//! go early ([`super::served`]).
+//! The cache keeps the buffers of the reads themselves, and [`LogReader::cached_records`] lends slices of them.
 use crate::commit_log::batch::{align_down, align_up};
 use crate::commit_log::segment::{Places, store_error};
-use crate::commit_log::served::Served;
+use crate::io::blocks;
 use crate::io::event::Event;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
 use crate::{StoreConfig, StoreError};
@@ -23,17 +22,17 @@ use uringmq_proto::record::{self, Found, RECORD_BYTES_MIN, RecordError};
 use uringmq_proto::types::PhyOffset;
 
 /// Largest read; more has put processes to uninterruptible sleep on older kernels, and gains nothing.
-const BLOCK_BYTES: u64 = 512 * 1024;
+const BLOCK_BYTES: u64 = blocks::BLOCK_BYTES as u64;
 /// What a first, perhaps only, read at a place fetches.
 const PIECE_BYTES: u64 = 64 * 1024;
 /// Open segments kept per shard.
 const FILES_MAX: usize = 64;
 /// Blocks that are read ahead of a sequential reader, if the cache holds four times as many.
-const AHEAD_BLOCKS: usize = 3;
+const AHEAD_BLOCKS: usize = 8;
 /// Blocks noted for read-ahead; a note that is never taken up is pushed out.
-const AHEAD_MAX: usize = 8;
-/// From the start of a record that is checked. The processor's own prefetcher stops at every page.
-const PREFETCH_BYTES: usize = 2560;
+const AHEAD_MAX: usize = 2 * AHEAD_BLOCKS;
+/// Ahead of the record that is checked.
+const PREFETCH_BYTES: usize = 4096;
 
 /// Cheap to keep one per shard. All methods take `&self`; nothing is borrowed across an await.
 pub struct LogReader<I: Io> {
@@ -48,7 +47,6 @@ pub struct LogReader<I: Io> {
     slots: RefCell<HashMap<u64, Slot<I>>>,
     cached_bytes: Cell<usize>,
     ahead: RefCell<VecDeque<Ahead>>,
-    served: RefCell<Served>,
 }
 
 /// Bytes of the log in the buffer of their read, which lives as long as any stretch of it.
@@ -60,25 +58,6 @@ pub struct Stretch<I: Io> {
 impl<I: Io> Stretch<I> {
     pub fn bytes(&self) -> &[u8] {
         &(*self.buf).as_ref()[self.range.clone()]
-    }
-
-    /// Extends this stretch by `next` if that follows it in the same buffer.
-    pub fn join(&mut self, next: &Self) -> bool {
-        let follows = Rc::ptr_eq(&self.buf, &next.buf) && self.range.end == next.range.start;
-        if follows {
-            self.range.end = next.range.end;
-        }
-        follows
-    }
-
-    /// A device's write leaves nothing in the processor's cache.
-    fn prefetch(&self) {
-        #[cfg(target_arch = "x86_64")]
-        for byte in (*self.buf).as_ref()[self.range.start..].iter().take(PREFETCH_BYTES).step_by(64) {
-            use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-            // SAFETY: a prefetch reads and changes nothing, and every x86-64 processor has SSE.
-            unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(byte).cast()) };
-        }
     }
 }
 
@@ -93,7 +72,6 @@ struct Slot<I: Io> {
     used: u64,
     /// A reader (not only read-ahead) was here.
     touched: bool,
-    served_bytes: u64,
     /// In log order, without gaps between them.
     pieces: Vec<Piece<I>>,
     /// A read of it is in flight.
@@ -164,7 +142,6 @@ impl<I: Io> LogReader<I> {
             slots: RefCell::new(HashMap::new()),
             cached_bytes: Cell::new(0),
             ahead: RefCell::new(VecDeque::new()),
-            served: RefCell::default(),
         }
     }
 
@@ -185,20 +162,31 @@ impl<I: Io> LogReader<I> {
         done
     }
 
-    /// As [`LogReader::read_record`] without a copy or a read. `None` if the record is not cached in one piece or not intact; `read_record`
-    /// then gets it or says why not.
-    pub fn cached_record(&self, at: PhyOffset, bytes: u32, limit: PhyOffset) -> Option<Stretch<I>> {
-        let end = at.0 + u64::from(bytes);
-        if at.0 < self.min.get() || end > limit.0 {
+    /// As [`LogReader::read_record`] without a copy or a read, for records of these sizes that lie back to back from `at` on. Returns the first
+    /// of them that are cached in one piece and intact, and their number. For the next one, `read_record` gets it or says why not.
+    pub fn cached_records(
+        &self,
+        at: PhyOffset,
+        sizes: impl Iterator<Item = u32> + Clone,
+        limit: PhyOffset,
+    ) -> Option<(Stretch<I>, usize)> {
+        if at.0 < self.min.get() || at >= limit {
             return None;
         }
-        let stretch = self.cached(at.0, end, limit.0)?;
-        if stretch.range.len() < bytes as usize {
-            return None;
-        }
-        stretch.prefetch();
-        self.count_served(at.0, bytes.into());
-        check(stretch.bytes(), at.0, bytes.into()).is_ok().then_some(stretch)
+        let end = at.0 + sizes.clone().map(u64::from).sum::<u64>();
+        let mut stretch = self.cached(at.0, end.min(limit.0), limit.0)?;
+        let (all, mut good, mut fetched) = (stretch.bytes(), 0, 0);
+        let is_intact = |bytes: &u32| {
+            let Some(record) = all.get(good..good + *bytes as usize) else { return false };
+            let ahead = (good + record.len() + PREFETCH_BYTES).min(all.len());
+            prefetch(&all[std::mem::replace(&mut fetched, ahead)..ahead]);
+            let is_intact = check(record, at.0 + good as u64, record.len() as u64).is_ok();
+            good += if is_intact { record.len() } else { 0 };
+            is_intact
+        };
+        let count = sizes.take_while(is_intact).count();
+        stretch.range.end = stretch.range.start + good;
+        (count > 0).then_some((stretch, count))
     }
 
     /// Drops all cached blocks if nothing was read since the call that returned `uses`. They may hold the executor's registered memory,
@@ -346,7 +334,6 @@ impl<I: Io> LogReader<I> {
                 None => self.load(at, end - at, limit).await?,
                 Some(stretch) => {
                     out.extend_from_slice(stretch.bytes());
-                    self.count_served(at, stretch.range.len() as u64);
                     at += stretch.range.len() as u64;
                 }
             }
@@ -371,19 +358,6 @@ impl<I: Io> LogReader<I> {
         Some(stretch)
     }
 
-    fn count_served(&self, at: u64, bytes: u64) {
-        let (key, mut slots) = (self.key(at), self.slots.borrow_mut());
-        let Some(slot) = slots.get_mut(&key) else { return };
-        slot.served_bytes += bytes;
-        if (BLOCK_BYTES..BLOCK_BYTES + bytes).contains(&slot.served_bytes)
-            && let Some(old) = self.served.borrow_mut().whole(key)
-            && slots.get(&old).is_some_and(|slot| slot.loading.is_none())
-        {
-            let freed = slots.remove(&old).map_or(0, |slot| slot.bytes());
-            self.cached_bytes.set(self.cached_bytes.get() - freed);
-        }
-    }
-
     /// A reader who comes from the block before will go on to the next ones.
     fn note_ahead(&self, slots: &HashMap<u64, Slot<I>>, key: u64, limit: u64) {
         if !self.follows(slots, key) {
@@ -391,6 +365,10 @@ impl<I: Io> LogReader<I> {
         }
         let blocks = (self.cache_bytes_max / BLOCK_BYTES as usize / 4).clamp(1, AHEAD_BLOCKS);
         let next = std::iter::successors(Some(self.block_end(key)), |key| Some(self.block_end(*key)));
+        // Several reads at a time, which the kernel hands to the device together.
+        if next.clone().take(blocks / 2 + 1).all(|at| slots.contains_key(&at)) {
+            return;
+        }
         let mut ahead = self.ahead.borrow_mut();
         for at in next.take(blocks).filter(|at| *at < limit && !slots.contains_key(at)) {
             if ahead.iter().all(|noted| noted.at != at) {
@@ -457,10 +435,7 @@ impl<I: Io> LogReader<I> {
     fn plan(&self, key: u64, at: u64, want: u64, limit: u64) -> Plan {
         let mut slots = self.slots.borrow_mut();
         let follows = self.follows(&slots, key);
-        let slot = slots.entry(key).or_insert_with(|| {
-            self.served.borrow_mut().loading(key);
-            Slot { used: 0, touched: false, served_bytes: 0, pieces: Vec::new(), loading: None }
-        });
+        let slot = slots.entry(key).or_insert(Slot { used: 0, touched: false, pieces: Vec::new(), loading: None });
         if let Some(loading) = &slot.loading {
             return Plan::Wait(loading.clone());
         }
@@ -525,6 +500,18 @@ impl<I: Io> LogReader<I> {
         files.push(Opened { start, used, file: file.clone() });
         Ok(file)
     }
+}
+
+/// A device's write leaves nothing in the processor's cache, whose own prefetcher stops at every page.
+fn prefetch(bytes: &[u8]) {
+    #[cfg(target_arch = "x86_64")]
+    for line in bytes.chunks(64) {
+        use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+        // SAFETY: a prefetch reads and changes nothing, and every x86-64 processor has SSE.
+        unsafe { _mm_prefetch::<_MM_HINT_T1>(line.as_ptr().cast()) };
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = bytes;
 }
 
 /// Whether `stored` is the intact record of `bytes` that belongs at `at`.

@@ -157,11 +157,16 @@ fn only_intact_cached_records_are_lent() {
         let (log, placed) = filled(&disk, &config, (0..4).map(|_| 2_000)).await;
         assert!(disk.flip_bit(&segment(&config, 0), placed[2].0.0 + 1_000, 0));
         let reader = LogReader::new(disk.clone(), &config);
-        let lent = |n: usize, limit| reader.cached_record(placed[n].0, 2_000, limit).map(|lent| lent.bytes().to_vec());
+        let run = |n: usize, count, limit| {
+            let lent = reader.cached_records(placed[n].0, std::iter::repeat_n(2_000, count), limit);
+            lent.map(|(lent, count)| (lent.bytes().to_vec(), count))
+        };
+        let lent = |n, limit| run(n, 1, limit).map(|(bytes, _)| bytes);
         assert_eq!(lent(1, log.written()), None);
         read(&reader, placed[0].0, 2_000, log.written()).await.unwrap();
         assert_eq!(lent(1, log.written()), Some(placed[1].1.clone()));
         assert_eq!((lent(2, log.written()), lent(1, placed[1].0)), (None, None), "damaged; beyond the limit");
+        assert_eq!(run(0, 4, log.written()), Some(([&placed[0].1[..], &placed[1].1].concat(), 2)), "up to the damage");
         let uses = reader.rest(0);
         assert!(lent(3, log.written()).is_some(), "it was in use");
         reader.rest(reader.rest(uses));

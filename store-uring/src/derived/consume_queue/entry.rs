@@ -49,6 +49,7 @@ impl Form {
         }
     }
     /// Of the entry in slot `slot`. `None` where none was written: a size, number or count that is none.
+    #[inline]
     pub fn decode(self, slot: u64, bytes: &[u8]) -> Option<Entry> {
         let entry = Entry::decode(bytes)?;
         if self == Form::Plain {
@@ -137,6 +138,7 @@ impl Entry {
         out[12..20].copy_from_slice(&tags_code.to_be_bytes());
     }
     /// `None` where no entry was written: size 0 or negative, or a negative offset.
+    #[inline]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let phy = PhyOffset(u64::from_be_bytes(bytes[..8].try_into().expect("8 bytes")));
         let size = u32::from_be_bytes(bytes[8..12].try_into().expect("4 bytes"));
