@@ -8,7 +8,7 @@ use memmap2::{Advice, MmapMut};
 use std::alloc::{GlobalAlloc, Layout};
 use std::io;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::Thread;
 
 pub(crate) const BLOCK_BYTES: usize = 512 * 1024;
@@ -32,6 +32,11 @@ struct Arena {
 /// Lets [`WithBlocks`] have up to `bytes` in huge pages, which are taken when they are first needed and then kept. For a process that has
 /// switched huge pages off (`PR_SET_THP_DISABLE`). Only the first call counts.
 pub fn reserve(bytes: usize) -> io::Result<()> {
+    // A second helper would hand out the same blocks again.
+    static CALLED: AtomicBool = AtomicBool::new(false);
+    if CALLED.swap(true, Ordering::Relaxed) {
+        return Ok(());
+    }
     let pages = bytes.min(ARENA_BYTES_MAX) / PAGE_BYTES;
     let mut map = MmapMut::map_anon((pages + 1) * PAGE_BYTES)?;
     map.advise(Advice::HugePage)?;
