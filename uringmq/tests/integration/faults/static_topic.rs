@@ -1,6 +1,6 @@
 //! Static topics: a logical queue made of several physical queues, across kill -9 and from any of four shards. Requests for data on another
 //! broker are forwarded to it.
-use crate::common::{Client, Pair, Pull, Server, now_ms};
+use crate::common::{Client, Pair, Pull, Server, eventually, now_ms};
 
 const NOT_LEADER: i32 = 501;
 const OFFSET_MOVED: i32 = 21;
@@ -76,7 +76,7 @@ fn survives(shards: usize) {
         let sent = client.sent(topic, 0, "", format!("old{n}").as_bytes());
         assert_eq!((sent.queue_id, sent.queue_offset), (0, n), "the client is told of the logical queue");
     }
-    assert_eq!(pull(&mut client, topic, 0).2.len(), 5);
+    assert!(eventually(|| pull(&mut client, topic, 0).2.len() == 5));
     // The queue goes on as another physical one, from offset 100.
     let moved: &[&[(&str, i32, i64, i64)]] =
         &[&[("broker-a", 3, 0, 5), ("broker-a", 5, 100, -1)], &[("broker-a", 6, 0, -1)]];
@@ -86,6 +86,7 @@ fn survives(shards: usize) {
         assert_eq!(client.sent(topic, 0, "", format!("new{n}").as_bytes()).queue_offset, n);
     }
     assert_eq!(client.sent(topic, 1, "", b"other").queue_offset, 0);
+    assert!(eventually(|| bounds(&mut client, topic).1 == Some(103)));
     let stored =
         |client: &mut Client| offset(client, 14, &[("consumerGroup", GROUP), ("topic", topic), ("queueId", "0")]);
     for round in 0..2 {
