@@ -16,7 +16,7 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["plugin"], "store plug-ins, such as tiered storage, are not loaded"),
     (&["path"], "the store has a fixed layout below its directory"),
     (&["propcrc"], "properties get no checksum"),
-    (&["split", "singletopicregister"], "tables are registered and copied whole"),
+    (&["split", "singletopicregister"], "tables are registered and copied in parts of a fixed size"),
     (&["requestmode", "popsharequeue"], "the consume mode is set per group, with mqadmin setConsumeMode"),
     (
         &["thread", "pool", "queuecapacity", "waittimemills", "fastfail", "semaphore"],
