@@ -6,7 +6,7 @@ use crate::pressure::{Holding, ROUND};
 use crate::reader::{self, End, Reader};
 use crate::shared::Shared;
 use crate::wait::{Bell, Line};
-use crate::{ConnId, Limits, Service, writer};
+use crate::{ConnId, Limits, Service, refusals, writer};
 use futures_lite::future::or;
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
@@ -76,6 +76,8 @@ pub struct Conn {
     input: Holding,
     held_bytes: Cell<usize>,
     congested: Cell<bool>,
+    /// Of the last read.
+    refused_bytes: Cell<usize>,
     paused: Cell<bool>,
     reader: Bell,
     writer: Bell,
@@ -223,6 +225,11 @@ impl Conn {
         self.congested.get()
     }
 
+    /// Counts a request that was refused as overload. A connection with many of them is read more slowly.
+    pub fn note_refused(&self, frame_bytes: usize) {
+        self.refused_bytes.set(self.refused_bytes.get() + frame_bytes.max(refusals::REQUEST_BYTES_MIN));
+    }
+
     /// Sends what waits, then closes. `why` goes to the log.
     pub fn close(&self, why: &'static str) {
         if self.is_open() {
@@ -336,6 +343,14 @@ impl Conn {
             || (self.held_bytes.get() > self.limits.held_bytes_high / divisor && !self.congested.get());
         self.paused.set(high);
         high
+    }
+
+    /// How long reading waits for the refusals since the last call.
+    pub(crate) fn take_refusal_pause(&self) -> Option<Duration> {
+        match self.refused_bytes.take() {
+            0 => None,
+            bytes => self.shared.refusals.pause(Instant::now(), bytes),
+        }
     }
 
     /// Held bytes do not pause it any more, until they fall or grow.
@@ -474,6 +489,7 @@ pub(crate) fn open(stream: TcpStream, conns: &Rc<Conns>, limits: &Limits) -> io:
         input: Holding::default(),
         held_bytes: Cell::new(0),
         congested: Cell::new(false),
+        refused_bytes: Cell::new(0),
         paused: Cell::new(false),
         reader: Bell::default(),
         writer: Bell::default(),

@@ -12,6 +12,7 @@ pub mod listener;
 pub mod memory;
 mod pressure;
 mod reader;
+mod refusals;
 mod shared;
 pub mod stop;
 pub mod turn;

@@ -64,6 +64,11 @@ impl<'a, S: Service> Reader<'a, S> {
     }
 
     async fn turn(&mut self) -> Result<(), End> {
+        if let Some(pause) = self.conn.take_refusal_pause() {
+            self.conn.input().resume();
+            Timer::new(pause).await;
+            self.hold(self.rest.capacity());
+        }
         while self.conn.is_open() && self.conn.must_pause() {
             self.conn.input().resume();
             let too_long = async {

@@ -5,6 +5,7 @@ use crate::Limits;
 use crate::connection::Conns;
 use crate::memory::{Account, Pool};
 use crate::pressure::{self, Room};
+use crate::refusals::Pace;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -27,6 +28,7 @@ pub(crate) struct Shared {
     pub(crate) responses: Room,
     /// Large frames whose whole rest is reserved.
     pub(crate) whole_frames: Cell<usize>,
+    pub(crate) refusals: Pace,
     /// The two pools are those of the process.
     is_common: bool,
     conns: RefCell<Weak<Conns>>,

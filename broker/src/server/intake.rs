@@ -76,7 +76,11 @@ fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>) {
         Some(row) if row.fast || !req.origin.fast => row,
         _ => return finish(shard, req, Err(BrokerError::UnknownCode(req.cmd.code))),
     };
-    if let Some(refusal) = overloaded(shard, conn, req).or_else(|| refused_here(shard, row)) {
+    if let Some(refusal) = overloaded(shard, conn, req) {
+        conn.note_refused(req.frame.len());
+        return finish(shard, req, Err(refusal));
+    }
+    if let Some(refusal) = refused_here(shard, row) {
         return finish(shard, req, Err(refusal));
     }
     if let Some(outcome) = static_topic::take(shard, row, req) {
