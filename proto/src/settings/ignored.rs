@@ -8,7 +8,7 @@ const REASONS: &[(&[&str], &str)] = &[
         &["rocksdb", "combine", "kvservice", "memtable", "compressiontype", "storetype", "configmanager"],
         "nothing is stored in RocksDB",
     ),
-    (&["auth", "acl", "usercache", "tls"], "there is no authentication, authorization or TLS"),
+    (&["auth", "acl", "usercache"], "users and policies have one built-in provider, and every request is checked"),
     (&["metric", "stat", "commercial", "diskfall", "accumulation", "samplecount"], "these metrics are not collected"),
     (&["cold"], "reads of cold data are not limited"),
     (&["compaction"], "topics are not compacted"),

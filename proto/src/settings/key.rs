@@ -51,6 +51,8 @@ pub struct Key {
     pub description: &'static str,
     /// The heading of the manual that starts at this key; empty if none does.
     pub section: &'static str,
+    /// A security setting, which no request may change.
+    pub is_guarded: bool,
     /// The values of its type, in words.
     type_values: String,
 }
@@ -70,8 +72,15 @@ impl Key {
             limit: limit.first().copied().unwrap_or(Limit::None),
             description: description.trim(),
             section,
+            is_guarded: false,
             type_values: T::values(),
         }
+    }
+
+    /// For [`listed_config!`](crate::listed_config).
+    #[doc(hidden)]
+    pub fn guarded(keys: &[Key]) -> Vec<Key> {
+        keys.iter().map(|key| Key { is_guarded: true, effect: Effect::Restart, ..key.clone() }).collect()
     }
 
     /// The values that it takes, in words.
@@ -113,5 +122,5 @@ impl Key {
 /// Whether the key's value is a file or a directory. Goes by the name, so that it also covers ignored and unknown keys, which
 /// another server may read from the same file.
 pub fn names_path(key: &str) -> bool {
-    (key.contains("Path") && !key.starts_with("use")) || key == "rocketmqHome"
+    (key.contains("Path") && !key.starts_with("use")) || key == "rocketmqHome" || key == "tls.config.file"
 }

@@ -15,6 +15,7 @@ use thiserror::Error;
 pub type Fault = (&'static str, String);
 
 pub(super) const NAMES_A_PATH: &str = "names a path, which only the configuration file may change";
+pub(super) const IS_GUARDED: &str = "is a security setting, which only the configuration file may change";
 
 /// Why a run-time update is refused; nothing of it was applied.
 #[derive(Debug, Error, PartialEq, Eq)]
@@ -32,7 +33,7 @@ impl UpdateError {
     pub fn code(&self) -> i32 {
         match self {
             UpdateError::BlackList => response::NO_PERMISSION,
-            UpdateError::Value { why, .. } if why == NAMES_A_PATH => response::NO_PERMISSION,
+            UpdateError::Value { why, .. } if why == NAMES_A_PATH || why == IS_GUARDED => response::NO_PERMISSION,
             UpdateError::Syntax | UpdateError::Value { .. } => response::SYSTEM_ERROR,
         }
     }
@@ -161,13 +162,14 @@ pub trait Settings: Listed {
         Update::of_request(self, &Pending::new(), text).map(|update| update.next)
     }
 
-    /// Every known key with its value, and the unknown keys of the file, on a machine with so many cores.
+    /// Every known key with its value, and the unknown keys of the file, on a machine with so many cores. Secrets are hidden.
     fn values(&self, cpus: usize) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         all.extend(Self::ACCEPTED.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())));
         all.extend(Self::ACCEPTED_BY_CORES.iter().map(|(key, size)| ((*key).to_owned(), size(cpus).to_string())));
         all.extend(self.others().clone());
         all.extend(self.rows().into_iter().map(|(key, text)| (key.to_owned(), text)));
+        all.iter_mut().for_each(|(key, value)| security::hide(key, value));
         all
     }
 
@@ -194,12 +196,14 @@ pub fn home() -> PathBuf {
 
 /// One row a key: `/// description "key" => field: Type = default, Effect, limit;`. The effect (`AtOnce` if left out) and the limit
 /// (a range or a [`Limit`](crate::settings::key::Limit)) are optional. `["Heading"]` before a row starts a section of the manual.
-/// From the list come the struct, with its `own` fields behind it, the defaults, reading, printing and the manual.
+/// From the list come the struct, with its `own` fields behind it, the defaults, reading, printing and the manual. `guarded { field: Type; }` adds the
+/// keys of other lists, which only the file may change.
 #[macro_export]
 macro_rules! listed_config {
     (
         $(#[$about:meta])* $name:ident
         own { $( $(#[$own_doc:meta])* $own_vis:vis $own:ident: $own_kind:ty = $own_default:expr; )* }
+        $(guarded { $( $part:ident: $part_kind:ty; )* })?
         $(
             $([$section:literal])? $(#[doc = $doc:literal])*
             $key:literal => $field:ident: $kind:ty = $default:expr $(, $effect:ident $(, $limit:expr)?)?;
@@ -210,6 +214,7 @@ macro_rules! listed_config {
         pub struct $name {
             $( $(#[doc = $doc])* pub $field: $kind, )*
             $( $(#[$own_doc])* $own_vis $own: $own_kind, )*
+            $($( pub $part: $part_kind, )*)?
             /// Values given for keys that are not in the list.
             others: std::collections::BTreeMap<String, String>,
         }
@@ -217,7 +222,12 @@ macro_rules! listed_config {
         impl Default for $name {
             /// The defaults of the table; the paths are below the user's home directory.
             fn default() -> Self {
-                $name { $( $field: $default, )* $( $own: $own_default, )* others: Default::default() }
+                $name {
+                    $( $field: $default, )*
+                    $( $own: $own_default, )*
+                    $($( $part: Default::default(), )*)?
+                    others: Default::default(),
+                }
             }
         }
 
@@ -225,11 +235,12 @@ macro_rules! listed_config {
             fn assign(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
                 match key {
                     $( $key => Some($crate::settings::read_into(&mut self.$field, text)), )*
-                    _ => None,
+                    _ => None $($( .or_else(|| $crate::settings::listed::Listed::assign(&mut self.$part, key, text)) )*)?,
                 }
             }
             fn rows(&self) -> Vec<(&'static str, String)> {
-                vec![$( ($key, $crate::settings::ConfigValue::show(&self.$field)) ),*]
+                let own = vec![$( ($key, $crate::settings::ConfigValue::show(&self.$field)) ),*];
+                [own $($(, $crate::settings::listed::Listed::rows(&self.$part) )*)?].concat()
             }
             fn others(&self) -> &std::collections::BTreeMap<String, String> {
                 &self.others
@@ -239,13 +250,13 @@ macro_rules! listed_config {
             }
             fn keys() -> &'static [$crate::settings::key::Key] {
                 use $crate::settings::key::{Effect, Key};
-                static KEYS: std::sync::LazyLock<Vec<Key>> = std::sync::LazyLock::new(|| vec![$(
+                static KEYS: std::sync::LazyLock<Vec<Key>> = std::sync::LazyLock::new(|| [vec![$(
                     Key::of::<$kind>(
                         [concat!($($section)?), $key, stringify!($field), concat!($($doc),*)],
                         &[$(Effect::$effect)?],
                         &[$($(($limit).into())?)?],
                     )
-                ),*]);
+                ),*] $($(, Key::guarded(<$part_kind as $crate::settings::listed::Listed>::keys()) )*)?].concat());
                 &KEYS
             }
         }

@@ -29,7 +29,9 @@ fn honoured<C: Settings>() -> String {
             Err(_) => defaults[key.name].clone(),
         };
         let when = match key.effect {
-            _ if C::NEVER_UPDATED.contains(&key.name) || super::key::names_path(key.name) => "file only",
+            _ if key.is_guarded || C::NEVER_UPDATED.contains(&key.name) || super::key::names_path(key.name) => {
+                "file only"
+            }
             Effect::AtOnce => "at once",
             Effect::Restart | Effect::Inert => "at restart",
         };
@@ -40,7 +42,8 @@ fn honoured<C: Settings>() -> String {
 
 fn refused<C: Settings>() -> String {
     let head = "\n### Refused keys\n\n| Key | Refused | Reason |\n| --- | --- | --- |\n".to_owned();
-    C::refused().fold(head, |text, row| text + &format!("| `{}` | {} | {} |\n", row.key, row.values(), row.why))
+    let rows = C::refused().filter(|row| C::key(row.key).is_none());
+    rows.fold(head, |text, row| text + &format!("| `{}` | {} | {} |\n", row.key, row.values(), row.why))
 }
 
 fn ignored<C: Settings>() -> String {

@@ -1,7 +1,7 @@
 //! Reads a configuration from its sources, and remembers where each value came from.
 use super::key::Effect;
 use super::listed::{Fault, Settings};
-use super::{ConfigError, Place, doubt, ignored, readable};
+use super::{ConfigError, Place, doubt, ignored, readable, security};
 use crate::properties;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -33,7 +33,7 @@ impl<C: Settings> Reader<C> {
         Reader { loaded, given: BTreeMap::new(), serves: true }
     }
 
-    /// For a tool that works on a stopped store. Ignored and refused keys do not concern it, and doubtful values only warn.
+    /// For a tool that works on a stopped store. Ignored, refused and security keys do not concern it, and doubtful values only warn.
     pub fn offline(cpus: usize) -> Self {
         Reader { serves: false, ..Self::new(cpus) }
     }
@@ -48,12 +48,17 @@ impl<C: Settings> Reader<C> {
         for pair in pairs {
             self.set(&pair.key, &pair.value, Place::File { path: path.to_owned(), line: pair.line })?;
         }
+        let has_secret = self.given.iter().any(|(key, value)| security::is_secret(key) && !value.is_empty());
+        self.loaded.warnings.extend(security::exposure(path).filter(|_| has_secret && self.serves));
         self.loaded.config.read_from(path, |key| self.given.contains_key(key));
         Ok(())
     }
 
     /// Sets one key over what earlier sources gave.
     pub fn set(&mut self, key: &str, value: &str, place: Place) -> Result<(), ConfigError> {
+        if !self.serves && C::key(key).is_some_and(|row| row.is_guarded) {
+            return Ok(());
+        }
         let Loaded { config, warnings, places, .. } = &mut self.loaded;
         if let Some((_, right)) = C::MISSPELT.iter().find(|row| row.0 == key) {
             warnings.push(format!("{place}: {key} is not a key and was not applied; the right one is {right}"));
@@ -88,6 +93,7 @@ impl<C: Settings> Reader<C> {
         for (key, value) in &self.given {
             let place = loaded.place(key);
             let warning = match C::key(key) {
+                Some(_) if security::is_secret(key) => continue,
                 Some(row) => match doubt::of(row, value) {
                     Some(why) if self.serves && !loaded.config.has_data() => {
                         return Err(ConfigError::Value { place, key: key.clone(), value: value.clone(), why });
@@ -132,6 +138,7 @@ pub(super) fn with_cause(value: &str, why: String) -> String {
 }
 
 fn value_error(place: Place, key: &str, value: &str, why: String) -> ConfigError {
+    let value = security::shown(key, value);
     ConfigError::Value { place, key: key.to_owned(), value: value.replace('\r', "\\r"), why: with_cause(value, why) }
 }
 

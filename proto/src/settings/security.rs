@@ -1,19 +1,51 @@
-//! Settings that enable security features which UringMQ does not implement. Ignoring one would start an unprotected server that its
-//! operator believes to be protected, so the broker, the NameServer and the controller all refuse them.
+//! What keeps security settings safe: secrets are never shown, and a misspelt or misplaced key that asks for protection stops the start.
+//! Ignoring such a key would start an unprotected server that its operator believes to be protected.
 use super::refused::Refused;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
-const NO_AUTHENTICATION: &str =
-    "this server does not authenticate clients. Remove the key to run without this protection";
-const NO_AUTHORIZATION: &str = "this server does not check permissions. Remove the key to run without this protection";
-const NO_TLS: &str = "this server has no TLS and uses plain text. Remove the key to run without this protection";
+const BROKER_ONLY: &str = "only a broker has this key, in exactly this spelling; see docs/security.md";
+const MISSPELT: &str = "the key is misspelt: its case matters, and it may hold no invisible character";
 
+/// These apply where the server does not know the key as it is written.
 pub const PROMISES: &[Refused] = &[
-    Refused::when("aclEnable", "true", NO_AUTHENTICATION),
-    Refused::when("authenticationEnabled", "true", NO_AUTHENTICATION),
-    Refused::when("authorizationEnabled", "true", NO_AUTHORIZATION),
-    Refused::when("tls.enable", "true", NO_TLS),
-    Refused::when("tls.server.authClient", "true", NO_TLS),
-    Refused::when("tls.server.mode", "enforcing", NO_TLS),
-    Refused::when("tls.server.need.client.auth", "require", NO_TLS),
-    Refused::when("useTLS", "true", NO_TLS),
+    Refused::when("aclEnable", "true", BROKER_ONLY),
+    Refused::when("authenticationEnabled", "true", MISSPELT),
+    Refused::when("authorizationEnabled", "true", MISSPELT),
+    Refused::when("haTlsEnable", "true", MISSPELT),
+    Refused::unless("nodeAddresses", "", MISSPELT),
+    Refused::when("tls.enable", "true", MISSPELT),
+    Refused::when("tls.client.authServer", "true", MISSPELT),
+    Refused::when("tls.server.authClient", "true", MISSPELT),
+    Refused::when("tls.server.mode", "enforcing", MISSPELT),
+    Refused::when("tls.server.need.client.auth", "require", MISSPELT),
+    Refused::when("useTLS", "true", MISSPELT),
 ];
+
+/// Stands for a secret in all output.
+pub const HIDDEN: &str = "******";
+
+/// Goes by the name, so that it also covers ignored, unknown and misspelt keys.
+pub fn is_secret(key: &str) -> bool {
+    const PARTS: [&str; 5] = ["password", "secret", "credential", "authenticationuser", "exporterheader"];
+    let key = key.to_ascii_lowercase();
+    PARTS.iter().any(|part| key.contains(part))
+}
+
+/// The value as it may be shown.
+pub(super) fn shown<'a>(key: &str, value: &'a str) -> &'a str {
+    // The second test is for socksProxyConfig, whose JSON may hold a password.
+    if !value.is_empty() && (is_secret(key) || value.contains("\"password\"")) { HIDDEN } else { value }
+}
+
+pub(super) fn hide(key: &str, value: &mut String) {
+    if shown(key, value) == HIDDEN {
+        HIDDEN.clone_into(value);
+    }
+}
+
+/// A warning if every user of the machine can read this file, which holds a secret.
+pub fn exposure(path: &Path) -> Option<String> {
+    let is_readable = std::fs::metadata(path).ok()?.permissions().mode() & 0o004 != 0;
+    is_readable.then(|| format!("{} holds a secret, and every user can read it; run chmod o-r on it", path.display()))
+}

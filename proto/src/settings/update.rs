@@ -1,8 +1,8 @@
 //! Updates the configuration of a running server. A request is applied completely or not at all.
 use super::key::{Effect, names_path};
-use super::listed::{NAMES_A_PATH, Settings, UpdateError};
+use super::listed::{IS_GUARDED, NAMES_A_PATH, Settings, UpdateError};
 use super::reader::{not_honoured, with_cause};
-use super::{doubt, file, readable};
+use super::{doubt, file, readable, security};
 use crate::command::Response;
 use crate::properties;
 use std::collections::BTreeMap;
@@ -44,14 +44,17 @@ impl<C: Settings> Update<C> {
         let mut update = Self::new(running, pending);
         for properties::Property { key, value, .. } in pairs {
             let is_unchanged = values.get(&key).is_some_and(|now| now == value.trim());
+            let is_guarded = C::key(&key).is_some_and(|row| row.is_guarded);
             let outcome = match C::key(&key).and_then(|row| doubt::of(row, value.trim())) {
                 // Tools send back every key that they were shown.
-                _ if is_unchanged && names_path(&key) => Ok(None),
+                _ if is_unchanged && (is_guarded || names_path(&key) || security::is_secret(&key)) => Ok(None),
                 _ if names_path(&key) => Err(NAMES_A_PATH.to_owned()),
+                _ if is_guarded => Err(IS_GUARDED.to_owned()),
                 Some(why) if !is_unchanged && readable(&value).is_ok() => Err(why),
                 _ => update.set(&key, &value).map_err(|why| with_cause(&value, why)),
             };
-            outcome.map_err(|why| UpdateError::Value { key: echo(&key), value: echo(&value), why })?;
+            let shown = || echo(security::shown(&key, &value));
+            outcome.map_err(|why| UpdateError::Value { key: echo(&key), value: shown(), why })?;
         }
         update.check()?;
         Ok(update)

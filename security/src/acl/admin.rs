@@ -1,0 +1,146 @@
+//! The requests that manage users and policies (3001 to 3010), as functions of a table. Remarks are Apache's where it has one.
+use super::echo;
+use super::policy::{Policy, Resource};
+use super::table::{Table, USERS_MAX, User, policy_index, subject_name};
+use super::wire::{AclInfo, UserInfo};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use uringmq_proto::body::parse_request;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::{OwnedCommand, Response};
+
+/// Who asks, and of which broker.
+pub(super) struct Asker<'a> {
+    /// Also while authentication is off.
+    pub(super) may_change_supers: bool,
+    pub(super) sees_passwords: bool,
+    /// The user that the configuration file defines.
+    pub(super) inner: Option<&'a str>,
+    /// mqadmin sends a change to a master and then to its slaves, which may have copied it already.
+    pub(super) is_slave: bool,
+}
+
+fn refused(remark: impl Into<String>) -> Response {
+    Response::err(response::NO_PERMISSION, remark.into())
+}
+
+fn json(value: Option<impl Serialize>) -> Response {
+    Response::ok().body(value.map(|value| serde_json::to_vec(&value).expect("texts and lists")).unwrap_or_default())
+}
+
+/// The parser's message may repeat a password.
+fn body<T: DeserializeOwned>(cmd: &OwnedCommand, what: &str) -> Result<T, Response> {
+    let wrong = |_| Response::err(response::SYSTEM_ERROR, format!("the request body is not the JSON of {what}"));
+    parse_request(&cmd.body).map_err(wrong)
+}
+
+/// The field, which the body may repeat but not contradict.
+fn named<'a>(cmd: &'a OwnedCommand, field: &str, in_body: Option<&'a str>) -> Result<&'a str, Response> {
+    let [in_header, in_body] = [cmd.get(field), in_body].map(|text| text.filter(|text| !text.trim().is_empty()));
+    let invalid = |remark| Response::err(response::INVALID_PARAMETER, remark);
+    if in_header.zip(in_body).is_some_and(|(header, body)| header != body) {
+        return Err(invalid(format!("The {field} of the header differs from that of the body")));
+    }
+    in_header.or(in_body).ok_or_else(|| invalid(format!("The {field} is blank")))
+}
+
+/// The response to a request that only reads; `None` for any other.
+pub(super) fn read(table: &Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<Option<Response>, Response> {
+    let filter = |field| cmd.get(field).unwrap_or_default().trim();
+    Ok(Some(match cmd.code {
+        request::AUTH_GET_USER => json(table.user(named(cmd, "username", None)?).map(|u| u.info(asker.sees_passwords))),
+        request::AUTH_LIST_USER => {
+            let users = table.sorted().into_iter().filter(|user| user.name().contains(filter("filter")));
+            json(Some(Vec::from_iter(users.map(|user| user.info(asker.sees_passwords)))))
+        }
+        request::AUTH_GET_ACL => json(subject(table, named(cmd, "subject", None)?)?.acl("")),
+        request::AUTH_LIST_ACL => {
+            let fits = |user: &&User| format!("User:{}", user.name()).contains(filter("subjectFilter"));
+            let acls = table.sorted().into_iter().filter(fits).filter_map(|user| user.acl(filter("resourceFilter")));
+            json(Some(Vec::from_iter(acls)))
+        }
+        _ => return Ok(None),
+    }))
+}
+
+fn subject<'a>(table: &'a Table, subject: &str) -> Result<&'a User, Response> {
+    let user = table.user(subject_name(subject).map_err(refused)?);
+    user.map(|user| &**user).ok_or_else(|| refused(format!("The subject of {} is not exist.", echo(subject))))
+}
+
+pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<(), Response> {
+    match cmd.code {
+        request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => put_user(table, cmd, asker),
+        request::AUTH_DELETE_USER => {
+            let name = named(cmd, "username", None)?;
+            table.user(name).map_or(Ok(()), |old| check_change(old, asker))?;
+            table.users.remove(name);
+            Ok(())
+        }
+        request::AUTH_DELETE_ACL => delete_acl(table, cmd, asker),
+        _ => {
+            let acl: AclInfo = body(cmd, "an ACL")?;
+            let mut user = subject(table, named(cmd, "subject", acl.subject.as_deref())?)?.clone();
+            if acl.policies.iter().flatten().all(|policy| policy.entries.as_ref().is_none_or(Vec::is_empty)) {
+                return Err(refused("The policies is empty."));
+            }
+            user.merge(&acl).map_err(refused)?;
+            table.put(user);
+            Ok(())
+        }
+    }
+}
+
+fn check_change(old: &User, asker: &Asker<'_>) -> Result<(), Response> {
+    if old.is_super && !asker.may_change_supers {
+        return Err(refused("The super user can only be update by super user"));
+    }
+    match asker.inner == Some(old.name()) {
+        true => Err(refused("This user is set by innerClientAuthenticationCredentials; change it there")),
+        false => Ok(()),
+    }
+}
+
+fn put_user(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<(), Response> {
+    let info: UserInfo = body(cmd, "a user")?;
+    let name = named(cmd, "username", info.username.as_deref())?;
+    let (old, creates) = (table.user(name).map(|user| &**user), cmd.code == request::AUTH_CREATE_USER);
+    match old {
+        Some(_) if creates && !asker.is_slave => return Err(refused("The user is existed")),
+        None if !creates => return Err(refused("The user is not exist")),
+        None if table.users.len() >= USERS_MAX => {
+            return Err(refused(format!("There are {USERS_MAX} users, the limit")));
+        }
+        _ => {}
+    }
+    let user = User::from_info(name, &info, old).map_err(refused)?;
+    if user.is_super && !old.is_some_and(User::is_super) && !asker.may_change_supers {
+        let verb = if creates { "create" } else { "update" };
+        return Err(Response::err(response::SYSTEM_ERROR, format!("The super user can only be {verb} by super user")));
+    }
+    // `mqadmin copyUser` also sends the users that both brokers have from their files.
+    if let Some(old) = old.filter(|old| **old != user || !asker.may_change_supers) {
+        check_change(old, asker)?;
+    }
+    table.put(user);
+    Ok(())
+}
+
+fn delete_acl(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<(), Response> {
+    let mut user = subject(table, named(cmd, "subject", None)?)?.clone();
+    let before = user.policies.clone();
+    match cmd.get("resource").filter(|text| !text.trim().is_empty()) {
+        None => user.policies = Default::default(),
+        Some(text) => {
+            let resource = Resource::parse(text).map_err(refused)?;
+            let policy = &mut user.policies[policy_index(cmd.get("policyType")).map_err(refused)?];
+            let kept = policy.entries().iter().filter(|entry| entry.resource != resource);
+            *policy = Policy::new(kept.cloned().collect()).map_err(refused)?;
+        }
+    }
+    if user.policies == before && !asker.is_slave {
+        return Err(refused("The acl is not exist."));
+    }
+    table.put(user);
+    Ok(())
+}

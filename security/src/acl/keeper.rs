@@ -1,0 +1,296 @@
+//! Keeps a broker's table of users current. A change is on disk before it is published, and all shards see it at the same moment.
+//!
+//! [`Keeper::table`] takes no lock. The other methods block, and belong on a thread that is no shard.
+use super::admin::{self, Asker};
+use super::echo;
+use super::plain::{Files, Place, Texts};
+use super::table::{Table, User};
+use super::wire::{AclInfo, UserInfo};
+use crate::config::{AclConfig, SecurityConfig, is_set};
+use crate::files::write_private;
+use crate::signature::Credentials;
+use arc_swap::{ArcSwap, Guard};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{SystemTime, UNIX_EPOCH};
+use tracing::{info, warn};
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::{OwnedCommand, Response};
+use uringmq_proto::fastjson;
+use uringmq_proto::settings::security::exposure;
+
+/// In a list of users, the table's version. A request that names the current one gets no body.
+pub const VERSION_FIELD: &str = "uringmqVersion";
+const FILE_NAME: &str = "accessControl.json";
+const FORMAT: u32 = 1;
+/// So that each of the two lists fits a frame.
+const FILE_BYTES_MAX: usize = 15 << 20;
+
+/// The response codes of ACL 1.0. Later versions gave these numbers other meanings.
+const ACCOUNT_NOT_UPDATED: i32 = 209;
+const ACCOUNT_NOT_DELETED: i32 = 210;
+const WHITE_ADDRESSES_NOT_UPDATED: i32 = 211;
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    format: u32,
+    users: Vec<UserInfo>,
+    acls: Vec<AclInfo>,
+}
+
+pub struct Keeper {
+    table: ArcSwap<Table>,
+    state: Mutex<State>,
+    path: PathBuf,
+    /// Set with ACL 1.0.
+    plain: Option<Place>,
+    inner: Option<Credentials>,
+    authenticates: bool,
+    authorizes: bool,
+    white_lists: [Vec<i32>; 2],
+}
+
+struct State {
+    /// Starts from the clock, so that it does not repeat after a restart.
+    version: u128,
+    /// What the files of ACL 1.0 held at the last look.
+    seen: Result<Texts, String>,
+}
+
+impl Keeper {
+    /// `dir` is the store's `config` directory, and `home` is Apache's installation, if it is known.
+    pub fn open(
+        security: &SecurityConfig,
+        config: &AclConfig,
+        dir: &Path,
+        home: Option<&Path>,
+    ) -> Result<Self, String> {
+        let place = || match home {
+            _ if is_set(&config.plain_file) => Ok(Place { main: config.plain_file.clone(), more: None }),
+            Some(home) => Ok(Place { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
+            None => Err("aclEnable and migrateAuthFromV1Enabled need aclFilePath or ROCKETMQ_HOME".to_owned()),
+        };
+        let version = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        let authenticates = security.authentication || config.plain;
+        let keeper = Keeper {
+            table: ArcSwap::default(),
+            state: Mutex::new(State { version, seen: Ok(Texts::new()) }),
+            path: dir.join(FILE_NAME),
+            plain: config.plain.then(place).transpose()?,
+            inner: security.inner().unwrap_or_default().filter(|_| authenticates),
+            authenticates,
+            authorizes: security.authorization || config.plain,
+            white_lists: config.white_lists().ok().filter(|_| security.authentication).unwrap_or_default(),
+        };
+        if let Some(place) = &keeper.plain {
+            let texts = place.read()?;
+            texts.iter().filter_map(|(path, _)| exposure(path)).for_each(|warning| warn!("{warning}"));
+            keeper.publish_plain(Files::parse(&texts)?.table()?);
+            keeper.state().seen = Ok(texts);
+            return Ok(keeper);
+        }
+        let mut table = keeper.load()?;
+        keeper.table.store(Arc::new(table.clone()));
+        if !security.authentication {
+            return Ok(keeper);
+        }
+        if !keeper.path.exists() && dir.join("users").is_dir() {
+            warn!(
+                "the users that Apache's broker keeps in RocksDB are not read; docs/security.md tells how to copy them"
+            );
+        }
+        if config.migrates {
+            for user in Files::parse(&place()?.read()?)?.table()?.users.into_values() {
+                let user = User { white: Default::default(), ..Arc::unwrap_or_clone(user) };
+                table.users.entry(user.name().to_owned()).or_insert_with(|| Arc::new(user));
+            }
+        }
+        if let Some(first) = security.administrator().unwrap_or_default() {
+            table.users.entry(first.name().to_owned()).or_insert_with(|| Arc::new(User::new(first, true)));
+        }
+        keeper.add_inner(&mut table);
+        if table.users.is_empty() {
+            return Err("authenticationEnabled needs a first user: set initAuthenticationUser".to_owned());
+        }
+        keeper.commit(&mut keeper.state(), table)?;
+        Ok(keeper)
+    }
+
+    pub fn table(&self) -> Guard<Arc<Table>> {
+        self.table.load()
+    }
+
+    pub fn authenticates(&self) -> bool {
+        self.authenticates
+    }
+
+    pub fn authorizes(&self) -> bool {
+        self.authorizes
+    }
+
+    /// Whether this is ACL 1.0.
+    pub fn is_plain(&self) -> bool {
+        self.plain.is_some()
+    }
+
+    pub fn needs_signature(&self, code: i32) -> bool {
+        !self.white_lists[0].contains(&code)
+    }
+
+    pub fn needs_policy(&self, code: i32) -> bool {
+        self.authorizes && !self.white_lists[1].contains(&code)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a panic ends the process")
+    }
+
+    fn add_inner(&self, table: &mut Table) {
+        self.inner.iter().for_each(|inner| table.put(User::new(inner.clone(), true)));
+    }
+
+    fn load(&self) -> Result<Table, String> {
+        let in_file = |why: String| format!("{}: {why}", self.path.display());
+        let bytes = match std::fs::read(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Table::default()),
+            read => read.map_err(|error| in_file(error.to_string()))?,
+        };
+        let stored: Stored = serde_json::from_slice(&bytes)
+            .map_err(|error| in_file(format!("it is damaged at line {} column {}", error.line(), error.column())))?;
+        if stored.format != FORMAT {
+            return Err(in_file(format!("it has format {}, and this release reads format {FORMAT}", stored.format)));
+        }
+        Table::from_infos(&stored.users, &stored.acls).map_err(in_file)
+    }
+
+    /// Saves and publishes a table of ACL 2.0, unless it is the current one.
+    fn commit(&self, state: &mut State, table: Table) -> Result<(), String> {
+        if table == **self.table() {
+            return Ok(());
+        }
+        let users = table.sorted();
+        let acls = users.iter().filter_map(|user| user.acl("")).collect();
+        let stored = Stored { format: FORMAT, users: users.iter().map(|user| user.info(true)).collect(), acls };
+        let bytes = serde_json::to_vec(&stored).expect("texts and lists");
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(format!("users and policies would take {} bytes, limit {FILE_BYTES_MAX}", bytes.len()));
+        }
+        write_private(&self.path, &bytes).map_err(|error| format!("cannot save {}: {error}", self.path.display()))?;
+        self.table.store(Arc::new(table));
+        state.version += 1;
+        Ok(())
+    }
+
+    /// Carries out one of the requests 3001 to 3010.
+    pub fn manage(&self, cmd: &OwnedCommand, by_super: bool, is_slave: bool) -> Response {
+        if self.is_plain() {
+            return Response::err(response::SYSTEM_ERROR, "this broker uses ACL 1.0 (aclEnable), which has no users");
+        }
+        let mut state = self.state();
+        let version = state.version.to_string();
+        if cmd.code == request::AUTH_LIST_USER && cmd.get(VERSION_FIELD) == Some(&version) {
+            return Response::ok().with(VERSION_FIELD, version);
+        }
+        let asker = Asker {
+            may_change_supers: by_super || !self.authenticates,
+            sees_passwords: by_super,
+            inner: self.inner.as_ref().map(Credentials::name),
+            is_slave,
+        };
+        let outcome = admin::read(&self.table(), cmd, &asker).transpose().unwrap_or_else(|| {
+            let mut table = Table::clone(&self.table());
+            admin::change(&mut table, cmd, &asker)?;
+            self.commit(&mut state, table).map_err(|why| Response::err(response::SYSTEM_ERROR, why))?;
+            Ok(Response::ok())
+        });
+        outcome.map_or_else(|refusal| refusal, |response| response.with(VERSION_FIELD, state.version.to_string()))
+    }
+
+    /// Replaces the table with a master's lists of users and of policies.
+    pub fn copy(&self, users: &[u8], acls: &[u8]) -> Result<(), String> {
+        fn list<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, String> {
+            let parsed = if body.is_empty() { Ok(Vec::new()) } else { fastjson::from_slice(body) };
+            parsed.map_err(|_| "the master's list is not valid JSON".to_owned())
+        }
+        let users: Vec<UserInfo> = list(users)?;
+        if users.is_empty() || users.iter().any(|user| user.password.is_none()) {
+            return Err(
+                "the master shows no passwords; it needs authenticationEnabled and this broker's inner user".into()
+            );
+        }
+        let mut table = Table::from_infos(&users, &list(acls)?)?;
+        self.add_inner(&mut table);
+        self.commit(&mut self.state(), table)
+    }
+}
+
+/// ACL 1.0.
+impl Keeper {
+    fn publish_plain(&self, mut table: Table) {
+        self.add_inner(&mut table);
+        self.table.store(Arc::new(table));
+    }
+
+    /// Reads the files again if they have changed, and returns whether the table did. Broken files change nothing.
+    pub fn reload(&self) -> bool {
+        let Some(place) = &self.plain else { return false };
+        let (mut state, now) = (self.state(), place.read());
+        if now == state.seen {
+            return false;
+        }
+        state.seen = now.clone();
+        let table = now.and_then(|texts| Files::parse(&texts)?.table()).and_then(|table| {
+            // A file is empty for a moment while an editor saves it.
+            let is_empty = table == Table::default();
+            if is_empty { Err(format!("{} has no account", place.main.display())) } else { Ok(table) }
+        });
+        match table.map(|table| self.publish_plain(table)) {
+            Ok(()) => info!("ACL files reloaded"),
+            Err(why) => {
+                warn!("{why}; the previous ACL rules stay in force");
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Carries out one of the requests 50 to 53.
+    pub fn manage_plain(&self, cmd: &OwnedCommand) -> Response {
+        let Some(place) = &self.plain else {
+            return Response::err(response::SYSTEM_ERROR, "ACL 1.0 is off on this broker (aclEnable)");
+        };
+        let mut state = self.state();
+        let outcome = place.read().and_then(|texts| Files::parse(&texts)).and_then(|mut files| {
+            if cmd.code == request::GET_BROKER_CLUSTER_ACL_INFO {
+                return Ok(versions(&files));
+            }
+            let index = files.change(cmd)?;
+            let (table, (path, document)) = (files.table()?, &files.0[index]);
+            let text = serde_norway::to_string(document).expect("texts and lists");
+            write_private(path, text.as_bytes()).map_err(|error| format!("cannot save {}: {error}", path.display()))?;
+            self.publish_plain(table);
+            state.seen = Ok(Texts::new());
+            Ok(Response::ok())
+        });
+        outcome.unwrap_or_else(|why| {
+            let code = match cmd.code {
+                request::UPDATE_AND_CREATE_ACL_CONFIG => ACCOUNT_NOT_UPDATED,
+                request::DELETE_ACL_CONFIG => ACCOUNT_NOT_DELETED,
+                request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => WHITE_ADDRESSES_NOT_UPDATED,
+                _ => response::SYSTEM_ERROR,
+            };
+            let account = cmd.get("accessKey").map(|key| format!("accessKey {}: ", echo(key)));
+            Response::err(code, account.unwrap_or_default() + &why)
+        })
+    }
+}
+
+fn versions(files: &Files) -> Response {
+    let all: BTreeMap<_, _> = files.0.iter().map(|(path, file)| (path.display().to_string(), file.version())).collect();
+    let texts = [serde_json::to_string(&files.0[0].1.version()), serde_json::to_string(&all)];
+    let [main, all] = texts.map(|text| text.expect("numbers"));
+    Response::ok().with("version", main).with("allAclFileVersion", all)
+}

@@ -1,0 +1,290 @@
+//! ACL 1.0: the accounts of `plain_acl.yml` as users, and the requests that edit the file (50 to 53). All file access here is blocking.
+use super::echo;
+use super::policy::{Actions, Entry, Kind, Policy, Resource};
+use super::table::{Table, USERS_MAX, User};
+use crate::signature::Credentials;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+use uringmq_proto::codes::request;
+use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::names;
+
+const KEY_CHARS_MIN: usize = 7;
+const DEPTH_MAX: usize = 8;
+
+/// An unknown key is an error: a misspelt `topicPerms` would silently drop a DENY.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Document {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    global_white_remote_addresses: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    accounts: Option<Vec<Account>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_version: Option<Vec<Version>>,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Version {
+    counter: i64,
+    timestamp: i64,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Account {
+    access_key: String,
+    secret_key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    white_remote_address: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    admin: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default_topic_perm: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default_group_perm: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic_perms: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_perms: Option<Vec<String>>,
+}
+
+/// The entries for one permission. What it does not allow is denied, so that a default cannot add to it.
+fn entries(resource: &Resource, permission: &str) -> Result<Vec<Entry>, String> {
+    let reads = Actions::SUB | Actions::GET;
+    let allowed = match permission.replace(' ', "").as_str() {
+        "PUB" => Actions::PUB,
+        "SUB" => reads,
+        "PUB|SUB" | "SUB|PUB" => Actions::PUB | reads,
+        "DENY" => return Ok(vec![Entry::new(resource.clone(), Actions::ALL, false)]),
+        other => return Err(format!("the permission '{}' is not PUB, SUB, PUB|SUB or DENY", echo(other))),
+    };
+    // A check for "Sub or Update" must not meet a Deny of Update.
+    let denied = [Actions::PUB, reads].into_iter().find(|actions| actions.meets(allowed.complement()));
+    let deny = denied.map(|denied| Entry::new(resource.clone(), denied, false));
+    Ok(deny.into_iter().chain([Entry::new(resource.clone(), allowed, true)]).collect())
+}
+
+impl Account {
+    fn user(&self) -> Result<User, String> {
+        if [&self.access_key, &self.secret_key].iter().any(|key| key.chars().count() < KEY_CHARS_MIN) {
+            return Err(format!("accessKey and secretKey need at least {KEY_CHARS_MIN} characters"));
+        }
+        let mut user = User::new(Credentials::new(&self.access_key, &self.secret_key), self.admin == Some(true));
+        user.white.add(self.white_remote_address.as_deref().unwrap_or_default())?;
+        let mut custom = Vec::new();
+        // Every account may write traces and use the tools that only read.
+        let mut default = vec![
+            Entry::new(Resource::literal(Kind::Topic, names::TRACE_TOPIC), Actions::PUB, true),
+            Entry::new(Resource::all(Kind::Cluster), Actions::GET, true),
+        ];
+        for (kind, listed, fallback) in [
+            (Kind::Topic, &self.topic_perms, &self.default_topic_perm),
+            (Kind::Group, &self.group_perms, &self.default_group_perm),
+        ] {
+            for item in listed.iter().flatten() {
+                let (name, permission) =
+                    item.split_once('=').ok_or_else(|| format!("'{}' is not name=PERMISSION", echo(item)))?;
+                custom.extend(entries(&Resource::literal(kind, name.trim()), permission)?);
+            }
+            if let Some(permission) = fallback.as_deref().filter(|text| !text.trim().is_empty()) {
+                default.extend(entries(&Resource::all(kind), permission)?);
+            }
+        }
+        user.policies = [Policy::new(custom)?, Policy::new(default)?];
+        Ok(user)
+    }
+
+    /// Sets what the request names.
+    fn update(&mut self, cmd: &OwnedCommand) {
+        let text = |field| cmd.get(field).map(str::to_owned);
+        let list = |field| cmd.get(field).map(items);
+        self.secret_key = text("secretKey").filter(|text| !text.is_empty()).unwrap_or(self.secret_key.clone());
+        self.admin = cmd.get("admin").map(|text| text.eq_ignore_ascii_case("true")).or(self.admin);
+        self.white_remote_address = text("whiteRemoteAddress").or(self.white_remote_address.take());
+        self.default_topic_perm = text("defaultTopicPerm").or(self.default_topic_perm.take());
+        self.default_group_perm = text("defaultGroupPerm").or(self.default_group_perm.take());
+        self.topic_perms = list("topicPerms").or(self.topic_perms.take());
+        self.group_perms = list("groupPerms").or(self.group_perms.take());
+    }
+}
+
+/// Splits at the commas outside braces.
+fn items(text: &str) -> Vec<String> {
+    let mut in_braces = false;
+    let is_separator = |c: char| {
+        in_braces = c == '{' || (in_braces && c != '}');
+        c == ',' && !in_braces
+    };
+    text.split(is_separator).map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}
+
+/// Where the files are.
+pub(super) struct Place {
+    pub(super) main: PathBuf,
+    /// A directory with more of them.
+    pub(super) more: Option<PathBuf>,
+}
+
+/// Each file with its text, the main one first.
+pub(super) type Texts = Vec<(PathBuf, String)>;
+
+impl Place {
+    pub(super) fn read(&self) -> Result<Texts, String> {
+        let mut more = Vec::new();
+        self.more.iter().filter(|dir| dir.is_dir()).try_for_each(|dir| find_yaml(dir, DEPTH_MAX, &mut more))?;
+        more.sort();
+        let main = match self.main.exists() || more.is_empty() {
+            true => read(self.main.clone())?,
+            false => (self.main.clone(), String::new()),
+        };
+        [Ok(main)].into_iter().chain(more.into_iter().map(read)).collect()
+    }
+}
+
+fn read(path: PathBuf) -> Result<(PathBuf, String), String> {
+    let bytes = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let text = String::from_utf8(bytes).map_err(|_| format!("{} is not UTF-8", path.display()))?;
+    Ok((path, text))
+}
+
+fn find_yaml(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), String> {
+    let failed = |error| format!("{}: {error}", dir.display());
+    for entry in std::fs::read_dir(dir).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        // A Kubernetes volume has a second copy of each file in a hidden directory.
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.starts_with('.') || name == "tools.yml" {
+            continue;
+        }
+        if path.is_dir() && depth > 0 {
+            find_yaml(&path, depth - 1, found)?;
+        } else if name.ends_with(".yml") || name.ends_with(".yaml") {
+            found.push(path);
+        }
+    }
+    Ok(())
+}
+
+/// The parsed files.
+#[derive(Clone, Default)]
+pub(super) struct Files(pub(super) Vec<(PathBuf, Document)>);
+
+impl Files {
+    pub(super) fn parse(texts: &Texts) -> Result<Self, String> {
+        let parse = |(path, text): &(PathBuf, String)| {
+            let parsed = serde_norway::from_str::<Option<Document>>(text.trim_start_matches('\u{feff}'));
+            // The parser's message may repeat a secret.
+            let wrong = |error: serde_norway::Error| {
+                let at = error.location().map(|at| format!(" line {} column {}", at.line(), at.column()));
+                let what = "invalid YAML, an unknown or missing key, or a value of the wrong type";
+                format!("{}{}: {what}", path.display(), at.unwrap_or_default())
+            };
+            Ok((path.clone(), parsed.map_err(wrong)?.unwrap_or_default()))
+        };
+        texts.iter().map(parse).collect::<Result<_, String>>().map(Files)
+    }
+
+    pub(super) fn table(&self) -> Result<Table, String> {
+        let mut table = Table::default();
+        for (path, document) in &self.0 {
+            let in_file = |why: String| format!("{}: {why}", path.display());
+            let mut white = document.global_white_remote_addresses.iter().flatten();
+            white.try_for_each(|pattern| table.white.add(pattern)).map_err(in_file)?;
+            for account in document.accounts.iter().flatten() {
+                let of_account = |why: String| in_file(format!("account '{}': {why}", echo(&account.access_key)));
+                if table.user(&account.access_key).is_some() {
+                    return Err(of_account("it is defined twice".to_owned()));
+                }
+                if table.users.len() == USERS_MAX {
+                    return Err(in_file(format!("there are more than {USERS_MAX} accounts")));
+                }
+                table.put(account.user().map_err(of_account)?);
+            }
+        }
+        Ok(table)
+    }
+
+    /// Carries out request 50, 51 or 53, and returns the index of the file that changed.
+    pub(super) fn change(&mut self, cmd: &OwnedCommand) -> Result<usize, String> {
+        let key = cmd.get("accessKey").unwrap_or_default();
+        let holds = |document: &Document| document.accounts.iter().flatten().any(|account| account.access_key == key);
+        let holder = self.0.iter().position(|(_, document)| holds(document));
+        let index = match (cmd.code, cmd.get("aclFileFullPath").filter(|path| !path.is_empty())) {
+            (request::UPDATE_AND_CREATE_ACL_CONFIG, _) => holder.unwrap_or(0),
+            (request::DELETE_ACL_CONFIG, _) => holder.ok_or("there is no such account")?,
+            (_, None) => 0,
+            (_, Some(path)) => {
+                let found = self.0.iter().position(|file| file.0 == Path::new(path));
+                found.ok_or("aclFileFullPath is not one of this broker's ACL files")?
+            }
+        };
+        let document = &mut self.0[index].1;
+        let accounts = document.accounts.get_or_insert_default();
+        match cmd.code {
+            request::UPDATE_AND_CREATE_ACL_CONFIG => {
+                accounts.extend(holder.is_none().then(|| Account { access_key: key.to_owned(), ..Account::default() }));
+                accounts.iter_mut().filter(|account| account.access_key == key).for_each(|account| account.update(cmd));
+            }
+            request::DELETE_ACL_CONFIG => accounts.retain(|account| account.access_key != key),
+            _ => {
+                let listed = cmd.get("globalWhiteAddrs").ok_or("header field globalWhiteAddrs is missing")?;
+                document.global_white_remote_addresses = Some(items(listed));
+            }
+        }
+        let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+        document.data_version =
+            Some(vec![Version { counter: document.version().counter.saturating_add(1), timestamp }]);
+        Ok(index)
+    }
+}
+
+impl Document {
+    pub(super) fn version(&self) -> Version {
+        self.data_version.iter().flatten().next().copied().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(text: &str) -> Result<Table, String> {
+        Files::parse(&vec![("acl.yml".into(), text.to_owned())])?.table()
+    }
+
+    #[test]
+    fn a_listed_permission_replaces_the_default() {
+        let table = table(
+            "\u{feff}globalWhiteRemoteAddresses:\naccounts:\n- accessKey: RocketMQ\n  secretKey: 01234567\n  whiteRemoteAddress:\n  \
+             defaultTopicPerm: PUB|SUB\n  topicPerms:\n  - a=DENY\n  - b=SUB\n  - c=PUB\n  groupPerms:\n  - g=SUB\n",
+        )
+        .unwrap();
+        let user = table.user("RocketMQ").unwrap();
+        assert_eq!(user.credentials.secret(), "01234567");
+        let may = |kind, name, actions| user.decide(kind, name, actions, [1; 4].into()).is_some_and(Entry::allows);
+        let rights =
+            |name| [Actions::PUB, Actions::SUB | Actions::UPDATE].map(|actions| may(Kind::Topic, name, actions));
+        assert_eq!(["a", "b", "c", "d"].map(rights), [[false, false], [false, true], [true, false], [true, true]]);
+        assert!(may(Kind::Group, "g", Actions::SUB) && !may(Kind::Group, "h", Actions::SUB));
+        assert!(!may(Kind::Topic, "d", Actions::DELETE) && !may(Kind::Cluster, "c", Actions::UPDATE));
+    }
+
+    #[test]
+    fn a_fault_is_named_without_the_secret() {
+        let account = "accounts:\n- accessKey: RocketMQ\n  secretKey: topsecret\n";
+        for (text, why) in [
+            (format!("{account}  topicperms: [a=DENY]"), "acl.yml line 4"),
+            (format!("{account}  admin: topsecret"), "acl.yml line 4"),
+            (format!("{account}  topicPerms: [a=pub]"), "'pub' is not PUB"),
+            (format!("{account}{}", &account[10..]), "twice"),
+            (account.replace("RocketMQ", "short"), "at least 7"),
+        ] {
+            let error = table(&text).unwrap_err();
+            assert!(error.contains(why) && !error.contains("topsecret"), "{error}");
+        }
+        assert!(table("# nothing yet\n").unwrap().users.is_empty());
+    }
+}

@@ -1,0 +1,296 @@
+//! A policy: entries that allow or deny actions on resources, and which of them decides.
+use super::echo;
+use super::wire::EntryInfo;
+use crate::networks::Networks;
+use std::cmp::Reverse;
+use std::fmt;
+use std::net::IpAddr;
+use std::ops::BitOr;
+use uringmq_proto::names;
+
+const RESOURCE_BYTES_MAX: usize = 300;
+const SOURCES_MAX: usize = 100;
+/// Literal names are found by binary search, but patterns are tried one by one.
+const ENTRIES_MAX: usize = 10_000;
+const PATTERNS_MAX: usize = 200;
+
+/// A set of actions. A check with several passes if one of them is allowed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Actions(u8);
+
+impl Actions {
+    pub const PUB: Self = Actions(1);
+    pub const SUB: Self = Actions(2);
+    pub const CREATE: Self = Actions(4);
+    pub const UPDATE: Self = Actions(8);
+    pub const DELETE: Self = Actions(16);
+    pub const GET: Self = Actions(32);
+    pub const LIST: Self = Actions(64);
+    pub const ALL: Self = Actions(127);
+    const NAMES: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
+
+    pub fn meets(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    pub(super) fn complement(self) -> Self {
+        Actions(Self::ALL.0 & !self.0)
+    }
+
+    fn named(name: &str) -> Result<Self, String> {
+        match Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name)) {
+            Some(bit) => Ok(Actions(1 << bit)),
+            None if name.eq_ignore_ascii_case("All") => Ok(Self::ALL),
+            None if name.eq_ignore_ascii_case("Any") => Err("The actions can not be Any.".to_owned()),
+            None => Err(format!("The action '{}' is none of All, {}.", echo(name), Self::NAMES.join(", "))),
+        }
+    }
+
+    pub fn names(self) -> Vec<&'static str> {
+        let set = Self::NAMES.iter().enumerate().filter(|(bit, _)| self.0 >> bit & 1 != 0);
+        if self == Self::ALL { vec!["All"] } else { set.map(|(_, name)| *name).collect() }
+    }
+}
+
+impl BitOr for Actions {
+    type Output = Self;
+    fn bitor(self, other: Self) -> Self {
+        Actions(self.0 | other.0)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Kind {
+    Cluster,
+    Namespace,
+    Topic,
+    Group,
+    Any,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Resource {
+    kind: Kind,
+    name: String,
+    is_prefix: bool,
+}
+
+impl Resource {
+    pub(super) fn literal(kind: Kind, name: &str) -> Self {
+        let of_group = || [names::RETRY_PREFIX, names::DLQ_PREFIX].iter().find_map(|prefix| name.strip_prefix(prefix));
+        let name = if kind == Kind::Group { of_group().unwrap_or(name) } else { name };
+        Resource { kind, name: name.to_owned(), is_prefix: false }
+    }
+
+    pub(super) fn all(kind: Kind) -> Self {
+        Resource { kind, name: String::new(), is_prefix: true }
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        if text.trim() == "*" {
+            return Ok(Self::all(Kind::Any));
+        }
+        let wrong = || {
+            format!(
+                "The resource '{}' is not *, or Topic:, Group: or Cluster: and a name of at most {RESOURCE_BYTES_MAX} bytes that may end with *.",
+                echo(text)
+            )
+        };
+        let (kind, name) = text.trim().split_once(':').ok_or_else(wrong)?;
+        let kinds = [Kind::Cluster, Kind::Namespace, Kind::Topic, Kind::Group];
+        let kind = kinds.into_iter().find(|known| format!("{known:?}").eq_ignore_ascii_case(kind)).ok_or_else(wrong)?;
+        let stem = name.strip_suffix('*').unwrap_or(name);
+        // A pattern that can match nothing would make a Deny useless without a sign.
+        if name.is_empty() || stem.len() > RESOURCE_BYTES_MAX || stem.contains(|c: char| c == '*' || c <= ' ') {
+            return Err(wrong());
+        }
+        Ok(Resource { is_prefix: stem != name, ..Self::literal(kind, stem) })
+    }
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            Kind::Any => f.write_str("*"),
+            kind => write!(f, "{kind:?}:{}{}", self.name, if self.is_prefix { "*" } else { "" }),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub(super) resource: Resource,
+    actions: Actions,
+    /// Empty: any address.
+    sources: Networks,
+    allows: bool,
+}
+
+impl Entry {
+    pub(super) fn new(resource: Resource, actions: Actions, allows: bool) -> Self {
+        Entry { resource, actions, sources: Networks::default(), allows }
+    }
+
+    pub fn allows(&self) -> bool {
+        self.allows
+    }
+
+    /// The resource's name, or the prefix of its pattern.
+    pub fn name(&self) -> &str {
+        &self.resource.name
+    }
+
+    pub(super) fn parse(info: &EntryInfo) -> Result<Self, String> {
+        let resource = Resource::parse(info.resource.as_deref().ok_or("The resource is null.")?)?;
+        let names = info.actions.iter().flatten().flat_map(|text| text.split(',')).map(str::trim);
+        let actions = names.map(Actions::named).reduce(|all, one| Ok(all? | one?)).ok_or("The actions is empty.")??;
+        let listed = info.source_ips.as_deref().unwrap_or_default();
+        if listed.len() > SOURCES_MAX {
+            return Err(format!("sourceIps has {} items, limit {SOURCES_MAX}.", listed.len()));
+        }
+        let sources = Networks::parse(listed.iter().map(String::as_str))
+            .map_err(|item| format!("The source ip is invalid. '{}' is not an address or a CIDR range.", echo(item)))?;
+        let allows = match info.decision.as_deref().map(str::to_ascii_lowercase).as_deref() {
+            Some("allow") => true,
+            Some("deny") => false,
+            _ => return Err("The decision is null or illegal. It must be Allow or Deny.".to_owned()),
+        };
+        Ok(Entry { resource, actions, sources, allows })
+    }
+
+    pub(super) fn info(&self) -> EntryInfo {
+        EntryInfo {
+            resource: Some(self.resource.to_string()),
+            actions: Some(self.actions.names().into_iter().map(str::to_owned).collect()),
+            source_ips: Some(self.sources.texts()).filter(|texts| !texts.is_empty()),
+            decision: Some(if self.allows { "Allow" } else { "Deny" }.to_owned()),
+        }
+    }
+
+    /// The most specific entry comes first: a literal name, then the longest prefix, then `*`. Among equals, Deny comes before Allow.
+    fn rank(&self) -> (bool, Kind, Reverse<usize>, &str, bool) {
+        let Resource { kind, name, is_prefix } = &self.resource;
+        (*is_prefix, *kind, Reverse(name.len()), name, self.allows)
+    }
+}
+
+/// Entries in the order of their rank.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Policy {
+    entries: Vec<Entry>,
+    /// Where the patterns start.
+    literals: usize,
+}
+
+impl Policy {
+    pub(super) fn new(mut entries: Vec<Entry>) -> Result<Self, String> {
+        entries.sort_by(|a, b| a.rank().cmp(&b.rank()));
+        entries.dedup();
+        let literals = entries.partition_point(|entry| !entry.resource.is_prefix);
+        let (all, patterns) = (entries.len(), entries.len() - literals);
+        if all > ENTRIES_MAX || patterns > PATTERNS_MAX {
+            return Err(format!(
+                "The policy has {all} entries, {patterns} of them with *; the limits are {ENTRIES_MAX} and {PATTERNS_MAX}."
+            ));
+        }
+        Ok(Policy { entries, literals })
+    }
+
+    pub(super) fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// The entry that decides, if any applies.
+    pub(super) fn decide(&self, kind: Kind, name: &str, actions: Actions, peer: IpAddr) -> Option<&Entry> {
+        let (literals, patterns) = self.entries.split_at(self.literals);
+        let first = literals.partition_point(|entry| entry.rank() < (false, kind, Reverse(name.len()), name, false));
+        let named = literals[first..].iter().take_while(|entry| entry.resource.kind == kind && entry.name() == name);
+        let fits = |entry: &&Entry| [kind, Kind::Any].contains(&entry.resource.kind) && name.starts_with(entry.name());
+        named
+            .chain(patterns.iter().filter(fits))
+            .find(|entry| entry.actions.meets(actions) && entry.sources.admits(peer))
+    }
+
+    /// Whether this policy surely allows all that `old` did: it only has more entries that allow.
+    pub(super) fn extends(&self, old: &Policy) -> bool {
+        let mut kept = old.entries.iter().peekable();
+        self.entries.iter().all(|entry| kept.next_if_eq(&entry).is_some() || entry.allows) && kept.peek().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lines of resource, actions, decision and sources.
+    fn policy(lines: &[&str]) -> Result<Policy, String> {
+        let entry = |line: &&str| {
+            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            Entry::parse(&EntryInfo {
+                resource: Some(words[0].clone()),
+                actions: Some(vec![words[1].clone()]),
+                decision: Some(words[2].clone()),
+                source_ips: Some(words[3..].to_vec()),
+            })
+        };
+        Policy::new(lines.iter().map(entry).collect::<Result<_, _>>()?)
+    }
+
+    #[test]
+    fn the_most_specific_entry_decides_and_deny_wins_a_tie() {
+        let policy = policy(&[
+            "* Get Allow",
+            "Topic:* Pub,Get Deny",
+            "Topic:o* Pub Allow",
+            "Topic:orders-s* Pub Deny",
+            "Topic:orders-safe Pub Allow",
+            "Topic:tie Sub Allow",
+            "Topic:tie All Deny 10.0.0.0/8",
+            "Group:%RETRY%g Sub Allow",
+        ])
+        .unwrap();
+        for (kind, name, actions, peer, allows) in [
+            (Kind::Topic, "orders", Actions::PUB, [1; 4], Some(true)),
+            (Kind::Topic, "orders-secret", Actions::PUB, [1; 4], Some(false)),
+            (Kind::Topic, "orders-safe", Actions::PUB, [1; 4], Some(true)),
+            (Kind::Topic, "orders-safe", Actions::SUB, [1; 4], None),
+            (Kind::Topic, "x", Actions::GET, [1; 4], Some(false)),
+            (Kind::Group, "x", Actions::GET, [1; 4], Some(true)),
+            (Kind::Group, "orders", Actions::PUB, [1; 4], None),
+            (Kind::Topic, "tie", Actions::SUB, [1; 4], Some(true)),
+            (Kind::Topic, "tie", Actions::SUB, [10; 4], Some(false)),
+            (Kind::Group, "g", Actions::SUB | Actions::UPDATE, [1; 4], Some(true)),
+            (Kind::Group, "gg", Actions::SUB, [1; 4], None),
+        ] {
+            assert_eq!(
+                policy.decide(kind, name, actions, peer.into()).map(Entry::allows),
+                allows,
+                "{name} {actions:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_entry_that_could_never_apply_is_refused() {
+        for (line, why) in [
+            ("Topic:a*b Pub Deny", "resource"),
+            ("Queue:a Pub Deny", "resource"),
+            ("Topic: Pub Deny", "resource"),
+            ("Topic:a Any Deny", "Any"),
+            ("Topic:a Publish Deny", "Publish"),
+            ("Topic:a Pub Maybe", "decision"),
+            ("Topic:a Pub Deny 10.0.0.*", "source ip"),
+        ] {
+            assert!(policy(&[line]).unwrap_err().contains(why), "{line}");
+        }
+    }
+
+    #[test]
+    fn only_more_allows_extend_a_policy() {
+        let old = policy(&["Topic:a Pub Allow", "Topic:b Pub Deny"]).unwrap();
+        let extends = |lines: &[&str]| policy(lines).unwrap().extends(&old);
+        assert!(extends(&["Topic:a Pub Allow", "Topic:b Pub Deny", "Group:* Sub Allow"]));
+        assert!(!extends(&["Topic:a Pub Allow", "Topic:b Pub Deny", "Topic:c Sub Deny"]));
+        assert!(!extends(&["Topic:b Pub Deny"]));
+    }
+}

@@ -1,0 +1,202 @@
+//! An immutable table of users, which finds out who sent a request.
+use super::echo;
+use super::policy::{Actions, Entry, Kind, Policy};
+use super::white::WhiteList;
+use super::wire::{AclInfo, PolicyInfo, UserInfo};
+use crate::signature::{ACCESS_KEY, Credentials};
+use hashbrown::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use uringmq_proto::command::Command;
+
+pub(super) const USERS_MAX: usize = 10_000;
+const TEXT_BYTES_MAX: usize = 256;
+/// The entries of the second count only where none of the first applies.
+pub(super) const POLICY_TYPES: [&str; 2] = ["Custom", "Default"];
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct User {
+    pub(super) credentials: Credentials,
+    pub(super) is_super: bool,
+    pub(super) is_enabled: bool,
+    pub(super) policies: [Policy; 2],
+    /// ACL 1.0: from these addresses the user needs no signature.
+    pub(super) white: WhiteList,
+}
+
+impl User {
+    pub(super) fn new(credentials: Credentials, is_super: bool) -> Self {
+        User { credentials, is_super, is_enabled: true, policies: Default::default(), white: WhiteList::default() }
+    }
+
+    pub fn name(&self) -> &str {
+        self.credentials.name()
+    }
+
+    pub fn is_super(&self) -> bool {
+        self.is_super
+    }
+
+    /// The entry that decides, if any applies.
+    pub fn decide(&self, kind: Kind, name: &str, actions: Actions, peer: IpAddr) -> Option<&Entry> {
+        self.policies.iter().find_map(|policy| policy.decide(kind, name, actions, peer))
+    }
+
+    /// Whether this user can surely still do all that `old` could.
+    pub fn extends(&self, old: &User) -> bool {
+        let is_same = self.credentials == old.credentials && self.white == old.white && self.is_enabled;
+        let has_more = || self.policies.iter().zip(&old.policies).all(|(new, old)| new.extends(old));
+        is_same && (self.is_super || (!old.is_super && has_more()))
+    }
+
+    /// `old` with what `info` names; or a new user, who needs a password.
+    pub(super) fn from_info(name: &str, info: &UserInfo, old: Option<&User>) -> Result<Self, String> {
+        let given = |text: &Option<String>| text.clone().filter(|text| !text.trim().is_empty());
+        let password = given(&info.password).or(old.map(|old| old.credentials.secret().to_owned()));
+        let password = password.ok_or("password can not be blank")?;
+        for (field, text) in [("username", name), ("password", &password)] {
+            if text.len() > TEXT_BYTES_MAX || text.contains(char::is_control) {
+                return Err(format!("{field} has more than {TEXT_BYTES_MAX} bytes, or a control character"));
+            }
+        }
+        let flag = |field: &str, text: &Option<String>, [yes, no]: [&str; 2], default: bool| match given(text) {
+            None => Ok(default),
+            Some(text) if text.eq_ignore_ascii_case(yes) => Ok(true),
+            Some(text) if text.eq_ignore_ascii_case(no) => Ok(false),
+            Some(text) => Err(format!("{field} is '{}', not {yes} or {no}", echo(&text))),
+        };
+        let base = old.cloned().unwrap_or_else(|| User::new(Credentials::new(name, ""), false));
+        Ok(User {
+            credentials: Credentials::new(name, &password),
+            is_super: flag("userType", &info.user_type, ["Super", "Normal"], base.is_super)?,
+            is_enabled: flag("userStatus", &info.user_status, ["enable", "disable"], base.is_enabled)?,
+            ..base
+        })
+    }
+
+    pub(super) fn info(&self, with_password: bool) -> UserInfo {
+        UserInfo {
+            username: Some(self.name().to_owned()),
+            password: with_password.then(|| self.credentials.secret().to_owned()),
+            user_type: Some(if self.is_super { "Super" } else { "Normal" }.to_owned()),
+            user_status: Some(if self.is_enabled { "enable" } else { "disable" }.to_owned()),
+        }
+    }
+
+    /// Its entries whose resource contains `filter`; `None` if it has none.
+    pub(super) fn acl(&self, filter: &str) -> Option<AclInfo> {
+        let policy = |(policy, name): (&Policy, &str)| {
+            let shown = policy.entries().iter().filter(|entry| entry.resource.to_string().contains(filter));
+            let entries = Some(Vec::from_iter(shown.map(Entry::info))).filter(|entries| !entries.is_empty())?;
+            Some(PolicyInfo { policy_type: Some(name.to_owned()), entries: Some(entries) })
+        };
+        let policies = Vec::from_iter(self.policies.iter().zip(POLICY_TYPES).filter_map(policy));
+        (!policies.is_empty())
+            .then(|| AclInfo { subject: Some(format!("User:{}", self.name())), policies: Some(policies) })
+    }
+
+    /// Adds the entries of `acl` in place of those for the same resources.
+    pub(super) fn merge(&mut self, acl: &AclInfo) -> Result<(), String> {
+        let mut added = [Vec::new(), Vec::new()];
+        for policy in acl.policies.iter().flatten() {
+            let entries = policy.entries.iter().flatten().map(Entry::parse).collect::<Result<Vec<_>, _>>()?;
+            added[policy_index(policy.policy_type.as_deref())?].extend(entries);
+        }
+        for (policy, added) in self.policies.iter_mut().zip(added) {
+            let replaced: hashbrown::HashSet<_> = added.iter().map(|entry| entry.resource.clone()).collect();
+            let kept = policy.entries().iter().filter(|entry| !replaced.contains(&entry.resource)).cloned();
+            *policy = Policy::new(kept.chain(added).collect())?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn policy_index(name: Option<&str>) -> Result<usize, String> {
+    let Some(name) = name.filter(|name| !name.trim().is_empty()) else { return Ok(0) };
+    let found = POLICY_TYPES.iter().position(|known| known.eq_ignore_ascii_case(name));
+    found.ok_or_else(|| format!("policyType is '{}', not Custom or Default", echo(name)))
+}
+
+/// The user's name in a subject.
+pub(super) fn subject_name(subject: &str) -> Result<&str, String> {
+    let name = subject.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("User")).map(|(_, name)| name);
+    name.ok_or_else(|| format!("The subject '{}' is not of the form User:name.", echo(subject)))
+}
+
+/// Who sent a request.
+#[derive(Clone, Copy)]
+pub enum Caller<'a> {
+    /// It names no user.
+    Anonymous,
+    /// ACL 1.0: an address that may do anything.
+    WhiteAddress,
+    User(&'a Arc<User>),
+}
+
+impl Caller<'_> {
+    pub fn is_super(&self) -> bool {
+        match self {
+            Caller::Anonymous => false,
+            Caller::WhiteAddress => true,
+            Caller::User(user) => user.is_super,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Table {
+    pub(super) users: HashMap<String, Arc<User>>,
+    pub(super) white: WhiteList,
+}
+
+impl Table {
+    pub fn user(&self, name: &str) -> Option<&Arc<User>> {
+        self.users.get(name)
+    }
+
+    pub(super) fn put(&mut self, user: User) {
+        self.users.insert(user.name().to_owned(), Arc::new(user));
+    }
+
+    pub(super) fn sorted(&self) -> Vec<&User> {
+        let mut users = Vec::from_iter(self.users.values().map(|user| &**user));
+        users.sort_by_key(|user| user.name());
+        users
+    }
+
+    pub(super) fn from_infos(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, String> {
+        let mut table = Table::default();
+        for info in users {
+            let name = info.username.as_deref().ok_or("a user has no username")?;
+            table.put(User::from_info(name, info, None).map_err(|why| format!("user '{}': {why}", echo(name)))?);
+        }
+        for acl in acls {
+            let name = subject_name(acl.subject.as_deref().unwrap_or_default())?;
+            if let Some(user) = table.users.get_mut(name) {
+                Arc::make_mut(user).merge(acl).map_err(|why| format!("user '{name}': {why}"))?;
+            }
+        }
+        Ok(table)
+    }
+
+    /// The caller that a name stands for now. Only for requests that [`Table::authenticate`] has accepted.
+    pub fn caller(&self, name: Option<&str>, peer: IpAddr) -> Caller<'_> {
+        if self.white.contains(peer) {
+            return Caller::WhiteAddress;
+        }
+        name.and_then(|name| self.user(name)).filter(|user| user.is_enabled).map_or(Caller::Anonymous, Caller::User)
+    }
+
+    /// A request that names a user must be signed by that user. The errors are Apache's.
+    pub fn authenticate(&self, cmd: &Command<'_>, peer: IpAddr) -> Result<Caller<'_>, String> {
+        if self.white.contains(peer) {
+            return Ok(Caller::WhiteAddress);
+        }
+        let Some(name) = cmd.ext.get(ACCESS_KEY).filter(|name| !name.is_empty()) else { return Ok(Caller::Anonymous) };
+        let user = self.user(name).ok_or_else(|| format!("User:{} is not found.", echo(name)))?;
+        if !user.white.contains(peer) && !user.credentials.signed(cmd) {
+            return Err("check signature failed.".to_owned());
+        }
+        if user.is_enabled { Ok(Caller::User(user)) } else { Err(format!("User:{name} is disabled.")) }
+    }
+}

@@ -1,0 +1,35 @@
+//! The JSON bodies of requests 3001 to 3010. The stored table has the same form.
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UserInfo {
+    pub username: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    pub user_type: Option<String>,
+    pub user_status: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct AclInfo {
+    pub subject: Option<String>,
+    pub policies: Option<Vec<PolicyInfo>>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PolicyInfo {
+    pub policy_type: Option<String>,
+    pub entries: Option<Vec<EntryInfo>>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EntryInfo {
+    pub resource: Option<String>,
+    pub actions: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_ips: Option<Vec<String>>,
+    pub decision: Option<String>,
+}

@@ -1,0 +1,242 @@
+//! The security keys. Names and defaults are Apache's unless the description says "UringMQ only".
+use crate::networks::Networks;
+use crate::signature::Credentials;
+use std::collections::HashMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use uringmq_proto::settings::listed::{Fault, Listed};
+use uringmq_proto::settings::security::{self, HIDDEN};
+use uringmq_proto::settings::{ConfigValue, file};
+use uringmq_proto::{fastjson, listed_config, properties};
+
+const TLS_FILE_DEFAULT: &str = "/etc/rocketmq/tls.properties";
+
+listed_config! {
+    /// The keys of all three servers, so that one text secures a whole cluster.
+    SecurityConfig own {}
+
+    ["Authentication"]
+    /// A broker takes only signed requests. A NameServer takes changes, and a controller any request, only from the two users below.
+    "authenticationEnabled" => authentication: bool = false;
+    /// A broker checks each request against its user's policies. Needs `authenticationEnabled`.
+    "authorizationEnabled" => authorization: bool = false;
+    /// The first administrator, as `{"username":"…","password":"…"}`. A broker creates this super user at each start if it is missing.
+    "initAuthenticationUser" => first_user: Secret = Secret::default();
+    /// The super user that signs this server's own requests, as `{"accessKey":"…","secretKey":"…"}`.
+    "innerClientAuthenticationCredentials" => inner_user: Secret = Secret::default();
+    /// UringMQ only. Who may use a broker's HA port, change a NameServer or reach a controller. Empty: any address.
+    "nodeAddresses" => node_addresses: Networks = Networks::default();
+    /// UringMQ only. The load balancers whose PROXY protocol header is believed. Empty: none.
+    "proxyProtocolAddresses" => proxy_addresses: Networks = Networks::default();
+
+    ["TLS"]
+    /// `permissive` takes TLS and plain text on one port. `enforcing` takes only TLS, and uses it for outgoing connections too.
+    "tls.server.mode" => mode: TlsMode = TlsMode::Permissive;
+    /// Without `tls.server.certPath`, the server makes a self-signed certificate.
+    "tls.test.mode.enable" => test_mode: bool = true;
+    /// The server's certificate chain, in PEM.
+    "tls.server.certPath" => server_chain: PathBuf = PathBuf::new();
+    /// Its private key, in PEM and not encrypted.
+    "tls.server.keyPath" => server_key: PathBuf = PathBuf::new();
+    /// Whether clients show a certificate. One that is shown is always verified.
+    "tls.server.need.client.auth" => client_auth: ClientAuth = ClientAuth::None;
+    /// The authorities of clients' certificates, in PEM.
+    "tls.server.trustCertPath" => trusted_for_clients: PathBuf = PathBuf::new();
+    /// Makes `tls.server.trustCertPath` mandatory.
+    "tls.server.authClient" => verifies_clients: bool = false;
+    /// Outgoing connections use TLS.
+    "tls.enable" => outgoing: bool = false;
+    /// The same as `tls.enable`.
+    "useTLS" => outgoing_alias: bool = false;
+    /// The authorities of other servers' certificates. Empty: outgoing connections take any certificate.
+    "tls.client.trustCertPath" => trusted_for_servers: PathBuf = PathBuf::new();
+    /// Makes `tls.client.trustCertPath` mandatory.
+    "tls.client.authServer" => verifies_servers: bool = false;
+    /// The certificate chain that outgoing connections show.
+    "tls.client.certPath" => client_chain: PathBuf = PathBuf::new();
+    /// Its private key.
+    "tls.client.keyPath" => client_key: PathBuf = PathBuf::new();
+    /// UringMQ only. Replication uses mutual TLS. Set it on a master and on all its slaves; Apache's brokers cannot take part.
+    "haTlsEnable" => ha_tls: bool = false;
+    /// `TLSv1.2`, `TLSv1.3` or both, separated by `,`. Empty: both.
+    "tls.protocols" => protocols: String = String::new();
+    /// The IANA names of the allowed cipher suites, separated by `,`. Empty: all that rustls has.
+    "tls.ciphers" => ciphers: String = String::new();
+    /// A properties file with `tls.` keys, for those that are at their defaults here. The default file may be missing.
+    "tls.config.file" => tls_file: PathBuf = TLS_FILE_DEFAULT.into();
+}
+
+listed_config! {
+    /// The keys that only a broker has.
+    AclConfig own {}
+
+    ["Access control"]
+    /// Request codes, separated by `,`, that need no signature.
+    "authenticationWhitelist" => unsigned_codes: String = String::new();
+    /// Request codes, separated by `,`, that need no policy.
+    "authorizationWhitelist" => free_codes: String = String::new();
+    /// ACL 1.0: accounts come from `plain_acl.yml`. Excludes `authenticationEnabled`.
+    "aclEnable" => plain: bool = false;
+    /// UringMQ only. The file of ACL 1.0. Empty: `conf/plain_acl.yml` and the files in `conf/acl`, below `rocketmqHome` or `ROCKETMQ_HOME`.
+    "aclFilePath" => plain_file: PathBuf = PathBuf::new();
+    /// At the start, each account of ACL 1.0 becomes a user, unless one of its name exists.
+    "migrateAuthFromV1Enabled" => migrates: bool = false;
+}
+
+/// A value that is never shown.
+#[derive(Clone, Default)]
+pub struct Secret(String);
+
+impl Secret {
+    /// The credentials in a JSON object with these two members. The error does not repeat the text.
+    fn credentials(&self, [name, secret]: [&str; 2]) -> Result<Option<Credentials>, String> {
+        if self.0.is_empty() {
+            return Ok(None);
+        }
+        let members: HashMap<String, serde_json::Value> = fastjson::from_slice(self.0.as_bytes()).unwrap_or_default();
+        let text = |member: &str| members.get(member)?.as_str().filter(|text| !text.trim().is_empty());
+        match (text(name), text(secret)) {
+            (Some(name), Some(secret)) => Ok(Some(Credentials::new(name, secret))),
+            _ if self.0 == HIDDEN => Err("is the placeholder that -p prints; put the real value there".to_owned()),
+            _ => Err(format!(r#"is not of the form {{"{name}":"…","{secret}":"…"}}"#)),
+        }
+    }
+}
+
+impl ConfigValue for Secret {
+    fn read(text: &str) -> Result<Self, String> {
+        Ok(Secret(text.to_owned()))
+    }
+
+    fn show(&self) -> String {
+        if self.0.is_empty() { String::new() } else { HIDDEN.to_owned() }
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.show())
+    }
+}
+
+macro_rules! choices {
+    ($($name:ident { $($variant:ident = $text:literal),* })*) => {$(
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum $name { $($variant),* }
+
+        impl ConfigValue for $name {
+            fn read(text: &str) -> Result<Self, String> {
+                let found = [$(Self::$variant),*].into_iter().find(|choice| choice.show().eq_ignore_ascii_case(text));
+                found.ok_or_else(|| format!("is none of {}", Self::values()))
+            }
+            fn show(&self) -> String {
+                match self { $(Self::$variant => $text),* }.to_owned()
+            }
+            fn values() -> String {
+                [$($text),*].join(", ")
+            }
+        }
+    )*};
+}
+
+choices! {
+    TlsMode { Disabled = "disabled", Permissive = "permissive", Enforcing = "enforcing" }
+    ClientAuth { None = "none", Optional = "optional", Require = "require" }
+}
+
+pub(crate) fn is_set(path: &Path) -> bool {
+    !path.as_os_str().is_empty()
+}
+
+impl SecurityConfig {
+    /// The user of `initAuthenticationUser`.
+    pub fn administrator(&self) -> Result<Option<Credentials>, Fault> {
+        self.first_user.credentials(["username", "password"]).map_err(|why| ("initAuthenticationUser", why))
+    }
+
+    /// The user of `innerClientAuthenticationCredentials`.
+    pub fn inner(&self) -> Result<Option<Credentials>, Fault> {
+        let found = self.inner_user.credentials(["accessKey", "secretKey"]);
+        found.map_err(|why| ("innerClientAuthenticationCredentials", why))
+    }
+
+    pub(crate) fn connects_by_tls(&self) -> bool {
+        self.outgoing || self.outgoing_alias || self.mode == TlsMode::Enforcing
+    }
+
+    /// What must hold among the keys. Those of TLS are checked with their files, when the server starts.
+    pub fn check(&self) -> Result<(), Fault> {
+        if self.authorization && !self.authentication {
+            let why = "needs authenticationEnabled=true: without it, a client can claim any user's name";
+            return Err(("authorizationEnabled", why.to_owned()));
+        }
+        if self.authentication
+            && let (Some(first), Some(inner)) = (self.administrator()?, self.inner()?)
+            && first.name() == inner.name()
+            && first != inner
+        {
+            return Err(("initAuthenticationUser", "names the inner user, with another password".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// As [`SecurityConfig::check`], for a NameServer or a controller, which have no other users than the two of the file.
+    pub fn check_without_users(&self) -> Result<(), Fault> {
+        if self.authentication && self.inner()?.or(self.administrator()?).is_none() {
+            let why = "needs innerClientAuthenticationCredentials or initAuthenticationUser";
+            return Err(("authenticationEnabled", why.to_owned()));
+        }
+        self.check()
+    }
+
+    /// A copy with the keys of `tls.config.file` filled in. Blocking.
+    pub(crate) fn with_tls_file(&self) -> Result<Self, String> {
+        let (path, mut all) = (&self.tls_file, self.clone());
+        if !is_set(path) || (path == Path::new(TLS_FILE_DEFAULT) && std::fs::File::open(path).is_err()) {
+            return Ok(all);
+        }
+        let text = file::read(path).map_err(|error| format!("tls.config.file: {error}"))?;
+        let pairs = properties::parse(&text).map_err(|error| format!("{}, {error}", path.display()))?;
+        let (given, defaults) = (self.rows(), Self::default().rows());
+        for pair in pairs {
+            let (key, place) = (pair.key.trim(), format!("{} line {}", path.display(), pair.line));
+            if given.iter().any(|row| row.0 == key && !defaults.contains(row)) {
+                continue;
+            }
+            match key.starts_with("tls.").then(|| all.assign(key, pair.value.trim())).flatten() {
+                Some(outcome) => outcome.map_err(|why| format!("{place}: {key} {why}"))?,
+                None if security::is_secret(key) => {}
+                None => tracing::warn!("{place}: {} is not a TLS key, and is ignored", key.escape_debug()),
+            }
+        }
+        Ok(all)
+    }
+}
+
+impl AclConfig {
+    /// The codes of the two white lists.
+    pub(crate) fn white_lists(&self) -> Result<[Vec<i32>; 2], Fault> {
+        let codes = |key, text: &str| {
+            // Names with a dot are gRPC messages.
+            let items = text.split(',').map(str::trim).filter(|item| !item.is_empty() && !item.contains('.'));
+            let code =
+                |item: &str| item.parse().map_err(|_| (key, format!("has '{item}', which is not a request code")));
+            items.map(code).collect::<Result<Vec<i32>, Fault>>()
+        };
+        Ok([
+            codes("authenticationWhitelist", &self.unsigned_codes)?,
+            codes("authorizationWhitelist", &self.free_codes)?,
+        ])
+    }
+
+    pub fn check(&self, security: &SecurityConfig) -> Result<(), Fault> {
+        if self.plain && security.authentication {
+            let why = "excludes authenticationEnabled; migrateAuthFromV1Enabled turns its accounts into users";
+            return Err(("aclEnable", why.to_owned()));
+        }
+        if security.authentication {
+            self.white_lists()?;
+        }
+        security.check()
+    }
+}

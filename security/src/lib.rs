@@ -1,0 +1,14 @@
+//! Who may connect and what they may do: request signatures, users and policies, TLS and address lists. Nothing here owns a socket or
+//! needs a particular runtime, so the broker, the NameServer and the controller share it.
+pub mod acl;
+pub mod config;
+mod files;
+pub mod networks;
+mod proxy;
+pub mod signature;
+pub mod tls;
+pub mod transport;
+
+pub use config::{AclConfig, SecurityConfig};
+pub use files::write_private;
+pub use transport::Transport;

@@ -1,0 +1,81 @@
+//! Lists of IP addresses and CIDR ranges.
+use ipnet::IpNet;
+use std::net::IpAddr;
+use uringmq_proto::settings::ConfigValue;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Networks(Vec<IpNet>);
+
+impl Networks {
+    /// The error is the first item that is neither an address nor a range.
+    pub fn parse<'a>(items: impl IntoIterator<Item = &'a str>) -> Result<Self, &'a str> {
+        let network = |item: &'a str| {
+            let address = || item.parse().map(|address: IpAddr| IpNet::from(address.to_canonical()));
+            item.parse().or_else(|_| address()).map_err(|_| item)
+        };
+        items
+            .into_iter()
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+            .map(network)
+            .collect::<Result<_, _>>()
+            .map(Self)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|network| network.contains(&address.to_canonical()))
+    }
+
+    /// As an allow-list: an empty one admits every address.
+    pub fn admits(&self, address: IpAddr) -> bool {
+        self.is_empty() || self.contains(address)
+    }
+
+    pub fn texts(&self) -> Vec<String> {
+        let text = |net: &IpNet| match net.prefix_len() == net.max_prefix_len() {
+            true => net.addr().to_string(),
+            false => net.to_string(),
+        };
+        self.0.iter().map(text).collect()
+    }
+}
+
+impl ConfigValue for Networks {
+    fn read(text: &str) -> Result<Self, String> {
+        let wrong = |item: &str| format!("has '{item}', which is not an IP address or a range such as 10.0.0.0/8");
+        let networks = Self::parse(text.split([',', ';'])).map_err(wrong)?;
+        // Separators alone would turn an allow-list off.
+        if networks.is_empty() && !text.is_empty() { Err(wrong(text)) } else { Ok(networks) }
+    }
+
+    fn show(&self) -> String {
+        self.texts().join(",")
+    }
+
+    fn values() -> String {
+        "addresses and CIDR ranges, separated by `,`".to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_ranges_of_both_families() {
+        let list = Networks::read("10.1.0.0/16, 192.168.0.7;fd00::/8").unwrap();
+        assert_eq!(list.show(), "10.1.0.0/16,192.168.0.7,fd00::/8");
+        for (address, inside) in
+            [("10.1.255.1", true), ("10.2.0.1", false), ("::ffff:192.168.0.7", true), ("fd12::1", true), ("::1", false)]
+        {
+            assert_eq!(list.admits(address.parse().unwrap()), inside, "{address}");
+        }
+        for bad in ["10.0.0.0/33", "host", "10.0.0.*", ",", "10.0.0.1 10.0.0.2"] {
+            assert!(Networks::read(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The signature of a request: HMAC-SHA1 over the values of its ext fields, ordered by name, and its body.
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit, Mac};
+use sha1::Sha1;
+use smallvec::SmallVec;
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::fmt;
+use std::path::Path;
+use uringmq_proto::command::{self, Command, Value};
+
+pub const ACCESS_KEY: &str = "AccessKey";
+pub const SIGNATURE: &str = "Signature";
+/// Some clients add this field after they have signed.
+const SOMETIMES_UNSIGNED: &str = "_UNIQUE_KEY_QUERY";
+
+/// A user's name and secret.
+#[derive(Clone)]
+pub struct Credentials {
+    name: String,
+    secret: String,
+    keyed: Hmac<Sha1>,
+}
+
+impl Credentials {
+    pub fn new(name: &str, secret: &str) -> Self {
+        let keyed = Hmac::new_from_slice(secret.as_bytes()).expect("HMAC takes a key of any length");
+        Credentials { name: name.to_owned(), secret: secret.to_owned(), keyed }
+    }
+
+    /// From a YAML file with `accessKey` and `secretKey`, like mqadmin's `tools.yml`. Blocking.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let keys: HashMap<String, String> = serde_norway::from_str(&text).unwrap_or_default();
+        let found = keys.get("accessKey").zip(keys.get("secretKey")).map(|(name, secret)| Self::new(name, secret));
+        found.ok_or_else(|| format!("{} is not YAML with accessKey and secretKey", path.display()))
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn secret(&self) -> &str {
+        &self.secret
+    }
+
+    fn mac<'a>(&self, values: impl Iterator<Item = &'a str>, body: &[u8]) -> Hmac<Sha1> {
+        let mut mac = self.keyed.clone();
+        values.for_each(|value| mac.update(value.as_bytes()));
+        mac.update(body);
+        mac
+    }
+
+    /// Whether these credentials signed the request. Compares in constant time. A request with a field twice is never accepted.
+    pub fn signed(&self, cmd: &Command<'_>) -> bool {
+        let mut signature = [0; 24];
+        let Some(Ok(length)) = cmd.ext.get(SIGNATURE).map(|text| STANDARD.decode_slice(text, &mut signature)) else {
+            return false;
+        };
+        let mut fields: SmallVec<[(&str, &str); 24]> =
+            cmd.ext.0.iter().map(|(name, value)| (&**name, &**value)).collect();
+        fields.sort_unstable_by_key(|field| field.0);
+        if fields.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+            return false;
+        }
+        let matches_without = |unsigned: &str| {
+            let values = fields.iter().filter(|field| field.0 != SIGNATURE && field.0 != unsigned).map(|field| field.1);
+            self.mac(values, cmd.body).verify_slice(&signature[..length]).is_ok()
+        };
+        matches_without(SIGNATURE) || (cmd.ext.get(SOMETIMES_UNSIGNED).is_some() && matches_without(SOMETIMES_UNSIGNED))
+    }
+
+    /// `ext` with this user's name and signature in place of any other's.
+    pub fn sign<'a>(&'a self, ext: &'a [(&'a str, Value<'_>)], body: &[u8]) -> Vec<(&'a str, Value<'a>)> {
+        let text = |value: &'a Value<'_>| match value {
+            Value::Str(text) => Cow::Borrowed(&**text),
+            Value::I64(number) => number.to_string().into(),
+            Value::U64(number) => number.to_string().into(),
+            Value::Bool(flag) => Cow::Borrowed(if *flag { "true" } else { "false" }),
+        };
+        let kept = ext.iter().filter(|field| field.0 != ACCESS_KEY && field.0 != SIGNATURE);
+        let mut fields = Vec::with_capacity(ext.len() + 2);
+        fields.extend(kept.map(|(name, value)| (*name, text(value))));
+        fields.push((ACCESS_KEY, self.name.as_str().into()));
+        fields.sort_by_key(|field| field.0);
+        let signature = self.mac(fields.iter().map(|field| &*field.1), body).finalize().into_bytes();
+        fields.push((SIGNATURE, STANDARD.encode(signature).into()));
+        fields.into_iter().map(|(name, value)| (name, Value::Str(value))).collect()
+    }
+}
+
+/// As [`command::write_request`], signed if there are credentials.
+pub fn write_request(
+    credentials: Option<&Credentials>,
+    out: &mut Vec<u8>,
+    (code, opaque, oneway): (i32, i32, bool),
+    ext: &[(&str, Value<'_>)],
+    body: &[u8],
+) {
+    let signed = credentials.map(|credentials| credentials.sign(ext, body));
+    command::write_request(out, code, opaque, oneway, signed.as_deref().unwrap_or(ext), body);
+}
+
+impl PartialEq for Credentials {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, &self.secret) == (&other.name, &other.secret)
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credentials({:?})", self.name)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use uringmq_proto::frame::{Split, split};
+
+    pub(crate) fn with_request<T>(
+        code: i32,
+        ext: &[(&str, Value<'_>)],
+        body: &[u8],
+        f: impl FnOnce(&Command<'_>) -> T,
+    ) -> T {
+        let mut bytes = Vec::new();
+        command::write_request(&mut bytes, code, 1, false, ext, body);
+        let Ok(Split::Whole { frame, .. }) = split(&bytes, false) else { panic!("not whole") };
+        f(&Command::decode(frame).unwrap())
+    }
+
+    #[test]
+    fn the_signature_is_that_of_rfc_2202() {
+        let ext = [("b", " for ".into()), ("a", " ya want".into())];
+        let jefe = Credentials::new("what do", "Jefe");
+        let signed = jefe.sign(&ext, b"nothing?");
+        assert_eq!(signed.last(), Some(&(SIGNATURE, "7/zfauXrL6LSdBbV8YTfnCWafHk=".into())));
+    }
+
+    #[test]
+    fn a_changed_request_is_not_signed() {
+        let user = Credentials::new("user", "secret");
+        let ext = [("topic", "T".into()), ("queueId", 3.into()), (SIGNATURE, "another's".into())];
+        let signed = user.sign(&ext, b"body");
+        let is_signed = |more: &[(&str, Value<'_>)], body: &[u8]| {
+            with_request(10, &[&signed[..], more].concat(), body, |cmd| user.signed(cmd))
+        };
+        assert!(is_signed(&[], b"body"));
+        assert!(is_signed(&[(SOMETIMES_UNSIGNED, true.into())], b"body"));
+        assert!(!is_signed(&[], b"bodY"));
+        assert!(!is_signed(&[("x", "1".into())], b"body"));
+        assert!(!is_signed(&[("topic", "".into())], b"body"));
+        assert!(!with_request(10, &signed, b"body", |cmd| Credentials::new("user", "other").signed(cmd)));
+        for short in ["", "7w==", "?"] {
+            assert!(!with_request(10, &[(SIGNATURE, short.into())], b"", |cmd| user.signed(cmd)), "{short}");
+        }
+    }
+}

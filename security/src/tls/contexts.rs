@@ -1,0 +1,261 @@
+//! Builds rustls's configurations from the keys, and builds them again when a file changes. Open connections keep the old ones.
+use super::verify::NodeVerifier;
+use super::{Purpose, certificates};
+use crate::config::{ClientAuth, SecurityConfig, TlsMode, is_set};
+use arc_swap::ArcSwap;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion, version};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{info, warn};
+use uringmq_proto::settings::security::exposure;
+
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Ends {
+    pub(crate) server: Option<Arc<ServerConfig>>,
+    pub(crate) client: Option<Arc<ClientConfig>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Contexts {
+    remoting: Ends,
+    replication: Ends,
+}
+
+type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// The current contexts. A thread keeps them current while they are in use. Blocking.
+pub(crate) fn watched(config: &SecurityConfig) -> Result<Arc<ArcSwap<Contexts>>, String> {
+    let mut seen = contents(config);
+    let is_promised = config.connects_by_tls()
+        || config.ha_tls
+        || config.verifies_clients
+        || config.client_auth == ClientAuth::Require;
+    let first = Contexts::build(config).or_else(|why| {
+        if is_promised {
+            return Err(why);
+        }
+        warn!("{why}; TLS is off until that is corrected");
+        Ok(Contexts::default())
+    })?;
+    for warning in [&config.server_key, &config.client_key].into_iter().filter_map(|path| exposure(path)) {
+        warn!("{warning}");
+    }
+    let contexts = Arc::new(ArcSwap::from_pointee(first));
+    let (weak, config) = (Arc::downgrade(&contexts), config.clone());
+    if seen.is_empty() {
+        return Ok(contexts);
+    }
+    let watch = move || {
+        while let Some(contexts) = weak.upgrade() {
+            let now = contents(&config);
+            if now != seen {
+                seen = now;
+                match Contexts::build(&config).map(|new| contexts.store(Arc::new(new))) {
+                    Ok(()) => info!("TLS certificates reloaded"),
+                    Err(why) => warn!("{why}; the previous TLS certificates stay in use"),
+                }
+            }
+            drop(contexts);
+            std::thread::sleep(WATCH_PERIOD);
+        }
+    };
+    let spawned = std::thread::Builder::new().name("certificates".to_owned()).spawn(watch);
+    spawned.map_err(|error| format!("cannot start the thread that reloads certificates: {error}"))?;
+    Ok(contexts)
+}
+
+fn contents(c: &SecurityConfig) -> Vec<Option<Vec<u8>>> {
+    let paths = [
+        &c.server_chain,
+        &c.server_key,
+        &c.client_chain,
+        &c.client_key,
+        &c.trusted_for_clients,
+        &c.trusted_for_servers,
+    ];
+    paths.into_iter().filter(|path| is_set(path)).map(|path| std::fs::read(path).ok()).collect()
+}
+
+impl Contexts {
+    pub(crate) fn of(&self, purpose: Purpose) -> &Ends {
+        match purpose {
+            Purpose::Remoting => &self.remoting,
+            Purpose::Replication => &self.replication,
+        }
+    }
+
+    fn build(config: &SecurityConfig) -> Result<Self, String> {
+        check(config)?;
+        let maker = Maker { provider: Arc::new(provider(&config.ciphers)?), versions: versions(&config.protocols)? };
+        let own = || identity("tls.server", &config.server_chain, &config.server_key);
+        let nodes = || {
+            let roots = roots("tls.client.trustCertPath", &config.trusted_for_servers)?;
+            Ok::<_, String>(Arc::new(NodeVerifier::new(roots, &maker.provider)))
+        };
+        let mut all = Contexts::default();
+        if config.mode != TlsMode::Disabled {
+            let identity = match own()? {
+                None if config.test_mode => Some(certificates::self_signed()?),
+                given => given,
+            };
+            all.remoting.server = identity.map(|own| maker.server(own, maker.clients(config)?)).transpose()?;
+        }
+        if config.connects_by_tls() {
+            let shown = identity("tls.client", &config.client_chain, &config.client_key)?;
+            all.remoting.client = Some(maker.client("tls.client", shown, nodes()?)?);
+        }
+        if config.ha_tls {
+            all.replication.server = Some(maker.server(own()?.expect("checked above"), nodes()?)?);
+            all.replication.client = Some(maker.client("tls.server", own()?, nodes()?)?);
+        }
+        Ok(all)
+    }
+}
+
+/// Refuses settings that would promise more than they give.
+fn check(c: &SecurityConfig) -> Result<(), String> {
+    let requires = c.client_auth == ClientAuth::Require;
+    let needs = [
+        (
+            c.mode == TlsMode::Enforcing && !c.test_mode,
+            "tls.server.mode=enforcing",
+            "tls.server.certPath",
+            &c.server_chain,
+        ),
+        (requires, "tls.server.need.client.auth=require", "tls.server.trustCertPath", &c.trusted_for_clients),
+        (c.verifies_clients, "tls.server.authClient=true", "tls.server.trustCertPath", &c.trusted_for_clients),
+        (c.verifies_servers, "tls.client.authServer=true", "tls.client.trustCertPath", &c.trusted_for_servers),
+        (c.ha_tls, "haTlsEnable=true", "tls.server.certPath", &c.server_chain),
+        (c.ha_tls, "haTlsEnable=true", "tls.client.trustCertPath", &c.trusted_for_servers),
+    ];
+    if let Some((_, setting, key, _)) = needs.iter().find(|need| need.0 && !is_set(need.3)) {
+        return Err(format!("{setting} needs {key}"));
+    }
+    match (requires, c.mode) {
+        (true, TlsMode::Disabled) => {
+            Err("tls.server.need.client.auth=require excludes tls.server.mode=disabled".into())
+        }
+        (true, TlsMode::Permissive) => {
+            warn!("plain connections need no client certificate; set tls.server.mode=enforcing to refuse them");
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+struct Maker {
+    provider: Arc<CryptoProvider>,
+    versions: Vec<&'static SupportedProtocolVersion>,
+}
+
+impl Maker {
+    fn clients(&self, config: &SecurityConfig) -> Result<Arc<dyn ClientCertVerifier>, String> {
+        let roots = roots("tls.server.trustCertPath", &config.trusted_for_clients)?;
+        let Some(roots) = roots.filter(|_| config.client_auth != ClientAuth::None) else {
+            return Ok(WebPkiClientVerifier::no_client_auth());
+        };
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), self.provider.clone());
+        let builder =
+            if config.client_auth == ClientAuth::Optional { builder.allow_unauthenticated() } else { builder };
+        builder.build().map_err(|error| format!("tls.server.trustCertPath: {error}"))
+    }
+
+    fn server(
+        &self,
+        (chain, key): Identity,
+        clients: Arc<dyn ClientCertVerifier>,
+    ) -> Result<Arc<ServerConfig>, String> {
+        let builder = ServerConfig::builder_with_provider(self.provider.clone());
+        let builder = builder.with_protocol_versions(&self.versions).map_err(no_suite)?;
+        let built = builder.with_client_cert_verifier(clients).with_single_cert(chain, key);
+        let mut config = built.map_err(|error| unusable("tls.server", &error))?;
+        // Connections last long, and the cache of sessions has a lock.
+        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        Ok(Arc::new(config))
+    }
+
+    fn client(
+        &self,
+        keys: &str,
+        shown: Option<Identity>,
+        servers: Arc<NodeVerifier>,
+    ) -> Result<Arc<ClientConfig>, String> {
+        let builder = ClientConfig::builder_with_provider(self.provider.clone());
+        let builder = builder.with_protocol_versions(&self.versions).map_err(no_suite)?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(servers);
+        let mut config = match shown {
+            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| unusable(keys, &error))?,
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = rustls::client::Resumption::disabled();
+        Ok(Arc::new(config))
+    }
+}
+
+fn no_suite(error: rustls::Error) -> String {
+    format!("tls.ciphers does not fit tls.protocols: {error}")
+}
+
+fn unusable(keys: &str, error: &rustls::Error) -> String {
+    format!("{keys}.certPath and {keys}.keyPath are not a usable pair of an X.509 v3 certificate and its key: {error}")
+}
+
+fn items(list: &str) -> Vec<&str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+}
+
+fn versions(list: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+    let names = items(list);
+    let known = [("TLSv1.2", &version::TLS12), ("TLSv1.3", &version::TLS13)];
+    let chosen = Vec::from_iter(known.iter().filter(|row| names.is_empty() || names.contains(&row.0)).map(|row| row.1));
+    if chosen.is_empty() { Err("tls.protocols names neither TLSv1.2 nor TLSv1.3".to_owned()) } else { Ok(chosen) }
+}
+
+fn provider(ciphers: &str) -> Result<CryptoProvider, String> {
+    let (names, mut provider) = (items(ciphers), super::cryptography());
+    let name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
+    let all = Vec::from_iter(provider.cipher_suites.iter().map(name)).join(", ");
+    provider.cipher_suites.retain(|suite| names.is_empty() || names.contains(&name(suite).as_str()));
+    if provider.cipher_suites.is_empty() { Err(format!("tls.ciphers names none of {all}")) } else { Ok(provider) }
+}
+
+fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| format!("{key}: cannot read '{}': {error}", path.display()))
+}
+
+fn chain(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = CertificateDer::pem_slice_iter(&read(key, path)?).collect::<Result<Vec<_>, _>>();
+    found.ok().filter(|all| !all.is_empty()).ok_or_else(|| format!("{key}: {} is not PEM certificates", path.display()))
+}
+
+fn roots(key: &str, path: &Path) -> Result<Option<RootCertStore>, String> {
+    if !is_set(path) {
+        return Ok(None);
+    }
+    let mut roots = RootCertStore::empty();
+    for certificate in chain(key, path)? {
+        roots.add(certificate).map_err(|error| format!("{key}: {}: {error}", path.display()))?;
+    }
+    Ok(Some(roots))
+}
+
+/// `keys` is the common start of the two keys' names.
+fn identity(keys: &str, chain_path: &Path, key_path: &Path) -> Result<Option<Identity>, String> {
+    if !is_set(chain_path) && !is_set(key_path) {
+        return Ok(None);
+    }
+    let chain = chain(&format!("{keys}.certPath"), chain_path)?;
+    let key = PrivateKeyDer::from_pem_slice(&read(&format!("{keys}.keyPath"), key_path)?).map_err(|_| {
+        let path = key_path.display();
+        format!("{keys}.keyPath: {path} has no unencrypted PEM key; `openssl pkey -in {path}` decrypts one")
+    })?;
+    Ok(Some((chain, key)))
+}

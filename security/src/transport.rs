@@ -1,0 +1,148 @@
+//! What one server demands of incoming connections, and what it shows on outgoing ones.
+use crate::config::{SecurityConfig, TlsMode, is_set};
+use crate::proxy;
+use crate::signature::{self, ACCESS_KEY, Credentials};
+use crate::tls::contexts::{self, Contexts};
+use crate::tls::{Purpose, Session};
+use arc_swap::ArcSwap;
+use rustls::{ClientConfig, ServerConfig};
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
+use uringmq_proto::command::{Command, Value};
+
+/// A TLS handshake that takes longer is given up.
+pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// The default has no TLS and no credentials, and admits everyone.
+#[derive(Default)]
+pub struct Transport {
+    config: SecurityConfig,
+    contexts: Arc<ArcSwap<Contexts>>,
+    /// The inner user first.
+    users: Vec<Credentials>,
+    signs: bool,
+}
+
+/// How an accepted connection begins.
+pub struct Greeting {
+    /// The length of its PROXY protocol header.
+    pub header_bytes: usize,
+    /// The client, also behind a load balancer.
+    pub peer: SocketAddr,
+    /// Set if a TLS handshake follows.
+    pub tls: Option<Arc<ServerConfig>>,
+}
+
+impl Transport {
+    /// Reads the certificates, and watches their files from now on. Blocking.
+    pub fn open(config: &SecurityConfig) -> Result<Arc<Self>, String> {
+        let config = config.with_tls_file()?;
+        let usable = |found: Result<Option<Credentials>, _>| {
+            found.unwrap_or_else(|(key, why)| {
+                warn!("{key} {why}, and is not used");
+                None
+            })
+        };
+        let (inner, administrator) = (usable(config.inner()), usable(config.administrator()));
+        let signs = inner.is_some() || config.authentication;
+        let contexts = contexts::watched(&config)?;
+        Ok(Arc::new(Transport { config, contexts, users: inner.into_iter().chain(administrator).collect(), signs }))
+    }
+
+    /// A client for tools. With `tls` it takes any certificate.
+    pub fn client(credentials: Option<Credentials>, tls: bool) -> Result<Arc<Self>, String> {
+        let mut config = SecurityConfig::default();
+        (config.mode, config.outgoing) = (TlsMode::Disabled, tls);
+        let contexts = contexts::watched(&config)?;
+        Ok(Arc::new(Transport { config, contexts, users: Vec::from_iter(credentials), signs: true }))
+    }
+
+    /// What signs outgoing requests.
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.users.first().filter(|_| self.signs)
+    }
+
+    /// Appends an outgoing request, from its code, its opaque and whether it is one-way.
+    pub fn write_request(&self, out: &mut Vec<u8>, ids: (i32, i32, bool), ext: &[(&str, Value<'_>)], body: &[u8]) {
+        signature::write_request(self.credentials(), out, ids, ext, body);
+    }
+
+    /// Judges the first bytes of a connection; `None` until there are enough. The error names what the peer sent.
+    pub fn greet(&self, peer: SocketAddr, bytes: &[u8]) -> Result<Option<Greeting>, &'static str> {
+        let header =
+            if self.config.proxy_addresses.contains(peer.ip()) { proxy::parse(bytes)? } else { Some((0, None)) };
+        let Some((header_bytes, client)) = header.filter(|header| header.0 < bytes.len()) else { return Ok(None) };
+        let tls = self.server_tls(Purpose::Remoting).filter(|_| bytes[header_bytes] == TLS_HANDSHAKE);
+        if tls.is_none() && self.config.mode == TlsMode::Enforcing {
+            return Err("plain text to a port with tls.server.mode=enforcing");
+        }
+        let peer = client.unwrap_or(peer);
+        Ok(Some(Greeting { header_bytes, peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()), tls }))
+    }
+
+    pub fn server_tls(&self, purpose: Purpose) -> Option<Arc<ServerConfig>> {
+        self.contexts.load().of(purpose).server.clone()
+    }
+
+    /// `None` if outgoing connections are plain.
+    pub fn client_tls(&self, purpose: Purpose) -> Option<Arc<ClientConfig>> {
+        self.contexts.load().of(purpose).client.clone()
+    }
+
+    /// The TLS session of a new outgoing connection, unless those are plain.
+    pub fn client_session(&self, purpose: Purpose, peer: IpAddr) -> std::io::Result<Option<Session>> {
+        self.client_tls(purpose).map(|config| Session::client(config, peer)).transpose()
+    }
+
+    /// Refuses an address that is not one of the cluster's own.
+    pub fn admit_address(&self, peer: IpAddr) -> Result<(), String> {
+        match self.config.node_addresses.admits(peer) {
+            true => Ok(()),
+            false => Err(format!("{} is not in nodeAddresses", peer.to_canonical())),
+        }
+    }
+
+    /// Refuses a request to a NameServer or a controller unless a node or the administrator sent it.
+    pub fn admit_node(&self, peer: IpAddr, cmd: &Command<'_>) -> Result<(), String> {
+        self.admit_address(peer)?;
+        let signed = |user: &Credentials| cmd.ext.get(ACCESS_KEY) == Some(user.name()) && user.signed(cmd);
+        match !self.config.authentication || self.users.iter().any(signed) {
+            true => Ok(()),
+            false => {
+                Err("the request is not signed with innerClientAuthenticationCredentials or initAuthenticationUser"
+                    .into())
+            }
+        }
+    }
+
+    /// Whether any host can act as a node: on the HA port, or else towards a NameServer or a controller.
+    pub fn is_open_to_nodes(&self, purpose: Purpose) -> bool {
+        let is_checked = if purpose == Purpose::Replication { self.config.ha_tls } else { self.config.authentication };
+        self.config.node_addresses.is_empty() && !is_checked
+    }
+
+    /// Logs one warning if other hosts can reach the server and something is unprotected. Each of `doors` tells whether it is open, and
+    /// says what any host can do then.
+    pub fn warn_if_open(&self, server: &str, bound: IpAddr, doors: &[(bool, &str)]) {
+        let open: Vec<&str> = doors.iter().filter(|door| door.0).map(|door| door.1).collect();
+        if !open.is_empty() && !bound.to_canonical().is_loopback() {
+            warn!(
+                "any host that reaches this {server} can {}; `uringmq admin secure` writes these settings, and \
+                 bindAddress=127.0.0.1 keeps other hosts out",
+                open.join(", and ")
+            );
+        } else if self.config.connects_by_tls() && !is_set(&self.config.trusted_for_servers) {
+            warn!("outgoing TLS connections of this {server} take any certificate; set tls.client.trustCertPath");
+        }
+    }
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transport").finish_non_exhaustive()
+    }
+}
