@@ -1,2 +1,3 @@
-//! Operator commands. Currently only `uringmq store`, which works on a store that no broker has open.
+//! Operator commands: `uringmq admin`, and `uringmq store`, which works on a store that no broker has open.
+pub mod secure;
 pub mod store;

@@ -59,14 +59,23 @@ Examples:
   uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
   uringmq bench compare ... --loads all --html report.html every load, with plots";
 
+// A doc comment would replace the subcommand's description.
+#[derive(Args, Debug)]
+struct Load<A: Args> {
+    #[command(flatten)]
+    args: A,
+    #[command(flatten)]
+    login: support::login::Login,
+}
+
 #[derive(Subcommand, Debug)]
 enum What {
     /// Send messages, in a closed loop (--inflight) or an open one (--rate)
-    Send(send::SendArgs),
+    Send(Load<send::SendArgs>),
     /// Drain the queues of a topic
-    Pull(pull::PullArgs),
+    Pull(Load<pull::PullArgs>),
     /// Time from sending a message to its arrival at a long-polling consumer
-    E2e(e2e::E2eArgs),
+    E2e(Load<e2e::E2eArgs>),
     /// Kill a broker under load, restart it, and verify every acknowledged message
     Kill(kill::KillArgs),
     /// Like kill, but also damage the log after the last acknowledged record before each restart
@@ -145,9 +154,9 @@ fn seconds(text: &str) -> Result<f64, String> {
 /// Runs what `args` ask for; the exit code of the process. 0: done; 1: messages lost or wrong; 2: could not be done.
 pub fn main(args: BenchArgs) -> i32 {
     let outcome = match args.what {
-        What::Send(args) => send::main(args),
-        What::Pull(args) => pull::main(args),
-        What::E2e(args) => e2e::main(args),
+        What::Send(load) => load.login.apply().and_then(|()| send::main(load.args)),
+        What::Pull(load) => load.login.apply().and_then(|()| pull::main(load.args)),
+        What::E2e(load) => load.login.apply().and_then(|()| e2e::main(load.args)),
         What::Kill(args) => kill::main(args),
         What::Chaos(args) => kill::chaos(args),
         What::Cluster(args) => cluster::main(args),

@@ -78,7 +78,8 @@ impl Settings for BrokerConfig {
     const MISSPELT: &'static [(&'static str, &'static str)] = accepted::MISSPELT;
 
     fn check(&self) -> Result<(), Fault> {
-        self.check_identity().and_then(|()| self.check_store()).and_then(|()| self.check_memory())
+        self.check_identity().and_then(|()| self.check_store()).and_then(|()| self.check_memory())?;
+        self.acl.check(&self.security)
     }
 
     fn black_list(&self) -> &str {

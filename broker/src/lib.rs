@@ -9,6 +9,8 @@ pub mod metadata;
 
 pub mod shard;
 
+pub mod access;
+
 pub mod writer;
 
 pub mod control;

@@ -1,22 +1,24 @@
 //! Checks that the manual's table of request codes matches the dispatch table. `UPDATE=1 cargo test --test request_table` regenerates it.
 use std::fmt::Write as _;
 use uringmq_broker::requests::{Home, ROWS};
+use uringmq_broker::server::requests::RULES;
 
 const BEGIN: &str = "<!-- broker requests -->\n";
 const END: &str = "<!-- end -->";
 
 fn table() -> String {
-    let mut text = String::from("| code | name | handled by | fast port |\n| --- | --- | --- | --- |\n");
-    let mut rows: Vec<_> = ROWS.iter().collect();
-    rows.sort_by_key(|row| row.code);
-    for row in rows {
+    let mut text = String::from("| code | name | handled by | fast port | needs |\n| --- | --- | --- | --- | --- |\n");
+    let mut rows: Vec<_> = ROWS.iter().zip(RULES).collect();
+    rows.sort_by_key(|(row, _)| row.code);
+    for (row, rule) in rows {
         let home = match row.home {
             Home::Local => "the connection's shard",
             Home::Control => "control",
             Home::Owner => "the queue's owner",
         };
         let fast = if row.fast { "yes" } else { "no" };
-        writeln!(text, "| {} | {} | {home} | {fast} |", row.code, row.name).expect("a string takes all");
+        writeln!(text, "| {} | {} | {home} | {fast} | {} |", row.code, row.name, rule.needs)
+            .expect("a string takes all");
     }
     text
 }

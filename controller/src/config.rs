@@ -3,9 +3,11 @@
 use crate::peers::Peers;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home};
 use uringmq_proto::settings::{ConfigError, Place};
+use uringmq_security::{SecurityConfig, Transport};
 
 /// Apache's keys that have no meaning here: thread pools and sockets of the Java server, its logs' files, its meters, the other Raft
 /// library.
@@ -50,7 +52,10 @@ listed_config! {
         listen_port_given: bool = false;
         /// The file is a name server's.
         inside: bool = false;
+        /// Made from `security` when the server starts.
+        pub(crate) transport: Arc<Transport> = Arc::default();
     }
+    guarded { security: SecurityConfig; }
 
     ["Honoured keys"]
     /// The port of a single controller. With peers, a second port if the file names it. 0 takes a free port.
@@ -109,7 +114,7 @@ impl Settings for ControllerConfig {
             let why = "is not supported: list the controllers in controllerDLegerPeers and do not set controllerType";
             return Err(("controllerType", why.to_owned()));
         }
-        self.check_peers()
+        self.check_peers().and_then(|()| self.security.check_without_users())
     }
 
     fn black_list(&self) -> &str {

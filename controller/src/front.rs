@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use tracing::warn;
-use uringmq_proto::codes::request;
+use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::refusal_log::RefusalLog;
@@ -47,7 +47,9 @@ impl Front {
     }
 
     pub async fn respond(&self, call: &Call<'_>) -> Response {
+        let admitted = self.config.transport.admit_node(call.peer.ip(), call.cmd);
         let response = match (call.cmd.code, self.controller.get()) {
+            _ if admitted.is_err() => Ok(Response::err(response::NO_PERMISSION, admitted.err().unwrap_or_default())),
             (HISTORY, _) => self.history(call).await,
             (_, Some(controller)) => crate::requests::dispatch(controller, call).await,
             (request::BROKER_HEARTBEAT, None) => Ok(Response::ok()),

@@ -13,6 +13,7 @@ pub mod raft;
 pub mod requests;
 mod server;
 pub mod state;
+mod wire;
 
 pub use config::ControllerConfig;
 
@@ -40,6 +41,8 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::HeaderError;
 use uringmq_proto::settings::listed::UpdateError;
 use uringmq_proto::settings::update::Pending;
+use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
 
 /// How long a stop waits for what is under way.
 const STOP_MAX: Duration = Duration::from_secs(3);
@@ -182,9 +185,9 @@ impl Controller {
     }
 
     fn tell(&self, name: &str, group: &Group) {
-        let living = self.alive_ids(name, &group.cluster);
+        let (living, transport) = (self.alive_ids(name, &group.cluster), self.config().transport.clone());
         for (_, broker) in group.brokers.iter().filter(|(id, _)| living.contains(id)) {
-            tokio::spawn(notify::send(broker.address.clone(), notify::notice(group)));
+            tokio::spawn(notify::send(transport.clone(), broker.address.clone(), notify::notice(&transport, group)));
         }
     }
 
@@ -287,7 +290,20 @@ impl Controller {
 }
 
 /// Serves until `stop` resolves, which is no error, or until the controller has failed: why.
-async fn serve(config: ControllerConfig, mut stop: Stop<'_>, ready: Ready<'_>) -> Result<Option<String>, StartError> {
+async fn serve(
+    mut config: ControllerConfig,
+    mut stop: Stop<'_>,
+    ready: Ready<'_>,
+) -> Result<Option<String>, StartError> {
+    let addr = config.listen_addrs()[0];
+    let opened = Transport::open(&config.security);
+    config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;
+    let door = "elect masters and change its configuration (authenticationEnabled, nodeAddresses)";
+    config.transport.warn_if_open(
+        "controller",
+        addr.ip(),
+        &[(config.transport.is_open_to_nodes(Purpose::Remoting), door)],
+    );
     let mut listeners = Vec::new();
     for addr in config.listen_addrs() {
         listeners.push(TcpListener::bind(addr).await.map_err(|source| StartError::Bind { addr, source })?);

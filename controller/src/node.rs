@@ -5,7 +5,7 @@ use crate::raft::Raft;
 use crate::raft::journal::{self, DiskError};
 use crate::raft::log_store::{LogStore, blocking};
 use crate::raft::machine::{Applied, Machine};
-use crate::raft::network::Network;
+use crate::raft::network::{Network, Secured};
 use crate::state::{Ask, Outcome};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, Config, RaftMetrics, SnapshotPolicy};
@@ -81,7 +81,7 @@ impl Node {
             Ok::<_, DiskError>((lock, LogStore::open(&dir)?, Machine::open(&dir)?))
         })
         .await?;
-        let network = Network { group: config.group.clone(), peers: peers.clone() };
+        let network = Secured(Network { group: config.group.clone(), peers: peers.clone() }, config.transport.clone());
         let settings = Arc::new(settings(config).validate().map_err(|error| NodeStartError::Raft(error.to_string()))?);
         let raft_error = |error: &dyn std::fmt::Display| NodeStartError::Raft(error.to_string());
         let raft = Raft::new(number, settings, network, log, machine.clone()).await.map_err(|e| raft_error(&e))?;

@@ -2,21 +2,22 @@
 //! connection. A broker that misses it still learns of the change, because brokers poll with `CONTROLLER_GET_REPLICA_INFO` every few
 //! seconds.
 use crate::state::Group;
+use crate::wire;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tracing::warn;
 use uringmq_proto::body::controller::SyncStateSet;
 use uringmq_proto::codes::request;
-use uringmq_proto::command::write_request;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::NotifyBrokerRoleChanged;
+use uringmq_security::Transport;
 
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The frame that tells of `group`'s master.
-pub fn notice(group: &Group) -> Vec<u8> {
+pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
     let header = NotifyBrokerRoleChanged {
         master_address: group.master_address(),
         master_epoch: Some(group.master_epoch),
@@ -26,14 +27,19 @@ pub fn notice(group: &Group) -> Vec<u8> {
     let set =
         SyncStateSet { sync_state_set: group.sync_state_set.clone(), sync_state_set_epoch: group.sync_state_set_epoch };
     let mut frame = Vec::new();
-    write_request(&mut frame, request::NOTIFY_BROKER_ROLE_CHANGED, 1, true, &header.ext(), &fastjson::to_vec(&set));
+    transport.write_request(
+        &mut frame,
+        (request::NOTIFY_BROKER_ROLE_CHANGED, 1, true),
+        &header.ext(),
+        &fastjson::to_vec(&set),
+    );
     frame
 }
 
 /// Sends `frame` to the broker at `address`.
-pub async fn send(address: String, frame: Vec<u8>) {
+pub async fn send(transport: Arc<Transport>, address: String, frame: Vec<u8>) {
     let told = async {
-        let mut stream = TcpStream::connect(&address).await?;
+        let mut stream = wire::connect(&transport, &address).await?;
         stream.write_all(&frame).await?;
         stream.shutdown().await
     };

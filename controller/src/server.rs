@@ -1,12 +1,12 @@
 //! The controller's socket server, which reads frames and writes responses without interpreting them. Requests on a connection run
 //! concurrently, except for heartbeats, which take effect in arrival order.
 use crate::front::Front;
+use crate::wire::{self, Stream};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::OwnedWriteHalf;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tracing::{debug, warn};
@@ -77,15 +77,17 @@ async fn connection(server: Arc<Front>, stream: TcpStream, peer: SocketAddr) {
     server.connection_closed(ends.connection);
 }
 
-async fn serve(server: &Arc<Front>, stream: TcpStream, ends: Ends) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let (mut reader, writer) = stream.into_split();
+async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Ends) -> io::Result<()> {
+    let idle = Duration::from_secs(server.config.idle_seconds);
+    let (stream, peer) =
+        tokio::time::timeout(idle, wire::accept(&server.config.transport, stream, ends.peer)).await??;
+    ends.peer = peer;
+    let (mut reader, writer) = tokio::io::split(stream);
     let writer = Arc::new(Mutex::new(writer));
     let places = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let broken = Arc::new(Notify::new()); // an answer was not written whole: nothing can follow it
     let (mut buffer, mut first) = (Vec::with_capacity(4096), true);
     loop {
-        let idle = Duration::from_secs(server.config.idle_seconds);
         let late = |_| io::Error::other("idle timeout (serverChannelMaxIdleTimeSeconds)");
         let read = tokio::select! {
             read = tokio::time::timeout(idle, reader.read_buf(&mut buffer)) => read.map_err(late)??,
@@ -132,7 +134,7 @@ impl Request {
         Request { serialize: frame.serialize, header: frame.header.to_vec(), body: frame.body.to_vec() }
     }
 
-    async fn answer(&self, server: &Front, writer: &Mutex<OwnedWriteHalf>, ends: Ends) -> io::Result<()> {
+    async fn answer(&self, server: &Front, writer: &Mutex<WriteHalf<Stream>>, ends: Ends) -> io::Result<()> {
         let frame = Frame { serialize: self.serialize, header: &self.header, body: &self.body };
         let cmd = Command::decode(frame).map_err(unreadable)?;
         if cmd.is_response() {
@@ -148,8 +150,10 @@ impl Request {
     }
 }
 
-async fn write(writer: &Mutex<OwnedWriteHalf>, opaque: i32, response: &Response) -> io::Result<()> {
+async fn write(writer: &Mutex<WriteHalf<Stream>>, opaque: i32, response: &Response) -> io::Result<()> {
     let mut bytes = Vec::new();
     write_response(&mut bytes, opaque, response);
-    writer.lock().await.write_all(&bytes).await
+    let mut writer = writer.lock().await;
+    writer.write_all(&bytes).await?;
+    writer.flush().await
 }

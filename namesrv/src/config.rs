@@ -3,8 +3,10 @@
 use crate::route_table::Rules;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home};
+use uringmq_security::{SecurityConfig, Transport};
 
 /// Apache's keys that have no meaning here: thread pools and sockets of the Java server, another environment.
 const ACCEPTED: &[(&str, &str)] = &[
@@ -35,7 +37,11 @@ const ACCEPTED: &[(&str, &str)] = &[
 
 listed_config! {
     /// The configuration with every default filled in.
-    NamesrvConfig own {}
+    NamesrvConfig own {
+        /// Made from `security` when the server starts.
+        pub(crate) transport: Arc<Transport> = Arc::default();
+    }
+    guarded { security: SecurityConfig; }
 
     ["Honoured keys"]
     /// The port for brokers and clients. 0 takes a free port.
@@ -83,7 +89,7 @@ impl Settings for NamesrvConfig {
         if self.bind_address.parse::<IpAddr>().is_err() {
             return Err(("bindAddress", "is not an IP address".to_owned()));
         }
-        Ok(())
+        self.security.check_without_users()
     }
 
     fn black_list(&self) -> &str {

@@ -21,6 +21,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::{info, warn};
@@ -37,6 +38,8 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
+use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
 
 /// Requests to a name server are small but for registrations.
 const READ_BYTES: usize = 64 << 10;
@@ -128,12 +131,15 @@ pub struct Namesrv {
     config_file: Rc<Semaphore>,
     refusals: RefCell<RefusalLog>,
     conns: Rc<Conns>,
+    transport: Arc<Transport>,
     saver: Rc<Saver>,
     started: Instant,
 }
 
 impl Namesrv {
     pub fn new(config: NamesrvConfig, kv: Kv, conns: Rc<Conns>) -> Rc<Self> {
+        let transport = config.transport.clone();
+        conns.secure(&transport);
         Rc::new(Namesrv {
             table: RefCell::new(RouteTable::new(config.rules())),
             kv: RefCell::new(kv),
@@ -142,6 +148,7 @@ impl Namesrv {
             config_file: Rc::new(Semaphore::new(1)),
             refusals: RefCell::default(),
             conns,
+            transport,
             saver: Rc::default(),
             started: Instant::now(),
         })
@@ -219,8 +226,14 @@ fn answer_saved(ask: &Ask<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
 
 impl Service for Namesrv {
     fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, _: &[u8]) {
-        let answer = requests::dispatch(self, &Ask { conn, cmd }).unwrap_or_else(|error| {
-            let response = error.response();
+        let admitted = match requests::who(cmd.code) {
+            requests::Who::Anyone => Ok(()),
+            requests::Who::Nodes => self.transport.admit_node(conn.peer().ip(), cmd),
+        };
+        let outcome = admitted
+            .map_err(|why| Response::err(response::NO_PERMISSION, why))
+            .and_then(|()| requests::dispatch(self, &Ask { conn, cmd }).map_err(|error| error.response()));
+        let answer = outcome.unwrap_or_else(|response| {
             if let Some(line) = self.refusals.borrow_mut().line(conn.peer(), cmd.code, &response, Instant::now) {
                 warn!("{line}");
             }
@@ -245,8 +258,16 @@ impl Service for Namesrv {
 ///
 /// # Errors
 /// An address that cannot be bound; a damaged key-value file.
-pub async fn start(config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
-    let addr = config.listen_addr();
+pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
+    let (addr, security) = (config.listen_addr(), config.security.clone());
+    let opened = glommio::executor().spawn_blocking(move || Transport::open(&security)).await;
+    config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;
+    let door = "register brokers and change its configuration (authenticationEnabled, nodeAddresses)";
+    config.transport.warn_if_open(
+        "NameServer",
+        addr.ip(),
+        &[(config.transport.is_open_to_nodes(Purpose::Remoting), door)],
+    );
     let bound = listener::bind(addr).map_err(|source| StartError::Bind { addr, source })?;
     let addr = bound.addr;
     let path = config.kv_path.clone();

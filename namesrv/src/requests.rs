@@ -12,9 +12,24 @@ pub struct Row {
     pub name: &'static str,
 }
 
+/// Who may send a request. Clients need routes before they can reach a broker, and many do not sign these requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Who {
+    Anyone,
+    /// Brokers and the administrator.
+    Nodes,
+}
+
 macro_rules! requests {
-    ($($code:ident => $header:ident, $handler:path;)*) => {
+    ($($code:ident => $who:ident, $header:ident, $handler:path;)*) => {
         pub const ROWS: &[Row] = &[$(Row { code: codes::$code, name: stringify!($code) }),*];
+
+        pub fn who(code: i32) -> Who {
+            match code {
+                $(codes::$code => Who::$who,)*
+                _ => Who::Anyone,
+            }
+        }
 
         /// Decodes the header of a request and hands it to its handler.
         pub fn dispatch(server: &Namesrv, ask: &Ask<'_>) -> Result<Answer, NamesrvError> {
@@ -27,28 +42,28 @@ macro_rules! requests {
 }
 
 requests! {
-    // code                            header                 handler
-    PUT_KV_CONFIG                      => PutKvConfig,           h::put_kv;
-    GET_KV_CONFIG                      => KvKey,                 h::get_kv;
-    DELETE_KV_CONFIG                   => KvKey,                 h::delete_kv;
-    GET_KVLIST_BY_NAMESPACE            => KvNamespace,           h::list_kv;
-    REGISTER_BROKER                    => RegisterBroker,        h::register_broker;
-    UNREGISTER_BROKER                  => UnregisterBroker,      h::unregister_broker;
-    QUERY_DATA_VERSION                 => QueryDataVersion,      h::query_data_version;
-    BROKER_HEARTBEAT                   => BrokerHeartbeat,       h::broker_heartbeat;
-    REGISTER_TOPIC_IN_NAMESRV          => RegisterTopic,         h::register_topic;
-    DELETE_TOPIC_IN_NAMESRV            => DeleteTopicInNamesrv,  h::delete_topic;
-    GET_ROUTEINFO_BY_TOPIC             => GetRouteInfo,          h::route;
-    GET_BROKER_CLUSTER_INFO            => NoHeader,              h::cluster_info;
-    GET_BROKER_MEMBER_GROUP            => GetBrokerMemberGroup,  h::member_group;
-    WIPE_WRITE_PERM_OF_BROKER          => BrokerNameOnly,        h::wipe_write_perm;
-    ADD_WRITE_PERM_OF_BROKER           => BrokerNameOnly,        h::add_write_perm;
-    GET_ALL_TOPIC_LIST_FROM_NAMESERVER => NoHeader,              h::all_topics;
-    GET_TOPICS_BY_CLUSTER              => GetTopicsByCluster,    h::topics_of_cluster;
-    GET_SYSTEM_TOPIC_LIST_FROM_NS      => NoHeader,              h::system_topics;
-    GET_UNIT_TOPIC_LIST                => NoHeader,              h::unit_topics;
-    GET_HAS_UNIT_SUB_TOPIC_LIST        => NoHeader,              h::unit_topics;
-    GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => NoHeader,              h::unit_topics;
-    UPDATE_NAMESRV_CONFIG              => NoHeader,              h::update_config;
-    GET_NAMESRV_CONFIG                 => NoHeader,              h::get_config;
+    // code                               who     header                 handler
+    PUT_KV_CONFIG                      => Nodes,  PutKvConfig,           h::put_kv;
+    GET_KV_CONFIG                      => Anyone, KvKey,                 h::get_kv;
+    DELETE_KV_CONFIG                   => Nodes,  KvKey,                 h::delete_kv;
+    GET_KVLIST_BY_NAMESPACE            => Anyone, KvNamespace,           h::list_kv;
+    REGISTER_BROKER                    => Nodes,  RegisterBroker,        h::register_broker;
+    UNREGISTER_BROKER                  => Nodes,  UnregisterBroker,      h::unregister_broker;
+    QUERY_DATA_VERSION                 => Nodes,  QueryDataVersion,      h::query_data_version;
+    BROKER_HEARTBEAT                   => Nodes,  BrokerHeartbeat,       h::broker_heartbeat;
+    REGISTER_TOPIC_IN_NAMESRV          => Nodes,  RegisterTopic,         h::register_topic;
+    DELETE_TOPIC_IN_NAMESRV            => Nodes,  DeleteTopicInNamesrv,  h::delete_topic;
+    GET_ROUTEINFO_BY_TOPIC             => Anyone, GetRouteInfo,          h::route;
+    GET_BROKER_CLUSTER_INFO            => Anyone, NoHeader,              h::cluster_info;
+    GET_BROKER_MEMBER_GROUP            => Anyone, GetBrokerMemberGroup,  h::member_group;
+    WIPE_WRITE_PERM_OF_BROKER          => Nodes,  BrokerNameOnly,        h::wipe_write_perm;
+    ADD_WRITE_PERM_OF_BROKER           => Nodes,  BrokerNameOnly,        h::add_write_perm;
+    GET_ALL_TOPIC_LIST_FROM_NAMESERVER => Anyone, NoHeader,              h::all_topics;
+    GET_TOPICS_BY_CLUSTER              => Anyone, GetTopicsByCluster,    h::topics_of_cluster;
+    GET_SYSTEM_TOPIC_LIST_FROM_NS      => Anyone, NoHeader,              h::system_topics;
+    GET_UNIT_TOPIC_LIST                => Anyone, NoHeader,              h::unit_topics;
+    GET_HAS_UNIT_SUB_TOPIC_LIST        => Anyone, NoHeader,              h::unit_topics;
+    GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => Anyone, NoHeader,              h::unit_topics;
+    UPDATE_NAMESRV_CONFIG              => Nodes,  NoHeader,              h::update_config;
+    GET_NAMESRV_CONFIG                 => Nodes,  NoHeader,              h::get_config;
 }

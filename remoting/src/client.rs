@@ -1,12 +1,13 @@
 //! The client side of one connection. It sends requests to a peer and passes the peer's requests to a service.
 use crate::connection::{self, CallError, Conn, Conns};
-use crate::{Limits, Service};
+use crate::{Limits, Service, greeting};
 use glommio::net::TcpStream;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{Command, Response};
+use uringmq_security::tls::Purpose;
 
 /// Connects and runs the connection as a detached task of this executor.
 ///
@@ -21,9 +22,17 @@ pub async fn connect<S: Service>(
 ) -> Result<Rc<Conn>, CallError> {
     let failed = |source| CallError::Connect { peer, source };
     let timeout = timeout.max(Duration::from_millis(1));
-    let stream = TcpStream::connect_timeout(peer, timeout).await.map_err(|error| failed(error.into()))?;
-    let conn = connection::open(stream, conns, &limits).map_err(failed)?;
-    glommio::spawn_local(connection::drive(conn.clone(), conns.clone(), service)).detach();
+    let mut stream = TcpStream::connect_timeout(peer, timeout).await.map_err(|error| failed(error.into()))?;
+    let transport = conns.transport();
+    let tls = transport.as_ref().map_or(Ok(None), |transport| transport.client_session(Purpose::Remoting, peer.ip()));
+    let mut tls = tls.map_err(failed)?;
+    if let Some(session) = &mut tls {
+        let shaken = glommio::timer::timeout(timeout, async { Ok(greeting::handshake(session, &mut stream).await?) });
+        shaken.await.map_err(|error| failed(error.into()))?;
+    }
+    let conn = connection::open(stream, conns, &limits, transport).map_err(failed)?;
+    tls.into_iter().for_each(|session| conn.set_tls(session));
+    glommio::spawn_local(connection::drive(conn.clone(), conns.clone(), service, None)).detach();
     Ok(conn)
 }
 

@@ -6,7 +6,7 @@ use crate::pressure::{Holding, ROUND};
 use crate::reader::{self, End, Reader};
 use crate::shared::Shared;
 use crate::wait::{Bell, Line};
-use crate::{ConnId, Limits, Service, refusals, writer};
+use crate::{ConnId, Limits, Service, greeting, refusals, writer};
 use futures_lite::future::or;
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
@@ -18,12 +18,15 @@ use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::debug;
 use uringmq_proto::command::{self, Head, OwnedCommand, Response, Value};
+use uringmq_security::Transport;
+use uringmq_security::tls::Session;
 
 pub use crate::backlog::Reserved;
 pub use crate::conns::Conns;
@@ -59,7 +62,7 @@ enum Phase {
 /// A live (or just closed) connection. Every method is cheap and synchronous but `call`.
 pub struct Conn {
     id: ConnId,
-    peer: SocketAddr,
+    peer: Cell<SocketAddr>,
     local: SocketAddr,
     limits: Limits,
     shared: Rc<Shared>,
@@ -67,6 +70,9 @@ pub struct Conn {
     phase: Cell<Phase>,
     /// Gone once the connection has ended. Reader and writer borrow it within a poll only.
     socket: RefCell<Option<TcpStream>>,
+    tls: RefCell<Option<Session>>,
+    /// Of an outgoing connection: what signs its requests.
+    signer: Option<Arc<Transport>>,
     out: RefCell<Vec<u8>>,
     out_bytes: Cell<usize>,
     /// Of the output being written, what is left.
@@ -97,7 +103,7 @@ impl Conn {
     }
 
     pub fn peer(&self) -> SocketAddr {
-        self.peer
+        self.peer.get()
     }
 
     pub fn local(&self) -> SocketAddr {
@@ -132,7 +138,7 @@ impl Conn {
     /// what the socket does not take at once is copied. So a slow reader keeps no cache memory alive.
     pub fn write_frame(&self, head: &Head<'_>, body: &[&[u8]]) {
         let body_bytes: usize = body.iter().map(|part| part.len()).sum();
-        if body_bytes < VECTORED_BYTES_MIN || self.sending_bytes.get() > 0 {
+        if body_bytes < VECTORED_BYTES_MIN || self.sending_bytes.get() > 0 || self.tls.borrow().is_some() {
             return self.write(|out| command::write_frame(out, head, body));
         }
         self.write(|out| {
@@ -177,7 +183,12 @@ impl Conn {
 
     /// A request that nobody answers.
     pub fn oneway(&self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) {
-        self.write(|out| command::write_request(out, code, self.calls.opaque(), true, ext, body));
+        self.write_request((code, self.calls.opaque(), true), ext, body);
+    }
+
+    fn write_request(&self, ids: (i32, i32, bool), ext: &[(&str, Value<'_>)], body: &[u8]) {
+        let credentials = self.signer.as_deref().and_then(Transport::credentials);
+        self.write(|out| uringmq_security::signature::write_request(credentials, out, ids, ext, body));
     }
 
     /// A request and its answer. Opaques are this connection's own.
@@ -193,13 +204,13 @@ impl Conn {
         timeout: Duration,
     ) -> Result<OwnedCommand, CallError> {
         if !self.is_open() {
-            return Err(CallError::Closed(self.peer));
+            return Err(CallError::Closed(self.peer()));
         }
         let started = self.calls.start();
-        self.write(|out| command::write_request(out, code, started.opaque, false, ext, body));
-        or(async { started.answer().await.ok_or(CallError::Closed(self.peer)) }, async {
+        self.write_request((code, started.opaque, false), ext, body);
+        or(async { started.answer().await.ok_or(CallError::Closed(self.peer())) }, async {
             Timer::new(timeout).await;
-            Err(CallError::Timeout { peer: self.peer, ms: timeout.as_millis() as u64 })
+            Err(CallError::Timeout { peer: self.peer(), ms: timeout.as_millis() as u64 })
         })
         .await
     }
@@ -233,7 +244,7 @@ impl Conn {
     /// Sends what waits, then closes. `why` goes to the log.
     pub fn close(&self, why: &'static str) {
         if self.is_open() {
-            debug!(peer = %self.peer, why, "closing");
+            debug!(peer = %self.peer(), why, "closing");
             self.leave_open(Phase::Closing);
         }
     }
@@ -274,7 +285,10 @@ impl Conn {
     pub(crate) fn poll_read(&self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         let polled = match self.socket.borrow_mut().as_mut() {
             None => Poll::Ready(Ok(0)),
-            Some(socket) => Pin::new(socket).poll_read(cx, buf),
+            Some(socket) => match self.tls.borrow_mut().as_mut() {
+                None => Pin::new(socket).poll_read(cx, buf),
+                Some(tls) => tls.poll_read(cx, socket, buf),
+            },
         };
         if polled.is_ready() {
             self.active.set(true);
@@ -285,7 +299,10 @@ impl Conn {
     pub(crate) fn poll_write(&self, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let polled = match self.socket.borrow_mut().as_mut() {
             None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
-            Some(socket) => Pin::new(socket).poll_write(cx, buf),
+            Some(socket) => match self.tls.borrow_mut().as_mut() {
+                None => Pin::new(socket).poll_write(cx, buf),
+                Some(tls) => tls.poll_write(cx, socket, buf),
+            },
         };
         match polled {
             Poll::Ready(Ok(bytes)) => self.note_sent(bytes),
@@ -295,6 +312,21 @@ impl Conn {
             Poll::Ready(Err(_)) | Poll::Pending => {}
         }
         polled
+    }
+
+    pub(crate) fn poll_handshake(&self, cx: &mut Context<'_>, session: &mut Session) -> Poll<io::Result<()>> {
+        match self.socket.borrow_mut().as_mut() {
+            None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Some(socket) => session.poll_handshake(cx, socket),
+        }
+    }
+
+    pub(crate) fn set_tls(&self, session: Session) {
+        self.tls.replace(Some(session));
+    }
+
+    pub(crate) fn set_peer(&self, peer: SocketAddr) {
+        self.peer.set(peer);
     }
 
     pub(crate) fn has_output(&self) -> bool {
@@ -375,7 +407,7 @@ impl Conn {
     /// Aborts it for the peer's fault, with a log line. A reset also frees what the kernel keeps for it.
     pub(crate) fn evict(&self, fault: &str) {
         if self.phase.get() != Phase::Shut {
-            self.shared.complain(self.peer, fault);
+            self.shared.complain(self.peer(), fault);
             let _ = self.with_socket(|socket| socket.set_linger(Some(Duration::ZERO))); // it is closed either way
             self.abort();
         }
@@ -438,7 +470,7 @@ impl Conn {
             self.evict(&format!("has not read its responses for {ms} ms"));
         } else if self.frame_since.get().is_some_and(is_over) || (is_quiet && self.input.is_stalled()) {
             if self.is_open() {
-                self.shared.complain(self.peer, &format!("has not completed a frame in {ms} ms"));
+                self.shared.complain(self.peer(), &format!("has not completed a frame in {ms} ms"));
             }
             self.close("timed out receiving a frame");
         } else if is_quiet {
@@ -449,39 +481,47 @@ impl Conn {
 
 impl std::fmt::Debug for Conn {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Conn {{ id: {:?}, peer: {}, phase: {:?} }}", self.id, self.peer, self.phase.get())
+        write!(f, "Conn {{ id: {:?}, peer: {}, phase: {:?} }}", self.id, self.peer(), self.phase.get())
     }
 }
 
 /// Runs one accepted or connected socket to its end: reads, hands requests to `service`, routes answers to their callers.
 pub async fn run<S: Service>(stream: TcpStream, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
     conns.shard.set(shard);
-    match open(stream, &conns, &limits) {
+    match open(stream, &conns, &limits, None) {
         Ok(conn) => {
             if let Err(error) = conn.with_socket(|socket| socket.set_tcp_notsent_lowat(SOCKET_BYTES as u32)) {
                 debug!(%error, "cannot limit the socket's unsent bytes");
             }
-            drive(conn, conns, service).await
+            let transport = conns.transport();
+            drive(conn, conns, service, transport).await
         }
         Err(error) => debug!(%error, "connection closed before it could be served"),
     }
 }
 
 /// Makes a connection of a connected socket and registers it.
-pub(crate) fn open(stream: TcpStream, conns: &Rc<Conns>, limits: &Limits) -> io::Result<Rc<Conn>> {
+pub(crate) fn open(
+    stream: TcpStream,
+    conns: &Rc<Conns>,
+    limits: &Limits,
+    signer: Option<Arc<Transport>>,
+) -> io::Result<Rc<Conn>> {
     static SERIAL: AtomicU64 = AtomicU64::new(1);
     stream.set_nodelay(true)?;
     let (peer, local) = (canonical(stream.peer_addr()?), canonical(stream.local_addr()?));
     let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
     let conn = Rc::new(Conn {
         id: ConnId { shard: conns.shard.get(), serial },
-        peer,
+        peer: Cell::new(peer),
         local,
         limits: limits.clone(),
         shared: conns.shared().clone(),
         calls: Calls::default(),
         phase: Cell::new(Phase::Open),
         socket: RefCell::new(Some(stream)),
+        tls: RefCell::default(),
+        signer,
         out: RefCell::default(),
         out_bytes: Cell::new(0),
         sending_bytes: Cell::new(0),
@@ -504,8 +544,13 @@ pub(crate) fn open(stream: TcpStream, conns: &Rc<Conns>, limits: &Limits) -> io:
     Ok(conn)
 }
 
-/// Runs an open connection to its end.
-pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service: Rc<S>) {
+/// Runs an open connection to its end. `greeter` judges how an accepted one begins.
+pub(crate) async fn drive<S: Service>(
+    conn: Rc<Conn>,
+    conns: Rc<Conns>,
+    service: Rc<S>,
+    greeter: Option<Arc<Transport>>,
+) {
     service.on_open(&conn);
     let writing = conn.clone();
     glommio::spawn_local(async move {
@@ -514,18 +559,25 @@ pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service:
         writing.closing.wake_all();
     })
     .detach();
-    let end = Reader::new(&conn, &*service).run().await;
+    let first = match greeter {
+        Some(transport) => Box::pin(greeting::accept(&conn, &transport)).await,
+        None => Ok(Vec::new()),
+    };
+    let end = match first {
+        Ok(first) => Reader::new(&conn, &*service, first).run().await,
+        Err(end) => end,
+    };
     conn.input.set(&conn.shared.requests, 0);
     conn.input.resume();
     match end {
         End::Eof => conn.close("the peer closed"),
         End::Closing => reader::discard(&conn).await,
         End::Broken(reason) => {
-            conn.shared.complain(conn.peer, &format!("sent {reason}"));
+            conn.shared.complain(conn.peer(), &format!("sent {reason}"));
             conn.abort();
         }
         End::Failed(error) => {
-            debug!(peer = %conn.peer, %error, "read");
+            debug!(peer = %conn.peer(), %error, "read");
             conn.abort();
         }
     }

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
+use uringmq_security::Transport;
 
 /// The connections of one shard, by id.
 #[derive(Default)]
@@ -19,6 +20,7 @@ pub struct Conns {
     table: RefCell<HashMap<u64, Rc<Conn>>>,
     shared: Rc<Shared>,
     pub(crate) shard: Cell<u16>,
+    transport: RefCell<Option<Arc<Transport>>>,
     emptied: Line,
     /// The idle timer runs, looking so often.
     ticking: Cell<bool>,
@@ -30,6 +32,15 @@ impl Conns {
     /// [`Limits::receive_budget_bytes`](crate::Limits::receive_budget_bytes).
     pub fn within(requests: Arc<Pool>, responses: Arc<Pool>) -> Self {
         Conns { shared: Rc::new(Shared::within(requests, responses)), ..Conns::default() }
+    }
+
+    /// Connections that join from now on, accepted or outgoing, use this TLS and these credentials. Without it they are plain.
+    pub fn secure(&self, transport: &Arc<Transport>) {
+        self.transport.replace(Some(transport.clone()));
+    }
+
+    pub(crate) fn transport(&self) -> Option<Arc<Transport>> {
+        self.transport.borrow().clone()
     }
 
     /// What those two pools hold.

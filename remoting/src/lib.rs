@@ -8,6 +8,7 @@ mod calls;
 pub mod client;
 pub mod connection;
 mod conns;
+pub mod greeting;
 pub mod listener;
 pub mod memory;
 mod pressure;

@@ -50,8 +50,9 @@ pub(crate) struct Reader<'a, S> {
 }
 
 impl<'a, S: Service> Reader<'a, S> {
-    pub(crate) fn new(conn: &'a Rc<Conn>, service: &'a S) -> Self {
-        Reader { conn, service, rest: Vec::new(), held_back: false, need: 0, first: true }
+    /// `rest` was read from the connection before.
+    pub(crate) fn new(conn: &'a Rc<Conn>, service: &'a S, rest: Vec<u8>) -> Self {
+        Reader { conn, service, held_back: !rest.is_empty(), rest, need: 0, first: true }
     }
 
     /// Reads until the connection ends.
@@ -260,7 +261,7 @@ impl Drop for Whole<'_> {
     }
 }
 
-fn received(read: io::Result<usize>) -> Result<usize, End> {
+pub(crate) fn received(read: io::Result<usize>) -> Result<usize, End> {
     match read {
         Ok(0) => Err(End::Eof),
         Ok(got) => Ok(got),

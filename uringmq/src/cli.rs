@@ -25,6 +25,7 @@ pub enum What {
     Broker(BrokerArgs),
     Bench(Box<uringmq_bench::BenchArgs>),
     Store(Box<uringmq_admin::store::StoreArgs>),
+    Admin(uringmq_admin::secure::AdminArgs),
 }
 
 #[derive(Args, Debug)]

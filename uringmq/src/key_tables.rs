@@ -42,7 +42,8 @@ fn code_of(path: &Path) -> String {
 /// The keys whose field is not read in the crate or in the binary, although they are honoured.
 fn unread<C: Settings>(directory: &str) -> Vec<&'static str> {
     let code = code_of(&Path::new(ROOT).join(directory).join("src"))
-        + &code_of(&Path::new(ROOT).join("uringmq/src/servers.rs"));
+        + &code_of(&Path::new(ROOT).join("uringmq/src/servers.rs"))
+        + &code_of(&Path::new(ROOT).join("security/src"));
     let is_read = |field: &str| {
         code.split(&format!(".{field}")).skip(1).any(|rest| {
             !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_' || c == '(') && !rest.starts_with(" = ")

@@ -35,6 +35,7 @@ fn main() {
         What::Broker(args) => servers::broker(args),
         What::Bench(args) => uringmq_bench::main(*args),
         What::Store(args) => uringmq_admin::store::main(*args, servers::store_config),
+        What::Admin(args) => uringmq_admin::secure::main(args),
     };
     std::process::exit(status);
 }

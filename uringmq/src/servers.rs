@@ -224,6 +224,9 @@ fn beside(broker: &BrokerConfig) -> NamesrvConfig {
     config.bind_address = ip.to_string();
     config.kv_path = dir.join("kvConfig.json");
     config.store_path = dir.join("namesrv.properties");
+    config.security = broker.security.clone();
+    // A broker whose users are all in its store has no credentials to register with.
+    config.security.authentication &= broker.security.check_without_users().is_ok();
     config
 }
 

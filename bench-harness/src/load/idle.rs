@@ -4,7 +4,6 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use uringmq_proto::codes::request::GET_MIN_OFFSET;
-use uringmq_proto::command::write_request;
 use uringmq_proto::headers::offset::GetMinOffset;
 
 /// Other files of this process, generously.
@@ -25,7 +24,7 @@ pub(crate) fn open(broker: SocketAddr, count: usize) -> Result<Vec<TcpStream>, B
     let mut frame = Vec::new();
     // Something light: the answers of thousands of these at once must not be what is measured.
     let header = GetMinOffset { topic: "TBW102", queue_id: 0 };
-    write_request(&mut frame, GET_MIN_OFFSET, 1, true, &header.ext(), b"");
+    crate::support::login::transport().write_request(&mut frame, (GET_MIN_OFFSET, 1, true), &header.ext(), b"");
     let open_one = || {
         let mut socket = TcpStream::connect(broker)?;
         socket.write_all(&frame)?;

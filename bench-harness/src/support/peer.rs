@@ -1,5 +1,6 @@
 //! The requests that the benchmarks send to a broker, and the encoding and decoding of their messages.
 use crate::support::error::BenchError;
+use crate::support::login;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,7 +8,7 @@ use uringmq_proto::body;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::command::{Command, OwnedCommand, Value, write_request};
+use uringmq_proto::command::{Command, OwnedCommand, Value};
 use uringmq_proto::headers::admin::QueryMessage;
 use uringmq_proto::headers::offset::{GetMaxOffset, GetMinOffset, QueryConsumerOffset, UpdateConsumerOffset};
 use uringmq_proto::headers::pull::{PullMessage, pull_flag};
@@ -40,6 +41,7 @@ pub(crate) async fn dial<S: Service>(
     conns: &Rc<Conns>,
     service: Rc<S>,
 ) -> Result<Rc<Conn>, BenchError> {
+    conns.secure(login::transport());
     Ok(connect(broker, conns, service, limits(), CONNECT_MAX).await?)
 }
 
@@ -348,7 +350,7 @@ impl<'a> Outgoing<'a> {
 /// Appends the frame of a send.
 pub(crate) fn write_send(out: &mut Vec<u8>, opaque: i32, message: &Outgoing<'_>) {
     let code = message.code();
-    write_request(out, code, opaque, false, &message.header().ext(code), message.body);
+    login::transport().write_request(out, (code, opaque, false), &message.header().ext(code), message.body);
 }
 
 /// A half message that was acknowledged: what its commit must name.
@@ -386,7 +388,7 @@ pub(crate) fn write_commit(out: &mut Vec<u8>, opaque: i32, half: &Half) {
         transaction_id: Some(&half.transaction_id),
         topic: None,
     };
-    write_request(out, request::END_TRANSACTION, opaque, false, &header.ext(), b"");
+    login::transport().write_request(out, (request::END_TRANSACTION, opaque, false), &header.ext(), b"");
 }
 
 /// A well-mixed number from any number (the splitmix64 step).

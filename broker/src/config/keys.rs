@@ -7,10 +7,12 @@ use super::rates::Rates;
 use super::values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, TopicNames};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use uringmq_proto::settings::key::Limit;
 use uringmq_proto::settings::update::Pending;
 use uringmq_proto::{frame, ha, listed_config};
 use uringmq_remoting::listener::CONNECTIONS_DEFAULT_MAX;
+use uringmq_security::{AclConfig, SecurityConfig, Transport};
 
 /// The largest body whose send still fits the largest frame.
 const MESSAGE_BYTES_MAX: i64 = (frame::LARGE_FRAME_BYTES_MAX - frame::HEADER_ROOM_BYTES) as i64;
@@ -26,7 +28,10 @@ listed_config! {
         pub(crate) pending: Pending = Pending::new();
         /// The properties that every single send gets: region, trace switch, cluster. See `restamp`.
         pub(crate) stamp: String = String::new();
+        /// Made from `security` when the broker starts.
+        pub(crate) transport: Arc<Transport> = Arc::default();
     }
+    guarded { security: SecurityConfig; acl: AclConfig; }
 
     ["Identity and addresses"]
     /// The name shared by a master and its slaves. Empty: the host name.

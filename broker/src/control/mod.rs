@@ -155,7 +155,7 @@ impl Control {
             new_topic: Event::default(),
             cold: RefCell::default(),
             registration: Registration::default(),
-            peers: Peers::default(),
+            peers: Peers::secured(&config.transport),
             making: Making::default(),
             deletions: Rc::default(),
             deleted_turn: Turn::default(),

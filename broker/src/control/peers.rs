@@ -13,12 +13,14 @@ use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_remoting::Limits;
 use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
+use uringmq_security::Transport;
 
 #[derive(Debug, Error)]
 pub enum PeerError {
@@ -43,6 +45,12 @@ pub struct Peers {
 }
 
 impl Peers {
+    pub(super) fn secured(transport: &Arc<Transport>) -> Self {
+        let peers = Peers::default();
+        peers.conns.secure(transport);
+        peers
+    }
+
     /// Asks the master of that name, and gives what it answers, whatever the code.
     ///
     /// # Errors

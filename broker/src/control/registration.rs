@@ -370,6 +370,7 @@ async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: News) -> Result<(), 
     let registration = &shard.get::<Control>().registration;
     let limits = Limits { idle_ms: config.idle_seconds * 1000, ..Limits::default() };
     let connect_timeout = Duration::from_millis(config.connect_timeout_ms);
+    registration.conns.secure(&shard.config.borrow().transport);
     let conn = server.connect(&registration.conns, &limits, connect_timeout).await?;
     let timeout = Duration::from_millis(config.register_timeout_ms);
     let is_refused = matches!(news, News::Topics(_));

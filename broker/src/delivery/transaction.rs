@@ -14,6 +14,7 @@
 //! - Waiting out a half message's immunity time does not use up a check (known fault T01).
 pub mod halves;
 
+use crate::access;
 use crate::base::error::stopping;
 use crate::base::event::Event;
 use crate::base::placement::ShardId;
@@ -451,9 +452,10 @@ fn ask_producer(shard: &Rc<Shard>, half: &Record<'_>, properties: &str, copy: &R
     let property = |name| message::property(properties, name);
     let service = shard.get::<HalfMessages>();
     let clients = shard.get::<Control>().clients.borrow();
+    let may_see = |conn: &_| access::client_may_send(shard, *conn, property(prop::REAL_TOPIC).unwrap_or_default());
     let producers: Vec<_> = property(prop::PGROUP)
         .and_then(|group| clients.producers(group))
-        .map(|members| members.map(|member| member.conn).collect())
+        .map(|members| members.map(|member| member.conn).filter(may_see).collect())
         .unwrap_or_default();
     let turn = service.turn.get();
     service.turn.set(turn.wrapping_add(1));

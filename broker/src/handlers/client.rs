@@ -1,5 +1,6 @@
 //! Clients and their groups: heartbeats (34), unregistration (35), member lists (38), subscription validation (46) and connection lists
 //! (203, 204, 328). Runs on the control shard. See known faults N05, P06.
+use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
 use crate::handlers::request::{Answer, Request};
@@ -62,6 +63,7 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
         fingerprint: data.heartbeat_fingerprint,
         without_sub: data.heartbeat_fingerprint != 0 && data.without_sub,
     };
+    shard.get::<Access>().note_client(req.origin.conn, req.cmd, req.origin.peer.ip());
     let reject_pulling = shard.config.borrow().reject_pull_consumer;
     let mut changes = Changes::default();
     for said in &data.consumer_data_set {

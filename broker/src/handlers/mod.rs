@@ -26,6 +26,7 @@ pub mod stats;
 pub mod timer;
 pub mod topic;
 pub mod transaction;
+pub mod users;
 
 #[doc(hidden)]
 pub use crate::compat::in_handlers::*;

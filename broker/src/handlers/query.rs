@@ -19,6 +19,7 @@ use uringmq_proto::headers::topic::QueryConsumeQueue;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
+use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -34,7 +35,10 @@ pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     let h = ViewMessage::decode(req.cmd)?;
     let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
     match read_at(shard, h.offset).await? {
-        Some(bytes) => Ok(Response::ok().body(bytes)),
+        Some(bytes) => {
+            req.sender().check(shard, |judge| judge.record(None, &bytes, Actions::SUB | Actions::GET))?;
+            Ok(Response::ok().body(bytes))
+        }
         None => {
             Err(BrokerError::refused(code::SYSTEM_ERROR, format!("can not find message by the offset, {}", h.offset)))
         }

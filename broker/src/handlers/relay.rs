@@ -22,6 +22,7 @@ use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, message};
 use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::CallError;
+use uringmq_security::acl::Actions;
 
 const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -120,6 +121,7 @@ pub async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
         };
         let missing = || BrokerError::refused(code::SYSTEM_ERROR, format!("can not find message by the id, {id}"));
         body = found.ok_or_else(missing)?;
+        req.sender().check(shard, |judge| judge.record(Some(h.consumer_group), &body, Actions::SUB))?;
     }
     let (broker, groups) = (shard.config().broker_name.clone(), shard.groups.borrow().clone());
     h.broker_name = Some(&broker);

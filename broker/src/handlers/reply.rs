@@ -1,6 +1,7 @@
 //! Replies in request-reply messaging: SEND_REPLY_MESSAGE (324) and its compact form (325). The reply is pushed to the requesting client
 //! (326). With `storeReplyMessageEnable` it is also stored, whether or not the push succeeded. Runs on the control shard, which tracks the
 //! clients.
+use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::Control;
@@ -87,7 +88,9 @@ async fn push(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, now_ms:
     let Some(asker) = message::property(h.properties, prop::REPLY_TO_CLIENT) else {
         return Err("reply message properties[REPLY_TO_CLIENT] is null".to_owned());
     };
-    let conn = shard.get::<Control>().clients.borrow().find_producer(asker).map(|client| client.conn);
+    // Any client can claim any id, so the id belongs to the user who has had it longest.
+    let conns = shard.get::<Control>().clients.borrow().producer_conns(asker);
+    let conn = conns.iter().copied().rfind(|conn| shard.get::<Access>().is_same_user(*conn, conns[0]));
     let Some(conn) = conn else {
         return Err(format!("push reply message fail, channel of <{asker}> not found."));
     };

@@ -1,4 +1,5 @@
 //! The types that a handler receives and returns, and the row that registers it in the request table.
+use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -13,6 +14,13 @@ pub struct Request<'a> {
     pub origin: Origin,
     /// Control already made what was missing once; a second miss is final.
     pub retried: bool,
+}
+
+impl Request<'_> {
+    /// Who sent it, for a check of the message that it names.
+    pub(crate) fn sender(&self) -> Sender {
+        Sender::of(self.cmd, self.origin.peer.ip())
+    }
 }
 
 /// What a sync handler leaves behind.

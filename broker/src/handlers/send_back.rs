@@ -1,5 +1,6 @@
 //! CONSUMER_SEND_MSG_BACK (36): a message that a consumer failed to process is redelivered later from the group's retry topic, or is moved
 //! to the group's dead-letter topic. See known faults R01, R03.
+use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control;
@@ -19,6 +20,7 @@ use uringmq_proto::headers::send::ConsumerSendMsgBack;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 
 /// Clients older than this (3.4.9) do not mean what their maxReconsumeTimes says.
@@ -56,6 +58,7 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
         return Err(BrokerError::refused(code::NO_PERMISSION, remark));
     }
     let back = Back {
+        sender: req.sender(),
         phy: h.offset,
         level: h.delay_level,
         limit: limit(h.max_reconsume_times, &group, req.origin.version),
@@ -69,7 +72,7 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
         shard.await_append_room().await;
         let stored = back.store(&shard).await;
         let response = stored.map_or_else(|e| responses::of_error(&e), |()| Response::ok());
-        shard.respond(origin, response);
+        shard.respond_or_refuse(origin, uringmq_proto::codes::request::CONSUMER_SEND_MSG_BACK, response);
     })
     .detach();
     Ok(Answer::Later)
@@ -82,6 +85,7 @@ fn limit(asked: Option<i32>, group: &Group, version: i32) -> i32 {
 
 /// One message on its way back.
 struct Back {
+    sender: Sender,
     /// Where it was read from the log.
     phy: i64,
     /// As the client asked: 0 leaves it to the broker, negative means no further try.
@@ -133,6 +137,8 @@ impl Back {
                 return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
             }
         };
+        let stored = bytes.as_deref().unwrap_or_default();
+        self.sender.check(shard, |judge| judge.record(Some(&self.group.name), stored, Actions::SUB))?;
         let text = properties_of(&record);
         match fate(record.reconsume_times, self.level, self.limit) {
             Fate::Dead => {

@@ -1,4 +1,5 @@
 //! END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323). Runs on the control shard.
+use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::delivery::timer::put::{self, Fate, Wish};
@@ -19,6 +20,7 @@ use uringmq_proto::headers::transaction::{EndTransaction, ResumeCheckHalfMessage
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_security::acl::Actions;
 
 /// What an end names, besides the group: it outlives the request.
 #[derive(Clone, Copy, Debug)]
@@ -55,11 +57,11 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
         from_check: h.from_transaction_check,
     };
     let (shard, group, origin) = (shard.clone(), h.producer_group.to_owned(), req.origin);
-    let task = shard.memory.task(group.len());
+    let (task, sender) = (shard.memory.task(group.len()), req.sender());
     glommio::spawn_local(async move {
         let _task = task;
         shard.await_append_room().await;
-        let response = end(&shard, &group, named, commit).await.unwrap_or_else(|e| {
+        let response = end(&shard, &sender, &group, named, commit).await.unwrap_or_else(|e| {
             debug!(group, ?named, commit, error = %e, "failed to end transaction");
             responses::of_error(&e)
         });
@@ -69,10 +71,17 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
     Ok(Answer::Later)
 }
 
-async fn end(shard: &Rc<Shard>, group: &str, named: Named, commit: bool) -> Result<Response, BrokerError> {
+async fn end(
+    shard: &Rc<Shard>,
+    sender: &Sender,
+    group: &str,
+    named: Named,
+    commit: bool,
+) -> Result<Response, BrokerError> {
     let bytes = read_at(shard, named.phy).await?;
     let half = bytes.as_deref().and_then(transaction::half_in);
     let half = half.ok_or_else(|| failed("Find prepared transaction message failed"))?;
+    sender.check(shard, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
     let timeout_ms = shard.config.borrow().transaction_timeout_ms as i64;
     check(&half, group, named, shard.now_ms(), timeout_ms)?;
     let offset = half.queue_offset as u64;
@@ -90,6 +99,10 @@ async fn end(shard: &Rc<Shard>, group: &str, named: Named, commit: bool) -> Resu
         shard.get::<HalfMessages>().end(offset, shard.config.borrow().transaction_op_bytes);
     }
     Ok(Response::ok())
+}
+
+fn real_topic<'a>(half: &Record<'a>) -> &'a str {
+    message::property(half.properties, prop::REAL_TOPIC).unwrap_or(half.topic)
 }
 
 /// Whether the half is the one that the producer means, and the producer may end it now.
@@ -164,6 +177,7 @@ pub async fn resume_check(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         Some(Ok(Found::Record(record))) if record.topic == names::TRANS_CHECK_MAX_TIME_TOPIC => record,
         _ => return Err(failed(format!("no message of {} has the id {id}", names::TRANS_CHECK_MAX_TIME_TOPIC))),
     };
+    req.sender().check(shard, |judge| judge.topic(real_topic(&aside), Actions::UPDATE))?;
     transaction::resume(shard, &aside).await?;
     Ok(Response::ok())
 }

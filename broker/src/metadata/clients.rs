@@ -243,6 +243,14 @@ impl Clients {
         all.filter(|client| &*client.client_id == client_id).max_by_key(|client| client.conn.serial)
     }
 
+    /// The connections of a producer, the oldest first.
+    pub(crate) fn producer_conns(&self, client_id: &str) -> Vec<ConnId> {
+        let all = self.producers.values().flat_map(BTreeMap::values);
+        let mut conns = Vec::from_iter(all.filter(|client| &*client.client_id == client_id).map(|client| client.conn));
+        conns.sort_unstable_by_key(|conn| conn.serial);
+        conns
+    }
+
     /// Body of code 328.
     pub fn producer_infos(&self) -> BTreeMap<String, Vec<ProducerInfo>> {
         let infos = |members: &BTreeMap<ConnId, Client>| members.values().map(Client::producer_info).collect();

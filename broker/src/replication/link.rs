@@ -7,27 +7,55 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
+use uringmq_remoting::greeting::handshake;
+use uringmq_security::Transport;
+use uringmq_security::tls::{Purpose, Session};
 
 pub struct Link {
     pub peer: SocketAddr,
     /// Borrowed within a poll only.
     stream: RefCell<TcpStream>,
+    tls: Option<RefCell<Session>>,
 }
 
 impl Link {
     pub fn new(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let peer = stream.peer_addr()?;
-        Ok(Link { peer, stream: RefCell::new(stream) })
+        Ok(Link { peer, stream: RefCell::new(stream), tls: None })
     }
 
     pub async fn connect(peer: SocketAddr, timeout: Duration) -> io::Result<Self> {
         Link::new(TcpStream::connect_timeout(peer, timeout).await?)
     }
 
+    /// On a slave, with `haTlsEnable`: the handshake with its master.
+    pub(super) async fn secure_as_slave(self, transport: &Transport) -> io::Result<Self> {
+        let session = transport.client_session(Purpose::Replication, self.peer.ip())?;
+        self.secure(session).await
+    }
+
+    /// On a master, with `haTlsEnable`: the handshake with a slave.
+    pub(super) async fn secure_as_master(self, transport: &Transport) -> io::Result<Self> {
+        let session = transport.server_tls(Purpose::Replication).map(|config| Session::server(config, Vec::new()));
+        self.secure(session.transpose()?).await
+    }
+
+    async fn secure(mut self, session: Option<Session>) -> io::Result<Self> {
+        if let Some(mut session) = session {
+            handshake(&mut session, self.stream.get_mut()).await?;
+            self.tls = Some(RefCell::new(session));
+        }
+        Ok(self)
+    }
+
     /// Some bytes; `UnexpectedEof` when the peer closed.
     pub async fn read(&self, buf: &mut [u8]) -> io::Result<usize> {
-        match poll_fn(|cx| Pin::new(&mut *self.stream.borrow_mut()).poll_read(cx, buf)).await? {
+        let read = poll_fn(|cx| match (&self.tls, &mut *self.stream.borrow_mut()) {
+            (Some(tls), stream) => tls.borrow_mut().poll_read(cx, stream, buf),
+            (None, stream) => Pin::new(stream).poll_read(cx, buf),
+        });
+        match read.await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             bytes => Ok(bytes),
         }
@@ -35,7 +63,11 @@ impl Link {
 
     pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            match poll_fn(|cx| Pin::new(&mut *self.stream.borrow_mut()).poll_write(cx, bytes)).await? {
+            let written = poll_fn(|cx| match (&self.tls, &mut *self.stream.borrow_mut()) {
+                (Some(tls), stream) => tls.borrow_mut().poll_write(cx, stream, bytes),
+                (None, stream) => Pin::new(stream).poll_write(cx, bytes),
+            });
+            match written.await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
                 wrote => bytes = &bytes[wrote..],
             }

@@ -24,6 +24,7 @@ use tracing::{info, warn};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::ha::{self, HEAD_BYTES, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
+use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
 use uringmq_remoting::turn::yield_to_io;
@@ -117,16 +118,38 @@ impl Slave {
 /// Takes slaves in until the shard's doors close.
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     let mut accepting = Accepting::new(bound, shard.doors.clone());
+    let (refusals, greeting) = (Rc::new(std::cell::RefCell::new(RefusalLog::default())), Rc::new(()));
     while let Some(stream) = accepting.next().await {
         let link = match Link::new(stream.bind_to_executor()) {
             Ok(link) => link,
             Err(_) => continue, // gone already
         };
-        if replication(&shard).slaves.borrow().len() >= SLAVES_MAX {
-            warn!(peer = %link.peer, limit = SLAVES_MAX, "too many slaves; rejecting the connection");
-            continue;
-        }
-        glommio::spawn_local(run(shard.clone(), link)).detach();
+        let (shard, refusals, greeting, peer) = (shard.clone(), refusals.clone(), greeting.clone(), link.peer);
+        glommio::spawn_local(async move {
+            match admit(&shard, link, greeting).await {
+                Ok(link) => run(shard, link).await,
+                Err(why) => {
+                    let line = || format!("closed the connection of {peer} to the HA port: {why}");
+                    refusals.borrow_mut().paced(Instant::now(), line).iter().for_each(|line| warn!("{line}"));
+                }
+            }
+        })
+        .detach();
+    }
+}
+
+/// Each connection that is not admitted yet holds a clone of `greeting`.
+async fn admit(shard: &Shard, link: Link, greeting: Rc<()>) -> Result<Link, String> {
+    const GREETING_MAX: usize = 256;
+    let transport = shard.config().transport.clone();
+    transport.admit_address(link.peer.ip())?;
+    if Rc::strong_count(&greeting) > GREETING_MAX {
+        return Err(format!("{GREETING_MAX} connections are in their TLS handshake"));
+    }
+    let link = link.secure_as_master(&transport).await.map_err(|error| format!("{error} (haTlsEnable)"))?;
+    match replication(shard).slaves.borrow().len() < SLAVES_MAX {
+        true => Ok(link),
+        false => Err(format!("too many slaves, limit {SLAVES_MAX}")),
     }
 }
 

@@ -14,6 +14,7 @@ pub mod slave;
 pub mod sync_set;
 pub mod tables;
 pub mod truncate;
+mod users;
 
 use crate::base::placement::ShardId;
 use crate::base::stop_signal::StopHandle;

@@ -267,6 +267,7 @@ async fn follow_once(shard: &Rc<Shard>, master: &str) -> Result<(), Ended> {
     let found = resolve(&at).await.map_err(|why| Ended::Resolve(master.to_owned(), why))?;
     let address = *found.first().expect("a resolved name has an address");
     let link = Link::connect(address, Duration::from_millis(config.connect_timeout_ms)).await?;
+    let link = link.secure_as_slave(&config.transport).await?;
     let end = shard.run_on(shard.writer_shard, |s| async move {
         let writer = s.get::<Writer>();
         let end = writer.copier.as_ref().expect("a slave's writer has one").end().await;

@@ -70,6 +70,7 @@ struct Seen {
     groups: Option<Versions>,
     /// Both came whole: this master knows no pages, so that it is not asked in between.
     unpaged: bool,
+    users: super::users::Copied,
     /// When everything was copied.
     all: Option<Instant>,
 }
@@ -128,6 +129,7 @@ pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<R
     let found = resolve(&at).await.map_err(SyncError::Address)?;
     let address = *found.first().expect("a resolved name has an address");
     let timeout = Duration::from_millis(shard.config().connect_timeout_ms);
+    conns.secure(&shard.config().transport);
     Ok(client::connect(address, conns, Rc::new(NoService), Limits::default(), timeout).await?)
 }
 
@@ -138,6 +140,7 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen) -> Result<(), Syn
     // Before the master answers: what it made or deleted afterwards is not in its answer.
     let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire));
     let met = shard.get::<Control>().topics.borrow().next_id();
+    seen.users.renew(shard, conn, due).await;
     if due || !seen.unpaged {
         copy_versioned(shard, conn, seen, stored).await?;
     }

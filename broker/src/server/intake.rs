@@ -1,5 +1,6 @@
 //! Passes each request from its connection to its handler: looks it up in the request table, applies admission control, and routes it to
 //! its home shard.
+use crate::access::{self, Access};
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::config::BrokerRole;
@@ -54,10 +55,15 @@ impl Service for BrokerService {
 
     fn on_close(&self, conn: &Rc<Conn>) {
         let id = conn.id();
+        let on_control = move |shard: Rc<Shard>| {
+            shard.get::<Access>().forget(id);
+            control::on_conn_closed(&shard, id);
+        };
         if self.shard.id == 0 {
-            control::on_conn_closed(&self.shard, id);
+            on_control(self.shard.clone());
         } else {
-            self.shard.mesh.push(0, Msg::Run(Box::new(move |shard| control::on_conn_closed(&shard, id))));
+            self.shard.get::<Access>().forget(id);
+            self.shard.mesh.push(0, Msg::Run(Box::new(on_control)));
         }
     }
 }
@@ -72,15 +78,15 @@ fn with_frame<T>(bytes: &[u8], f: impl FnOnce(&Command<'_>) -> T) -> Option<T> {
 
 /// A request as its connection's shard sees it: admission, then its home.
 fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>) {
-    let row = match requests::row(req.cmd.code) {
-        Some(row) if row.fast || !req.origin.fast => row,
+    let (row, rule) = match requests::row_and_rule(req.cmd.code) {
+        Some(found) if found.0.fast || !req.origin.fast => found,
         _ => return finish(shard, req, Err(BrokerError::UnknownCode(req.cmd.code))),
     };
     if let Some(refusal) = overloaded(shard, conn, req) {
         conn.note_refused(req.frame.len());
         return finish(shard, req, Err(refusal));
     }
-    if let Some(refusal) = refused_here(shard, row) {
+    if let Some(refusal) = access::admit(shard, conn, req.cmd, rule).err().or_else(|| refused_here(shard, row)) {
         return finish(shard, req, Err(refusal));
     }
     if let Some(outcome) = static_topic::take(shard, row, req) {

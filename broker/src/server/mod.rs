@@ -1,5 +1,6 @@
 //! Startup, shutdown, message routing between shards, and request intake.
 pub(crate) mod cores;
+mod doors;
 mod inbox;
 pub mod intake;
 pub(crate) mod locked_memory;

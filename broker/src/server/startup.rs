@@ -1,5 +1,6 @@
 //! Starts a broker from its configuration and shuts it down: which role runs on which core, and the order in which components open and
 //! close.
+use crate::access::{self, Access};
 use crate::base::error::BrokerError;
 use crate::base::placement::ShardId;
 use crate::base::stop_signal::{self, StopHandle};
@@ -22,7 +23,7 @@ use crate::server::cores::Cores;
 use crate::server::inbox::{self, watch_flushes};
 use crate::server::intake::BrokerService;
 use crate::server::locked_memory::Reserve;
-use crate::server::start_checks;
+use crate::server::{doors, start_checks};
 use crate::shard::appends::Appends;
 use crate::shard::components::Components;
 use crate::shard::memory::{Memory, Pools};
@@ -50,6 +51,7 @@ use uringmq_proto::epochs::Epochs;
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::stop::Gate;
+use uringmq_security::acl::Keeper;
 use uringmq_store::commit_log::replay::replay;
 use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::blocks;
@@ -79,6 +81,7 @@ pub struct BrokerRun {
 #[derive(Clone)]
 struct Parts {
     config: Arc<BrokerConfig>,
+    users: Arc<Keeper>,
     store: StoreConfig,
     opened: Arc<Opened>,
     wires: Wires,
@@ -158,6 +161,7 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
     if let Err(e) = lock.guard(&config.commit_log_dir) {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
     }
+    let users = doors::open(&mut config)?;
     late_writes::wait(&config.commit_log_dir).map_err(|e| e.to_string())?;
     if let Err(e) = blocks::reserve(pools.plan.read_cache_a_shard * shards) {
         info!(error = %e, "no huge pages for the block cache");
@@ -201,6 +205,7 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
             failed: false.into(),
         }),
         config: Arc::new(config),
+        users,
         marks: Arc::new(Marks {
             min: AtomicU64::new(opened.min.0),
             written: AtomicU64::new(opened.end.0),
@@ -467,6 +472,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
     let components = Components::default()
         .with(writer)
         .with(control)
+        .with(Some(Access::new(parts.users.clone())))
         .with_default::<Sends>()
         .with_default::<Escape>()
         .with_default::<Delay>()
@@ -514,6 +520,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         checkpoint_turn: Default::default(),
         io,
     });
+    shard.conns.secure(&config.transport);
     shard.reader.trim(opened.min);
     spawn_roles(&shard, log, config);
     Ok(shard)
@@ -657,6 +664,7 @@ async fn open_doors(
         glommio::spawn_local(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
     }
     glommio::spawn_local(delay::save_periodically(shard.clone())).detach();
+    glommio::spawn_local(access::upkeep::watch_files(shard.clone())).detach();
     control::start(shard).await;
     let levels = hand_over::take(shard).await.map_err(|e| e.to_string())?;
     transaction::start_checks(shard);

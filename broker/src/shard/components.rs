@@ -8,6 +8,7 @@ pub enum Slot {
     Writer,
     /// Shard 0 only.
     Control,
+    Access,
     LiteSends,
     Escape,
     Delay,

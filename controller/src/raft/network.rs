@@ -4,6 +4,7 @@
 use super::{Raft, Types};
 use crate::ControllerError;
 use crate::peers::Peers;
+use crate::wire::{self, Stream};
 use openraft::BasicNode;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
@@ -14,13 +15,14 @@ use openraft::raft::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use uringmq_proto::codes::response;
-use uringmq_proto::command::{Command, write_request};
+use uringmq_proto::command::Command;
 use uringmq_proto::frame::{self, Split};
 use uringmq_proto::headers::{Header, HeaderError};
+use uringmq_security::Transport;
 
 /// Followers get the log and the leader's signs of life by this.
 pub const APPEND: i32 = 61_001;
@@ -82,7 +84,18 @@ impl RaftNetworkFactory<Types> for Network {
     /// The address is the configuration's: the one in the log is that of the first start.
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Way {
         let address = self.peers.address(target).unwrap_or(&node.addr).to_owned();
-        Way::new(target, address, self.group.clone())
+        Way::new(target, address, self.group.clone(), Arc::default())
+    }
+}
+
+/// A [`Network`] with TLS and credentials.
+pub(crate) struct Secured(pub Network, pub Arc<Transport>);
+
+impl RaftNetworkFactory<Types> for Secured {
+    type Network = Way;
+
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Way {
+        Way { transport: self.1.clone(), ..self.0.new_client(target, node).await }
     }
 }
 
@@ -93,15 +106,16 @@ pub struct Way {
     address: String,
     group: String,
     /// Taken out while a message is under way: one that was given up leaves no half answer behind.
-    stream: Option<TcpStream>,
+    stream: Option<Stream>,
+    transport: Arc<Transport>,
     opaque: i32,
 }
 
 type Failed<E> = RPCError<u64, BasicNode, E>;
 
 impl Way {
-    pub(super) fn new(target: u64, address: String, group: String) -> Self {
-        Way { target, address, group, stream: None, opaque: 0 }
+    pub(super) fn new(target: u64, address: String, group: String, transport: Arc<Transport>) -> Self {
+        Way { target, address, group, stream: None, transport, opaque: 0 }
     }
 
     /// One message on a connection of its own.
@@ -131,19 +145,18 @@ impl Way {
         answer.map_err(|error| Failed::RemoteError(RemoteError::new(self.target, error)))
     }
 
-    async fn connect(&self) -> io::Result<TcpStream> {
-        let stream = TcpStream::connect(&self.address).await?;
-        stream.set_nodelay(true)?;
-        Ok(stream)
+    async fn connect(&self) -> io::Result<Stream> {
+        wire::connect(&self.transport, &self.address).await
     }
 
-    async fn exchange(&mut self, stream: &mut TcpStream, code: i32, question: &impl Serialize) -> io::Result<Vec<u8>> {
+    async fn exchange(&mut self, stream: &mut Stream, code: i32, question: &impl Serialize) -> io::Result<Vec<u8>> {
         self.opaque = self.opaque.wrapping_add(1);
         let body = serde_json::to_vec(question).map_err(io::Error::other)?;
         let ext = [("group", self.group.as_str().into()), ("to", self.target.into())];
         let mut bytes = Vec::with_capacity(body.len() + 256);
-        write_request(&mut bytes, code, self.opaque, false, &ext, &body);
+        self.transport.write_request(&mut bytes, (code, self.opaque, false), &ext, &body);
         stream.write_all(&bytes).await?;
+        stream.flush().await?;
         bytes.clear();
         loop {
             let split = frame::split(&bytes, false).map_err(io::Error::other)?;

@@ -79,7 +79,7 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
         known.truncate(1);
         let mut missing = Vec::new();
         for (peer, address) in peers.iter().filter(|(peer, _)| *peer != number) {
-            let mut way = Way::new(peer, address.to_owned(), config.group.clone());
+            let mut way = Way::new(peer, address.to_owned(), config.group.clone(), config.transport.clone());
             match tokio::time::timeout(ASK_MAX, way.call::<_, History>(HISTORY, &())).await {
                 Ok(Ok(history)) => known.push(history),
                 Ok(Err(why)) => missing.push(format!("n{peer} at {address} ({why})")),

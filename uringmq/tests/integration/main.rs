@@ -12,6 +12,7 @@ mod parsers;
 mod release;
 mod replication;
 mod ring;
+mod security;
 mod several;
 mod sleeping_shards;
 mod store_tools;

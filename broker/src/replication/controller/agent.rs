@@ -56,6 +56,7 @@ struct Times {
 pub struct Agent {
     who: Who,
     controllers: Vec<HostPort>,
+    transport: Arc<uringmq_security::Transport>,
     files: Files,
     times: Times,
     id: Option<i64>,
@@ -129,6 +130,7 @@ impl Agent {
         Agent {
             who,
             controllers: config.controller_addr.0.clone(),
+            transport: config.transport.clone(),
             files: Files::of(&config.store_root),
             times: Times { look: ms(config.sync_broker_metadata_ms), leader: ms(config.sync_controller_metadata_ms) },
             id: None,
@@ -448,7 +450,7 @@ impl Agent {
     fn find_leader(&mut self) -> Result<Line, AskError> {
         let mut why = String::new();
         for at in self.controllers.clone() {
-            let asked = Line::connect(&at).map_err(CallError::from).and_then(|mut line| {
+            let asked = Line::connect(&self.transport, &at).map_err(CallError::from).and_then(|mut line| {
                 let answer = line.call(request::CONTROLLER_GET_METADATA_INFO, &[], &[])?;
                 Ok((answer, line))
             });
@@ -468,7 +470,7 @@ impl Agent {
             }
             match HostPort::read(leader)
                 .map_err(|e| e.to_string())
-                .and_then(|at| Line::connect(&at).map_err(|e| e.to_string()))
+                .and_then(|at| Line::connect(&self.transport, &at).map_err(|e| e.to_string()))
             {
                 Ok(line) => return Ok(line),
                 Err(e) => why = format!("{leader}: {e}"),

@@ -11,9 +11,14 @@ use std::time::{Duration, Instant};
 use tracing::debug;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::route::BrokerHeartbeat;
+use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
+use uringmq_security::tls::blocking::Stream;
 
 /// A controller that takes no heartbeat is tried again after so long.
 const RETRY: Duration = Duration::from_secs(5);
+/// By then the controller has surely read a heartbeat from the new connection.
+const OVERLAP: Duration = Duration::from_secs(5);
 /// How long the agent waits for the threads.
 const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -21,6 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 struct Content {
     who: Who,
     told: Arc<Told>,
+    transport: Arc<Transport>,
     alive_ms: i64,
     priority: i32,
     period: Duration,
@@ -45,6 +51,7 @@ impl Beats {
         let content = Arc::new(Content {
             who,
             told,
+            transport: config.transport.clone(),
             alive_ms: config.controller_heartbeat_timeout_ms as i64,
             priority: config.election_priority,
             period: Duration::from_millis(config.broker_heartbeat_ms),
@@ -90,19 +97,27 @@ impl Beats {
 
 impl Content {
     /// One controller's thread; gives its socket at the end.
-    fn run(&self, at: &HostPort, mut stream: Option<TcpStream>, asks: &flume::Receiver<Ask>) -> Option<TcpStream> {
-        let mut again = Instant::now();
+    fn run(&self, at: &HostPort, kept: Option<TcpStream>, asks: &flume::Receiver<Ask>) -> Option<TcpStream> {
+        // A TLS session does not survive a restart. Its socket stays open beside the new one, so that the controller sees no death.
+        let (mut stream, mut former) = match self.transport.client_tls(Purpose::Remoting) {
+            None => (kept.map(Stream::plain), None),
+            Some(_) => (None, kept),
+        };
+        let (mut again, mut first_sent) = (Instant::now(), None);
         loop {
             let (id, _tried) = match asks.recv_timeout(self.period) {
                 Ok((id, tried)) => (Some(id), Some(tried)),
                 Err(RecvTimeoutError::Timeout) => (self.steady.get().copied(), None),
-                Err(RecvTimeoutError::Disconnected) => return stream,
+                Err(RecvTimeoutError::Disconnected) => return stream.map(Stream::into_socket).or(former),
             };
             let Some(id) = id.filter(|_| Instant::now() >= again) else { continue };
             // A connection that the controller closed takes one more write; what is on the way back says so sooner.
-            let open = stream.take().filter(is_open).map_or_else(|| call::connect(at), Ok);
+            let open = stream.take().take_if(Stream::is_open).map_or_else(|| call::connect(&self.transport, at), Ok);
             match open.and_then(|open| self.tell(id, open)) {
-                Ok(open) => stream = Some(open),
+                Ok(open) => {
+                    stream = Some(open);
+                    former.take_if(|_| first_sent.get_or_insert_with(Instant::now).elapsed() > OVERLAP);
+                }
                 Err(e) => {
                     debug!(controller = %at, error = %e, "failed to send a heartbeat to the controller");
                     again = Instant::now() + RETRY;
@@ -111,7 +126,7 @@ impl Content {
         }
     }
 
-    fn tell(&self, id: i64, mut stream: TcpStream) -> io::Result<TcpStream> {
+    fn tell(&self, id: i64, mut stream: Stream) -> io::Result<Stream> {
         let address = self.who.address.to_string();
         let header = BrokerHeartbeat {
             cluster_name: &self.who.cluster,
@@ -124,19 +139,6 @@ impl Content {
             heartbeat_timeout_ms: Some(self.alive_ms),
             election_priority: Some(self.priority),
         };
-        call::tell(&mut stream, request::BROKER_HEARTBEAT, &header.ext()).map(|()| stream)
+        call::tell(&self.transport, &mut stream, request::BROKER_HEARTBEAT, &header.ext()).map(|()| stream)
     }
-}
-
-/// False when the peer has closed it; what it sends is not waited for.
-fn is_open(stream: &TcpStream) -> bool {
-    let mut byte = [0; 1];
-    if stream.set_nonblocking(true).is_err() {
-        return false;
-    }
-    let open = match stream.peek(&mut byte) {
-        Ok(bytes) => bytes > 0,
-        Err(e) => e.kind() == std::io::ErrorKind::WouldBlock,
-    };
-    stream.set_nonblocking(false).is_ok() && open
 }

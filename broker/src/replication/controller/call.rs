@@ -2,10 +2,14 @@
 use crate::config::HostPort;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
-use uringmq_proto::command::{Command, OwnedCommand, Value, write_request};
+use uringmq_proto::command::{Command, OwnedCommand, Value};
 use uringmq_proto::frame::{self, Split};
+use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
+use uringmq_security::tls::blocking::Stream;
 
 /// For one answer. Apache's broker waits as long.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -21,14 +25,14 @@ pub enum CallError {
     Frame(String),
 }
 
-pub fn connect(at: &HostPort) -> io::Result<TcpStream> {
+pub fn connect(transport: &Transport, at: &HostPort) -> io::Result<Stream> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in (at.host.as_str(), at.port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, CONNECT) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
                 stream.set_write_timeout(Some(WRITE))?;
-                return Ok(stream);
+                return Stream::open(stream, transport, Purpose::Remoting, ANSWER);
             }
             Err(e) => last = e,
         }
@@ -37,22 +41,23 @@ pub fn connect(at: &HostPort) -> io::Result<TcpStream> {
 }
 
 /// A request that nobody answers.
-pub fn tell(stream: &mut TcpStream, code: i32, ext: &[(&str, Value<'_>)]) -> io::Result<()> {
+pub fn tell(transport: &Transport, stream: &mut Stream, code: i32, ext: &[(&str, Value<'_>)]) -> io::Result<()> {
     let mut frame = Vec::new();
-    write_request(&mut frame, code, 0, true, ext, &[]);
+    transport.write_request(&mut frame, (code, 0, true), ext, &[]);
     stream.write_all(&frame)
 }
 
 /// One connection on which requests are answered one after the other.
 pub struct Line {
-    stream: TcpStream,
+    transport: Arc<Transport>,
+    stream: Stream,
     opaque: i32,
     read: Vec<u8>,
 }
 
 impl Line {
-    pub fn connect(at: &HostPort) -> io::Result<Self> {
-        Ok(Line { stream: connect(at)?, opaque: 0, read: Vec::new() })
+    pub fn connect(transport: &Arc<Transport>, at: &HostPort) -> io::Result<Self> {
+        Ok(Line { transport: transport.clone(), stream: connect(transport, at)?, opaque: 0, read: Vec::new() })
     }
 
     /// The answer, whatever its code.
@@ -62,7 +67,7 @@ impl Line {
     pub fn call(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, CallError> {
         self.opaque = self.opaque.wrapping_add(1);
         let mut frame = Vec::new();
-        write_request(&mut frame, code, self.opaque, false, ext, body);
+        self.transport.write_request(&mut frame, (code, self.opaque, false), ext, body);
         self.stream.write_all(&frame)?;
         let until = Instant::now() + ANSWER;
         loop {
@@ -75,7 +80,7 @@ impl Line {
             if left.is_zero() {
                 return Err(io::Error::from(io::ErrorKind::TimedOut).into());
             }
-            self.stream.set_read_timeout(Some(left))?;
+            self.stream.socket().set_read_timeout(Some(left))?;
             let mut piece = [0; 16 << 10];
             match self.stream.read(&mut piece)? {
                 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),

@@ -1,18 +1,36 @@
 //! The blocking client of all integration tests, which sends and receives frames. The tests of other crates include this file by its path.
 #![allow(dead_code)] // each crate uses a part
+use std::cell::RefCell;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::command::{Command, Head, OwnedCommand, Value, write_frame};
 use uringmq_proto::frame::{self, Split};
+use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
+use uringmq_security::tls::blocking::Stream;
 
 /// Longest wait for an answer.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Version and language that the binary header states: V5_5_0, Java.
 const VERSION: i16 = 513;
 
+thread_local!(static LOGIN: RefCell<Arc<Transport>> = RefCell::default());
+
+/// See [`Client::log_in`].
+pub struct Login;
+
+impl Drop for Login {
+    fn drop(&mut self) {
+        LOGIN.take();
+    }
+}
+
 pub struct Client {
     pub stream: TcpStream,
+    tls: Option<Stream>,
+    transport: Arc<Transport>,
     buffer: Vec<u8>,
     opaque: i32,
     /// Requests carry the ROCKETMQ binary header.
@@ -27,7 +45,39 @@ pub struct Client {
 
 impl Client {
     pub fn connect(addr: SocketAddr) -> Self {
-        Client::of(TcpStream::connect(addr).unwrap_or_else(|e| panic!("{addr}: {e}")))
+        Client::through(addr, &Client::login()).unwrap_or_else(|e| panic!("{addr}: {e}"))
+    }
+
+    /// Clients that this thread connects have these credentials and this TLS, as long as the value lives.
+    #[must_use]
+    pub fn log_in(transport: Arc<Transport>) -> Login {
+        LOGIN.set(transport);
+        Login
+    }
+
+    pub fn login() -> Arc<Transport> {
+        LOGIN.with_borrow(Arc::clone)
+    }
+
+    pub fn through(addr: SocketAddr, transport: &Arc<Transport>) -> std::io::Result<Self> {
+        let mut client = Client::of(TcpStream::connect(addr)?);
+        client.secure(transport).map(|()| client)
+    }
+
+    /// Signs from now on, and makes the handshake if the transport has TLS.
+    pub fn secure(&mut self, transport: &Arc<Transport>) -> std::io::Result<()> {
+        self.transport = transport.clone();
+        if transport.client_tls(Purpose::Remoting).is_some() {
+            self.tls = Some(Stream::open(self.stream.try_clone()?, transport, Purpose::Remoting, PATIENCE)?);
+        }
+        Ok(())
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => tls.write_all(bytes),
+            None => self.stream.write_all(bytes),
+        }
     }
 
     fn of(stream: TcpStream) -> Self {
@@ -35,6 +85,8 @@ impl Client {
         stream.set_nodelay(true).expect("no delay");
         Client {
             stream,
+            tls: None,
+            transport: Arc::default(),
             buffer: Vec::new(),
             opaque: 0,
             binary: false,
@@ -46,7 +98,7 @@ impl Client {
 
     /// `None` when nobody listens there.
     pub fn try_connect(addr: SocketAddr) -> Option<Self> {
-        TcpStream::connect(addr).ok().map(Client::of)
+        Client::through(addr, &Client::login()).ok()
     }
 
     /// With the ROCKETMQ binary header, or the JSON one.
@@ -58,6 +110,12 @@ impl Client {
     pub fn ask(&mut self, code: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> i32 {
         self.opaque += 1;
         let frame = match self.binary {
+            _ if self.transport.credentials().is_some() => {
+                let (mut out, ext) =
+                    (Vec::new(), Vec::from_iter(ext.iter().map(|(key, value)| (*key, Value::from(*value)))));
+                self.transport.write_request(&mut out, (code, self.opaque, flag == 2), &ext, body);
+                out
+            }
             true => binary_frame(code, self.opaque, flag, ext, body),
             false => json_frame(code, self.opaque, flag, ext, body),
         };
@@ -71,12 +129,12 @@ impl Client {
 
     /// The peer must take all of it.
     pub fn write(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).expect("the peer reads");
+        self.write_all(bytes).expect("the peer reads");
     }
 
     /// The peer may close while this writes: reading tells.
     pub fn raw(&mut self, bytes: &[u8]) {
-        match self.stream.write_all(bytes) {
+        match self.write_all(bytes) {
             Err(e) if !matches!(e.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => panic!("write: {e}"),
             _ => {}
         }
@@ -107,8 +165,14 @@ impl Client {
                 return Some(answer);
             }
             let mut piece = vec![0; 1 << 16];
-            match self.stream.read(&mut piece) {
+            let read = match &mut self.tls {
+                Some(tls) => tls.read(&mut piece),
+                None => self.stream.read(&mut piece),
+            };
+            match read {
                 Ok(0) => return None,
+                // How TLS reports a close, and an alert.
+                Err(e) if matches!(e.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) => return None,
                 Ok(bytes) => self.buffer.extend_from_slice(&piece[..bytes]),
                 Err(e) if e.kind() == ErrorKind::ConnectionReset => return None,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {} // a machine that was suspended for a moment

@@ -37,16 +37,21 @@ pub struct Group {
 impl Group {
     /// A controller, a NameServer and `count` brokers, started one after the other. `more` are settings of all brokers.
     pub fn start(name: &str, count: usize, more: &str) -> Self {
+        Group::start_with(name, count, more, "")
+    }
+
+    /// As `start`; `of_all` are settings of every server.
+    pub fn start_with(name: &str, count: usize, more: &str, of_all: &str) -> Self {
         let dir = test_dir(name);
         let (controller, namesrv) = (free_port(), free_port());
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let store = dir.join("controller/store");
         let of_controller = format!(
             "controllerDLegerGroup=c\ncontrollerDLegerPeers=n0-127.0.0.1:{controller}\ncontrollerDLegerSelfId=n0\n\
-             controllerStorePath={}\nscanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500\n",
+             controllerStorePath={}\nscanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500\n{of_all}",
             store.display()
         );
-        let of_namesrv = format!("listenPort={namesrv}\nbindAddress=127.0.0.1\n");
+        let of_namesrv = format!("listenPort={namesrv}\nbindAddress=127.0.0.1\n{of_all}");
         let mut servers = vec![
             Node::new("controller", dir.join("controller"), of_controller, controller),
             Node::new("namesrv", dir.join("namesrv"), of_namesrv, namesrv),
@@ -57,7 +62,7 @@ impl Group {
             namesrv: at(namesrv),
             brokers: Vec::new(),
             servers,
-            more: more.to_owned(),
+            more: format!("{more}\n{of_all}"),
             dir: Some(dir),
         };
         (0..count).for_each(|_| group.add());

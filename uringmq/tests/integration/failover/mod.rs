@@ -14,7 +14,7 @@ const TOPIC: &str = "failover";
 const QUEUES: i32 = 4;
 const FLUSH_SLAVE_TIMEOUT: i32 = 12;
 const SYSTEM_ERROR: i32 = 1;
-const ALL_ACK: &str = "allAckInSyncStateSet=true";
+pub const ALL_ACK: &str = "allAckInSyncStateSet=true";
 
 /// What is served of a queue, from its first message to its last.
 fn served(client: &mut Client, queue: i32) -> Vec<Vec<u8>> {
@@ -66,13 +66,20 @@ fn in_order(wanted: &[Vec<u8>], served: &[Vec<u8>], queue: i32) {
 
 #[test]
 fn kills_of_masters_lose_nothing_that_was_acknowledged() {
-    let mut group = Group::start("failover-kills", 3, ALL_ACK);
+    kill_masters_under_load(&mut Group::start("failover-kills", 3, ALL_ACK));
+}
+
+pub fn kill_masters_under_load(group: &mut Group) {
     group.in_sync(&[1, 2, 3]);
     group.client_of_master().create_topic(TOPIC, QUEUES);
     let (end, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let sender = {
         let (controller, end, acknowledged) = (group.observer(), end.clone(), acknowledged.clone());
-        std::thread::spawn(move || send_on(&controller, &end, &acknowledged))
+        let login = Client::login();
+        std::thread::spawn(move || {
+            let _login = Client::log_in(login);
+            send_on(&controller, &end, &acknowledged)
+        })
     };
     let more = |count: usize| {
         let from = acknowledged.load(Ordering::Relaxed);

@@ -101,7 +101,7 @@ fn print_marks_state_and_source_and_ignored_keys_warn_unless_at_their_default() 
         "# honoured at once; source: my.conf line 1\ntraceOn=false\n",
         "# honoured at restart; source: default\nlistenPort=10911\n",
         "# ignored; source: my.conf line 2\nmetricsExporterType=PROM\n",
-        "# refused if true; source: default\naclEnable=false\n",
+        "# refused if true; source: default\nenableDLegerCommitLog=false\n",
         "# unknown, ignored; source: my.conf line 10\nListenport=1\n",
     ] {
         assert!(printed.contains(marked), "{marked}");

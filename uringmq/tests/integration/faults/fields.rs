@@ -413,7 +413,24 @@ pub const BROKER: &[Request] = &[
         ],
     ),
     head(223, &[must("topic", Text, "P"), must("group", Text, "g"), may("clientAddr", Text, "")]),
+    Request { fields: USER, ..with_body(3001, "{\"password\":\"p\"}") },
+    Request { fields: USER, ..with_body(3002, "{}") },
+    head(3003, &[may("username", Text, "gone")]),
+    head(3004, USER),
+    head(3005, &[may("filter", Text, "u")]),
+    Request { fields: SUBJECT, ..with_body(3006, ACL) },
+    Request { fields: SUBJECT, ..with_body(3007, ACL) },
+    head(3008, &[may("subject", Text, "User:u"), may("policyType", Text, "Custom"), may("resource", Text, "Topic:P")]),
+    head(3009, SUBJECT),
+    head(3010, &[may("subjectFilter", Text, "u"), may("resourceFilter", Text, "P")]),
+    head(50, &[may("accessKey", Text, "account"), may("secretKey", Text, "password")]),
+    head(51, &[may("accessKey", Text, "account")]),
+    head(52, &[]),
+    head(53, &[may("globalWhiteAddrs", Text, "10.0.0.1")]),
 ];
+const USER: &[Field] = &[may("username", Text, "u")];
+const SUBJECT: &[Field] = &[may("subject", Text, "User:u")];
+const ACL: &str = r#"{"policies":[{"entries":[{"resource":"Topic:P","actions":["Pub"],"decision":"Allow"}]}]}"#;
 
 const REGISTERED: &[Field] = &[
     must("brokerName", Text, "stranger"),

@@ -8,7 +8,7 @@ pub mod clock;
 mod config_files;
 mod durability;
 pub mod extension;
-mod fields;
+pub mod fields;
 mod filter;
 pub mod full_disk;
 mod inner_batch;

@@ -124,7 +124,7 @@ fn p03_opaque_is_echoed_and_long_values_work() {
 
 #[test]
 fn p04_other_protocols_are_closed_at_once_and_named() {
-    let server = SERVER.lease();
+    let server = Server::start("faults-protocol-others", "tls.server.mode=disabled");
     let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xFC, 3, 3][..], &[7; 506]].concat();
     let cases: [(&str, &[u8]); 4] = [
         ("HTTP/2", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x12\x04\0\0\0\0\0"),

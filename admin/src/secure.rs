@@ -1,0 +1,122 @@
+//! `uringmq admin secure`: writes the credentials, certificates and settings of a closed cluster.
+use clap::{Args, Subcommand};
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use uringmq_proto::properties;
+use uringmq_proto::settings::ConfigValue;
+use uringmq_security::networks::Networks;
+use uringmq_security::tls::certificates::{self, random_secret};
+use uringmq_security::write_private;
+
+const ADMINISTRATOR: &str = "admin";
+const NODE_USER: &str = "cluster-node";
+
+/// Set up a cluster
+#[derive(Args, Debug)]
+pub struct AdminArgs {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Subcommand, Debug)]
+enum What {
+    /// Write the credentials, certificates and settings of a closed cluster
+    Secure(SecureArgs),
+}
+
+#[derive(Args, Debug)]
+struct SecureArgs {
+    /// A new or empty directory; the settings refer to it by its absolute path
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    /// The servers' host names and addresses, for their certificate
+    #[arg(long, value_name = "HOST,HOST", value_delimiter = ',', default_value = "localhost,127.0.0.1", value_parser = host)]
+    hosts: Vec<String>,
+    /// The addresses or CIDR ranges of the servers and of mqadmin, for nodeAddresses
+    #[arg(long, value_name = "CIDR,CIDR", value_parser = Networks::read)]
+    nodes: Option<Networks>,
+    /// How long the certificates are valid
+    #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u16).range(1..=36_500))]
+    days: u16,
+}
+
+fn host(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let is_name = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-.*".contains(c));
+    let is_host = is_name || text.parse::<IpAddr>().is_ok();
+    if is_host { Ok(text.to_owned()) } else { Err("not a host name or an IP address; leave out the port".to_owned()) }
+}
+
+/// The exit status.
+pub fn main(args: AdminArgs) -> i32 {
+    let What::Secure(args) = args.what;
+    match secure(&args) {
+        Ok(dir) => {
+            println!(
+                "wrote {}:\n  \
+                 security.conf           append it to the configuration file of every broker, NameServer and controller\n  \
+                 ca.pem                  for every server and client\n  \
+                 node.pem, node.key      for every server, at this same path\n  \
+                 tools.yml               the administrator; for mqadmin's conf directory\n  \
+                 client.pem, client.key  for clients, if you set tls.server.need.client.auth=require\n  \
+                 ca.key                  signs more certificates; keep it off the servers\n\
+                 next: start the servers, then run mqadmin createUser and createAcl (docs/security.md)",
+                dir.display()
+            );
+            0
+        }
+        Err(why) => {
+            eprintln!("uringmq admin secure: {why}");
+            1
+        }
+    }
+}
+
+fn secure(args: &SecureArgs) -> Result<PathBuf, String> {
+    let failed = |path: &Path, error| format!("{}: {error}", path.display());
+    let dir = std::path::absolute(&args.dir).map_err(|error| failed(&args.dir, error))?;
+    if uringmq_proto::settings::file::has_entries(&dir) {
+        return Err(format!("{} is not empty; existing credentials are never overwritten", dir.display()));
+    }
+    let made = certificates::cluster(&args.hosts, args.days)?;
+    let password = random_secret()?;
+    let files = [
+        ("ca.pem", made.authority.certificate),
+        ("ca.key", made.authority.key),
+        ("node.pem", made.node.certificate),
+        ("node.key", made.node.key),
+        ("client.pem", made.client.certificate),
+        ("client.key", made.client.key),
+        ("tools.yml", format!("accessKey: {ADMINISTRATOR}\nsecretKey: {password}\n")),
+        ("security.conf", settings(&dir, args.nodes.as_ref(), &password)?),
+    ];
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(|error| failed(&dir, error))?;
+    for (name, text) in files {
+        write_private(&dir.join(name), text.as_bytes()).map_err(|error| failed(&dir.join(name), error))?;
+    }
+    Ok(dir)
+}
+
+fn settings(dir: &Path, nodes: Option<&Networks>, password: &str) -> Result<String, String> {
+    let dir = dir.to_str().ok_or("the path of --dir is not UTF-8")?;
+    let switches = ["authenticationEnabled", "authorizationEnabled", "haTlsEnable", "tls.client.authServer"];
+    let mut rows = Vec::from_iter(switches.map(|key| (key, "true".to_owned())));
+    rows.extend([
+        ("initAuthenticationUser", format!(r#"{{"username":"{ADMINISTRATOR}","password":"{password}"}}"#)),
+        (
+            "innerClientAuthenticationCredentials",
+            format!(r#"{{"accessKey":"{NODE_USER}","secretKey":"{}"}}"#, random_secret()?),
+        ),
+        ("tls.server.mode", "enforcing".to_owned()),
+        ("tls.test.mode.enable", "false".to_owned()),
+    ]);
+    rows.extend(nodes.map(|nodes| ("nodeAddresses", nodes.show())));
+    let mut rows = Vec::from_iter(rows.into_iter().map(|(key, value)| (key.to_owned(), value)));
+    for side in ["server", "client"] {
+        let files = [("certPath", "node.pem"), ("keyPath", "node.key"), ("trustCertPath", "ca.pem")];
+        rows.extend(files.map(|(key, file)| (format!("tls.{side}.{key}"), format!("{dir}/{file}"))));
+    }
+    // The empty line ends the last one of a file that has no line feed there.
+    Ok(format!("\n# Written by `uringmq admin secure`. It holds secrets.\n{}", properties::write(&mut rows)))
+}

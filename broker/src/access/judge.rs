@@ -1,0 +1,149 @@
+//! Checks one user's rights on a name or on a stored message. A topic's name may stand for a group, or for another topic.
+use super::Access;
+use crate::base::error::BrokerError;
+use crate::shard::Shard;
+use std::net::IpAddr;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
+use uringmq_proto::record::{self, Found};
+use uringmq_security::acl::{Actions, Caller, Entry, Kind, User};
+
+const NAME_CHARS_SHOWN: usize = 300;
+
+pub type Verdict = Result<(), BrokerError>;
+
+pub struct Judge<'a> {
+    shard: &'a Shard,
+    user: &'a User,
+    peer: IpAddr,
+}
+
+/// The broker's own topics that hold messages of any other topic, or the progress of any group.
+fn is_carrier(topic: &str) -> bool {
+    topic.starts_with(names::SYSTEM_TOPIC_PREFIX) || names::is_send_forbidden(topic)
+}
+
+impl Judge<'_> {
+    /// Runs `check` for a normal user. A super user passes, and a caller without a name does not.
+    pub(super) fn run(
+        shard: &Shard,
+        caller: Caller<'_>,
+        peer: IpAddr,
+        check: impl FnOnce(&Judge<'_>) -> Verdict,
+    ) -> Verdict {
+        match caller {
+            _ if caller.is_super() => Ok(()),
+            Caller::User(user) => check(&Judge { shard, user, peer }),
+            Caller::Anonymous | Caller::WhiteAddress => {
+                let why = "Authorization failed. Please verify your access rights and try again.";
+                Err(shard.get::<Access>().refusal(why.to_owned()))
+            }
+        }
+    }
+
+    #[cold]
+    fn refuse(&self, kind: Kind, name: &str, why: &str) -> Verdict {
+        let (user, peer, name) = (self.user.name(), self.peer, String::from_iter(name.chars().take(NAME_CHARS_SHOWN)));
+        let remark = format!("User:{user} has no permission to access {kind:?}:{name} from {peer}, {why}");
+        Err(self.shard.get::<Access>().refusal(remark))
+    }
+
+    fn verdict(&self, kind: Kind, name: &str, actions: Actions) -> Verdict {
+        match self.user.decide(kind, name, actions, self.peer).map(Entry::allows) {
+            Some(true) => Ok(()),
+            Some(false) => self.refuse(kind, name, "the decision is deny."),
+            None => {
+                self.refuse(kind, name, &format!("no matched policies. It needs {}.", actions.names().join(" or ")))
+            }
+        }
+    }
+
+    pub fn cluster(&self, actions: Actions) -> Verdict {
+        self.verdict(Kind::Cluster, &self.shard.config.borrow().cluster_name, actions)
+    }
+
+    /// For a check that a super user alone passes.
+    pub fn super_user(&self) -> Verdict {
+        self.refuse(Kind::Cluster, &self.shard.config.borrow().cluster_name, "this needs a super user.")
+    }
+
+    pub fn group(&self, name: &str, actions: Actions) -> Verdict {
+        self.verdict(Kind::Group, name, actions)
+    }
+
+    pub fn topic(&self, name: &str, actions: Actions) -> Verdict {
+        self.topic_of(None, name, actions)
+    }
+
+    /// A group, and a topic that it consumes.
+    pub fn both(&self, group: &str, topic: &str, actions: Actions) -> Verdict {
+        self.group(group, actions)?;
+        self.topic_of(Some(group), topic, actions)
+    }
+
+    /// `group` is the one that the request names, which tells where the name of a POP retry topic splits.
+    fn topic_of(&self, group: Option<&str>, name: &str, actions: Actions) -> Verdict {
+        // Its own consumers write a group's retry and dead-letter topics.
+        let of_group = if actions == Actions::PUB { Actions::SUB } else { actions };
+        if let Some(owner) = name.strip_prefix(names::RETRY_PREFIX) {
+            let by_underscore = || {
+                let topic = owner.strip_prefix(group?)?.strip_prefix('_')?;
+                self.shard.groups.borrow().get(owner).is_none().then_some((group?, topic))
+            };
+            return match owner.split_once('+').or_else(by_underscore) {
+                Some((group, topic)) if !topic.starts_with(names::RETRY_PREFIX) => self.both(group, topic, of_group),
+                Some((group, _)) => self.group(group, of_group),
+                None => self.group(owner, of_group),
+            };
+        }
+        if let Some(owner) = name.strip_prefix(names::DLQ_PREFIX) {
+            let entry = self.user.decide(Kind::Topic, name, actions, self.peer);
+            if !entry.is_some_and(|entry| entry.name().starts_with(names::DLQ_PREFIX)) {
+                return self.group(owner, of_group);
+            }
+        }
+        let name = names::lite_parts(name).map_or(name, |(parent, _)| parent);
+        self.verdict(Kind::Topic, name, actions)
+    }
+
+    /// As [`Judge::topic`], for a request that returns or copies the topic's messages.
+    pub fn messages(&self, group: Option<&str>, topic: &str, actions: Actions) -> Verdict {
+        match is_carrier(topic) {
+            true => self.refuse(Kind::Topic, topic, "only a super user can read the broker's internal topics."),
+            false => self.topic_of(group, topic, actions),
+        }
+    }
+
+    /// A message that was found by its offset. One that waits in an internal topic counts as one of its real topic.
+    pub fn record(&self, group: Option<&str>, bytes: &[u8], actions: Actions) -> Verdict {
+        // The checksum tells a record from bytes inside a message that imitate one and span other records.
+        let Ok(Found::Record(record)) = record::parse(bytes, true) else { return self.super_user() };
+        let property = |name| message::property(record.properties, name);
+        let topic = property(prop::REAL_TOPIC).filter(|_| is_carrier(record.topic)).unwrap_or(record.topic);
+        let mut lights = property(prop::INNER_MULTI_DISPATCH).into_iter().flat_map(|names| names.split(','));
+        let in_light_queue = lights.any(|name| names::is_light_queue(name) && self.topic(name, actions).is_ok());
+        if in_light_queue && self.shard.config.borrow().light_queues() {
+            Ok(())
+        } else {
+            self.messages(group, topic, actions)
+        }
+    }
+
+    /// The topic of a send, and what its properties reach beyond that.
+    pub fn send(&self, topic: &str, properties: &str) -> Verdict {
+        self.topic(topic, Actions::PUB)?;
+        message::properties(properties).try_for_each(|(name, value)| match name {
+            prop::INNER_MULTI_DISPATCH => value.split(',').try_for_each(|queue| self.topic(queue, Actions::PUB)),
+            // Without a topic, the key recalls a timer message of any.
+            prop::TIMER_DEL_UNIQKEY => match value.split_once('+') {
+                Some((recalled, _)) => self.topic(recalled, Actions::PUB),
+                None => self.cluster(Actions::UPDATE),
+            },
+            _ => Ok(()),
+        })
+    }
+
+    pub(super) fn reply_topic(&self) -> String {
+        names::reply_topic(&self.shard.config.borrow().cluster_name)
+    }
+}

@@ -1,0 +1,167 @@
+//! Authentication and authorization of requests. The users and the evaluator are in `uringmq-security`; this layer knows what each request
+//! reaches, and ends the connections of a user who has lost a right.
+pub mod judge;
+pub mod rules;
+pub mod upkeep;
+
+use crate::base::error::BrokerError;
+use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
+use hashbrown::HashMap;
+use judge::Judge;
+use rules::Rule;
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use uringmq_proto::codes::response;
+use uringmq_proto::command::Command;
+use uringmq_remoting::ConnId;
+use uringmq_remoting::connection::Conn;
+use uringmq_security::acl::{Actions, Caller, Keeper, User};
+use uringmq_security::signature::ACCESS_KEY;
+use uringmq_store::turn::Turn;
+
+/// A proxy may serve many users over one connection.
+const USERS_A_CONNECTION_MAX: usize = 256;
+/// What Apache's broker puts before a refusal of ACL 1.0.
+const PLAIN_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
+
+/// On every shard.
+pub struct Access {
+    pub keeper: Arc<Keeper>,
+    /// The connections on which the broker may deliver something later, and for whom.
+    lasting: RefCell<HashMap<ConnId, Lasting>>,
+    /// Shard 0: who signed the last heartbeat of each connection.
+    clients: RefCell<HashMap<ConnId, Sender>>,
+    /// Shard 0: one call of the keeper at a time.
+    turn: Turn,
+}
+
+impl Component for Access {
+    const SLOT: Slot = Slot::Access;
+}
+
+#[derive(Default)]
+struct Lasting {
+    /// As they were when their rights were last checked.
+    users: Vec<Arc<User>>,
+    by_white_address: bool,
+    has_more_users: bool,
+}
+
+/// The sender of a request that has passed [`admit`], for checks that come later.
+#[derive(Clone, Debug)]
+pub struct Sender {
+    name: Option<Box<str>>,
+    peer: IpAddr,
+    code: i32,
+}
+
+impl Sender {
+    pub fn of(cmd: &Command<'_>, peer: IpAddr) -> Self {
+        Sender { name: cmd.ext.get(ACCESS_KEY).map(Box::from), peer, code: cmd.code }
+    }
+
+    /// Runs a check with the sender's present rights, unless the sender needs none.
+    pub fn check(
+        &self,
+        shard: &Shard,
+        check: impl FnOnce(&Judge<'_>) -> Result<(), BrokerError>,
+    ) -> Result<(), BrokerError> {
+        let keeper = &shard.get::<Access>().keeper;
+        if !keeper.needs_policy(self.code) {
+            return Ok(());
+        }
+        let table = keeper.table();
+        Judge::run(shard, table.caller(self.name.as_deref(), self.peer), self.peer, check)
+    }
+
+    pub fn is_super(&self, shard: &Shard) -> bool {
+        let keeper = &shard.get::<Access>().keeper;
+        keeper.authenticates() && keeper.table().caller(self.name.as_deref(), self.peer).is_super()
+    }
+}
+
+impl Access {
+    pub fn new(keeper: Arc<Keeper>) -> Self {
+        Access { keeper, lasting: RefCell::default(), clients: RefCell::default(), turn: Turn::default() }
+    }
+
+    fn refusal(&self, why: String) -> BrokerError {
+        match self.keeper.is_plain() {
+            true => BrokerError::refused(response::SYSTEM_ERROR, format!("{PLAIN_PREFIX}{why}")),
+            false => BrokerError::refused(response::NO_PERMISSION, why),
+        }
+    }
+
+    fn note_lasting(&self, conn: ConnId, caller: Caller<'_>) {
+        let mut all = self.lasting.borrow_mut();
+        let lasting = all.entry(conn).or_default();
+        match caller {
+            Caller::Anonymous => {}
+            Caller::WhiteAddress => lasting.by_white_address = true,
+            Caller::User(user) if lasting.users.iter().any(|known| Arc::ptr_eq(known, user)) => {}
+            Caller::User(_) if lasting.users.len() == USERS_A_CONNECTION_MAX => lasting.has_more_users = true,
+            Caller::User(user) => lasting.users.push(user.clone()),
+        }
+    }
+
+    /// On shard 0, for a heartbeat.
+    pub fn note_client(&self, conn: ConnId, cmd: &Command<'_>, peer: IpAddr) {
+        if self.keeper.authenticates() {
+            self.clients.borrow_mut().insert(conn, Sender::of(cmd, peer));
+        }
+    }
+
+    /// On the connection's shard, and on shard 0.
+    pub fn forget(&self, conn: ConnId) {
+        self.lasting.borrow_mut().remove(&conn);
+        self.clients.borrow_mut().remove(&conn);
+    }
+
+    /// On shard 0: whether one user signed the heartbeats of both connections.
+    pub fn is_same_user(&self, a: ConnId, b: ConnId) -> bool {
+        let clients = self.clients.borrow();
+        clients.get(&a).map(|sender| &sender.name) == clients.get(&b).map(|sender| &sender.name)
+    }
+}
+
+/// Refuses a request unless its sender is who it claims to be and has the rights that `rule` asks for.
+#[inline]
+pub fn admit(shard: &Shard, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), BrokerError> {
+    let access = shard.get::<Access>();
+    if access.keeper.authenticates() { admit_checked(shard, access, conn, cmd, rule) } else { Ok(()) }
+}
+
+fn admit_checked(
+    shard: &Shard,
+    access: &Access,
+    conn: &Conn,
+    cmd: &Command<'_>,
+    rule: &Rule,
+) -> Result<(), BrokerError> {
+    let (keeper, table, peer) = (&access.keeper, access.keeper.table(), conn.peer().ip());
+    let caller = table.authenticate(cmd, peer).map_err(|why| access.refusal(why))?;
+    if matches!(caller, Caller::Anonymous) && keeper.needs_signature(cmd.code) {
+        return Err(access.refusal("username cannot be null.".to_owned()));
+    }
+    if keeper.needs_policy(cmd.code) {
+        Judge::run(shard, caller, peer, |judge| (rule.check)(judge, cmd))?;
+    } else if rule.concerns_users && !caller.is_super() {
+        return Err(access.refusal("Only a super user can manage users and policies.".to_owned()));
+    }
+    if rule.is_lasting {
+        access.note_lasting(conn.id(), caller);
+    }
+    Ok(())
+}
+
+/// On shard 0: whether the client on this connection may send to the topic. Anyone can join a producer group, so its members may not.
+pub fn client_may_send(shard: &Shard, conn: ConnId, topic: &str) -> bool {
+    let access = shard.get::<Access>();
+    let may_send = |sender: &Sender| {
+        let sender = Sender { code: uringmq_proto::codes::request::END_TRANSACTION, ..sender.clone() };
+        sender.check(shard, |judge| judge.topic(topic, Actions::PUB)).is_ok()
+    };
+    !access.keeper.authorizes() || access.clients.borrow().get(&conn).is_some_and(may_send)
+}

@@ -1,0 +1,186 @@
+//! The access rules that the request table refers to. A rule reads names as the handler does, and refuses a request that lacks one.
+//! Where a request names a message by its offset, the handler checks that message too, with [`Judge::record`].
+use super::judge::{Judge, Verdict};
+use crate::base::error::BrokerError;
+use serde::de::DeserializeOwned;
+use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
+use uringmq_proto::body::heartbeat::{CheckClientRequest, HeartbeatData};
+use uringmq_proto::body::lite::SubscriptionChanges;
+use uringmq_proto::body::lock::LockBatchRequest;
+use uringmq_proto::body::pop::{BatchAckRequest, QueryAssignmentRequest, SetMessageRequestMode};
+use uringmq_proto::body::topic::CreateTopicList;
+use uringmq_proto::codes::response;
+use uringmq_proto::command::Command;
+use uringmq_proto::headers::send::SendMessage;
+use uringmq_proto::headers::{Header, HeaderError};
+use uringmq_security::acl::Actions as A;
+
+pub struct Rule {
+    /// What it asks for, as the manual says it.
+    pub needs: &'static str,
+    pub(super) check: fn(&Judge<'_>, &Command<'_>) -> Verdict,
+    /// The broker may deliver something on the connection later.
+    pub(super) is_lasting: bool,
+    /// Where policies are not checked, it needs a super user.
+    pub(super) concerns_users: bool,
+}
+
+const fn rule(needs: &'static str, check: fn(&Judge<'_>, &Command<'_>) -> Verdict) -> Rule {
+    Rule { needs, check, is_lasting: false, concerns_users: false }
+}
+
+impl Rule {
+    const fn lasting(self) -> Self {
+        Rule { is_lasting: true, ..self }
+    }
+
+    const fn of_users(self) -> Self {
+        Rule { concerns_users: true, ..self }
+    }
+}
+
+fn field<'c>(cmd: &'c Command<'_>, name: &'static str) -> Result<&'c str, HeaderError> {
+    cmd.ext.get(name).ok_or(HeaderError::Missing(name))
+}
+
+fn optional<'c>(cmd: &'c Command<'_>, name: &str) -> Option<&'c str> {
+    cmd.ext.get(name).filter(|text| !text.trim().is_empty())
+}
+
+fn body<T: DeserializeOwned>(cmd: &Command<'_>) -> Result<T, BrokerError> {
+    uringmq_proto::body::parse_request(cmd.body)
+        .map_err(|e| BrokerError::refused(response::SYSTEM_ERROR, e.to_string()))
+}
+
+fn topic(j: &Judge<'_>, cmd: &Command<'_>, actions: A) -> Verdict {
+    j.topic(field(cmd, "topic")?, actions)
+}
+
+fn both(j: &Judge<'_>, cmd: &Command<'_>, group: &'static str, actions: A) -> Verdict {
+    j.both(field(cmd, group)?, field(cmd, "topic")?, actions)
+}
+
+fn consume(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
+    let group = field(cmd, "consumerGroup")?;
+    j.group(group, A::SUB)?;
+    j.messages(Some(group), field(cmd, "topic")?, A::SUB)
+}
+
+// Producers.
+pub const SEND: Rule = rule("Pub on the topic and on its light queues", |j, cmd| {
+    let header = SendMessage::decode(cmd)?;
+    j.send(header.topic, header.properties)
+});
+pub const REPLY: Rule = rule("Pub on the topic and on the cluster's reply topic", |j, cmd| {
+    (SEND.check)(j, cmd)?;
+    j.topic(&j.reply_topic(), A::PUB)
+});
+pub const RECALL: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd, A::PUB));
+pub const END: Rule = rule("Pub on the half message's real topic", |_, _| Ok(()));
+pub const RESUME: Rule = rule("Update on the named topic and on the half message's real topic", |j, cmd| {
+    j.topic(optional(cmd, "topic").unwrap_or(uringmq_proto::names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)
+});
+
+// Consumers.
+pub const RECEIVE: Rule = rule("Sub on group and topic", consume).lasting();
+pub const CONSUME: Rule = rule("Sub on group and topic", consume);
+pub const HEARTBEAT: Rule = rule("Sub on each consumer group and its topics", |j, cmd| {
+    body::<HeartbeatData>(cmd)?.consumer_data_set.iter().try_for_each(|consumer| {
+        j.group(&consumer.group_name, A::SUB)?;
+        consumer.subscription_data_set.iter().try_for_each(|sub| j.both(&consumer.group_name, &sub.topic, A::SUB))
+    })
+})
+.lasting();
+pub const LEAVE: Rule = rule("Sub on the consumer group", |j, cmd| {
+    optional(cmd, "consumerGroup").map_or(Ok(()), |group| j.group(group, A::SUB))
+});
+pub const MEMBERS: Rule =
+    rule("Sub or Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::SUB | A::GET));
+pub const CHECK_FILTER: Rule =
+    rule("Sub on the group", |j, cmd| j.group(&body::<CheckClientRequest>(cmd)?.group, A::SUB));
+pub const ASSIGN: Rule = rule("Sub on group and topic", |j, cmd| {
+    let asked: QueryAssignmentRequest = body(cmd)?;
+    j.both(&asked.consumer_group, &asked.topic, A::SUB)
+});
+pub const LOCK: Rule = rule("Sub on the group and each topic", |j, cmd| {
+    let asked: LockBatchRequest = body(cmd)?;
+    j.group(&asked.consumer_group, A::SUB)?;
+    asked.mq_set.iter().try_for_each(|queue| j.both(&asked.consumer_group, &queue.topic, A::SUB))
+});
+pub const SEND_BACK: Rule =
+    rule("Sub on the group and on the message's topic", |j, cmd| j.group(field(cmd, "group")?, A::SUB));
+pub const BATCH_ACK: Rule = rule("Sub on each group and topic", |j, cmd| {
+    // The handler has the response to an empty body.
+    let acks = if cmd.body.is_empty() { Vec::new() } else { body::<BatchAckRequest>(cmd)?.acks };
+    acks.iter().try_for_each(|ack| j.both(&ack.consumer_group, &ack.topic, A::SUB))
+});
+pub const SUBSCRIBE_LITE: Rule = rule("Sub on each group and topic", |j, cmd| {
+    let changes = body::<SubscriptionChanges>(cmd)?.subscription_set;
+    changes.iter().try_for_each(|change| j.both(&change.group, &change.topic, A::SUB))
+})
+.lasting();
+pub const READ_OFFSET: Rule =
+    rule("Sub or Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::SUB | A::GET));
+pub const COMMIT: Rule =
+    rule("Sub or Update on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::SUB | A::UPDATE));
+pub const QUEUE_BOUNDS: Rule = rule("Sub or Get on the topic", |j, cmd| topic(j, cmd, A::SUB | A::GET));
+
+// Messages.
+pub const QUERY: Rule =
+    rule("Sub or Get on the topic", |j, cmd| j.messages(None, field(cmd, "topic")?, A::SUB | A::GET));
+pub const VIEW: Rule = rule("Sub or Get on the message's topic", |_, _| Ok(()));
+pub const DELIVER: Rule =
+    rule("Sub on the group and on the message's topic", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::SUB));
+pub const ENTRIES: Rule = rule("Get on group and topic", |j, cmd| {
+    optional(cmd, "consumerGroup").map_or(Ok(()), |group| j.group(group, A::GET))?;
+    topic(j, cmd, A::GET)
+});
+
+// Topics.
+pub const GET_TOPIC: Rule = rule("Get on the topic", |j, cmd| topic(j, cmd, A::GET));
+pub const GET_PARENT: Rule = rule("Get on the topic", |j, cmd| j.topic(field(cmd, "parentTopic")?, A::GET));
+pub const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE));
+pub const CREATE_TOPICS: Rule = rule("Create on each topic", |j, cmd| {
+    body::<CreateTopicList>(cmd)?.topic_config_list.iter().try_for_each(|topic| j.topic(&topic.topic_name, A::CREATE))
+});
+pub const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE));
+
+// Groups.
+pub const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
+pub const GET_CONSUMERS: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::GET));
+pub const GET_BOTH: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "group", A::GET));
+pub const GET_POLLING: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::GET));
+pub const GET_PROGRESS: Rule = rule("Get on the group and each topic that is named", |j, cmd| {
+    let group = field(cmd, "consumerGroup")?;
+    let listed = optional(cmd, "topicList").into_iter().flat_map(|list| list.split(';'));
+    let mut topics = listed.chain(optional(cmd, "topic")).filter(|topic| !topic.is_empty());
+    j.group(group, A::GET)?;
+    topics.try_for_each(|topic| j.both(group, topic, A::GET))
+});
+pub const COMPARE: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "compareGroup", A::GET));
+pub const UPDATE_GROUP: Rule = rule("Update on the group", |j, cmd| j.group(field(cmd, "group")?, A::UPDATE));
+pub const UPDATE_BOTH: Rule = rule("Update on group and topic", |j, cmd| both(j, cmd, "group", A::UPDATE));
+pub const SET_MODE: Rule = rule("Update on group and topic", |j, cmd| {
+    let mode: SetMessageRequestMode = body(cmd)?;
+    j.both(&mode.consumer_group, &mode.topic, A::UPDATE)
+});
+pub const CLONE: Rule =
+    rule("Get on the source group; Update on the other, and on the topic if one is named", |j, cmd| {
+        j.group(field(cmd, "srcGroup")?, A::GET | A::UPDATE)?;
+        j.group(field(cmd, "destGroup")?, A::UPDATE)?;
+        optional(cmd, "topic").map_or(Ok(()), |topic| j.topic(topic, A::UPDATE))
+    });
+pub const CREATE_GROUP: Rule =
+    rule("Create on the group", |j, cmd| j.group(&body::<SubscriptionGroupConfig>(cmd)?.group_name, A::CREATE));
+pub const CREATE_GROUPS: Rule = rule("Create on each group", |j, cmd| {
+    let groups = body::<SubscriptionGroupList>(cmd)?.group_config_list;
+    groups.iter().try_for_each(|group| j.group(&group.group_name, A::CREATE))
+});
+pub const DELETE_GROUP: Rule = rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE));
+
+// The cluster.
+pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.cluster(A::GET | A::LIST));
+pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE));
+pub const READ_USERS: Rule = INSPECT.of_users();
+pub const CHANGE_USERS: Rule = OPERATE.of_users();
+pub const SUPER: Rule = rule("A super user", |j, _| j.super_user()).of_users();

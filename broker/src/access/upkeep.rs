@@ -1,0 +1,66 @@
+//! Changes the table of users from shard 0, and makes a revocation hold on the connections that are open.
+//!
+//! Every request is checked when it arrives. What remains is what the broker delivers later: a held pull or pop, a transaction check.
+//! So a connection that has asked for such things is closed when one of its users may have lost a right; its client connects again.
+use super::{Access, Lasting};
+use crate::base::aside::aside;
+use crate::shard::Shard;
+use glommio::timer::sleep;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::info;
+use uringmq_security::acl::{Caller, Keeper, Table};
+
+const RELOAD_PERIOD: Duration = Duration::from_secs(1);
+
+/// Runs a blocking call of the keeper on another thread. When it returns, what it changed is in force on every connection.
+pub async fn with_keeper<T: Send + 'static>(shard: &Rc<Shard>, call: impl FnOnce(&Keeper) -> T + Send + 'static) -> T {
+    let access = shard.get::<Access>();
+    let _turn = access.turn.take().await;
+    let keeper = access.keeper.clone();
+    let work = move || {
+        // Held here, so that a large old table is not freed on a shard.
+        let before = Arc::clone(&keeper.table());
+        (call(&keeper), !Arc::ptr_eq(&before, &keeper.table()))
+    };
+    let (outcome, has_changed) = aside(usize::MAX, work).await;
+    if has_changed {
+        shard.run_on_all(|each| async move { review(&each) }).await;
+    }
+    outcome
+}
+
+/// Reloads the files of ACL 1.0 until the broker stops.
+pub async fn watch_files(shard: Rc<Shard>) {
+    while shard.get::<Access>().keeper.is_plain() && !shard.doors.is_closed() {
+        with_keeper(&shard, Keeper::reload).await;
+        sleep(RELOAD_PERIOD).await;
+    }
+}
+
+fn review(shard: &Shard) {
+    let access = shard.get::<Access>();
+    let table = access.keeper.table();
+    for (id, lasting) in access.lasting.borrow_mut().iter_mut() {
+        if let Some(conn) =
+            shard.conns.get(*id).filter(|conn| conn.is_open() && !lasting.renew(&table, conn.peer().ip()))
+        {
+            info!(peer = %conn.peer(), "closing a connection whose user's credentials or rights have changed");
+            conn.close("its user has changed");
+        }
+    }
+}
+
+impl Lasting {
+    /// Moves on to the users of `table`. False if one of them may have lost something.
+    fn renew(&mut self, table: &Table, peer: IpAddr) -> bool {
+        let is_white = matches!(table.caller(None, peer), Caller::WhiteAddress);
+        let are_kept = self.users.iter_mut().all(|old| {
+            let new = table.user(old.name()).filter(|new| Arc::ptr_eq(new, old) || new.extends(old));
+            new.map(|new| *old = new.clone()).is_some()
+        });
+        are_kept && !self.has_more_users && (is_white || !self.by_white_address)
+    }
+}

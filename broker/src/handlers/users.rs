@@ -1,0 +1,48 @@
+//! Users and policies (3001 to 3010), and the accounts of ACL 1.0 (50 to 53). Runs on the control shard.
+use crate::access::upkeep::with_keeper;
+use crate::base::error::BrokerError;
+use crate::handlers::request::Request;
+use crate::shard::Shard;
+use std::rc::Rc;
+use tracing::info;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::{OwnedCommand, Response};
+use uringmq_security::signature::ACCESS_KEY;
+
+/// 3004, 3005, 3009, 3010.
+pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let (cmd, is_slave) = (OwnedCommand::from(req.cmd), shard.follows());
+    let by_super = req.sender().is_super(shard);
+    Ok(with_keeper(shard, move |keeper| keeper.manage(&cmd, by_super, is_slave)).await)
+}
+
+/// 3001 to 3003, and 3006 to 3008.
+pub async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    read(shard, req).await.inspect(|response| log_change(req, response))
+}
+
+/// 50, 51, 53.
+pub async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let cmd = OwnedCommand::from(req.cmd);
+    let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;
+    log_change(req, &response);
+    Ok(response)
+}
+
+/// 52.
+pub async fn account_versions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let (cmd, config) = (OwnedCommand::from(req.cmd), shard.config());
+    let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;
+    Ok(response
+        .with("brokerName", config.broker_name.clone())
+        .with("brokerAddr", config.broker_addr(shard.store_host.port()))
+        .with("clusterName", config.cluster_name.clone()))
+}
+
+fn log_change(req: &Request<'_>, response: &Response) {
+    if response.code == response::SUCCESS {
+        let field = |name| req.cmd.ext.get(name);
+        let (by, of) = (field(ACCESS_KEY), field("username").or(field("subject")).or(field("accessKey")));
+        info!(request = request::name(req.cmd.code), ?of, ?by, peer = %req.origin.peer, "access control changed");
+    }
+}

@@ -1,0 +1,28 @@
+//! Opens a broker's security settings at its start, and tells what they leave unprotected.
+use crate::config::BrokerConfig;
+use std::path::PathBuf;
+use std::sync::Arc;
+use uringmq_proto::settings::listed::Settings;
+use uringmq_security::Transport;
+use uringmq_security::acl::Keeper;
+use uringmq_security::tls::Purpose;
+
+/// Sets the configuration's transport, and loads the users. Blocking; the store must be locked.
+pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, String> {
+    config.transport = Transport::open(&config.security)?;
+    let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
+    let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
+    let keeper = Keeper::open(&config.security, &config.acl, &config.store_root.join("config"), home.as_deref())?;
+    let doors = [
+        (
+            !keeper.authenticates(),
+            "read, write and reconfigure everything (authenticationEnabled, authorizationEnabled)",
+        ),
+        (
+            config.transport.is_open_to_nodes(Purpose::Replication),
+            "copy the log from the HA port (haTlsEnable, nodeAddresses)",
+        ),
+    ];
+    config.transport.warn_if_open("broker", config.listen_addr().ip(), &doors);
+    Ok(Arc::new(keeper))
+}

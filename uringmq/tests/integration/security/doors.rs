@@ -1,0 +1,129 @@
+//! The HA port and the controller, and a cluster that is closed as a whole.
+use super::tls::answers;
+use super::{Closed, add_user, assert_refused};
+use crate::common::{Client, Node, Server, free_port, test_dir};
+use crate::failover::group::{Group, until};
+use crate::failover::{ALL_ACK, kill_masters_under_load};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+use uringmq_proto::settings::listed::Listed;
+use uringmq_security::signature::Credentials;
+use uringmq_security::tls::Purpose;
+use uringmq_security::tls::blocking::Stream;
+use uringmq_security::{SecurityConfig, Transport};
+
+/// Whether the HA port answers a slave's first report.
+fn gives_log(server: &Server, transport: &Transport) -> bool {
+    let socket = TcpStream::connect((server.broker.ip(), server.broker.port() + 1)).unwrap();
+    Stream::open(socket, transport, Purpose::Replication, Duration::from_secs(60))
+        .and_then(|mut stream| stream.write_all(&[0; 8]).and_then(|()| stream.read_exact(&mut [0; 12])))
+        .is_ok()
+}
+
+#[test]
+fn the_ha_port_gives_the_log_to_nodes_only() {
+    let mut server = Server::stopped("security-ha", "");
+    let (ours, theirs) = (Closed::make(&server.dir, "ours"), Closed::make(&server.dir, "theirs"));
+    let mut restart = |settings: &str| {
+        server.kill();
+        server.settings = format!("haSendHeartbeatInterval=100\n{settings}");
+        server.start_again();
+        let showing = |stem: std::path::PathBuf| {
+            let mut config = SecurityConfig::default();
+            config.assign("haTlsEnable", "true").unwrap().unwrap();
+            (config.server_chain, config.server_key) = (stem.with_extension("pem"), stem.with_extension("key"));
+            config.trusted_for_servers = ours.dir.join("ca.pem");
+            Transport::open(&config).unwrap()
+        };
+        let shown = [ours.dir.join("node"), ours.dir.join("client"), theirs.dir.join("node")];
+        let by_tls = shown.into_iter().filter(|_| settings.contains("haTls")).map(showing);
+        Vec::from_iter([Arc::default()].into_iter().chain(by_tls).map(|transport| gives_log(&server, &transport)))
+    };
+    assert_eq!(restart("nodeAddresses=127.0.0.1"), [true]);
+    assert_eq!(restart("nodeAddresses=10.0.0.0/8"), [false]);
+    assert_eq!(restart(&ours.settings), [false, true, false, false]);
+    assert!(server.log().contains("127.0.0.1 is not in nodeAddresses"));
+}
+
+#[test]
+fn a_closed_group_fails_over_and_loses_nothing() {
+    let closed = Closed::make(&test_dir("security-failover-keys"), "keys");
+    let _login = Client::log_in(closed.client(None));
+    let mut group = Group::start_with("security-failover", 3, ALL_ACK, &closed.settings);
+    add_user(&mut group.client_of_master(), "app", &["Topic:failover Get"]);
+    let app = Transport::client(Some(Credentials::new("app", "app-s3cret")), true).unwrap();
+    for broker in &group.brokers {
+        let has_user =
+            || Client::through(broker.addr, &app).unwrap().call(30, &[("topic", "failover"), ("queueId", "0")], b"");
+        until("the user on each broker", || (has_user().code != super::NO_PERMISSION).then_some(()));
+    }
+    kill_masters_under_load(&mut group);
+    Client::through(group.master_address().unwrap(), &app).unwrap().bounds("failover", 0);
+
+    let controller = group.servers[0].addr;
+    assert!(!answers(controller, &Arc::default()));
+    let peer_codes = [61_001, 61_002, 61_003, 61_004];
+    for code in uringmq_controller::requests::ROWS.iter().map(|row| row.code).chain(peer_codes) {
+        for transport in [&app, &Transport::client(None, true).unwrap()] {
+            assert_refused(&Client::through(controller, transport).unwrap().call(code, &[], b""), "not signed");
+        }
+    }
+}
+
+#[test]
+fn closed_controllers_elect_a_leader() {
+    let dir = test_dir("security-controllers");
+    let closed = Closed::make(&dir, "keys");
+    let _login = Client::log_in(closed.client(None));
+    let ports = [(); 3].map(|()| free_port());
+    let peers = Vec::from_iter(ports.iter().enumerate().map(|(n, port)| format!("n{n}-127.0.0.1:{port}"))).join(";");
+    let nodes = [0, 1, 2].map(|n| {
+        let conf = format!(
+            "bindAddress=127.0.0.1\ncontrollerDLegerGroup=c\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{n}\n\
+             controllerStorePath=store\nnodeAddresses=127.0.0.1\n{}",
+            closed.settings
+        );
+        let mut node = Node::new("controller", dir.join(n.to_string()), conf, ports[n]);
+        node.start();
+        node
+    });
+    for node in &nodes {
+        until("a leader", || node.client().ok(1005, &[], b"").get("controllerLeaderAddress").map(drop));
+    }
+}
+
+#[test]
+fn an_allow_list_closes_the_name_server_and_the_controller() {
+    for (server, code) in [("namesrv", 319), ("controller", 1010)] {
+        let port = free_port();
+        let conf =
+            format!("listenPort={port}\nbindAddress=127.0.0.1\ncontrollerStorePath=store\nnodeAddresses=10.0.0.0/8");
+        let mut node = Node::new(server, test_dir("security-allow-list"), conf, port);
+        node.start();
+        assert_refused(&node.client().call(code, &[], b""), "127.0.0.1 is not in nodeAddresses");
+    }
+}
+
+#[test]
+fn a_server_that_other_hosts_can_reach_says_so_once() {
+    let mut server = Server::stopped("security-open", "");
+    let closed = Closed::make(&server.dir, "keys");
+    // In a network namespace of its own, so that nothing can reach it.
+    let as_root = if nix::unistd::geteuid().is_root() { "--net" } else { "--map-root-user" };
+    server.through = ["unshare", as_root, "--net"].map(str::to_owned).to_vec();
+    let mut warnings = |settings: &str| {
+        let before = if server.dir.join("log").exists() { server.log().len() } else { 0 };
+        settings.clone_into(&mut server.settings);
+        server.start_again();
+        server.kill();
+        Vec::from_iter(server.log()[before..].lines().filter(|line| line.contains("any host")).map(str::to_owned))
+    };
+    let open = warnings("bindAddress=0.0.0.0");
+    assert!(
+        open.len() == 2 && open[0].contains("authenticationEnabled") && open[0].contains("haTlsEnable"),
+        "{open:?}"
+    );
+    assert_eq!(warnings(&format!("bindAddress=0.0.0.0\n{}", closed.settings)), [""; 0]);
+}

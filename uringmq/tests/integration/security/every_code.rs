@@ -1,0 +1,109 @@
+//! Every row of the request tables, sent by an entitled client and by three that are not.
+use super::{ACL, add_user, assert_refused, login, secured, signing};
+use crate::common::halves::send_half;
+use crate::common::{Client, Server};
+use crate::faults::fields::{BROKER, NAMESRV, Request};
+use uringmq_broker::requests::ROWS;
+use uringmq_namesrv::requests::{Who, who};
+
+/// Where the table's own body names nothing, one that does.
+const BODIES: &[(i32, &str)] = &[
+    (34, r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"P"}]}]}"#),
+    (18, r#"{"topicConfigList":[{"topicName":"P-listed","readQueueNums":1,"writeQueueNums":1,"perm":6}]}"#),
+    (225, r#"{"groupConfigList":[{"groupName":"P-listed"}]}"#),
+    (200071, r#"{"subscriptionSet":[{"action":"COMPLETE_REMOVE","clientId":"c","group":"g","topic":"P"}]}"#),
+    (200151, r#"{"acks":[{"b":"AQ==","c":"g","t":"P","it":1,"pt":1,"q":0,"r":"0","rq":0,"so":0}]}"#),
+    (3002, r#"{"password":"another"}"#),
+];
+
+/// Offset 0 of the log is a half message for topic P.
+fn prepare(client: &mut Client) {
+    client.create_topic("P", 4);
+    send_half(client, "P", 0, "g", "k", &[]);
+    let sent = client.sent("P", 0, "", b"something");
+    client.pull_all("P", 0, sent.queue_offset, 1);
+}
+
+fn ask(client: &mut Client, request: &Request) -> uringmq_proto::command::OwnedCommand {
+    let body = BODIES.iter().find(|row| row.0 == request.code).map_or(request.body, |row| row.1);
+    // Without a client, a relayed request is answered at once.
+    let ext =
+        request.good().into_iter().map(|field| if field.0 == "clientId" { ("clientId", "absent") } else { field });
+    client.call(request.code, &Vec::from_iter(ext), body.as_bytes())
+}
+
+/// The log's end, topics, groups, offsets, request modes, configuration, users and policies.
+fn state(root: &mut Client) -> Vec<String> {
+    let mut text = |code| String::from_utf8(root.ok(code, &[], b"").body).unwrap();
+    let runtime: serde_json::Value = serde_json::from_str(&text(28)).unwrap();
+    let end = runtime["table"]["commitLogMaxOffset"].as_str().unwrap().to_owned();
+    [end].into_iter().chain([21, 201, 43, 402, 26, 3005, 3010].map(text)).collect()
+}
+
+#[test]
+fn each_code_of_the_broker_serves_the_entitled_and_nobody_else() {
+    const QUIET: &str = "transactionTimeOut=600000\n";
+    let (server, mut root) = secured("security-codes", QUIET);
+    let open = Server::start("security-codes-open", &format!("shards=2\n{QUIET}"));
+    let mut anyone = open.client();
+    prepare(&mut root);
+    prepare(&mut anyone);
+    add_user(&mut root, "stranger", &["Topic:Other* All", "Group:other* All", "Cluster:Other All"]);
+    let topics = ["Topic:P* All", "Topic:DefaultCluster_REPLY_TOPIC Pub"];
+    add_user(
+        &mut root,
+        "entitled",
+        &[&topics[..], &["Group:g All", "Group:h Update", "Group:P* All", "Cluster:DefaultCluster All"]].concat(),
+    );
+    let requests = || ROWS.iter().map(|row| BROKER.iter().find(|request| request.code == row.code).expect(row.name));
+
+    let before = state(&mut root);
+    for (mut client, why) in [
+        (server.client(), "username cannot be null"),
+        (signing(server.broker, "entitled", "a guess"), "check signature failed"),
+        (login(server.broker, "stranger"), "User:stranger has no permission"),
+    ] {
+        for request in requests() {
+            let answer = ask(&mut client, request);
+            assert!(answer.ext.is_empty(), "{}: {answer:?}", request.code);
+            assert_eq!(answer.code, super::NO_PERMISSION, "{}: {answer:?}", request.code);
+            assert_refused(&answer, why);
+        }
+    }
+    assert_eq!(state(&mut root), before);
+
+    // What an open broker refuses too, such as a recall without a message, must be refused in the same way.
+    let (mut entitled, mut successes) = (login(server.broker, "entitled"), 0);
+    for request in requests() {
+        let needs_super = [50, 51, 53].contains(&request.code);
+        let answer = ask(if needs_super { &mut root } else { &mut entitled }, request);
+        assert_eq!(answer.code, ask(&mut anyone, request).code, "{}: {answer:?}", request.code);
+        assert!(!answer.remark.unwrap_or_default().contains("has no permission"), "{}", request.code);
+        successes += usize::from(answer.code == 0);
+    }
+    assert!(successes * 4 > ROWS.len() * 3, "only {successes} of {} succeed", ROWS.len());
+    assert!(!server.log().contains(super::SECRET));
+}
+
+#[test]
+fn the_name_server_serves_routes_to_all_and_takes_changes_from_nodes() {
+    let server = Server::start("security-codes-namesrv", ACL);
+    add_user(&mut login(server.broker, "root"), "app", &["* All"]);
+    let mut changes = Vec::new();
+    for request in NAMESRV {
+        for mut client in
+            [server.namesrv_client(), signing(server.namesrv, "inner", "a guess"), login(server.namesrv, "app")]
+        {
+            let answer = client.call(request.code, &request.good(), request.body.as_bytes());
+            assert_eq!(answer.code == super::NO_PERMISSION, who(request.code) == Who::Nodes, "{}", request.code);
+        }
+        for user in ["root", "inner"] {
+            let answer = login(server.namesrv, user).call(request.code, &request.good(), request.body.as_bytes());
+            assert_ne!(answer.code, super::NO_PERMISSION, "{}", request.code);
+            assert!(!String::from_utf8_lossy(&answer.body).contains(super::SECRET), "{}", request.code);
+        }
+        changes.extend((who(request.code) == Who::Nodes).then_some(request.code));
+    }
+    changes.sort_unstable();
+    assert_eq!(changes, [100, 102, 103, 104, 205, 216, 217, 318, 319, 322, 327, 904]);
+}

@@ -1,0 +1,93 @@
+//! Authentication, authorization and TLS, on every port.
+mod accounts;
+mod doors;
+mod every_code;
+mod reach;
+mod tls;
+mod users;
+
+use crate::common::{Client, Server, uringmq};
+use serde_json::json;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use uringmq_proto::command::OwnedCommand;
+use uringmq_security::signature::Credentials;
+use uringmq_security::{SecurityConfig, Transport};
+
+const NO_PERMISSION: i32 = 16;
+/// Every password is the user's name with this behind it.
+const SECRET: &str = "-s3cret";
+const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
+                   initAuthenticationUser={\"username\":\"root\",\"password\":\"root-s3cret\"}\n\
+                   innerClientAuthenticationCredentials={\"accessKey\":\"inner\",\"secretKey\":\"inner-s3cret\"}\n";
+
+fn signing(addr: SocketAddr, name: &str, secret: &str) -> Client {
+    Client::through(addr, &Transport::client(Some(Credentials::new(name, secret)), false).unwrap()).unwrap()
+}
+
+fn login(addr: SocketAddr, name: &str) -> Client {
+    signing(addr, name, &format!("{name}{SECRET}"))
+}
+
+/// `entries` are each a resource, actions, and `Deny` or source addresses if wanted, separated by spaces.
+fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
+    let entry = |text: &&str| {
+        let words: Vec<&str> = text.split(' ').collect();
+        let sources: Vec<&str> = words[2..].iter().copied().filter(|word| *word != "Deny").collect();
+        let decision = if words.contains(&"Deny") { "Deny" } else { "Allow" };
+        json!({"resource": words[0], "actions": Vec::from_iter(words[1].split(',')), "sourceIps": sources, "decision": decision})
+    };
+    let entries = Vec::from_iter(entries.iter().map(entry));
+    json!({"subject": format!("User:{name}"), "policies": [{"entries": entries}]}).to_string().into_bytes()
+}
+
+fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
+    let user = json!({"username": name, "password": format!("{name}{SECRET}"), "userType": "Normal"});
+    root.ok(3001, &[("username", name)], user.to_string().as_bytes());
+    if !entries.is_empty() {
+        root.ok(3006, &[("subject", &format!("User:{name}"))], &acl(name, entries));
+    }
+}
+
+/// A secured server, and its administrator.
+fn secured(name: &str, more: &str) -> (Server, Client) {
+    let server = Server::start(name, &format!("shards=2\n{ACL}{more}"));
+    let root = login(server.broker, "root");
+    (server, root)
+}
+
+#[track_caller]
+fn assert_refused(answer: &OwnedCommand, why: &str) {
+    let remark = answer.remark.as_deref().unwrap_or_default();
+    assert!(answer.code == NO_PERMISSION && remark.contains(why) && answer.body.is_empty(), "{why}: {answer:?}");
+}
+
+/// What `uringmq admin secure` wrote.
+struct Closed {
+    dir: PathBuf,
+    settings: String,
+}
+
+impl Closed {
+    fn make(parent: &Path, name: &str) -> Self {
+        let dir = parent.join(name);
+        let made = uringmq().args(["admin", "secure", "--dir"]).arg(&dir).output().unwrap();
+        assert!(made.status.success(), "{made:?}");
+        Closed { settings: std::fs::read_to_string(dir.join("security.conf")).unwrap(), dir }
+    }
+
+    /// The administrator, who verifies servers, and shows the certificate of these files unless they are `None`.
+    fn client(&self, shows: Option<PathBuf>) -> Arc<Transport> {
+        use uringmq_proto::settings::listed::Listed;
+        let admin = Credentials::read(&self.dir.join("tools.yml")).unwrap();
+        let mut config = SecurityConfig::default();
+        let credentials = json!({"accessKey": admin.name(), "secretKey": admin.secret()}).to_string();
+        config.assign("innerClientAuthenticationCredentials", &credentials).unwrap().unwrap();
+        (config.outgoing, config.trusted_for_servers) = (true, self.dir.join("ca.pem"));
+        if let Some(stem) = shows {
+            (config.client_chain, config.client_key) = (stem.with_extension("pem"), stem.with_extension("key"));
+        }
+        Transport::open(&config).unwrap()
+    }
+}

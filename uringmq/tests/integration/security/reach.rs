@@ -1,0 +1,125 @@
+//! A rule judges the data that a request reaches, whatever names the request gives.
+use super::{NO_PERMISSION, add_user, assert_refused, login, secured};
+use crate::common::halves::{self, COMMIT, ROLLBACK, send_half};
+use crate::common::{Client, Pop, Pull, Sent, props, send_ext};
+
+const MINE: [&str; 2] = ["Topic:mine Pub,Sub", "Group:team Sub"];
+
+fn offset_of(sent: &Sent) -> String {
+    i64::from_str_radix(&sent.msg_id[16..], 16).unwrap().to_string()
+}
+
+#[test]
+fn a_message_is_judged_by_its_own_topic() {
+    let (server, mut root) = secured("security-reach", "");
+    add_user(&mut root, "app", &MINE);
+    add_user(&mut root, "wide", &["Topic:* Sub", "Topic:theirs All Deny", "Group:team Sub"]);
+    let mut app = login(server.broker, "app");
+    let delayed = props(&[("DELAY", "18")]);
+    for (topic, properties) in [("mine", ""), ("mine", &delayed), ("theirs", ""), ("theirs", &delayed)] {
+        let offset = offset_of(&root.sent(topic, 0, properties, b"text"));
+        let viewed = app.call(33, &[("topic", "mine"), ("offset", &offset)], b"");
+        let back = [("offset", &*offset), ("group", "team"), ("delayLevel", "-1"), ("originTopic", "mine")];
+        for answer in [viewed, app.call(36, &back, b"")] {
+            match topic {
+                "mine" => assert_eq!(answer.code, 0, "{answer:?}"),
+                _ => assert_refused(&answer, "Topic:theirs"),
+            }
+        }
+    }
+    let own = Pull { group: "team", ..Pull::at("%DLQ%team", 0, 0) };
+    assert_eq!(app.pull(&own).code, 0);
+    assert_eq!(root.bounds("%DLQ%team", 0).1, root.pull_all("%DLQ%team", 0, 0, 2).len() as i64);
+    let mut wide = login(server.broker, "wide");
+    for topic in ["%RETRY%others", "%DLQ%others", "%RETRY%team+theirs", "%RETRY%team_theirs", "SCHEDULE_TOPIC_XXXX"] {
+        assert_eq!(wide.pull(&Pull { topic, ..own }.now()).code, NO_PERMISSION, "{topic}");
+        assert_eq!(wide.pop(&Pop::of(topic, "team")).code, NO_PERMISSION, "{topic}");
+    }
+    assert_eq!(app.send("%RETRY%others", 0, "", b"x").code, NO_PERMISSION);
+    assert_eq!(app.send("%RETRY%team", 0, "", b"x").code, 0);
+}
+
+#[test]
+fn a_popped_message_is_retried_and_acknowledged_with_the_rights_of_its_topic() {
+    let (server, mut root) = secured("security-reach-pop", "brokerName=broker-a");
+    add_user(&mut root, "app", &MINE);
+    let mut app = login(server.broker, "app");
+    app.sent("mine", 0, "", b"again");
+    app.pop_all(&Pop { invisible_ms: 100, ..Pop::of("mine", "team").held() }, 1);
+    let retried = app.pop_all(&Pop::of("mine", "team").held(), 1);
+    assert_eq!(retried[0].message.reconsume_times, 1);
+    let renewed = app.change_invisible("team", &retried[0], 60_000);
+    app.batch_ack("team", &[renewed]);
+    let acks = r#"{"acks":[{"b":"AQ==","c":"team","t":"mine"},{"b":"AQ==","c":"others","t":"mine"}]}"#;
+    assert_refused(&app.call(200151, &[], acks.as_bytes()), "Group:others");
+}
+
+#[test]
+fn properties_of_a_send_reach_no_other_topic() {
+    let (server, mut root) =
+        secured("security-reach-send", "enableLmq=true\nenableMultiDispatch=true\nmessageDelayLevel=1s");
+    add_user(&mut root, "app", &[MINE[0], "Topic:%LMQ%mine* Pub"]);
+    root.create_topic("theirs", 1);
+    let mut app = login(server.broker, "app");
+    let mut send = |pairs: &[(&str, &str)]| app.send("mine", 0, &props(pairs), b"x").code;
+    assert_eq!(send(&[("DELAY", "1"), ("REAL_TOPIC", "theirs"), ("REAL_QID", "0")]), 0);
+    assert_eq!(send(&[("INNER_MULTI_DISPATCH", "%LMQ%mine-1")]), 0);
+    for pair in [
+        ("INNER_MULTI_DISPATCH", "%LMQ%mine-1,%LMQ%theirs"),
+        ("INNER_MULTI_DISPATCH", "%LMQ%$theirs$lite"),
+        ("TIMER_DEL_UNIQKEY", "theirs+key"),
+        ("TIMER_DEL_UNIQKEY", "key"),
+    ] {
+        assert_eq!(send(&[pair]), NO_PERMISSION, "{pair:?}");
+    }
+    root.pull_all("mine", 0, 0, 2);
+    assert_eq!(root.bounds("theirs", 0), (0, 0));
+    let both_names = [&send_ext("theirs", "0", "", "0")[..], &[("topic", "mine")]].concat();
+    assert_refused(&app.call(310, &both_names, b"x"), "Topic:theirs");
+    assert_refused(&app.call(325, &send_ext("mine", "0", "", "0"), b"x"), "REPLY_TOPIC");
+}
+
+/// The code of the next frame, which is the answer to a request unless the broker has pushed something before.
+fn next_code(client: &mut Client) -> i32 {
+    client.ask(35, 0, &[], b"");
+    client.receive().unwrap().code
+}
+
+#[test]
+fn a_member_of_the_producer_group_neither_sees_nor_ends_another_topics_transaction() {
+    let (server, mut root) = secured("security-reach-half", "transactionTimeOut=100\ntransactionCheckInterval=100");
+    add_user(&mut root, "app", &MINE);
+    add_user(&mut root, "owner", &["Topic:theirs Pub"]);
+    let (mut app, mut owner) = (login(server.broker, "app"), login(server.broker, "owner"));
+    halves::join(&mut app, "payments");
+    halves::join(&mut owner, "payments");
+    let mut half = send_half(&mut login(server.broker, "owner"), "theirs", 0, "payments", "k", &[]);
+    for _ in 0..3 {
+        for how in [COMMIT, ROLLBACK] {
+            assert_refused(
+                &halves::try_end(&mut login(server.broker, "app"), "payments", &half, how, true),
+                "Topic:theirs",
+            );
+        }
+        half = halves::next_check(&mut owner).0;
+    }
+    assert_eq!(next_code(&mut app), 0);
+    assert_eq!(halves::try_end(&mut owner, "payments", &half, COMMIT, true).code, 0);
+    assert_eq!(root.pull_all("theirs", 0, 0, 1)[0].body, b"k");
+}
+
+#[test]
+fn a_reply_goes_to_the_user_who_asked() {
+    let (server, mut root) = secured("security-reach-reply", "");
+    add_user(&mut root, "asker", &[]);
+    add_user(&mut root, "copycat", &[]);
+    let [mut asker, mut copycat] = ["asker", "copycat"].map(|name| {
+        let mut client = login(server.broker, name);
+        halves::join(&mut client, "requests");
+        client
+    });
+    let to = props(&[("REPLY_TO_CLIENT", "producer-of-requests")]);
+    root.ask(325, 0, &send_ext("DefaultCluster_REPLY_TOPIC", "0", &to, "0"), b"the reply");
+    assert_eq!(asker.receive().unwrap().body, b"the reply");
+    assert_eq!(next_code(&mut copycat), 0);
+}

@@ -1,0 +1,143 @@
+//! ACL 2.0: managing users, keeping them, and revoking their rights.
+use super::{ACL, NO_PERMISSION, SECRET, acl, add_user, assert_refused, login, secured, signing};
+use crate::common::{Client, Pair, Pull, Server, eventually, uringmq};
+use std::os::unix::fs::PermissionsExt;
+
+fn text(client: &mut Client, code: i32, ext: &[(&str, &str)]) -> String {
+    String::from_utf8(client.ok(code, ext, b"").body).unwrap()
+}
+
+#[test]
+fn users_and_policies_survive_kill_9_in_a_private_file() {
+    let (mut server, mut root) = secured("security-kept", "");
+    add_user(&mut root, "app", &["Topic:a* Pub", "Topic:ab Pub Deny", "Topic:far Pub 10.0.0.0/8", "Topic:gone Pub"]);
+    root.ok(3008, &[("subject", "User:app"), ("resource", "Topic:gone")], b"");
+    root.ok(3002, &[("username", "root")], br#"{"password":"changed"}"#);
+    server.kill();
+    server.start_again();
+    let mut app = login(server.broker, "app");
+    let codes = ["a", "abc", "ab", "far", "gone"].map(|topic| app.send(topic, 0, "", b"x").code);
+    assert_eq!(codes, [0, 0, NO_PERMISSION, NO_PERMISSION, NO_PERMISSION]);
+    assert_refused(&login(server.broker, "root").call(28, &[], b""), "signature");
+    signing(server.broker, "root", "changed").ok(28, &[], b"");
+    let file = server.store().join("config/accessControl.json");
+    assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+
+    server.kill();
+    std::fs::write(&file, &std::fs::read(&file).unwrap()[..90]).unwrap();
+    assert!(server.refusal().contains("accessControl.json: it is damaged"));
+}
+
+#[test]
+fn the_table_of_format_1_opens() {
+    let mut server = Server::stopped("security-format-1", "authenticationEnabled=true\nauthorizationEnabled=true");
+    assert!(server.refusal().contains("needs a first user"));
+    std::fs::create_dir_all(server.store().join("config")).unwrap();
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/access-control-format-1.json");
+    std::fs::copy(fixture, server.store().join("config/accessControl.json")).unwrap();
+    server.start_again();
+    let mut app = login(server.broker, "app");
+    assert_eq!(["a", "ab", "other"].map(|topic| app.send(topic, 0, "", b"x").code), [0, NO_PERMISSION, 0]);
+    assert_refused(&login(server.broker, "former").call(28, &[], b""), "disabled");
+    login(server.broker, "root").ok(28, &[], b"");
+}
+
+#[test]
+fn a_revocation_ends_a_held_pull_and_a_grant_does_not() {
+    let (server, mut root) = secured("security-revoked", "");
+    root.create_topic("T", 1);
+    let revocations: [(i32, &[(&str, &str)], Vec<u8>); 5] = [
+        (3007, &[], acl("app", &["Topic:T Sub Deny"])),
+        (3008, &[("subject", "User:app")], Vec::new()),
+        (3002, &[("username", "app")], br#"{"userStatus":"disable"}"#.to_vec()),
+        (3002, &[("username", "app")], br#"{"password":"another"}"#.to_vec()),
+        (3003, &[("username", "app")], Vec::new()),
+    ];
+    for (round, (code, ext, body)) in revocations.into_iter().enumerate() {
+        add_user(&mut root, "app", &["Topic:T Pub,Sub", "Group:* Sub"]);
+        let [mut consumer, mut producer] = [(); 2].map(|()| login(server.broker, "app"));
+        let pull = Pull { suspend_ms: 50_000, ..Pull::at("T", 0, 2 * round as i64) };
+        let held = consumer.ask_pull(&pull);
+        consumer.bounds("T", 0); // so the pull has arrived
+        root.ok(3006, &[], &acl("app", &["Topic:More Sub"]));
+        producer.sent("T", 0, "", b"before");
+        assert_eq!(consumer.pulled(held).messages.len(), 1);
+
+        consumer.ask_pull(&Pull { offset: pull.offset + 1, ..pull });
+        consumer.bounds("T", 0);
+        root.ok(code, ext, &body);
+        root.sent("T", 0, "", b"after");
+        assert_eq!(consumer.receive(), None, "round {round}");
+        assert_eq!(producer.send("T", 0, "", b"x").code, NO_PERMISSION, "round {round}");
+        root.ok(3003, &[("username", "app")], b"");
+    }
+}
+
+#[test]
+fn a_lesser_user_sees_no_secret_and_makes_no_super_user() {
+    let (server, mut root) =
+        secured("security-secrets", "tls.server.keyPassword=key-s3cret\ninitAuthenticationUsers=x-s3cret");
+    add_user(&mut root, "operator", &["Cluster:* All"]);
+    let mut operator = login(server.broker, "operator");
+    assert!(text(&mut root, 3005, &[]).contains("root-s3cret"));
+    let printed = uringmq().args(["broker", "-p", "-c"]).arg(server.conf_path()).output().unwrap();
+    let config = text(&mut root, 26, &[]);
+    for shown in [
+        text(&mut operator, 3005, &[]),
+        text(&mut operator, 3004, &[("username", "root")]),
+        String::from_utf8([printed.stdout, printed.stderr].concat()).unwrap(),
+        config.clone(),
+    ] {
+        assert!(!shown.contains(SECRET) && (shown.contains("root") || shown.contains("User=******")), "{shown}");
+    }
+    root.ok(
+        25,
+        &[],
+        config.lines().filter(|line| line.contains("uthentication")).collect::<Vec<_>>().join("\n").as_bytes(),
+    );
+    for line in ["authorizationEnabled=false", "initAuthenticationUser=y-s3cret", "tls.server.mode=disabled"] {
+        assert_refused(&root.call(25, &[], line.as_bytes()), "only the configuration file");
+    }
+    assert_refused(&operator.call(3002, &[("username", "root")], br#"{"password":"mine"}"#), "super user");
+    assert_refused(&operator.call(3003, &[("username", "root")], b""), "super user");
+    assert_refused(&root.call(3003, &[("username", "inner")], b""), "innerClientAuthenticationCredentials");
+    for (code, name) in [(3001, "new"), (3002, "operator")] {
+        let answer = operator.call(code, &[("username", name)], br#"{"password":"x-s3cret","userType":"Super"}"#);
+        assert!(answer.code != 0 && answer.remark.unwrap().contains("super user"));
+    }
+    assert_ne!(root.call(3001, &[("username", "bad")], br#"{"password":["x-s3cret"]}"#).code, 0);
+    assert!(!server.log().contains(SECRET), "{}", server.log());
+}
+
+#[test]
+fn without_policies_any_user_passes_but_only_a_super_user_manages_users() {
+    let settings = format!("{}authenticationWhitelist=28", ACL.replace("authorizationEnabled=true\n", ""));
+    let server = Server::start("security-authentication", &settings);
+    add_user(&mut login(server.broker, "root"), "app", &[]);
+    let mut app = login(server.broker, "app");
+    app.sent("T", 0, "", b"x");
+    assert_refused(&app.call(3003, &[("username", "root")], b""), "super user");
+    server.client().ok(28, &[], b"");
+    assert_refused(&server.client().call(26, &[], b""), "username");
+    assert_refused(&signing(server.broker, "root", "a guess").call(28, &[], b""), "signature");
+}
+
+#[test]
+fn a_slave_gets_users_and_loses_them() {
+    let mut pair = Pair::new("security-slave", ACL, "");
+    pair.master.start();
+    pair.slave.start();
+    let (mut root, slave) = (login(pair.master.addr, "root"), pair.slave.addr);
+    add_user(&mut root, "app", &["Cluster:* Get"]);
+    let slave_says = |code| eventually(|| login(slave, "app").call(28, &[], b"").code == code);
+    assert!(slave_says(0), "{}", pair.slave.log());
+    // mqadmin -c goes on to the slave, which has the user already.
+    add_user(&mut login(slave, "root"), "app", &["Cluster:* Get"]);
+    pair.master.kill();
+    pair.slave.kill();
+    pair.slave.start();
+    login(slave, "app").ok(28, &[], b"");
+    pair.master.start();
+    login(pair.master.addr, "root").ok(3003, &[("username", "app")], b"");
+    assert!(slave_says(NO_PERMISSION), "{}", pair.slave.log());
+}
