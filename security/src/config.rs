@@ -62,7 +62,7 @@ listed_config! {
     "tls.protocols" => protocols: String = String::new();
     /// The IANA names of the allowed cipher suites, separated by `,`. Empty: all that rustls has.
     "tls.ciphers" => ciphers: String = String::new();
-    /// A properties file with `tls.` keys, for those that are at their defaults here. The default file may be missing.
+    /// A properties file with `tls.` keys, for those that are at their defaults here. The default file may be missing, and cannot set `tls.enable` or `tls.server.mode`.
     "tls.config.file" => tls_file: PathBuf = TLS_FILE_DEFAULT.into();
 }
 
@@ -164,6 +164,15 @@ impl SecurityConfig {
         self.outgoing || self.outgoing_alias || self.mode == TlsMode::Enforcing
     }
 
+    pub(crate) fn has_default_file(&self) -> bool {
+        self.tls_file == Path::new(TLS_FILE_DEFAULT)
+    }
+
+    /// Whether a server must not start without TLS.
+    pub(crate) fn promises_tls(&self) -> bool {
+        self.connects_by_tls() || self.ha_tls || self.verifies_clients || self.client_auth == ClientAuth::Require
+    }
+
     /// What must hold among the keys. Those of TLS are checked with their files, when the server starts.
     pub fn check(&self) -> Result<(), Fault> {
         if self.authorization && !self.authentication {
@@ -192,7 +201,7 @@ impl SecurityConfig {
     /// A copy with the keys of `tls.config.file` filled in. Blocking.
     pub(crate) fn with_tls_file(&self) -> Result<Self, String> {
         let (path, mut all) = (&self.tls_file, self.clone());
-        if !is_set(path) || (path == Path::new(TLS_FILE_DEFAULT) && std::fs::File::open(path).is_err()) {
+        if !is_set(path) || (self.has_default_file() && std::fs::File::open(path).is_err()) {
             return Ok(all);
         }
         let text = file::read(path).map_err(|error| format!("tls.config.file: {error}"))?;
@@ -200,7 +209,9 @@ impl SecurityConfig {
         let (given, defaults) = (self.rows(), Self::default().rows());
         for pair in pairs {
             let (key, place) = (pair.key.trim(), format!("{} line {}", path.display(), pair.line));
-            if given.iter().any(|row| row.0 == key && !defaults.contains(row)) {
+            // Apache's servers do not take these two from the file, so an old one may hold values that never counted.
+            let is_dormant = self.has_default_file() && ["tls.enable", "tls.server.mode"].contains(&key);
+            if is_dormant || given.iter().any(|row| row.0 == key && !defaults.contains(row)) {
                 continue;
             }
             match key.starts_with("tls.").then(|| all.assign(key, pair.value.trim())).flatten() {

@@ -83,7 +83,10 @@ impl Credentials {
         let mut fields = Vec::with_capacity(ext.len() + 2);
         fields.extend(kept.map(|(name, value)| (*name, text(value))));
         fields.push((ACCESS_KEY, self.name.as_str().into()));
+        // Of a field that is given twice, the later value counts.
+        fields.reverse();
         fields.sort_by_key(|field| field.0);
+        fields.dedup_by_key(|field| field.0);
         let signature = self.mac(fields.iter().map(|field| &*field.1), body).finalize().into_bytes();
         fields.push((SIGNATURE, STANDARD.encode(signature).into()));
         fields.into_iter().map(|(name, value)| (name, Value::Str(value))).collect()
@@ -142,12 +145,17 @@ pub(crate) mod tests {
     #[test]
     fn a_changed_request_is_not_signed() {
         let user = Credentials::new("user", "secret");
-        let ext = [("topic", "T".into()), ("queueId", 3.into()), (SIGNATURE, "another's".into())];
+        let ext = [
+            ("topic", "earlier".into()),
+            ("topic", "T".into()),
+            ("queueId", 3.into()),
+            (SIGNATURE, "another's".into()),
+        ];
         let signed = user.sign(&ext, b"body");
         let is_signed = |more: &[(&str, Value<'_>)], body: &[u8]| {
             with_request(10, &[&signed[..], more].concat(), body, |cmd| user.signed(cmd))
         };
-        assert!(is_signed(&[], b"body"));
+        assert!(is_signed(&[], b"body") && signed.contains(&("topic", "T".into())));
         assert!(is_signed(&[(SOMETIMES_UNSIGNED, true.into())], b"body"));
         assert!(!is_signed(&[], b"bodY"));
         assert!(!is_signed(&[("x", "1".into())], b"body"));

@@ -40,7 +40,15 @@ pub struct Greeting {
 impl Transport {
     /// Reads the certificates, and watches their files from now on. Blocking.
     pub fn open(config: &SecurityConfig) -> Result<Arc<Self>, String> {
-        let config = config.with_tls_file()?;
+        // A file that the configuration does not name cannot keep a server from starting.
+        let is_optional = config.has_default_file() && !config.promises_tls();
+        let config = match config.with_tls_file() {
+            Err(why) if is_optional => {
+                warn!("{why}; the file is not used");
+                config.clone()
+            }
+            all => all?,
+        };
         let usable = |found: Result<Option<Credentials>, _>| {
             found.unwrap_or_else(|(key, why)| {
                 warn!("{key} {why}, and is not used");
@@ -49,7 +57,7 @@ impl Transport {
         };
         let (inner, administrator) = (usable(config.inner()), usable(config.administrator()));
         let signs = inner.is_some() || config.authentication;
-        let contexts = contexts::watched(&config)?;
+        let contexts = contexts::watched(&config, !is_optional && config.promises_tls())?;
         Ok(Arc::new(Transport { config, contexts, users: inner.into_iter().chain(administrator).collect(), signs }))
     }
 
@@ -57,7 +65,7 @@ impl Transport {
     pub fn client(credentials: Option<Credentials>, tls: bool) -> Result<Arc<Self>, String> {
         let mut config = SecurityConfig::default();
         (config.mode, config.outgoing) = (TlsMode::Disabled, tls);
-        let contexts = contexts::watched(&config)?;
+        let contexts = contexts::watched(&config, true)?;
         Ok(Arc::new(Transport { config, contexts, users: Vec::from_iter(credentials), signs: true }))
     }
 

@@ -86,15 +86,7 @@ impl Judge<'_> {
         // Its own consumers write a group's retry and dead-letter topics.
         let of_group = if actions == Actions::PUB { Actions::SUB } else { actions };
         if let Some(owner) = name.strip_prefix(names::RETRY_PREFIX) {
-            let by_underscore = || {
-                let topic = owner.strip_prefix(group?)?.strip_prefix('_')?;
-                self.shard.groups.borrow().get(owner).is_none().then_some((group?, topic))
-            };
-            return match owner.split_once('+').or_else(by_underscore) {
-                Some((group, topic)) if !topic.starts_with(names::RETRY_PREFIX) => self.both(group, topic, of_group),
-                Some((group, _)) => self.group(group, of_group),
-                None => self.group(owner, of_group),
-            };
+            return self.retry_topic(group, owner, of_group);
         }
         if let Some(owner) = name.strip_prefix(names::DLQ_PREFIX) {
             let entry = self.user.decide(Kind::Topic, name, actions, self.peer);
@@ -104,6 +96,35 @@ impl Judge<'_> {
         }
         let name = names::lite_parts(name).map_or(name, |(parent, _)| parent);
         self.verdict(Kind::Topic, name, actions)
+    }
+
+    /// `owner` is a group, or a group and a topic joined by `+` or `_`. An underscore may split it in several ways, and each of them counts.
+    fn retry_topic(&self, named_group: Option<&str>, owner: &str, actions: Actions) -> Verdict {
+        let popped = |(group, topic): (&str, &str)| {
+            self.group(group, actions)?;
+            if topic.starts_with(names::RETRY_PREFIX) { Ok(()) } else { self.topic(topic, actions) }
+        };
+        if let Some(parts) = owner.split_once('+') {
+            return popped(parts);
+        }
+        let is_group = |name: &str| self.shard.groups.borrow().get(name).is_some();
+        if is_group(owner) || owner.len() > names::TOPIC_BYTES_MAX {
+            return self.group(owner, actions);
+        }
+        // Without that topic, this is the first heartbeat of a group that has an underscore in its name.
+        let exists = self.shard.topic(&names::retry_topic(owner)).is_some();
+        let is_real = |(group, topic): &(&str, &str)| {
+            named_group == Some(group) || (exists && is_group(group) && self.shard.topic(topic).is_some())
+        };
+        let mut splits =
+            owner.match_indices('_').map(|(at, _)| (&owner[..at], &owner[at + 1..])).filter(is_real).peekable();
+        if splits.peek().is_none() { self.group(owner, actions) } else { splits.try_for_each(popped) }
+    }
+
+    /// A pop also reads the retry topic of its group and topic, whose name may be another group's too.
+    pub(super) fn pop_retries(&self, group: &str, topic: &str) -> Verdict {
+        let name = names::pop_retry_topic(group, topic, false);
+        if self.shard.topic(&name).is_some() { self.topic_of(Some(group), &name, Actions::SUB) } else { Ok(()) }
     }
 
     /// As [`Judge::topic`], for a request that returns or copies the topic's messages.
@@ -116,8 +137,7 @@ impl Judge<'_> {
 
     /// A message that was found by its offset. One that waits in an internal topic counts as one of its real topic.
     pub fn record(&self, group: Option<&str>, bytes: &[u8], actions: Actions) -> Verdict {
-        // The checksum tells a record from bytes inside a message that imitate one and span other records.
-        let Ok(Found::Record(record)) = record::parse(bytes, true) else { return self.super_user() };
+        let Ok(Found::Record(record)) = record::parse(bytes, false) else { return self.super_user() };
         let property = |name| message::property(record.properties, name);
         let topic = property(prop::REAL_TOPIC).filter(|_| is_carrier(record.topic)).unwrap_or(record.topic);
         let mut lights = property(prop::INNER_MULTI_DISPATCH).into_iter().flat_map(|names| names.split(','));

@@ -1,6 +1,7 @@
 //! Authentication and authorization of requests. The users and the evaluator are in `uringmq-security`; this layer knows what each request
 //! reaches, and ends the connections of a user who has lost a right.
 pub mod judge;
+mod queued;
 pub mod rules;
 pub mod upkeep;
 
@@ -10,8 +11,9 @@ use crate::shard::components::{Component, Slot};
 use hashbrown::HashMap;
 use judge::Judge;
 use rules::Rule;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
@@ -19,6 +21,7 @@ use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::Conn;
 use uringmq_security::acl::{Actions, Caller, Keeper, User};
 use uringmq_security::signature::ACCESS_KEY;
+use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
 /// A proxy may serve many users over one connection.
@@ -32,13 +35,21 @@ pub struct Access {
     /// The connections on which the broker may deliver something later, and for whom.
     lasting: RefCell<HashMap<ConnId, Lasting>>,
     /// Shard 0: who signed the last heartbeat of each connection.
-    clients: RefCell<HashMap<ConnId, Sender>>,
+    clients: RefCell<HashMap<ConnId, Client>>,
+    claims: Cell<u64>,
     /// Shard 0: one call of the keeper at a time.
     turn: Turn,
 }
 
 impl Component for Access {
     const SLOT: Slot = Slot::Access;
+}
+
+struct Client {
+    sender: Sender,
+    id: Box<str>,
+    /// Orders the moments at which connections took their id and user.
+    since: u64,
 }
 
 #[derive(Default)]
@@ -76,6 +87,12 @@ impl Sender {
         Judge::run(shard, table.caller(self.name.as_deref(), self.peer), self.peer, check)
     }
 
+    /// Whether these bytes may be taken for a message. A normal user may have put an imitation of one inside a message of its own.
+    pub async fn may_trust(&self, shard: &Rc<Shard>, record: &[u8]) -> Result<bool, StoreError> {
+        let is_checked = shard.get::<Access>().keeper.needs_policy(self.code) && !self.is_super(shard);
+        if is_checked { queued::is_in_its_queue(shard, record).await } else { Ok(true) }
+    }
+
     pub fn is_super(&self, shard: &Shard) -> bool {
         let keeper = &shard.get::<Access>().keeper;
         keeper.authenticates() && keeper.table().caller(self.name.as_deref(), self.peer).is_super()
@@ -84,7 +101,13 @@ impl Sender {
 
 impl Access {
     pub fn new(keeper: Arc<Keeper>) -> Self {
-        Access { keeper, lasting: RefCell::default(), clients: RefCell::default(), turn: Turn::default() }
+        Access {
+            keeper,
+            lasting: RefCell::default(),
+            clients: RefCell::default(),
+            claims: Cell::new(0),
+            turn: Turn::default(),
+        }
     }
 
     fn refusal(&self, why: String) -> BrokerError {
@@ -107,9 +130,14 @@ impl Access {
     }
 
     /// On shard 0, for a heartbeat.
-    pub fn note_client(&self, conn: ConnId, cmd: &Command<'_>, peer: IpAddr) {
-        if self.keeper.authenticates() {
-            self.clients.borrow_mut().insert(conn, Sender::of(cmd, peer));
+    pub fn note_client(&self, conn: ConnId, id: &str, sender: impl FnOnce() -> Sender) {
+        if !self.keeper.authenticates() {
+            return;
+        }
+        let (mut clients, sender) = (self.clients.borrow_mut(), sender());
+        if clients.get(&conn).is_none_or(|known| &*known.id != id || known.sender.name != sender.name) {
+            let since = self.claims.replace(self.claims.get() + 1);
+            clients.insert(conn, Client { sender, id: id.into(), since });
         }
     }
 
@@ -119,10 +147,17 @@ impl Access {
         self.clients.borrow_mut().remove(&conn);
     }
 
-    /// On shard 0: whether one user signed the heartbeats of both connections.
-    pub fn is_same_user(&self, a: ConnId, b: ConnId) -> bool {
+    /// On shard 0: the last of `conns` whose user owns this client id. Any client can claim any id, so it belongs to the user who has had
+    /// it longest.
+    pub fn last_of_owner(&self, id: &str, conns: &[ConnId]) -> Option<ConnId> {
+        if !self.keeper.authenticates() {
+            return conns.last().copied();
+        }
         let clients = self.clients.borrow();
-        clients.get(&a).map(|sender| &sender.name) == clients.get(&b).map(|sender| &sender.name)
+        let claims =
+            || conns.iter().filter_map(|conn| Some((*conn, clients.get(conn).filter(|client| &*client.id == id)?)));
+        let owner = &claims().min_by_key(|claim| claim.1.since)?.1.sender.name;
+        claims().rfind(|claim| claim.1.sender.name == *owner).map(|claim| claim.0)
     }
 }
 
@@ -163,5 +198,5 @@ pub fn client_may_send(shard: &Shard, conn: ConnId, topic: &str) -> bool {
         let sender = Sender { code: uringmq_proto::codes::request::END_TRANSACTION, ..sender.clone() };
         sender.check(shard, |judge| judge.topic(topic, Actions::PUB)).is_ok()
     };
-    !access.keeper.authorizes() || access.clients.borrow().get(&conn).is_some_and(may_send)
+    !access.keeper.authorizes() || access.clients.borrow().get(&conn).is_some_and(|client| may_send(&client.sender))
 }

@@ -66,6 +66,11 @@ fn consume(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
     j.messages(Some(group), field(cmd, "topic")?, A::SUB)
 }
 
+fn pop(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
+    consume(j, cmd)?;
+    j.pop_retries(field(cmd, "consumerGroup")?, field(cmd, "topic")?)
+}
+
 // Producers.
 pub const SEND: Rule = rule("Pub on the topic and on its light queues", |j, cmd| {
     let header = SendMessage::decode(cmd)?;
@@ -83,7 +88,8 @@ pub const RESUME: Rule = rule("Update on the named topic and on the half message
 
 // Consumers.
 pub const RECEIVE: Rule = rule("Sub on group and topic", consume).lasting();
-pub const CONSUME: Rule = rule("Sub on group and topic", consume);
+pub const POP: Rule = rule("Sub on group and topic", pop).lasting();
+pub const CONSUME: Rule = rule("Sub on group and topic", pop);
 pub const HEARTBEAT: Rule = rule("Sub on each consumer group and its topics", |j, cmd| {
     body::<HeartbeatData>(cmd)?.consumer_data_set.iter().try_for_each(|consumer| {
         j.group(&consumer.group_name, A::SUB)?;
@@ -152,7 +158,7 @@ pub const GET_BOTH: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, 
 pub const GET_POLLING: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::GET));
 pub const GET_PROGRESS: Rule = rule("Get on the group and each topic that is named", |j, cmd| {
     let group = field(cmd, "consumerGroup")?;
-    let listed = optional(cmd, "topicList").into_iter().flat_map(|list| list.split(';'));
+    let listed = optional(cmd, "topicList").into_iter().flat_map(|list| list.split(';').map(str::trim));
     let mut topics = listed.chain(optional(cmd, "topic")).filter(|topic| !topic.is_empty());
     j.group(group, A::GET)?;
     topics.try_for_each(|topic| j.both(group, topic, A::GET))
@@ -181,6 +187,14 @@ pub const DELETE_GROUP: Rule = rule("Delete on the group", |j, cmd| j.group(fiel
 // The cluster.
 pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.cluster(A::GET | A::LIST));
 pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE));
+/// Whoever redirects a node's connections receives its signed requests, and can replay them.
+pub const CONFIGURE: Rule = rule("Update on the cluster; a super user to change an address", |j, cmd| {
+    j.cluster(A::UPDATE)?;
+    let pairs = uringmq_proto::properties::parse(&String::from_utf8_lossy(cmd.body)).unwrap_or_default();
+    let is_address = |key: &str| key.ends_with("Addr") || key.ends_with("Address") || key.starts_with("brokerIP");
+    if pairs.iter().any(|pair| is_address(&pair.key)) { j.super_user() } else { Ok(()) }
+});
+pub const NODE: Rule = rule("A super user", |j, _| j.super_user());
 pub const READ_USERS: Rule = INSPECT.of_users();
 pub const CHANGE_USERS: Rule = OPERATE.of_users();
-pub const SUPER: Rule = rule("A super user", |j, _| j.super_user()).of_users();
+pub const SUPER: Rule = NODE.of_users();

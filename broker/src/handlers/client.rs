@@ -63,7 +63,7 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
         fingerprint: data.heartbeat_fingerprint,
         without_sub: data.heartbeat_fingerprint != 0 && data.without_sub,
     };
-    shard.get::<Access>().note_client(req.origin.conn, req.cmd, req.origin.peer.ip());
+    shard.get::<Access>().note_client(req.origin.conn, &data.client_id, || req.sender());
     let reject_pulling = shard.config.borrow().reject_pull_consumer;
     let mut changes = Changes::default();
     for said in &data.consumer_data_set {

@@ -1,4 +1,5 @@
 //! Message lookup by offset id (33) and by key (12), and listing of consume queue entries (321). See known faults S01, S03, S04, S05.
+use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::handlers::offset::queue_key;
 use crate::handlers::request::Request;
@@ -34,7 +35,7 @@ const ENTRIES_MAX: u64 = 1000;
 pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewMessage::decode(req.cmd)?;
     let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
-    match read_at(shard, h.offset).await? {
+    match read_for(shard, &req.sender(), h.offset).await? {
         Some(bytes) => {
             req.sender().check(shard, |judge| judge.record(None, &bytes, Actions::SUB | Actions::GET))?;
             Ok(Response::ok().body(bytes))
@@ -43,6 +44,12 @@ pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
             Err(BrokerError::refused(code::SYSTEM_ERROR, format!("can not find message by the offset, {}", h.offset)))
         }
     }
+}
+
+/// As [`read_at`], for an offset that a client has named.
+pub(super) async fn read_for(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
+    let Some(bytes) = read_at(shard, offset).await? else { return Ok(None) };
+    Ok(sender.may_trust(shard, &bytes).await?.then_some(bytes))
 }
 
 /// The stored bytes of the record that begins at a commit-log offset; `None` when none does.

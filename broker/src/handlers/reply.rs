@@ -88,9 +88,8 @@ async fn push(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, now_ms:
     let Some(asker) = message::property(h.properties, prop::REPLY_TO_CLIENT) else {
         return Err("reply message properties[REPLY_TO_CLIENT] is null".to_owned());
     };
-    // Any client can claim any id, so the id belongs to the user who has had it longest.
     let conns = shard.get::<Control>().clients.borrow().producer_conns(asker);
-    let conn = conns.iter().copied().rfind(|conn| shard.get::<Access>().is_same_user(*conn, conns[0]));
+    let conn = shard.get::<Access>().last_of_owner(asker, &conns);
     let Some(conn) = conn else {
         return Err(format!("push reply message fail, channel of <{asker}> not found."));
     };

@@ -129,7 +129,7 @@ fn properties_of(record: &Record<'_>) -> String {
 
 impl Back {
     async fn store(&self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
-        let bytes = query::read_at(shard, self.phy).await?;
+        let bytes = query::read_for(shard, &self.sender, self.phy).await?;
         let record = match bytes.as_deref().map(|bytes| record::parse(bytes, false)) {
             Some(Ok(Found::Record(record))) => record,
             _ => {

@@ -1,4 +1,5 @@
 //! RECALL_MESSAGE (370), GET_TIMER_CHECK_POINT (60), GET_TIMER_METRICS (61). Checked against Apache's broker 5.5.0.
+use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::delivery::append;
@@ -66,6 +67,10 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     let Some(recall) = recall::parse(h.recall_handle) else {
         return Err(BrokerError::refused(code::ILLEGAL_OPERATION, "recall handle is invalid"));
     };
+    let stored = [&recall.uniq_key, h.producer_group.unwrap_or_default()];
+    if stored.iter().any(|text| text.contains([message::NAME_END, message::VALUE_END])) {
+        return refused(code::ILLEGAL_OPERATION, "recallHandle or producerGroup contains the character 0x01 or 0x02");
+    }
     if recall.topic != h.topic {
         return refused(code::ILLEGAL_OPERATION, "topic not match");
     }
@@ -94,7 +99,8 @@ async fn store_deletion(
 ) -> Result<(), BrokerError> {
     let config = shard.config();
     let now_ms = shard.now_ms();
-    let delete_key = match config.timer_delete_key_with_topic {
+    // A key without a topic would recall a message of any.
+    let delete_key = match config.timer_delete_key_with_topic || shard.get::<Access>().keeper.authorizes() {
         true => format!("{}+{}", recall.topic, recall.uniq_key),
         false => recall.uniq_key.clone(),
     };

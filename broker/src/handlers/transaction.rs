@@ -6,7 +6,7 @@ use crate::delivery::timer::put::{self, Fate, Wish};
 use crate::delivery::transaction::halves::Claim;
 use crate::delivery::transaction::{self, HalfMessages};
 use crate::delivery::{append, delay};
-use crate::handlers::query::read_at;
+use crate::handlers::query::read_for;
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
@@ -78,7 +78,7 @@ async fn end(
     named: Named,
     commit: bool,
 ) -> Result<Response, BrokerError> {
-    let bytes = read_at(shard, named.phy).await?;
+    let bytes = read_for(shard, sender, named.phy).await?;
     let half = bytes.as_deref().and_then(transaction::half_in);
     let half = half.ok_or_else(|| failed("Find prepared transaction message failed"))?;
     sender.check(shard, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
@@ -172,7 +172,7 @@ pub async fn resume_check(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     let id = h.msg_id.unwrap_or_default();
     let offset = message::parse_offset_id(id).and_then(|(_, offset)| i64::try_from(offset).ok());
     let offset = offset.ok_or_else(|| failed(format!("header field msgId is not an offset id: '{id}'")))?;
-    let bytes = read_at(shard, offset).await?;
+    let bytes = read_for(shard, &req.sender(), offset).await?;
     let aside = match bytes.as_deref().map(|bytes| record::parse(bytes, false)) {
         Some(Ok(Found::Record(record))) if record.topic == names::TRANS_CHECK_MAX_TIME_TOPIC => record,
         _ => return Err(failed(format!("no message of {} has the id {id}", names::TRANS_CHECK_MAX_TIME_TOPIC))),

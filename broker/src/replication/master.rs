@@ -15,8 +15,9 @@ use crate::shard::Shard;
 use crate::shard::tail_cache::TailCache;
 use futures_lite::future;
 use glommio::timer::sleep;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -118,15 +119,15 @@ impl Slave {
 /// Takes slaves in until the shard's doors close.
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     let mut accepting = Accepting::new(bound, shard.doors.clone());
-    let (refusals, greeting) = (Rc::new(std::cell::RefCell::new(RefusalLog::default())), Rc::new(()));
+    let (refusals, greeting) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
     while let Some(stream) = accepting.next().await {
         let link = match Link::new(stream.bind_to_executor()) {
             Ok(link) => link,
             Err(_) => continue, // gone already
         };
-        let (shard, refusals, greeting, peer) = (shard.clone(), refusals.clone(), greeting.clone(), link.peer);
+        let (shard, refusals, greeting, peer) = (shard.clone(), refusals.clone(), Rc::clone(&greeting), link.peer);
         glommio::spawn_local(async move {
-            match admit(&shard, link, greeting).await {
+            match admit(&shard, link, &greeting).await {
                 Ok(link) => run(shard, link).await,
                 Err(why) => {
                     let line = || format!("closed the connection of {peer} to the HA port: {why}");
@@ -138,15 +139,21 @@ pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     }
 }
 
-/// Each connection that is not admitted yet holds a clone of `greeting`.
-async fn admit(shard: &Shard, link: Link, greeting: Rc<()>) -> Result<Link, String> {
-    const GREETING_MAX: usize = 256;
-    let transport = shard.config().transport.clone();
-    transport.admit_address(link.peer.ip())?;
-    if Rc::strong_count(&greeting) > GREETING_MAX {
-        return Err(format!("{GREETING_MAX} connections are in their TLS handshake"));
+/// `greeting` has the address of each connection that is in its TLS handshake. One host cannot take all places.
+async fn admit(shard: &Shard, link: Link, greeting: &RefCell<Vec<IpAddr>>) -> Result<Link, String> {
+    const GREETING_MAX: usize = 1024;
+    const OF_ONE_HOST_MAX: usize = 16;
+    let (transport, host) = (shard.config().transport.clone(), link.peer.ip());
+    transport.admit_address(host)?;
+    let of_host = greeting.borrow().iter().filter(|other| **other == host).count();
+    if of_host >= OF_ONE_HOST_MAX || greeting.borrow().len() >= GREETING_MAX {
+        return Err(format!("too many TLS handshakes are under way, limit {OF_ONE_HOST_MAX} a host"));
     }
-    let link = link.secure_as_master(&transport).await.map_err(|error| format!("{error} (haTlsEnable)"))?;
+    greeting.borrow_mut().push(host);
+    let secured = link.secure_as_master(&transport).await;
+    let place = greeting.borrow().iter().position(|other| *other == host);
+    greeting.borrow_mut().swap_remove(place.expect("added above"));
+    let link = secured.map_err(|error| format!("{error} (haTlsEnable)"))?;
     match replication(shard).slaves.borrow().len() < SLAVES_MAX {
         true => Ok(link),
         false => Err(format!("too many slaves, limit {SLAVES_MAX}")),

@@ -74,7 +74,7 @@ requests! {
     UPDATE_AND_GET_GROUP_FORBIDDEN => Control, Light, task, UPDATE_BOTH, h::group::group_forbidden;
     CONSUMER_SEND_MSG_BACK   => Local,   Write, sync, SEND_BACK, h::send_back::send_back;
 
-    POP_MESSAGE              => Local,   Write, sync, RECEIVE, h::pop::pop_message, main_only;
+    POP_MESSAGE              => Local,   Write, sync, POP, h::pop::pop_message, main_only;
     PEEK_MESSAGE             => Local,   Read,  sync, CONSUME, h::pop::peek_message, main_only;
     ACK_MESSAGE              => Local,   Write, task, CONSUME, h::ack::ack_message;
     BATCH_ACK_MESSAGE        => Local,   Write, task, BATCH_ACK, h::ack::batch_ack;
@@ -118,7 +118,7 @@ requests! {
     QUERY_SUBSCRIPTION_BY_CONSUMER => Local, Light, task, GET_BOTH, h::stats::subscription_by_consumer;
     VIEW_BROKER_STATS_DATA   => Control, Light, task, INSPECT, h::stats::broker_stats;
 
-    UPDATE_BROKER_CONFIG     => Control, Light, task, OPERATE, h::admin::update_config;
+    UPDATE_BROKER_CONFIG     => Control, Light, task, CONFIGURE, h::admin::update_config;
     GET_BROKER_CONFIG        => Control, Light, sync, INSPECT, h::admin::get_config;
     GET_BROKER_RUNTIME_INFO  => Control, Light, task, INSPECT, h::admin::runtime_info;
     CLEAN_EXPIRED_CONSUMEQUEUE => Control, Light, task, OPERATE, h::admin::clean_expired_queues;
@@ -127,9 +127,9 @@ requests! {
     GET_BROKER_HA_STATUS     => Control, Light, task, INSPECT, h::admin::ha_status;
     RESET_MASTER_FLUSH_OFFSET => Local,  Light, sync, OPERATE, h::admin::reset_master_flush_offset;
     GET_BROKER_EPOCH_CACHE   => Control, Light, task, INSPECT, h::replicas::epochs;
-    NOTIFY_BROKER_ROLE_CHANGED => Local, Light, sync, OPERATE, h::replicas::role_changed;
-    NOTIFY_MIN_BROKER_ID_CHANGE => Control, Light, sync, OPERATE, h::replicas::smallest_id_changed;
-    EXCHANGE_BROKER_HA_INFO  => Control, Light, sync, OPERATE, h::replicas::exchange_ha_info;
+    NOTIFY_BROKER_ROLE_CHANGED => Local, Light, sync, NODE, h::replicas::role_changed;
+    NOTIFY_MIN_BROKER_ID_CHANGE => Control, Light, sync, NODE, h::replicas::smallest_id_changed;
+    EXCHANGE_BROKER_HA_INFO  => Control, Light, sync, NODE, h::replicas::exchange_ha_info;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::update_thresholds;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::remove_threshold;
     GET_COLD_DATA_FLOW_CTR_INFO => Control, Light, sync, INSPECT, h::cold::thresholds;

@@ -187,16 +187,19 @@ impl Table {
         name.and_then(|name| self.user(name)).filter(|user| user.is_enabled).map_or(Caller::Anonymous, Caller::User)
     }
 
-    /// A request that names a user must be signed by that user. The errors are Apache's.
+    /// A request that names a user must be signed by that user.
     pub fn authenticate(&self, cmd: &Command<'_>, peer: IpAddr) -> Result<Caller<'_>, String> {
         if self.white.contains(peer) {
             return Ok(Caller::WhiteAddress);
         }
         let Some(name) = cmd.ext.get(ACCESS_KEY).filter(|name| !name.is_empty()) else { return Ok(Caller::Anonymous) };
-        let user = self.user(name).ok_or_else(|| format!("User:{} is not found.", echo(name)))?;
-        if !user.white.contains(peer) && !user.credentials.signed(cmd) {
-            return Err("check signature failed.".to_owned());
-        }
+        let user = self.user(name);
+        // An unknown name takes the same work and gets the same words, so that names cannot be probed.
+        let is_signed =
+            user.map_or_else(|| Credentials::new(name, "").signed(cmd), |user| user.credentials.signed(cmd));
+        let Some(user) = user.filter(|user| is_signed || user.white.contains(peer)) else {
+            return Err(format!("check signature failed. User:{} is not found, or has another password.", echo(name)));
+        };
         if user.is_enabled { Ok(Caller::User(user)) } else { Err(format!("User:{name} is disabled.")) }
     }
 }

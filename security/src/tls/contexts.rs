@@ -31,13 +31,10 @@ pub(crate) struct Contexts {
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The current contexts. A thread keeps them current while they are in use. Blocking.
-pub(crate) fn watched(config: &SecurityConfig) -> Result<Arc<ArcSwap<Contexts>>, String> {
+/// The current contexts. A thread keeps them current while they are in use. Unless TLS `is_promised`, unusable files only turn it
+/// off. Blocking.
+pub(crate) fn watched(config: &SecurityConfig, is_promised: bool) -> Result<Arc<ArcSwap<Contexts>>, String> {
     let mut seen = contents(config);
-    let is_promised = config.connects_by_tls()
-        || config.ha_tls
-        || config.verifies_clients
-        || config.client_auth == ClientAuth::Require;
     let first = Contexts::build(config).or_else(|why| {
         if is_promised {
             return Err(why);

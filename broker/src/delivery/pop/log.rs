@@ -138,6 +138,10 @@ fn gather_revive(
         let remark = format!("revive queue[{revive_queue}] is illegal, there are {queues}");
         BrokerError::refused(code::MESSAGE_ILLEGAL, remark)
     })?;
+    if id.contains([message::NAME_END, message::VALUE_END]) {
+        let remark = "consumerGroup and brokerName may not contain the characters 0x01 and 0x02";
+        return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
+    }
     let mut text = String::new();
     for (name, value) in
         [(prop::TIMER_DELIVER_MS, deliver_ms.to_string().as_str()), (prop::UNIQ_KEY, id), (prop::TAGS, tag)]

@@ -413,7 +413,11 @@ pub const BROKER: &[Request] = &[
         ],
     ),
     head(223, &[must("topic", Text, "P"), must("group", Text, "g"), may("clientAddr", Text, "")]),
-    Request { fields: USER, ..with_body(3001, "{\"password\":\"p\"}") },
+    // Trying the second field makes the user, so that later requests get one answer.
+    Request {
+        fields: &[may("username", Text, "u"), may("bname", Text, "")],
+        ..with_body(3001, "{\"password\":\"p\"}")
+    },
     Request { fields: USER, ..with_body(3002, "{}") },
     head(3003, &[may("username", Text, "gone")]),
     head(3004, USER),

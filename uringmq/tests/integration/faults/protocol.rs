@@ -227,9 +227,8 @@ fn p06_bodies_that_are_none_get_an_answer() {
         assert_ne!(answer.code, 0, "{code}");
         check_remark(&answer, &code.to_string());
     }
-    // Users are not managed here: that is said.
     for body in bodies {
-        assert_eq!(client.call(3001, &[("username", "u")], body).code, 3);
+        assert_ne!(client.call(3001, &[("username", "nobody")], body).code, 0, "a user needs a password");
     }
     server.check_healthy("P06");
 }

@@ -52,6 +52,51 @@ fn a_popped_message_is_retried_and_acknowledged_with_the_rights_of_its_topic() {
     app.batch_ack("team", &[renewed]);
     let acks = r#"{"acks":[{"b":"AQ==","c":"team","t":"mine"},{"b":"AQ==","c":"others","t":"mine"}]}"#;
     assert_refused(&app.call(200151, &[], acks.as_bytes()), "Group:others");
+    let acks = r#"{"acks":[{"b":"AQ==","c":"team","t":"mine"}],"brokerName":"x\u0002TIMER_DEL_UNIQKEY\u0001key"}"#;
+    assert!(app.call(200151, &[], acks.as_bytes()).remark.unwrap().contains("brokerName may not contain"));
+
+    // The name of that retry topic could also be a group's.
+    add_user(&mut root, "prefixed", &["Group:team* Sub", "Topic:* Sub", "Topic:mine All Deny"]);
+    let by_name = Pull { group: "team-2", ..Pull::at("%RETRY%team_mine", 0, 0) };
+    assert!(login(server.broker, "prefixed").pull(&by_name).remark.contains("Topic:mine"));
+    root.heartbeat("team_mine", "other", ("TAG", "*"), "CONSUME_FROM_LAST_OFFSET");
+    assert!(crate::common::eventually(|| app.pop(&Pop::of("mine", "team")).remark.contains("Group:team_mine")));
+}
+
+#[test]
+fn an_imitation_of_a_record_inside_a_message_is_no_message() {
+    let (server, mut root) = secured("security-reach-imitation", "");
+    add_user(&mut root, "app", &MINE);
+    let mut app = login(server.broker, "app");
+    let half = send_half(&mut app, "mine", 0, "payments", "k", &[]);
+    let mut imitation = app.ok(33, &[("offset", "0")], b"").body;
+    // The body of the next record starts behind its fixed part.
+    let inside = imitation.len() as i64 + 88;
+    imitation[28..36].copy_from_slice(&inside.to_be_bytes());
+    app.sent("mine", 0, "", &imitation);
+    let offset = inside.to_string();
+    assert_eq!(root.ok(33, &[("offset", &offset)], b"").body, imitation, "it is well formed");
+    assert_eq!(app.call(33, &[("offset", &offset)], b"").code, 1);
+    assert_eq!(app.call(36, &[("offset", &offset), ("group", "team"), ("delayLevel", "-1")], b"").code, 1);
+    let forged = halves::Half { phy: inside, ..half };
+    assert_eq!(halves::try_end(&mut app, "payments", &forged, ROLLBACK, true).code, 1);
+}
+
+#[test]
+fn a_recall_reaches_only_its_own_topic() {
+    let (server, mut root) = secured("security-reach-recall", "recallMessageEnable=true\nbrokerName=b");
+    add_user(&mut root, "app", &MINE);
+    root.create_topic("mine", 1);
+    let mut app = login(server.broker, "app");
+    let due = (crate::common::now_ms() + 3000).to_string();
+    let timer = props(&[("UNIQ_KEY", "key"), ("TIMER_DELIVER_MS", &due)]);
+    let sent = root.ok(310, &send_ext("theirs", "0", &timer, "0"), b"due");
+    let theirs = uringmq_proto::recall::parse(sent.get("recallHandle").unwrap()).unwrap();
+    let handle = uringmq_proto::recall::handle("mine", "b", theirs.time.parse().unwrap(), "key");
+    let recalled = app.call(370, &[("topic", "mine"), ("recallHandle", &handle)], b"");
+    // On a slow machine it is too late for any recall.
+    assert!(recalled.code == 0 || crate::common::now_ms() + 1000 > due.parse().unwrap(), "{recalled:?}");
+    assert_eq!(root.pull_all("theirs", 0, 0, 1)[0].body, b"due");
 }
 
 #[test]
@@ -113,13 +158,14 @@ fn a_reply_goes_to_the_user_who_asked() {
     let (server, mut root) = secured("security-reach-reply", "");
     add_user(&mut root, "asker", &[]);
     add_user(&mut root, "copycat", &[]);
-    let [mut asker, mut copycat] = ["asker", "copycat"].map(|name| {
+    let [mut older, mut asker, mut newer] = ["copycat", "asker", "copycat"].map(|name| {
         let mut client = login(server.broker, name);
-        halves::join(&mut client, "requests");
+        client.ok(34, &[], br#"{"clientID":"its own"}"#);
         client
     });
+    [&mut asker, &mut older, &mut newer].into_iter().for_each(|client| halves::join(client, "requests"));
     let to = props(&[("REPLY_TO_CLIENT", "producer-of-requests")]);
     root.ask(325, 0, &send_ext("DefaultCluster_REPLY_TOPIC", "0", &to, "0"), b"the reply");
     assert_eq!(asker.receive().unwrap().body, b"the reply");
-    assert_eq!(next_code(&mut copycat), 0);
+    assert_eq!([next_code(&mut older), next_code(&mut newer)], [0, 0]);
 }

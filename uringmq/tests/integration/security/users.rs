@@ -100,6 +100,7 @@ fn a_lesser_user_sees_no_secret_and_makes_no_super_user() {
     }
     assert_refused(&operator.call(3002, &[("username", "root")], br#"{"password":"mine"}"#), "super user");
     assert_refused(&operator.call(3003, &[("username", "root")], b""), "super user");
+    assert_refused(&operator.call(25, &[], b"traceOn=false\nnamesrvAddr=127.0.0.1:1"), "super user");
     assert_refused(&root.call(3003, &[("username", "inner")], b""), "innerClientAuthenticationCredentials");
     for (code, name) in [(3001, "new"), (3002, "operator")] {
         let answer = operator.call(code, &[("username", name)], br#"{"password":"x-s3cret","userType":"Super"}"#);

@@ -1,0 +1,29 @@
+//! Tells a stored message from bytes inside a message that imitate one. The log has no list of its records' starts, but each queue has.
+use crate::shard::Shard;
+use std::rc::Rc;
+use uringmq_proto::record::{self, Found};
+use uringmq_proto::types::{QueueKey, QueueOffset};
+use uringmq_store::StoreError;
+
+/// Whether the queue entry that a record names points at that record.
+pub(super) async fn is_in_its_queue(shard: &Rc<Shard>, bytes: &[u8]) -> Result<bool, StoreError> {
+    let Ok(Found::Record(record)) = record::parse(bytes, false) else { return Ok(false) };
+    let Some(topic) = shard.topic(record.topic) else { return Ok(false) };
+    let key = QueueKey { topic: topic.id, queue: record.queue_id as u32 };
+    let (phy, offset) = (record.phy_offset as u64, record.queue_offset as u64);
+    let found = shard.run_on(shard.owner(key), move |owner| async move {
+        // The response to a send may precede its entry.
+        while owner.dispatch.at().0 <= phy && owner.dispatch.at() < owner.marks.readable() {
+            owner.start_catch_up();
+            owner.dispatch.moved.wait().await;
+        }
+        let mut entries = Vec::new();
+        if let Some(queue) =
+            owner.queues.get(key).filter(|queue| (queue.cq.min().0..queue.cq.max().0).contains(&offset))
+        {
+            queue.cq.read(QueueOffset(offset), 1, &mut entries).await?;
+        }
+        Ok(entries.first().is_some_and(|entry| entry.phy.0 == phy))
+    });
+    found.await.unwrap_or(Ok(false))
+}
