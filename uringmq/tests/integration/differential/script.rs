@@ -15,13 +15,14 @@
 //! | `notice` | waits for a request from the broker |
 //! | `settle TOPIC QUEUE MAX` | waits until the queue's maximum offset is MAX |
 //! | `settle TOPIC QUEUE OFFSET GROUP` | waits until the group's offset is OFFSET; the Apache broker commits a pop after it responds |
+//! | `readable TOPIC QUEUE OFFSET` | waits until a pull finds that message; the Apache broker fills a compaction log after the queue |
 //! | `> CODE [FIELD=VALUE]... [\| BODY]` | sends any request |
 //! | `keep NAME FIELD`, `keep NAME @FIELD` | sets `$NAME` to that field of the last response, or to the log offset in it |
 //! | `client NAME` | switches to another connection; the one named `namesrv` goes to the NameServer |
 //!
 //! `@name` is a name private to the case. `\s` in a value is a space. A line that starts with `#` is a comment.
 use super::shown::{self, Names};
-use crate::common::{Client, lite, now_ms, send_ext};
+use crate::common::{Client, Pull, eventually, lite, now_ms, send_ext};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -135,6 +136,7 @@ impl Run {
             }
             ["settle", topic, queue, max] => self.settle(30, ("committed", "true"), topic, queue, max),
             ["settle", topic, queue, offset, group] => self.settle(14, ("consumerGroup", group), topic, queue, offset),
+            ["readable", topic, queue, offset] => self.await_readable(topic, queue, offset),
             [">", code, ref fields @ ..] => {
                 let code = code.parse().unwrap_or_else(|_| bad());
                 let fields = pairs(fields, '=');
@@ -284,6 +286,12 @@ impl Run {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
+    }
+
+    fn await_readable(&mut self, topic: &str, queue: &str, offset: &str) {
+        let pull = Pull::at(topic, queue.parse().expect("a queue"), offset.parse().expect("an offset")).now();
+        let is_found = || self.client().pull(&pull).messages.iter().any(|message| message.queue_offset == pull.offset);
+        assert!(eventually(is_found), "{topic} {queue} has no message at {offset}");
     }
 
     fn keep(&mut self, name: &str, field: &str) {
