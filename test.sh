@@ -163,13 +163,13 @@ with_interop() (
 )
 
 # Fetches Apache's jars and the Python client once, before stages that run side by side need them.
-clients() { with_interop apache_lib && with_interop python_env; }
+clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop python_env; }
 
 # Shell and Python outside these directories are older than the checks.
 lint() {
   local bin
   bin=$(with_interop python_env)/bin || return
-  shellcheck scripts/check-* && "$bin/ruff" check --no-cache bench-harness/interop/python scripts \
+  shellcheck -x scripts/check-* bench-harness/interop/run-security && "$bin/ruff" check --no-cache bench-harness/interop/python scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts
 }
 
@@ -194,6 +194,8 @@ migration() { bench-harness/interop/run-migration; }
 two_masters() { bench-harness/interop/run-two-masters; }
 
 dledger() { bench-harness/interop/run-dledger; }
+
+security() { bench-harness/interop/run-security "$@"; }
 
 # Apache's brokers under our controllers, then one of ours beside one of Apache's, either first; and the same under Apache's controllers.
 controller() {
@@ -297,6 +299,8 @@ run_stage() {
     pairs) stage pairs pairs ;;
     migration) stage migration migration ;;
     dledger) stage dledger dledger ;;
+    security-short) stage security-short security --only mqadmin --only acl2 --only tls-default --only tls-closed ;;
+    security) stage security security ;;
     two-masters) stage two-masters two_masters ;;
     controller) stage controller controller ;;
     storm) stage storm storm ;;
@@ -328,9 +332,9 @@ run_stage() {
 # One by one: the compiler takes every core.
 FIRST=(tools format tree clients lint build clippy)
 # Each list has its longest stages first.
-QUICK=(unit interop-short pairs-short stores-short campaign-short readme)
+QUICK=(unit interop-short security-short pairs-short stores-short campaign-short readme)
 # In place of QUICK, with the whole of each short stage.
-FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm two-masters dledger chaos kill kill-sync readme)
+FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm security two-masters dledger chaos kill kill-sync readme)
 # After FULL: the two cluster stages use the same network namespaces.
 SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big kill-20 kill-sync-20)
 

@@ -133,6 +133,15 @@ apache_lib() {
   echo "$lib"
 }
 
+# Prints the directory of the 4.9 client's and mqadmin's jars, fetched when they are not there yet.
+apache_lib_4() {
+  local lib=$CACHE/apache-lib-4
+  if ! ls "$lib"/rocketmq-tools-*.jar >/dev/null 2>&1; then
+    mvn -q -B -f "$HERE/apache/pom-4.xml" dependency:copy-dependencies -DoutputDirectory="$lib" >&2 || return 1
+  fi
+  echo "$lib"
+}
+
 # Prints the directory of a virtual environment with python/requirements.txt, made when it is not there yet.
 python_env() {
   local venv=$CACHE/python wanted=$HERE/python/requirements.txt

@@ -121,7 +121,7 @@ final class Broker {
         }
     }
 
-    private String tail() throws IOException {
+    String tail() throws IOException {
         List<String> lines = output().lines().filter(l -> !l.matches(".*\\|-(INFO|WARN) in .*")).toList();
         return String.join("\n  ", lines.subList(Math.max(0, lines.size() - 15), lines.size()));
     }
