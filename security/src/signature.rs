@@ -4,7 +4,6 @@ use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 use smallvec::SmallVec;
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
@@ -45,52 +44,86 @@ impl Credentials {
         &self.secret
     }
 
-    fn mac<'a>(&self, values: impl Iterator<Item = &'a str>, body: &[u8]) -> Hmac<Sha1> {
+    fn mac(&self, values: &[u8], body: &[u8]) -> Hmac<Sha1> {
         let mut mac = self.keyed.clone();
-        values.for_each(|value| mac.update(value.as_bytes()));
+        mac.update(values);
         mac.update(body);
         mac
     }
 
     /// Whether these credentials signed the request. Compares in constant time. A request with a field twice is never accepted.
+    #[inline]
     pub fn signed(&self, cmd: &Command<'_>) -> bool {
         let mut signature = [0; 24];
         let Some(Ok(length)) = cmd.ext.get(SIGNATURE).map(|text| STANDARD.decode_slice(text, &mut signature)) else {
             return false;
         };
-        let mut fields: SmallVec<[(&str, &str); 24]> =
-            cmd.ext.0.iter().map(|(name, value)| (&**name, &**value)).collect();
-        fields.sort_unstable_by_key(|field| field.0);
-        if fields.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+        let fields = &cmd.ext.0;
+        let order = by_name(fields.iter().map(|field| &*field.0));
+        if order.windows(2).any(|pair| pair[0].has_name_of(&pair[1])) {
             return false;
         }
         let matches_without = |unsigned: &str| {
-            let values = fields.iter().filter(|field| field.0 != SIGNATURE && field.0 != unsigned).map(|field| field.1);
-            self.mac(values, cmd.body).verify_slice(&signature[..length]).is_ok()
+            let mut values = Values::new();
+            for field in order.iter().filter(|field| field.name != SIGNATURE && field.name != unsigned) {
+                values.extend_from_slice(fields[field.index].1.as_bytes());
+            }
+            self.mac(&values, cmd.body).verify_slice(&signature[..length]).is_ok()
         };
         matches_without(SIGNATURE) || (cmd.ext.get(SOMETIMES_UNSIGNED).is_some() && matches_without(SOMETIMES_UNSIGNED))
     }
 
-    /// `ext` with this user's name and signature in place of any other's.
+    /// `ext` with this user's name and signature in place of any other's. Of a field that is given twice, the later value counts.
     pub fn sign<'a>(&'a self, ext: &'a [(&'a str, Value<'_>)], body: &[u8]) -> Vec<(&'a str, Value<'a>)> {
-        let text = |value: &'a Value<'_>| match value {
-            Value::Str(text) => Cow::Borrowed(&**text),
-            Value::I64(number) => number.to_string().into(),
-            Value::U64(number) => number.to_string().into(),
-            Value::Bool(flag) => Cow::Borrowed(if *flag { "true" } else { "false" }),
-        };
-        let kept = ext.iter().filter(|field| field.0 != ACCESS_KEY && field.0 != SIGNATURE);
-        let mut fields = Vec::with_capacity(ext.len() + 2);
-        fields.extend(kept.map(|(name, value)| (*name, text(value))));
-        fields.push((ACCESS_KEY, self.name.as_str().into()));
-        // Of a field that is given twice, the later value counts.
-        fields.reverse();
-        fields.sort_by_key(|field| field.0);
-        fields.dedup_by_key(|field| field.0);
-        let signature = self.mac(fields.iter().map(|field| &*field.1), body).finalize().into_bytes();
-        fields.push((SIGNATURE, STANDARD.encode(signature).into()));
-        fields.into_iter().map(|(name, value)| (name, Value::Str(value))).collect()
+        let order = by_name(ext.iter().map(|field| field.0).chain([ACCESS_KEY]));
+        let (mut signed, mut values) = (Vec::with_capacity(order.len() + 1), Values::new());
+        for (at, field) in order.iter().enumerate() {
+            if field.name == SIGNATURE || order.get(at + 1).is_some_and(|next| next.has_name_of(field)) {
+                continue;
+            }
+            let value = ext.get(field.index).map_or(Value::from(self.name()), |given| given.1.clone());
+            let mut digits = itoa::Buffer::new();
+            let text = match &value {
+                Value::Str(text) => text,
+                Value::I64(number) => digits.format(*number),
+                Value::U64(number) => digits.format(*number),
+                Value::Bool(true) => "true",
+                Value::Bool(false) => "false",
+            };
+            values.extend_from_slice(text.as_bytes());
+            signed.push((field.name, value));
+        }
+        signed.push((SIGNATURE, STANDARD.encode(self.mac(&values, body).finalize().into_bytes()).into()));
+        signed
     }
+}
+
+type Values = SmallVec<[u8; 512]>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Field<'a> {
+    /// The name's first two bytes, which decide most comparisons without a call.
+    start: u16,
+    name: &'a str,
+    index: usize,
+}
+
+impl Field<'_> {
+    #[inline]
+    fn has_name_of(&self, other: &Self) -> bool {
+        self.start == other.start && self.name == other.name
+    }
+}
+
+#[inline]
+fn by_name<'a>(names: impl Iterator<Item = &'a str>) -> SmallVec<[Field<'a>; 24]> {
+    let mut fields = SmallVec::new();
+    for (index, name) in names.enumerate() {
+        let byte = |at| name.as_bytes().get(at).copied().unwrap_or(0);
+        fields.push(Field { start: u16::from_be_bytes([byte(0), byte(1)]), name, index });
+    }
+    fields.sort_unstable();
+    fields
 }
 
 /// As [`command::write_request`], signed if there are credentials.
