@@ -269,6 +269,12 @@ fuzz() (
   done
 )
 
+# The licences and sources of the dependencies, by deny.toml.
+deny() {
+  command -v cargo-deny >/dev/null || cargo install --locked --debug cargo-deny || return
+  cargo deny check licenses sources && echo "1 passed, 0 failed"
+}
+
 # Two runs: the choice of Java classes would be taken for one of Go tests.
 interop_3() { interop --shards 3 --sync --only java5 --tests "$SHORT" && interop --shards 3 --sync --only go; }
 
@@ -319,6 +325,7 @@ run_stage() {
     cluster) stage cluster cluster 55 clock,kill,pause,partition,kill ;;
     cluster-30) stage cluster-30 cluster 1800 kill,kill,pause,partition,one-way,slow,disk-full,slow-disk,clock ;;
     differential) stage differential bench-harness/interop/run-differential ;;
+    deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
@@ -336,7 +343,7 @@ QUICK=(unit interop-short security-short pairs-short stores-short campaign-short
 # In place of QUICK, with the whole of each short stage.
 FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm security two-masters dledger chaos kill kill-sync readme)
 # After FULL: the two cluster stages use the same network namespaces.
-SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big kill-20 kill-sync-20)
+SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big kill-20 kill-sync-20 deny)
 
 case ${1:-} in
   --captured) captured "$2" "$3"; exit ;;
