@@ -46,7 +46,7 @@ fn the_table_of_format_1_opens() {
 fn a_revocation_ends_a_held_pull_and_a_grant_does_not() {
     let (server, mut root) = secured("security-revoked", "");
     root.create_topic("T", 1);
-    let revocations: [(i32, &[(&str, &str)], Vec<u8>); 5] = [
+    let revocations: [(i32, &[_], Vec<u8>); 5] = [
         (3007, &[], acl("app", &["Topic:T Sub Deny"])),
         (3008, &[("subject", "User:app")], Vec::new()),
         (3002, &[("username", "app")], br#"{"userStatus":"disable"}"#.to_vec()),
