@@ -61,8 +61,11 @@ pub struct Ext<'a>(pub Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Ext<'a> {
     /// The value of `key`. A short list, so it is scanned; from the end, so that the last duplicate wins.
+    #[inline]
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.0.iter().rev().find(|(name, _)| name == key).map(|(_, value)| value.as_ref())
+        // The first byte saves a call of memcmp for nearly every other name of the same length.
+        let is_key = |name: &str| name.as_bytes().first() == key.as_bytes().first() && name == key;
+        self.0.iter().rev().find(|(name, _)| is_key(name)).map(|(_, value)| value.as_ref())
     }
 }
 

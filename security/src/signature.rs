@@ -44,11 +44,9 @@ impl Credentials {
         &self.secret
     }
 
-    fn mac(&self, values: &[u8], body: &[u8]) -> Hmac<Sha1> {
-        let mut mac = self.keyed.clone();
-        mac.update(values);
-        mac.update(body);
-        mac
+    #[inline]
+    fn digest(&self) -> Digest {
+        Digest { mac: self.keyed.clone(), values: [0; 512], length: 0 }
     }
 
     /// Whether these credentials signed the request. Compares in constant time. A request with a field twice is never accepted.
@@ -59,71 +57,116 @@ impl Credentials {
             return false;
         };
         let fields = &cmd.ext.0;
-        let order = by_name(fields.iter().map(|field| &*field.0));
-        if order.windows(2).any(|pair| pair[0].has_name_of(&pair[1])) {
+        let mut order = Order::new();
+        if !sort_by_name(&mut order, fields.len(), |index| &fields[index].0) {
             return false;
         }
-        let matches_without = |unsigned: &str| {
-            let mut values = Values::new();
-            for field in order.iter().filter(|field| field.name != SIGNATURE && field.name != unsigned) {
-                values.extend_from_slice(fields[field.index].1.as_bytes());
+        let matches = |signs_all: bool| {
+            let mut digest = self.digest();
+            for (name, value) in order.iter().map(|key| &fields[key.index()]) {
+                if name != SIGNATURE && (signs_all || name != SOMETIMES_UNSIGNED) {
+                    digest.push(value);
+                }
             }
-            self.mac(&values, cmd.body).verify_slice(&signature[..length]).is_ok()
+            digest.with_body(cmd.body).verify_slice(&signature[..length]).is_ok()
         };
-        matches_without(SIGNATURE) || (cmd.ext.get(SOMETIMES_UNSIGNED).is_some() && matches_without(SOMETIMES_UNSIGNED))
+        matches(true) || (cmd.ext.get(SOMETIMES_UNSIGNED).is_some() && matches(false))
     }
 
     /// `ext` with this user's name and signature in place of any other's. Of a field that is given twice, the later value counts.
     pub fn sign<'a>(&'a self, ext: &'a [(&'a str, Value<'_>)], body: &[u8]) -> Vec<(&'a str, Value<'a>)> {
-        let order = by_name(ext.iter().map(|field| field.0).chain([ACCESS_KEY]));
-        let (mut signed, mut values) = (Vec::with_capacity(order.len() + 1), Values::new());
-        for (at, field) in order.iter().enumerate() {
-            if field.name == SIGNATURE || order.get(at + 1).is_some_and(|next| next.has_name_of(field)) {
+        let name_of = |index: usize| ext.get(index).map_or(ACCESS_KEY, |field| field.0);
+        let mut order = Order::new();
+        let are_distinct = sort_by_name(&mut order, ext.len() + 1, name_of);
+        let (mut signed, mut digest) = (Vec::with_capacity(order.len() + 1), self.digest());
+        let mut digits = itoa::Buffer::new();
+        for (at, key) in order.iter().enumerate() {
+            let name = name_of(key.index());
+            let is_replaced = !are_distinct && order.get(at + 1).is_some_and(|next| name_of(next.index()) == name);
+            if is_replaced || name == SIGNATURE {
                 continue;
             }
-            let value = ext.get(field.index).map_or(Value::from(self.name()), |given| given.1.clone());
-            let mut digits = itoa::Buffer::new();
-            let text = match &value {
+            let value = match ext.get(key.index()) {
+                Some((_, Value::Str(text))) => Value::from(&**text),
+                Some((_, other)) => other.clone(),
+                None => Value::from(self.name()),
+            };
+            digest.push(match &value {
                 Value::Str(text) => text,
                 Value::I64(number) => digits.format(*number),
                 Value::U64(number) => digits.format(*number),
                 Value::Bool(true) => "true",
                 Value::Bool(false) => "false",
-            };
-            values.extend_from_slice(text.as_bytes());
-            signed.push((field.name, value));
+            });
+            signed.push((name, value));
         }
-        signed.push((SIGNATURE, STANDARD.encode(self.mac(&values, body).finalize().into_bytes()).into()));
+        signed.push((SIGNATURE, STANDARD.encode(digest.with_body(body).finalize().into_bytes()).into()));
         signed
     }
 }
 
-type Values = SmallVec<[u8; 512]>;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Field<'a> {
-    /// The name's first two bytes, which decide most comparisons without a call.
-    start: u16,
-    name: &'a str,
-    index: usize,
+/// Joins the values before it hashes them, since most have a few bytes.
+struct Digest {
+    mac: Hmac<Sha1>,
+    values: [u8; 512],
+    length: usize,
 }
 
-impl Field<'_> {
+impl Digest {
     #[inline]
-    fn has_name_of(&self, other: &Self) -> bool {
-        self.start == other.start && self.name == other.name
+    fn push(&mut self, value: &str) {
+        if let Some(room) = self.values.get_mut(self.length..self.length + value.len()) {
+            room.copy_from_slice(value.as_bytes());
+            self.length += value.len();
+        } else {
+            self.mac.update(&self.values[..std::mem::take(&mut self.length)]);
+            self.mac.update(value.as_bytes());
+        }
+    }
+
+    #[inline]
+    fn with_body(mut self, body: &[u8]) -> Hmac<Sha1> {
+        self.mac.update(&self.values[..self.length]);
+        self.mac.update(body);
+        self.mac
     }
 }
 
-#[inline]
-fn by_name<'a>(names: impl Iterator<Item = &'a str>) -> SmallVec<[Field<'a>; 24]> {
-    let mut fields = SmallVec::new();
-    for (index, name) in names.enumerate() {
-        let byte = |at| name.as_bytes().get(at).copied().unwrap_or(0);
-        fields.push(Field { start: u16::from_be_bytes([byte(0), byte(1)]), name, index });
+/// The first two bytes of a field's name, which decide most comparisons, above the field's index.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key(u64);
+
+impl Key {
+    #[inline]
+    fn new(name: &str, index: usize) -> Self {
+        let byte = |at| u64::from(name.as_bytes().get(at).copied().unwrap_or(0));
+        Key(byte(0) << 56 | byte(1) << 48 | index as u64)
     }
-    fields.sort_unstable();
-    fields
+
+    #[inline]
+    fn start(self) -> u64 {
+        self.0 >> 48
+    }
+
+    #[inline]
+    fn index(self) -> usize {
+        (self.0 & ((1 << 48) - 1)) as usize
+    }
+}
+
+type Order = SmallVec<[Key; 24]>;
+
+/// Fills `order` with `count` fields, by name and then by index. Returns whether all names differ.
+#[inline]
+fn sort_by_name<'a>(order: &mut Order, count: usize, name_of: impl Fn(usize) -> &'a str) -> bool {
+    order.extend((0..count).map(|index| Key::new(name_of(index), index)));
+    order.sort_unstable();
+    let mut are_distinct = true;
+    for alike in order.chunk_by_mut(|a, b| a.start() == b.start()).filter(|alike| alike.len() > 1) {
+        alike.sort_unstable_by_key(|key| (name_of(key.index()), *key));
+        are_distinct &= alike.windows(2).all(|pair| name_of(pair[0].index()) != name_of(pair[1].index()));
+    }
+    are_distinct
 }
 
 /// As [`command::write_request`], signed if there are credentials.
@@ -173,6 +216,25 @@ pub(crate) mod tests {
         let jefe = Credentials::new("what do", "Jefe");
         let signed = jefe.sign(&ext, b"nothing?");
         assert_eq!(signed.last(), Some(&(SIGNATURE, "7/zfauXrL6LSdBbV8YTfnCWafHk=".into())));
+    }
+
+    #[test]
+    fn long_values_and_alike_names_are_hashed_in_the_order_of_the_names() {
+        let user = Credentials::new("user", "secret");
+        let names = ["top", "a", "topic", "to", "", "t", "tp", "to\0", "topi", "t\0", "Ac", "Ad"];
+        for length in [0, 1, 42, 43, 300, 512, 513] {
+            let values =
+                (b'a'..).zip(names).map(|(letter, name)| (name, char::from(letter).to_string().repeat(length)));
+            let mut fields: Vec<_> = values.collect();
+            let ext: Vec<_> = fields.iter().map(|(name, value)| (*name, Value::from(value.clone()))).collect();
+            fields.push((ACCESS_KEY, "user".to_owned()));
+            fields.sort();
+            let text: String = fields.into_iter().map(|field| field.1).collect();
+            let expected = STANDARD.encode(user.keyed.clone().chain_update(text + "body").finalize().into_bytes());
+            assert_eq!(user.sign(&ext, b"body").last(), Some(&(SIGNATURE, expected.as_str().into())), "{length}");
+            let unordered = [&ext[..], &[(SIGNATURE, expected.into()), (ACCESS_KEY, "user".into())]].concat();
+            assert!(with_request(10, &unordered, b"body", |cmd| user.signed(cmd)), "{length}");
+        }
     }
 
     #[test]

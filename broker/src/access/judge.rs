@@ -152,6 +152,10 @@ impl Judge<'_> {
     /// The topic of a send, and what its properties reach beyond that.
     pub fn send(&self, topic: &str, properties: &str) -> Verdict {
         self.topic(topic, Actions::PUB)?;
+        // Searching is several times cheaper than splitting, and nearly no message has either.
+        if !properties.contains(prop::INNER_MULTI_DISPATCH) && !properties.contains(prop::TIMER_DEL_UNIQKEY) {
+            return Ok(());
+        }
         message::properties(properties).try_for_each(|(name, value)| match name {
             prop::INNER_MULTI_DISPATCH => value.split(',').try_for_each(|queue| self.topic(queue, Actions::PUB)),
             // Without a topic, the key recalls a timer message of any.
