@@ -205,7 +205,9 @@ impl Policy {
         let (literals, patterns) = self.entries.split_at(self.literals);
         let first = literals.partition_point(|entry| entry.rank() < (false, kind, Reverse(name.len()), name, false));
         let named = literals[first..].iter().take_while(|entry| entry.resource.kind == kind && entry.name() == name);
-        let fits = |entry: &&Entry| [kind, Kind::Any].contains(&entry.resource.kind) && name.starts_with(entry.name());
+        // An empty string points at an unmapped page, where glibc's AVX-512 memcmp takes 100 ns.
+        let has_prefix = |prefix: &str| prefix.is_empty() || name.starts_with(prefix);
+        let fits = |entry: &&Entry| [kind, Kind::Any].contains(&entry.resource.kind) && has_prefix(entry.name());
         named
             .chain(patterns.iter().filter(fits))
             .find(|entry| entry.actions.meets(actions) && entry.sources.admits(peer))
