@@ -1,5 +1,5 @@
-//! Configuration files and run-time updates, the tables in `config/` and their journals, and the store's small binary files. The first byte
-//! of an input selects the kind.
+//! Configuration files and run-time updates, the tables in `config/` and their journals, the access rules, and the store's small binary files.
+//! The first byte of an input selects the kind.
 use super::seeds::{Seeds, goldens, texts};
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -12,10 +12,22 @@ use uringmq_proto::body::{self, offset, pop, timer};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::properties;
 use uringmq_proto::settings::listed::{Listed, Settings};
+use uringmq_security::acl::{Actions, Keeper, Kind};
+use uringmq_security::{AclConfig, SecurityConfig};
 use uringmq_store::consume_queue::{Form, extension};
 use uringmq_store::{checkpoint, index_file, journal, timer_check, timer_log};
 
-const KINDS: &[fn(&[u8])] = &[broker, other_servers, properties_file, tables, journals, small_texts, binary];
+const KINDS: &[fn(&[u8])] = &[broker, other_servers, properties_file, tables, journals, small_texts, binary, access];
+
+const PLAIN_ACL: &str = "globalWhiteRemoteAddresses: ['10.0.*.*', '10.1.0.{1,2}', '1::2:3-f', 10.2.0.0/16]
+accounts:
+- accessKey: app
+  secretKey: 01234567
+  whiteRemoteAddress: 10.3.0.1-9
+  defaultTopicPerm: PUB|SUB
+  topicPerms: [ab=DENY]
+  groupPerms: [g=SUB]
+";
 
 pub fn seeds() -> Seeds {
     let lines = |rows: Vec<(&str, String)>| -> Seeds {
@@ -31,6 +43,7 @@ pub fn seeds() -> Seeds {
         texts(&[r#"{"names":["T"],"table":{"dataVersion":{"counter":1},"topicConfigTable":{"T":{"topicName":"T"}}}}"#]),
         texts(&["2\n0\n1-0\n3-4096\n", "cluster#broker-a#2", "+queue.type=BatchCQ,-message.type"]),
         vec![vec![0; 96], vec![1; 96]],
+        texts(&[include_str!("../../uringmq/tests/fixtures/access-control-format-1.json"), PLAIN_ACL]),
     ];
     let marked = |(kind, seeds): (u8, Seeds)| seeds.into_iter().map(move |seed| [vec![kind], seed].concat());
     (0..).zip(by_kind).flat_map(marked).collect()
@@ -127,4 +140,21 @@ fn binary(bytes: &[u8]) {
         index_file::Header::decode(bytes, &index_file::Layout { slots: 10, items: 40 }),
     );
     let _ = [Form::Plain, Form::Batch].map(|form| bytes.get(..form.entry_bytes()).map(|entry| form.decode(0, entry)));
+}
+
+/// As the table of ACL 2.0, and as the file of ACL 1.0.
+fn access(text: &[u8]) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut config = AclConfig::default();
+    config.plain_file = dir.path().join("accessControl.json");
+    std::fs::write(&config.plain_file, text).expect("a temporary file");
+    for plain in [false, true] {
+        config.plain = plain;
+        let Ok(keeper) = Keeper::open(&SecurityConfig::default(), &config, dir.path(), None) else { continue };
+        let (table, peer) = (keeper.table(), Ipv4Addr::new(10, 3, 0, 1).into());
+        let _ = (
+            table.caller(None, peer),
+            table.user("app").map(|user| user.decide(Kind::Topic, "ab", Actions::PUB, peer)),
+        );
+    }
 }

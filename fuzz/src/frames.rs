@@ -1,10 +1,14 @@
-//! Frames, both header encodings, the typed headers, and the frames of both replication protocols.
+//! Frames, both header encodings, the typed headers, signatures, the PROXY header, and the frames of both replication protocols.
 use super::seeds::{Seeds, goldens};
-use uringmq_proto::command::{Command, Head, OwnedCommand, Value, write_frame};
+use std::sync::{Arc, LazyLock};
+use uringmq_proto::command::{Command, Ext, Head, OwnedCommand, Value, write_frame};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::frame::{Frame, Serialize, Split, split};
 use uringmq_proto::headers::{self, Header};
 use uringmq_proto::{ha, ha_switch};
+use uringmq_security::networks::Networks;
+use uringmq_security::signature::Credentials;
+use uringmq_security::{SecurityConfig, Transport};
 
 pub fn seeds() -> Seeds {
     let frames = goldens(&["frame-", "request-"]);
@@ -20,7 +24,11 @@ pub fn seeds() -> Seeds {
         ha_switch::report(77).repeat(3),
         [4096u64.to_be_bytes().as_slice(), &100u32.to_be_bytes()].concat(),
     ];
-    frames.iter().map(header_of).chain(frames.iter().take(8).cloned()).chain(replication).collect()
+    let proxy = [
+        b"PROXY TCP4 10.1.2.3 10.0.0.1 4000 10911\r\n\0".to_vec(),
+        b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x0a\x01\x02\x03\x0a\0\0\x01\x0f\xa0\0\x01\x16".to_vec(),
+    ];
+    frames.iter().map(header_of).chain(frames.iter().take(8).cloned()).chain(replication).chain(proxy).collect()
 }
 
 pub fn check(input: &[u8]) {
@@ -34,6 +42,27 @@ pub fn check(input: &[u8]) {
         command(Frame { serialize, header: input, body: b"body" });
     }
     replication(input);
+    greeting(input);
+}
+
+fn greeting(input: &[u8]) {
+    static BEHIND_A_PROXY: LazyLock<Arc<Transport>> = LazyLock::new(|| {
+        let mut config = SecurityConfig::default();
+        config.proxy_addresses = Networks::parse(["127.0.0.1"]).expect("an address");
+        Transport::open(&config).expect("the default settings")
+    });
+    if let Ok(Some(greeting)) = BEHIND_A_PROXY.greet(([127, 0, 0, 1], 1).into(), input) {
+        assert!(greeting.header_bytes < input.len());
+    }
+}
+
+fn signature(cmd: &Command<'_>) {
+    let user = Credentials::new("user", "no seed has this secret");
+    assert!(!user.signed(cmd));
+    let ext: Vec<_> = cmd.ext.0.iter().map(|(key, value)| (&**key, Value::from(&**value))).collect();
+    let text = |value| if let Value::Str(text) = value { text } else { panic!("all values are texts") };
+    let fields = user.sign(&ext, cmd.body).into_iter().map(|(key, value)| (key.into(), text(value)));
+    assert!(user.signed(&Command { ext: Ext(fields.collect()), remark: None, ..*cmd }));
 }
 
 macro_rules! decode_as {
@@ -62,6 +91,7 @@ fn command(frame: Frame<'_>) {
         topic::GetTopicConfig topic::GetAllTopicConfig topic::QueryConsumeQueue transaction::EndTransaction
         transaction::CheckTransactionState transaction::ResumeCheckHalfMessage
     }
+    signature(&cmd);
     let ext: Vec<_> = cmd.ext.0.iter().map(|(key, value)| (key.clone(), Value::from(&**value))).collect();
     let (mut out, remark) = (Vec::new(), cmd.remark.as_deref());
     write_frame(&mut out, &Head { code: cmd.code, opaque: cmd.opaque, flag: cmd.flag, remark, ext: &ext }, &[cmd.body]);
