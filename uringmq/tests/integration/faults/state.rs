@@ -157,11 +157,16 @@ fn a10_with_both_bad_it_refuses_and_names_the_table() {
         std::fs::write(config.join(format!("{name}.bak")), b"").expect("written");
     }
     server.settings.push_str("\nstartWithoutBrokenTables=true");
+    let restarted_ms = crate::common::now_ms();
     server.start_again();
     let mut client = server.client();
     assert_eq!(client.committed("kept-group", "Kept", 0), None, "the offsets are gone, as the operator said");
     client.create_topic("Kept", 2);
-    assert_eq!(client.bounds("Kept", 1), (0, 2), "the messages are not");
+    // Without the delay offsets, both may be delivered once more behind the old ones.
+    let messages = client.pull(&Pull::at("Kept", 1, 0).now()).messages;
+    let old =
+        messages.iter().filter(|message| message.store_timestamp_ms < restarted_ms).map(|message| message.queue_offset);
+    assert_eq!(Vec::from_iter(old), [0, 1], "the messages are not");
     assert!(config.join("topics.json.broken").exists() && config.join("topics.json.bak.broken").exists());
     server.check_healthy("a start without its tables");
 }
