@@ -34,6 +34,8 @@ use uringmq_remoting::connection::{Conn, Conns};
 
 const PERIOD_MIN_MS: u64 = 10_000;
 const PERIOD_MAX_MS: u64 = 60_000;
+/// In place of the period on a slave that knows no master; it doubles.
+const MASTER_PAUSE_FIRST: Duration = Duration::from_millis(500);
 /// How long a stop waits for the NameServers.
 const GOODBYE_MAX: Duration = Duration::from_secs(1);
 /// How long a route from a NameServer is good.
@@ -304,10 +306,17 @@ fn period(config: &BrokerConfig) -> Duration {
     Duration::from_millis(config.register_period_ms.clamp(PERIOD_MIN_MS, PERIOD_MAX_MS))
 }
 
+/// A slave learns its master's address from the response to a registration.
+fn lacks_master(shard: &Shard) -> bool {
+    let config = shard.config.borrow();
+    let needs_one = shard.follows() && !config.controller_mode && config.ha_master_address.is_empty();
+    needs_one && shard.get::<Control>().registration.master.borrow().is_none()
+}
+
 /// One NameServer's task.
 async fn keep_told(shard: Rc<Shard>, server: Rc<Server>) {
     let registration = &shard.get::<Control>().registration;
-    let mut due = Instant::now();
+    let (mut due, mut master_pause) = (Instant::now(), MASTER_PAUSE_FIRST);
     loop {
         server.wait(due).await;
         if is_stopping(&shard) {
@@ -331,7 +340,15 @@ async fn keep_told(shard: Rc<Shard>, server: Rc<Server>) {
         match tell(&shard, &server, news).await {
             Ok(()) => {
                 if everything {
-                    due = Instant::now() + period(&shard.config());
+                    let mut pause = period(&shard.config());
+                    if lacks_master(&shard) && master_pause < pause {
+                        if master_pause == MASTER_PAUSE_FIRST {
+                            info!(namesrv = %server.at, "the NameServer knows no master for this slave yet; asking again");
+                        }
+                        pause = master_pause;
+                        master_pause *= 2;
+                    }
+                    due = Instant::now() + pause;
                 }
                 if server.succeeded() {
                     info!(namesrv = %server.at, "registered");
@@ -386,7 +403,11 @@ async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: News) -> Result<(), 
     if !is_refused && (!config.force_register || shard.get::<Control>().topics.borrow().count() > PART_TOPICS) {
         all.is_new = is_changed(shard, &conn, timeout).await?;
     }
-    if all.is_new || config.force_register { register(shard, &conn, all, timeout).await } else { Ok(()) }
+    if all.is_new || config.force_register || lacks_master(shard) {
+        register(shard, &conn, all, timeout).await
+    } else {
+        Ok(())
+    }
 }
 
 async fn register(shard: &Rc<Shard>, conn: &Conn, mut parts: Parts, timeout: Duration) -> Result<(), LinkError> {

@@ -720,3 +720,16 @@ fn where_slaves_may_act_a_master_without_them_refuses_or_does_with_fewer_copies(
     pair.slave.kill();
     answers("one that is gone is not", 0);
 }
+
+#[test]
+fn a_slave_that_starts_first_does_not_wait_a_period_for_its_master() {
+    let mut pair = Pair::new("replication-slave-first", "", WAITING);
+    pair.slave.set("registerNameServerPeriod=10000", "registerNameServerPeriod=60000");
+    pair.master.set("slaveTimeout=60000", "slaveTimeout=40000");
+    pair.slave.start();
+    until("its first registration", || pair.slave.log().contains("knows no master").then_some(()));
+    pair.master.start();
+    let mut client = pair.master.client();
+    client.create_topic(TOPIC, 1);
+    client.sent(TOPIC, 0, "", b"first");
+}
