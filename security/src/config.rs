@@ -98,7 +98,7 @@ impl Secret {
         match (text(name), text(secret)) {
             (Some(name), Some(secret)) => Ok(Some(Credentials::new(name, secret))),
             _ if self.0 == HIDDEN => Err("is the placeholder that -p prints; put the real value there".to_owned()),
-            _ => Err(format!(r#"is not of the form {{"{name}":"…","{secret}":"…"}}"#)),
+            _ => Err(format!(r#"is not of the form {{"{name}":"…","{secret}":"…"}}, with all its quotes"#)),
         }
     }
 }

@@ -178,7 +178,8 @@ fn admit_checked(
     let (keeper, table, peer) = (&access.keeper, access.keeper.table(), conn.peer().ip());
     let caller = table.authenticate(cmd, peer).map_err(|why| access.refusal(why))?;
     if matches!(caller, Caller::Anonymous) && keeper.needs_signature(cmd.code) {
-        return Err(access.refusal("username cannot be null.".to_owned()));
+        return Err(access
+            .refusal("username cannot be null. The request is not signed: give the client credentials.".to_owned()));
     }
     if keeper.needs_policy(cmd.code) {
         Judge::run(shard, caller, peer, |judge| (rule.check)(judge, cmd))?;

@@ -43,7 +43,8 @@ impl Link {
 
     async fn secure(mut self, session: Option<Session>) -> io::Result<Self> {
         if let Some(mut session) = session {
-            handshake(&mut session, self.stream.get_mut()).await?;
+            let explain = |e: io::Error| io::Error::new(e.kind(), format!("{e}; is haTlsEnable set at both ends?"));
+            handshake(&mut session, self.stream.get_mut()).await.map_err(explain)?;
             self.tls = Some(RefCell::new(session));
         }
         Ok(self)

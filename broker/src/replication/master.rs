@@ -201,6 +201,8 @@ enum Ended {
     Protocol(#[from] ha::HaError),
     #[error("{0}")]
     Switch(#[from] SwitchError),
+    #[error("the slave began a TLS handshake: set haTlsEnable on the master and all its slaves, or on none")]
+    Tls,
     #[error("slave timed out: it reported nothing for {0:?} (haHousekeepingInterval)")]
     Silent(Duration),
     /// Apache's master takes its word: it would count as a copy of what comes, and be sent what its log does not go on with (H01).
@@ -224,6 +226,10 @@ async fn hear(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
             Err(Ended::Silent(patience))
         };
         kept += future::or(async { Ok(slave.link.read(&mut buffer[kept..]).await?) }, silent).await?;
+        // No offset and no handshake of a slave begins like a TLS record.
+        if slave.next.get().is_none() && buffer[..kept].starts_with(&[0x16, 3]) {
+            return Err(Ended::Tls);
+        }
         if let Some(switch) = &replication(shard).switch
             && slave.next.get().is_none()
         {

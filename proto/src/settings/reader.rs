@@ -119,7 +119,11 @@ pub(super) fn not_honoured<C: Settings>(key: &str, value: &str, cpus: usize) -> 
         Some(_) => Some(format!("{key} is ignored: {}", ignored::reason(key))),
         None => {
             let simple = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "").to_ascii_lowercase();
-            let similar = C::keys().iter().find(|known| simple(known.name) == simple(key));
+            // One slip for each eight characters, and at most two. The length is compared first, since the key may be huge.
+            let (key_text, most) = (simple(key), (key.len() / 8).min(2));
+            let near = C::keys().iter().filter(|known| simple(known.name).len().abs_diff(key_text.len()) <= most);
+            let slips = near.map(|known| (strsim::osa_distance(&simple(known.name), &key_text), known));
+            let similar = slips.filter(|slip| slip.0 <= most).min_by_key(|slip| slip.0).map(|slip| slip.1);
             let hint = similar.map(|known| format!("; did you mean {}?", known.name)).unwrap_or_default();
             Some(format!("{} {UNKNOWN}{hint}", key.escape_debug()))
         }

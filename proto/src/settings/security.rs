@@ -4,22 +4,31 @@ use super::refused::Refused;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-const BROKER_ONLY: &str = "only a broker has this key, in exactly this spelling; see docs/security.md";
-const MISSPELT: &str = "the key is misspelt: its case matters, and it may hold no invisible character";
+const BROKER_ONLY: &str = "only a broker has this key, and it is spelt aclEnable; see docs/security.md";
+
+macro_rules! misspelt {
+    ($rule:ident $key:literal $value:literal) => {
+        Refused::$rule(
+            $key,
+            $value,
+            concat!("the key is misspelt: write ", $key, ", in this case and with no invisible character"),
+        )
+    };
+}
 
 /// These apply where the server does not know the key as it is written.
 pub const PROMISES: &[Refused] = &[
     Refused::when("aclEnable", "true", BROKER_ONLY),
-    Refused::when("authenticationEnabled", "true", MISSPELT),
-    Refused::when("authorizationEnabled", "true", MISSPELT),
-    Refused::when("haTlsEnable", "true", MISSPELT),
-    Refused::unless("nodeAddresses", "", MISSPELT),
-    Refused::when("tls.enable", "true", MISSPELT),
-    Refused::when("tls.client.authServer", "true", MISSPELT),
-    Refused::when("tls.server.authClient", "true", MISSPELT),
-    Refused::when("tls.server.mode", "enforcing", MISSPELT),
-    Refused::when("tls.server.need.client.auth", "require", MISSPELT),
-    Refused::when("useTLS", "true", MISSPELT),
+    misspelt!(when "authenticationEnabled" "true"),
+    misspelt!(when "authorizationEnabled" "true"),
+    misspelt!(when "haTlsEnable" "true"),
+    misspelt!(unless "nodeAddresses" ""),
+    misspelt!(when "tls.enable" "true"),
+    misspelt!(when "tls.client.authServer" "true"),
+    misspelt!(when "tls.server.authClient" "true"),
+    misspelt!(when "tls.server.mode" "enforcing"),
+    misspelt!(when "tls.server.need.client.auth" "require"),
+    misspelt!(when "useTLS" "true"),
 ];
 
 /// Stands for a secret in all output.

@@ -88,7 +88,11 @@ impl Keeper {
         if let Some(place) = &keeper.plain {
             let texts = place.read()?;
             texts.iter().filter_map(|(path, _)| exposure(path)).for_each(|warning| warn!("{warning}"));
-            keeper.publish_plain(Files::parse(&texts)?.table()?);
+            let table = Files::parse(&texts)?.table()?;
+            if table == Table::default() {
+                warn!("{} has no account, so all clients are refused", place.main.display());
+            }
+            keeper.publish_plain(table);
             keeper.state().seen = Ok(texts);
             return Ok(keeper);
         }

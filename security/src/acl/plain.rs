@@ -145,7 +145,8 @@ impl Place {
 }
 
 fn read(path: PathBuf) -> Result<(PathBuf, String), String> {
-    let bytes = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let bytes =
+        std::fs::read(&path).map_err(|error| format!("cannot read the ACL file {}: {error}", path.display()))?;
     let text = String::from_utf8(bytes).map_err(|_| format!("{} is not UTF-8", path.display()))?;
     Ok((path, text))
 }
@@ -168,6 +169,20 @@ fn find_yaml(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), S
     Ok(())
 }
 
+/// The kind of fault in the parser's message, without any text of the file.
+fn fault_of(message: &str) -> String {
+    let is_missing = |key: &&str| message.contains(&format!("missing field `{key}`"));
+    if message.contains("invalid type: ") || message.contains("invalid value: ") {
+        "a value of the wrong type".to_owned()
+    } else if let Some((_, list)) = message.rsplit_once("`, expected one of ") {
+        format!("an unknown key; the keys here are {}", list.split(" at line").next().unwrap_or_default())
+    } else if let Some(key) = ["accessKey", "secretKey"].into_iter().find(is_missing) {
+        format!("an account without {key}")
+    } else {
+        "invalid YAML, such as a tab, a repeated key or wrong indentation".to_owned()
+    }
+}
+
 /// The parsed files.
 #[derive(Clone, Default)]
 pub(super) struct Files(pub(super) Vec<(PathBuf, Document)>);
@@ -179,8 +194,7 @@ impl Files {
             // The parser's message may repeat a secret.
             let wrong = |error: serde_norway::Error| {
                 let at = error.location().map(|at| format!(" line {} column {}", at.line(), at.column()));
-                let what = "invalid YAML, an unknown or missing key, or a value of the wrong type";
-                format!("{}{}: {what}", path.display(), at.unwrap_or_default())
+                format!("{}{}: {}", path.display(), at.unwrap_or_default(), fault_of(&error.to_string()))
             };
             Ok((path.clone(), parsed.map_err(wrong)?.unwrap_or_default()))
         };
@@ -277,7 +291,10 @@ mod tests {
         let account = "accounts:\n- accessKey: RocketMQ\n  secretKey: topsecret\n";
         for (text, why) in [
             (format!("{account}  topicperms: [a=DENY]"), "acl.yml line 4"),
-            (format!("{account}  admin: topsecret"), "acl.yml line 4"),
+            (format!("{account}  topsecret: 1"), "an unknown key; the keys here are `accessKey`, `secretKey`"),
+            (format!("{account}  admin: topsecret"), "acl.yml line 4 column 10: a value of the wrong type"),
+            (format!("{account}\tadmin: true"), "invalid YAML"),
+            (format!("{account}- accessKey: topsecret"), "an account without secretKey"),
             (format!("{account}  topicPerms: [a=pub]"), "'pub' is not PUB"),
             (format!("{account}{}", &account[10..]), "twice"),
             (account.replace("RocketMQ", "short"), "at least 7"),

@@ -202,6 +202,9 @@ fn no_suite(error: rustls::Error) -> String {
 }
 
 fn unusable(keys: &str, error: &rustls::Error) -> String {
+    if matches!(error, rustls::Error::InconsistentKeys(_)) {
+        return format!("the key in {keys}.keyPath does not match the first certificate in {keys}.certPath");
+    }
     format!("{keys}.certPath and {keys}.keyPath are not a usable pair of an X.509 v3 certificate and its key: {error}")
 }
 

@@ -90,10 +90,11 @@ fn print_marks_state_and_source_and_ignored_keys_warn_unless_at_their_default() 
         "waitTimeMillsInSendQueue=1",
         "enabledAppendPropCRC=true",
     ];
-    let text = format!("traceOn=false\n{}\nuseABSLock=FALSE\nListenport=1\n", ignored.join("\n"));
+    let text = format!("traceOn=false\n{}\nuseABSLock=FALSE\nListenport=1\naclEnabled=true\n", ignored.join("\n"));
     let (ok, printed, said) = print(&dir, "broker", text);
     assert!(ok && !said.contains("useABSLock") && !said.contains("Secret"), "{said}");
     assert!(said.contains("Listenport is not a known key; did you mean listenPort?"), "{said}");
+    assert!(said.contains("aclEnabled is not a known key; did you mean aclEnable?"), "{said}");
     for line in ignored {
         assert!(said.contains(&format!("{} is ignored: ", line.split_once('=').unwrap().0)), "{line}: {said}");
     }

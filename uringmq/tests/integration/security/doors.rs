@@ -45,6 +45,16 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
     assert_eq!(restart("nodeAddresses=10.0.0.0/8"), [false]);
     assert_eq!(restart(&ours.settings), [false, true, false, false]);
     assert!(server.log().contains("127.0.0.1 is not in nodeAddresses"));
+
+    server.kill();
+    server.settings.clear();
+    server.start_again();
+    let mut config = SecurityConfig::default();
+    config.assign("haTlsEnable", "true").unwrap().unwrap();
+    (config.server_chain, config.server_key) = (ours.dir.join("node.pem"), ours.dir.join("node.key"));
+    config.trusted_for_servers = ours.dir.join("ca.pem");
+    assert!(!gives_log(&server, &Transport::open(&config).unwrap()));
+    until("the cause in the log", || server.log().contains("set haTlsEnable on the master").then_some(()));
 }
 
 #[test]
