@@ -6,6 +6,7 @@ use crate::control::{Control, making, registration};
 use crate::delivery::delay::{self, Delay};
 use crate::delivery::timer::{self, Timers};
 use crate::handlers::request::{Answer, Request};
+use crate::handlers::stats::history::History;
 use crate::handlers::stats::{self, Figures, Totals};
 use crate::replication::Replication;
 use crate::replication::acting::hand_over;
@@ -213,6 +214,8 @@ pub async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     add_process(&mut table, shard);
     add_memory(&mut table, shard);
     add_counts(&mut table, shard, &totals);
+    shard.get::<History>().collect(shard).await;
+    add_times(&mut table, shard.get());
     add_log(&mut table, shard).await;
     add_disk(&mut table, shard).await;
     add_delay(&mut table, shard).await;
@@ -279,13 +282,40 @@ fn add_counts(table: &mut Table, shard: &Shard, totals: &Totals) {
     put(table, "getTransferredTps", figures.rates(|t| t.get_messages));
     // Ours.
     put(table, "filterBitsExcluded", totals.bits_excluded);
-    // Not measured by the broker: the client's own histogram tells more.
-    for key in ["putMessageEntireTimeMax", "getMessageEntireTimeMax", "pageCacheLockTimeMills", "dispatchMaxBuffer"] {
-        put(table, key, 0);
+}
+
+fn add_times(table: &mut Table, history: &History) {
+    /// Apache's classes, each with the millisecond at which it ends.
+    const CLASSES: [(&str, u64); 13] = [
+        ("<=0ms", 1),
+        ("0~10ms", 10),
+        ("10~50ms", 50),
+        ("50~100ms", 100),
+        ("100~200ms", 200),
+        ("200~500ms", 500),
+        ("500ms~1s", 1000),
+        ("1~2s", 2000),
+        ("2~3s", 3000),
+        ("3~4s", 4000),
+        ("4~5s", 5000),
+        ("5~10s", 10_000),
+        ("10s~", u64::MAX),
+    ];
+    let times = history.send_times();
+    let mut counts = [0; CLASSES.len()];
+    for step in times.iter_recorded() {
+        counts[CLASSES.partition_point(|class| class.1 <= step.value_iterated_to() / 1000)] += step.count_at_value();
     }
-    put(table, "putMessageDistributeTime", "");
-    put(table, "putLatency99", "0.00");
-    put(table, "putLatency999", "0.00");
+    let classes = CLASSES.iter().zip(counts).map(|((name, _), count)| format!("[{name}]:{count} "));
+    put(table, "putMessageDistributeTime", String::from_iter(classes));
+    for (key, quantile) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
+        put(table, key, format!("{:.2}", times.value_at_quantile(quantile) as f64 / 1000.0));
+    }
+    put(table, "putMessageEntireTimeMax", history.longest_send.get().as_millis());
+    put(table, "getMessageEntireTimeMax", history.longest_read.get().as_millis());
+    // There is no such lock or buffer, but Apache's tools fail without the keys.
+    put(table, "pageCacheLockTimeMills", 0);
+    put(table, "dispatchMaxBuffer", 0);
 }
 
 async fn add_log(table: &mut Table, shard: &Shard) {

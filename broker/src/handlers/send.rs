@@ -428,7 +428,6 @@ fn store_one(
         batch_key: false,
         held_bytes: run.bytes(),
     };
-    count_put(shard, 1, run.bytes());
     pending.conn.hold(pending.held_bytes);
     shard.append_send(run, pending, true, props.wait);
     Ok(Answer::Later)
@@ -526,7 +525,6 @@ fn send_inner_batch(
         batch_key: true,
         held_bytes: run.bytes(),
     };
-    count_put(shard, count, run.bytes());
     pending.conn.hold(pending.held_bytes);
     shard.append_send(run, pending, true, props.wait);
     Ok(Answer::Later)
@@ -625,16 +623,9 @@ fn try_batch(
         batch_key: false,
         held_bytes: run.bytes(),
     };
-    count_put(shard, run.lens().len(), run.bytes());
     pending.conn.hold(pending.held_bytes);
     shard.append_send(run, pending, true, props.wait);
     Ok(Answer::Later)
-}
-
-fn count_put(shard: &Shard, messages: usize, bytes: usize) {
-    let c = &shard.counters;
-    c.put_messages.set(c.put_messages.get() + messages as u64);
-    c.put_bytes.set(c.put_bytes.get() + bytes as u64);
 }
 
 /// Responds to a send whose flush is overdue. Its place in the log is not known yet.

@@ -145,7 +145,7 @@ impl Back {
                 let topic = dead_letters(shard, &self.group.name).await?;
                 let mut text = text;
                 message::push_property(&mut text, prop::DELAY, "0");
-                put(shard, &record, &topic, 0, &text).await
+                put(shard, &record, &topic, 0, &text).await?;
             }
             Fate::Retry(level) => {
                 let schedule = shard
@@ -154,9 +154,15 @@ impl Back {
                 let top = shard.appends.delay_levels_ms().len();
                 let queue = pick_queue(self.group.config.retry_queue_nums);
                 let (text, level_queue) = delay::divert(&text, level, top, &self.retry_topic.name, queue);
-                put(shard, &record, &schedule, level_queue, &text).await
+                put(shard, &record, &schedule, level_queue, &text).await?;
             }
         }
+        // A message that fails again still counts for the topic that it came from.
+        let first_topic = message::property(record.properties, prop::RETRY_TOPIC).unwrap_or(record.topic);
+        if let Some(topic) = shard.topic(first_topic) {
+            shard.traffic.sent_back(topic.id, &self.group.name, stored.len());
+        }
+        Ok(())
     }
 }
 

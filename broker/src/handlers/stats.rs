@@ -1,27 +1,27 @@
-//! Topic and group statistics for operators (202, 208, 300, 303, 315, 317, 343, 345), and the samples from which rates are computed. See
-//! known faults F05, S16.
+//! Topic and group statistics for operators (202, 208, 300, 303, 315, 317, 343, 345). See known faults F05, S16.
+mod figures;
+pub(crate) mod history;
+
+pub use figures::{Figures, Totals, sample, totals};
+
 use crate::base::error::BrokerError;
 use crate::handlers::offset;
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 #[doc(hidden)]
 pub use crate::shard::queue_info::{Facts, Wanted, facts_of};
-use chrono::{Local, TimeZone};
-use glommio::timer::Timer;
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::shard::traffic::Series;
+use history::{DAY, HOUR, History, MINUTE};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_proto::body::stats::{
     BrokerConsumeStats, BrokerStatsData, BrokerStatsItem, ConsumeStats, ConsumeTimeSpan, ConsumeTimeSpanBody,
     GroupList, OffsetWrapper, QuerySubscriptionBody, TopicList, TopicStatsTable,
 };
-use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
@@ -61,7 +61,8 @@ pub async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     let all = gather(shard, &topic, queues, None, Wanted { last: true, ..Wanted::default() }).await?;
     let broker = shard.config().broker_name.clone();
     let rows = all.iter().map(|facts| (message_queue(&broker, &topic, facts.queue), facts.topic_offset()));
-    let body = TopicStatsTable { offset_table: rows.collect(), topic_put_tps: 0.0 };
+    let topic_put_tps = history::rate(shard, Series::Put(topic.id)).await;
+    let body = TopicStatsTable { offset_table: rows.collect(), topic_put_tps };
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
@@ -78,13 +79,14 @@ pub fn lag(facts: &Facts) -> OffsetWrapper {
     }
 }
 
-/// Adds a group's rows on one topic.
+/// Adds a group's rows and its rate on one topic.
 async fn add_lag(shard: &Rc<Shard>, group: &str, topic: &Topic, stats: &mut ConsumeStats) -> Result<(), StoreError> {
     let wanted = Wanted { before: true, ..Wanted::default() };
     let broker = shard.config().broker_name.clone();
     for facts in gather(shard, topic, topic.config.read_queue_nums, Some(group), wanted).await? {
         stats.offset_table.insert(message_queue(&broker, topic, facts.queue), lag(&facts));
     }
+    stats.consume_tps += history::rate(shard, Series::Get(topic.id, group.into())).await;
     Ok(())
 }
 
@@ -243,207 +245,39 @@ pub fn subscription_data(topic: &str, subscription: &Subscription) -> Subscripti
     }
 }
 
-/// Sums of all shards' counters at one moment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
-    pub put_messages: u64,
-    pub put_bytes: u64,
-    pub put_failed: u64,
-    pub get_messages: u64,
-    pub get_bytes: u64,
-    pub get_missed: u64,
-    pub bits_excluded: u64,
-}
-
-/// Adds up the counters of all shards.
-pub async fn totals(shard: &Rc<Shard>) -> Totals {
-    let each = shard.run_on_all(|s| async move {
-        let c = &s.counters;
-        Totals {
-            put_messages: c.put_messages.get(),
-            put_bytes: c.put_bytes.get(),
-            put_failed: c.put_failed.get(),
-            get_messages: c.get_messages.get(),
-            get_bytes: c.get_bytes.get(),
-            get_missed: c.get_missed.get(),
-            bits_excluded: c.bits_excluded.get(),
-        }
-    });
-    each.await.into_iter().fold(Totals::default(), |a, b| Totals {
-        put_messages: a.put_messages + b.put_messages,
-        put_bytes: a.put_bytes + b.put_bytes,
-        put_failed: a.put_failed + b.put_failed,
-        get_messages: a.get_messages + b.get_messages,
-        get_bytes: a.get_bytes + b.get_bytes,
-        get_missed: a.get_missed + b.get_missed,
-        bits_excluded: a.bits_excluded + b.bits_excluded,
-    })
-}
-
-/// One reading of the counters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Sample {
-    at_ms: i64,
-    totals: Totals,
-}
-
-/// Readings at equal distances, the newest last; one more than the span has steps.
-struct Ring {
-    every_ms: i64,
-    steps: usize,
-    samples: VecDeque<Sample>,
-}
-
-impl Ring {
-    fn new(every_ms: i64, steps: usize) -> Self {
-        Ring { every_ms, steps, samples: VecDeque::new() }
-    }
-
-    fn push(&mut self, sample: Sample) {
-        let due = self.samples.back().is_none_or(|last| {
-            // The sampler's pauses are not exact. A clock set back begins anew.
-            sample.at_ms >= last.at_ms + self.every_ms - SAMPLE_MS as i64 / 2 || sample.at_ms < last.at_ms
-        });
-        if due {
-            self.samples.push_back(sample);
-            while self.samples.len() > self.steps + 1 {
-                self.samples.pop_front();
-            }
-        }
-    }
-
-    /// What was counted over the last `steps` (fewer while the process is young), and over how many ms.
-    fn span(&self, steps: usize, count: impl Fn(&Totals) -> u64) -> (u64, i64) {
-        let Some(last) = self.samples.back() else { return (0, 0) };
-        let first = self.samples.get(self.samples.len().saturating_sub(steps + 1)).unwrap_or(last);
-        (count(&last.totals).saturating_sub(count(&first.totals)), last.at_ms - first.at_ms)
-    }
-
-    /// Counted per second over the last `steps`; `None` until there are so many readings.
-    fn rate(&self, steps: usize, count: impl Fn(&Totals) -> u64) -> Option<f64> {
-        if self.samples.len() <= steps {
-            return None;
-        }
-        let (counted, ms) = self.span(steps, count);
-        Some(if ms > 0 { counted as f64 * 1000.0 / ms as f64 } else { 0.0 })
-    }
-}
-
-/// Pause between two readings of the counters.
-const SAMPLE_MS: u64 = 10_000;
-
-/// What shard 0 keeps for operators beside the counters.
-pub struct Figures {
-    /// For 10 s, 60 s and 600 s.
-    seconds: RefCell<Ring>,
-    /// For the hour and the day of 315.
-    minutes: RefCell<Ring>,
-    hours: RefCell<Ring>,
-    /// Number of the local day, and the totals at its beginning and at that of the day before.
-    day: Cell<(i64, Totals, Totals)>,
-    pub started_ms: Cell<i64>,
-    /// Of the broker's configuration: raised by each code 25.
-    pub config_version: Cell<DataVersion>,
-    /// A code 25 is being written.
-    pub config_saving: Cell<bool>,
-}
-
-impl Component for Figures {
-    const SLOT: Slot = Slot::Figures;
-}
-
-impl Default for Figures {
-    fn default() -> Self {
-        Figures {
-            seconds: RefCell::new(Ring::new(SAMPLE_MS as i64, 60)),
-            minutes: RefCell::new(Ring::new(600_000, 6)),
-            hours: RefCell::new(Ring::new(3_600_000, 24)),
-            day: Cell::default(),
-            started_ms: Cell::new(0),
-            config_version: Cell::default(),
-            config_saving: Cell::new(false),
-        }
-    }
-}
-
-impl Figures {
-    fn take(&self, at_ms: i64, day: i64, totals: Totals) {
-        let sample = Sample { at_ms, totals };
-        for ring in [&self.seconds, &self.minutes, &self.hours] {
-            ring.borrow_mut().push(sample);
-        }
-        let (known, today, _) = self.day.get();
-        if known != day {
-            let first = self.started_ms.get() == 0 || known == 0;
-            self.day.set(if first { (day, Totals::default(), Totals::default()) } else { (day, totals, today) });
-        }
-    }
-
-    /// Totals when this day began and when the last one did, as far as the process was up.
-    pub fn mornings(&self) -> (Totals, Totals) {
-        let (_, today, yesterday) = self.day.get();
-        (today, yesterday)
-    }
-
-    /// `10s 60s 600s` rates as Java writes them: a window without enough readings is an empty piece.
-    pub fn rates(&self, count: impl Fn(&Totals) -> u64 + Copy) -> String {
-        let ring = self.seconds.borrow();
-        let piece = |steps| ring.rate(steps, count).map(|rate| format!("{rate:?}")).unwrap_or_default();
-        [piece(1), piece(6), piece(60)].join(" ")
-    }
-
-    fn stats_data(&self, count: impl Fn(&Totals) -> u64 + Copy) -> BrokerStatsData {
-        let item = |ring: &RefCell<Ring>, steps| {
-            let (sum, ms) = ring.borrow().span(steps, count);
-            let tps = if ms > 0 { sum as f64 * 1000.0 / ms as f64 } else { 0.0 };
-            BrokerStatsItem { avgpt: 0.0, sum: sum as i64, tps }
-        };
-        BrokerStatsData {
-            stats_minute: item(&self.seconds, 6),
-            stats_hour: item(&self.minutes, 6),
-            stats_day: item(&self.hours, 24),
-        }
-    }
-}
-
-/// Reads the counters every 10 s until the doors close; on shard 0.
-pub async fn sample(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
-        let totals = totals(&shard).await;
-        let now_ms = shard.now_ms();
-        shard.get::<Figures>().take(now_ms, local_day(now_ms), totals);
-        if shard.get::<Figures>().started_ms.get() == 0 {
-            shard.get::<Figures>().started_ms.set(now_ms);
-        }
-        let pause = async {
-            Timer::new(Duration::from_millis(SAMPLE_MS)).await;
-        };
-        futures_lite::future::or(pause, shard.doors.closed()).await;
-    }
-}
-
-/// Number of the local day.
-fn local_day(now_ms: i64) -> i64 {
-    Local
-        .timestamp_millis_opt(now_ms)
-        .single()
-        .map_or(0, |now| now.naive_local().and_utc().timestamp().div_euclid(86_400))
-}
-
-/// 315, on control: the broker's own counts. What is counted by topic or group is not kept and "not exist", which tools expect.
+/// 315, on control: the counts of the last minute, hour and day. A name or key without traffic does "not exist", which tools expect.
 pub async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewBrokerStats::decode(req.cmd)?;
-    let count: Option<fn(&Totals) -> u64> = match h.stats_name {
-        "BROKER_PUT_NUMS" => Some(|totals| totals.put_messages),
-        "BROKER_GET_NUMS" => Some(|totals| totals.get_messages),
-        _ => None,
-    };
-    match count.filter(|_| h.stats_key == shard.config().cluster_name) {
-        Some(count) => Ok(Response::ok().body(fastjson::to_vec(&shard.get::<Figures>().stats_data(count)))),
+    let history = shard.get::<History>();
+    history.collect(shard).await;
+    let data = series_named(shard, h.stats_name, h.stats_key).and_then(|series| {
+        let item = |window| {
+            let (count, seconds) = history.within(&series, window)?;
+            let sum = if h.stats_name.ends_with("_SIZE") { count.bytes } else { count.messages };
+            let avgpt = sum as f64 / count.requests.max(1) as f64;
+            Some(BrokerStatsItem { avgpt, sum: sum as i64, tps: sum as f64 / seconds })
+        };
+        Some(BrokerStatsData { stats_minute: item(MINUTE)?, stats_hour: item(HOUR)?, stats_day: item(DAY)? })
+    });
+    match data {
+        Some(data) => Ok(Response::ok().body(fastjson::to_vec(&data))),
         None => {
             let remark = format!("The stats <{}> <{}> not exist", h.stats_name, h.stats_key);
             Err(BrokerError::refused(code::SYSTEM_ERROR, remark))
         }
+    }
+}
+
+fn series_named(shard: &Shard, name: &str, key: &str) -> Option<Series> {
+    let pair = || key.split_once('@').and_then(|(topic, group)| Some((shard.topic(topic)?.id, Arc::from(group))));
+    let is_cluster = key == shard.config.borrow().cluster_name;
+    match name {
+        "BROKER_PUT_NUMS" if is_cluster => Some(Series::Sent),
+        "BROKER_GET_NUMS" if is_cluster => Some(Series::Delivered),
+        "TOPIC_PUT_NUMS" | "TOPIC_PUT_SIZE" => Some(Series::Put(shard.topic(key)?.id)),
+        "GROUP_GET_NUMS" | "GROUP_GET_SIZE" => pair().map(|(topic, group)| Series::Get(topic, group)),
+        "SNDBCK_PUT_NUMS" => pair().map(|(topic, group)| Series::SendBack(topic, group)),
+        _ => None,
     }
 }
 
@@ -487,38 +321,6 @@ mod tests {
         assert_eq!((fresh.consume_time_stamp, fresh.delay_time), (10, 90));
         let done = time_span(queue, &Facts { committed: Some(5), at_ms: None, ..facts }, 100);
         assert_eq!(done.delay_time, 0);
-    }
-
-    #[test]
-    fn rates_are_empty_until_there_are_enough_readings() {
-        let figures = Figures::default();
-        let totals = |n: u64| Totals { put_messages: n * 1000, ..Totals::default() };
-        figures.take(0, 1, totals(0));
-        assert_eq!(figures.rates(|t| t.put_messages), "  ");
-        figures.take(10_000, 1, totals(1));
-        assert_eq!(figures.rates(|t| t.put_messages), "100.0  ");
-        for n in 2..=60 {
-            figures.take(n * 10_000, 1, totals(n as u64));
-        }
-        assert_eq!(figures.rates(|t| t.put_messages), "100.0 100.0 100.0");
-        assert_eq!(figures.rates(|t| t.get_messages), "0.0 0.0 0.0");
-        let data = figures.stats_data(|t| t.put_messages);
-        assert_eq!((data.stats_minute.sum, data.stats_hour.sum), (6000, 60_000));
-        assert_eq!((data.stats_minute.tps, data.stats_day.sum), (100.0, 0));
-    }
-
-    #[test]
-    fn mornings_move_with_the_day() {
-        let figures = Figures::default();
-        figures.started_ms.set(1);
-        let totals = |n| Totals { put_messages: n, ..Totals::default() };
-        figures.take(1, 10, totals(5));
-        assert_eq!(figures.mornings(), (Totals::default(), Totals::default()));
-        figures.take(2, 11, totals(50));
-        figures.take(3, 11, totals(60));
-        assert_eq!(figures.mornings(), (totals(50), Totals::default()));
-        figures.take(4, 12, totals(70));
-        assert_eq!(figures.mornings(), (totals(70), totals(50)));
     }
 
     #[test]

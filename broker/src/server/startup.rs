@@ -482,6 +482,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         .with_default::<Lite>()
         .with((id == parts.ha_shard).then(|| Replication::new(parts.stop.clone(), switch())))
         .with(parts.replicas.as_ref().map(|(replicas, _)| replicas.clone()))
+        .with_default::<stats::history::History>()
         .with_default::<Figures>();
     let shard = Rc::new(Shard {
         id,
@@ -513,6 +514,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         group_filters: RefCell::default(),
         filters: uringmq_filter::Cache::default(),
         counters: shard::Counters::default(),
+        traffic: shard::traffic::Meter::default(),
         stages: Stages::default(),
         components,
         events: &inbox::Events,

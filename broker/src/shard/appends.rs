@@ -3,6 +3,7 @@ use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::stages::Stage;
+use crate::shard::traffic::Count;
 use slab::Slab;
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, EncodeError, NewRecord, Record};
-use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
+use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_remoting::connection::Conn;
 use uringmq_remoting::memory::{Account, Pool};
 use uringmq_store::consume_queue::Form;
@@ -205,11 +206,20 @@ enum Pending {
     Wait(flume::Sender<Result<Receipt, Refusal>>),
 }
 
+/// A run on its way to the writer and back.
+struct InFlight {
+    pending: Pending,
+    topic: TopicId,
+    messages: u32,
+    bytes: usize,
+    /// When its group was begun.
+    since: Instant,
+}
+
 /// One shard's appends.
 pub struct Appends {
     group: RefCell<Option<Box<AppendGroup>>>,
-    /// With its bytes, and when its group was begun.
-    pending: RefCell<Slab<(Pending, usize, Instant)>>,
+    pending: RefCell<Slab<InFlight>>,
     in_flight_bytes: Cell<usize>,
     pub(crate) memory: Account,
     /// The time of the sends of this turn.
@@ -432,7 +442,9 @@ impl<'s> RunBuilder<'s> {
         if group.runs.is_empty() {
             group.stamps.begun = Instant::now();
         }
-        let token = self.appends.pending.borrow_mut().insert((pending, bytes, group.stamps.begun)) as u32;
+        let (topic, messages) = (self.start.key.topic, self.start.record_count.max(self.start.late.messages.into()));
+        let in_flight = InFlight { pending, topic, messages, bytes, since: group.stamps.begun };
+        let token = self.appends.pending.borrow_mut().insert(in_flight) as u32;
         self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() + bytes);
         self.appends.memory.add(bytes + RUN_BYTES);
         group.runs.push(Run { token, numbered, wait_durable, ..self.start });
@@ -565,7 +577,7 @@ impl Shard {
     /// Responds to the sends that have waited for longer than `patience`; how many. Their records stay on their way.
     pub(crate) fn answer_overdue(&self, patience: Duration, answer: impl Fn(&PendingSend)) -> usize {
         let (now, mut count) = (Instant::now(), 0);
-        for (_, (pending, _, since)) in self.appends.pending.borrow_mut().iter_mut() {
+        for (_, InFlight { pending, since, .. }) in self.appends.pending.borrow_mut().iter_mut() {
             if let Pending::Send(send) = pending
                 && !send.oneway
                 && now - *since > patience
@@ -582,7 +594,16 @@ impl Shard {
         let arrived = Instant::now();
         self.stages.took(Stage::Back, arrived - appended.sent);
         for (token, outcome) in appended.acks {
-            let (pending, bytes, _) = self.appends.pending.borrow_mut().remove(token as usize);
+            let InFlight { pending, topic, messages, bytes, since } =
+                self.appends.pending.borrow_mut().remove(token as usize);
+            if outcome.is_ok() {
+                let is_send = matches!(pending, Pending::Send(_));
+                self.traffic.stored(topic, Count::of(messages.into(), bytes), is_send.then(|| arrived - since));
+                if is_send {
+                    self.counters.put_messages.set(self.counters.put_messages.get() + u64::from(messages));
+                    self.counters.put_bytes.set(self.counters.put_bytes.get() + bytes as u64);
+                }
+            }
             self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() - bytes);
             self.appends.memory.sub(bytes + RUN_BYTES);
             match pending {

@@ -20,6 +20,7 @@ pub enum Slot {
     Replication,
     /// Controller mode only.
     Replicas,
+    History,
     Figures,
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod records;
 pub mod stages;
 pub(crate) mod tables;
 pub mod tail_cache;
+pub(crate) mod traffic;
 pub mod upkeep;
 
 #[doc(hidden)]
@@ -145,6 +146,7 @@ pub struct Shard {
     /// SQL92 expressions that requests brought.
     pub filters: uringmq_filter::Cache,
     pub counters: Counters,
+    pub(crate) traffic: traffic::Meter,
     pub stages: Stages,
     /// Shard 0 only, when messageIndexEnable.
     pub index: Option<Index>,

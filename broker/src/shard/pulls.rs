@@ -9,11 +9,13 @@ use crate::shard::mesh::Msg;
 use crate::shard::property_filter::{Excluded, PropertyFilter};
 use crate::shard::queues::Queue;
 use crate::shard::records::Records;
+use crate::shard::traffic::Count;
 use glommio::sync::Semaphore;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 use tracing::error;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
@@ -375,6 +377,7 @@ impl Shard {
             }
             _ => plain,
         };
+        let bytes = look.positions.iter().map(|(_, bytes, _)| *bytes as usize).sum();
         let found = PullFound {
             origin: ask.origin,
             status: look.status,
@@ -389,6 +392,7 @@ impl Shard {
         };
         if look.status == PullStatus::Found {
             self.counters.get_messages.set(self.counters.get_messages.get() + look.messages);
+            self.traffic.delivered(ask.key.topic, &ask.group.name, Count::of(look.messages, bytes));
         } else {
             self.counters.get_missed.set(self.counters.get_missed.get() + 1);
         }
@@ -440,8 +444,10 @@ impl Shard {
         }
         let shard = self.clone();
         glommio::spawn_local(async move {
-            let _reserved = reserved;
-            match shard.gather_records(&found.positions[cached..], &mut records).await {
+            let (_reserved, since) = (reserved, Instant::now());
+            let gathered = shard.gather_records(&found.positions[cached..], &mut records).await;
+            shard.traffic.read(since.elapsed());
+            match gathered {
                 Ok(()) => shard.answer_cold(found, &records),
                 Err(e) => shard.respond(found.origin, crate::base::responses::of_error(&e.into())),
             }

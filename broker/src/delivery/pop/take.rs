@@ -9,6 +9,7 @@ use crate::shard::clients::Origin;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::pulls::{Look, Positions, PullAsk, PullStatus, SysFlags};
 use crate::shard::queue_info::base_at;
+use crate::shard::traffic::Count;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -291,6 +292,9 @@ async fn note_taken(
         }
     }
     shard.counters.get_messages.set(shard.counters.get_messages.get() + messages);
+    if ask.mode != Mode::Peek {
+        shard.traffic.delivered(target.topic.id, &ask.group.name, Count::of(messages, bytes_of(&part.positions)));
+    }
     parts.push(part);
     Ok(())
 }

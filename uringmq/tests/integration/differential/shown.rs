@@ -38,8 +38,17 @@ const RECORDS: [i32; 7] = [11, 361, 12, 33, 200_050, 200_052, 200_070];
 /// Fields that name a place in the log or a moment, different in every run.
 const IDS: [&str; 5] = ["msgId", "offsetMsgId", "transactionId", "indexLastUpdatePhyoffset", "recallHandle"];
 /// Members that count what happened before, or for how long.
-const COUNTERS: [&str; 7] =
-    ["lmqNum", "dataVersion", "delayTime", "counter", "stateVersion", "physicOffset", "physicSize"];
+const COUNTERS: [&str; 9] = [
+    "lmqNum",
+    "dataVersion",
+    "delayTime",
+    "counter",
+    "stateVersion",
+    "physicOffset",
+    "physicSize",
+    "consumeTps",
+    "topicPutTps",
+];
 
 pub fn answer(code: i32, answer: &OwnedCommand) -> String {
     let mut ext: Vec<String> = answer

@@ -28,6 +28,7 @@ mod retry;
 mod settings;
 mod state;
 pub mod static_topic;
+mod statistics;
 mod store;
 pub mod timers;
 pub mod transactions;

@@ -1,0 +1,215 @@
+//! The counts of the last minute, hour and day by topic and group, and the recent send times. Shard 0 keeps them.
+use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
+use crate::shard::traffic::{Count, Counted, SERIES_MAX, Series, no_times};
+use hashbrown::HashMap;
+use hdrhistogram::Histogram;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tracing::warn;
+use uringmq_proto::names;
+use uringmq_remoting::turn::yield_to_io;
+use uringmq_store::turn::Turn;
+
+/// The shortest bucket. Times are counted in ticks from the start.
+const TICK: Duration = Duration::from_secs(10);
+/// Series merged in one turn of the event loop.
+const MERGED_A_TURN: usize = 512;
+
+/// A number of buckets, of which the newest is still being filled.
+#[derive(Clone, Copy)]
+pub(crate) struct Window {
+    index: usize,
+    bucket_ticks: u32,
+    buckets: u32,
+}
+
+pub(crate) const MINUTE: Window = Window { index: 0, bucket_ticks: 1, buckets: 6 };
+pub(crate) const HOUR: Window = Window { index: 1, bucket_ticks: 60, buckets: 6 };
+pub(crate) const DAY: Window = Window { index: 2, bucket_ticks: 360, buckets: 24 };
+
+impl Window {
+    fn first_tick(self, now: u32) -> u32 {
+        (now / self.bucket_ticks).saturating_sub(self.buckets - 1) * self.bucket_ticks
+    }
+}
+
+fn tick_of(uptime: Duration) -> u32 {
+    (uptime.as_secs() / TICK.as_secs()) as u32
+}
+
+/// One series. Only buckets with traffic take room, and an idle series takes no work.
+struct Past {
+    since: u32,
+    /// For each window, its buckets by their first tick.
+    buckets: [VecDeque<(u32, Count)>; 3],
+}
+
+impl Past {
+    fn add(&mut self, tick: u32, count: Count) {
+        for window in [MINUTE, HOUR, DAY] {
+            let (buckets, start) = (&mut self.buckets[window.index], tick - tick % window.bucket_ticks);
+            buckets.drain(..buckets.partition_point(|bucket| bucket.0 < window.first_tick(tick)));
+            match buckets.back_mut().filter(|bucket| bucket.0 == start) {
+                Some(bucket) => bucket.1 += count,
+                None => buckets.push_back((start, count)),
+            }
+        }
+    }
+
+    /// The sum, and the seconds that it covers: at least a tick, so that a first message is no burst.
+    fn within(&self, window: Window, uptime: Duration) -> (Count, f64) {
+        let (first, mut sum) = (window.first_tick(tick_of(uptime)), Count::default());
+        self.buckets[window.index].iter().filter(|bucket| bucket.0 >= first).for_each(|bucket| sum += bucket.1);
+        (sum, uptime.saturating_sub(TICK * first.max(self.since)).max(TICK).as_secs_f64())
+    }
+}
+
+pub(crate) struct History {
+    started: Instant,
+    /// The uptime at the last collection. All figures are as of then.
+    as_of: Cell<Duration>,
+    series: RefCell<HashMap<Series, Past>>,
+    /// Of each tick in the last minute.
+    send_times: RefCell<VecDeque<(u32, Histogram<u64>)>>,
+    /// Since the start.
+    pub longest_send: Cell<Duration>,
+    pub longest_read: Cell<Duration>,
+    has_warned: Cell<bool>,
+    turn: Turn,
+}
+
+impl Component for History {
+    const SLOT: Slot = Slot::History;
+}
+
+impl Default for History {
+    fn default() -> Self {
+        History {
+            started: Instant::now(),
+            as_of: Cell::default(),
+            series: RefCell::default(),
+            send_times: RefCell::default(),
+            longest_send: Cell::default(),
+            longest_read: Cell::default(),
+            has_warned: Cell::default(),
+            turn: Turn::default(),
+        }
+    }
+}
+
+impl History {
+    pub fn until_next_tick(&self) -> Duration {
+        let uptime = self.started.elapsed();
+        TICK * (tick_of(uptime) + 1) - uptime
+    }
+
+    /// What a series counted in a window, and the seconds that this covers. `None` if it has not been seen.
+    pub fn within(&self, series: &Series, window: Window) -> Option<(Count, f64)> {
+        Some(self.series.borrow().get(series)?.within(window, self.as_of.get()))
+    }
+
+    /// The last minute's send times, in microseconds.
+    pub fn send_times(&self) -> Histogram<u64> {
+        let mut sum = no_times();
+        self.send_times.borrow().iter().for_each(|(_, times)| sum += times);
+        sum
+    }
+
+    /// Takes what all shards have counted since the last call.
+    pub async fn collect(&self, shard: &Rc<Shard>) {
+        let _turn = self.turn.take().await;
+        let (tick, uptime) = (tick_of(self.as_of.get()), self.started.elapsed());
+        for counted in shard.run_on_all(|each| async move { each.traffic.take() }).await {
+            self.add_totals(tick, &counted);
+            for (nth, (series, count)) in counted.series.into_iter().enumerate() {
+                if is_kept(shard, &series) {
+                    self.add(tick, series, count);
+                }
+                if nth % MERGED_A_TURN == MERGED_A_TURN - 1 {
+                    yield_to_io().await;
+                }
+            }
+        }
+        self.as_of.set(uptime);
+        let now = tick_of(uptime);
+        self.send_times.borrow_mut().retain(|(tick, _)| *tick >= MINUTE.first_tick(now));
+        if now / DAY.bucket_ticks != tick / DAY.bucket_ticks {
+            let is_recent =
+                |past: &Past| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
+            let is_total = |series: &Series| matches!(series, Series::Sent | Series::Delivered);
+            self.series
+                .borrow_mut()
+                .retain(|series, past| is_total(series) || (is_recent(past) && is_kept(shard, series)));
+        }
+    }
+
+    fn add_totals(&self, tick: u32, counted: &Counted) {
+        self.add(tick, Series::Sent, counted.sent);
+        self.add(tick, Series::Delivered, counted.delivered);
+        self.longest_read.set(self.longest_read.get().max(counted.longest_read));
+        let Some(times) = &counted.send_times else { return };
+        self.longest_send.set(self.longest_send.get().max(Duration::from_micros(times.max())));
+        let mut recent = self.send_times.borrow_mut();
+        match recent.back_mut().filter(|last| last.0 == tick) {
+            Some(last) => last.1 += times,
+            None => recent.push_back((tick, times.clone())),
+        }
+    }
+
+    fn add(&self, tick: u32, series: Series, count: Count) {
+        let mut all = self.series.borrow_mut();
+        if all.len() < SERIES_MAX || all.contains_key(&series) {
+            all.entry(series).or_insert_with(|| Past { since: tick, buckets: Default::default() }).add(tick, count);
+        } else if !self.has_warned.replace(true) {
+            warn!("statistics are kept for {SERIES_MAX} topics and subscriptions; further ones show no rates");
+        }
+    }
+}
+
+/// Light queues may be millions, and would crowd out the topics.
+fn is_kept(shard: &Shard, series: &Series) -> bool {
+    match series {
+        Series::Sent | Series::Delivered => true,
+        Series::Put(id) | Series::Get(id, _) | Series::SendBack(id, _) => {
+            shard.topics.borrow().by_id(*id).is_some_and(|topic| !names::is_light_queue(&topic.name))
+        }
+    }
+}
+
+/// From any shard: messages a second, in the minute before the last collection.
+pub(crate) async fn rate(shard: &Rc<Shard>, series: Series) -> f64 {
+    let minute = shard.run_on(0, |first| async move { first.get::<History>().within(&series, MINUTE) });
+    minute.await.flatten().map_or(0.0, |(count, seconds)| count.messages as f64 / seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rates(past: &Past, uptime_s: u64) -> [(u64, f64); 3] {
+        let within = |window| past.within(window, Duration::from_secs(uptime_s));
+        [MINUTE, HOUR, DAY].map(within).map(|(sum, seconds)| (sum.messages, sum.messages as f64 / seconds))
+    }
+
+    #[test]
+    fn a_steady_load_has_its_rate_in_every_window_and_then_ages_out() {
+        let mut past = Past { since: 100, buckets: Default::default() };
+        (100..103).for_each(|tick| past.add(tick, Count::of(90, 0)));
+        assert_eq!(rates(&past, 1030), [(270, 9.0); 3]);
+        (103..20_000).for_each(|tick| past.add(tick, Count::of(90, 0)));
+        assert_eq!(rates(&past, 200_000), [(450, 9.0), (28_800, 9.0), (763_200, 9.0)]);
+        assert_eq!(past.buckets.each_ref().map(VecDeque::len), [6, 6, 24]);
+        let sums = |later_s: u64| rates(&past, 200_000 + later_s).map(|(sum, _)| sum > 0);
+        assert_eq!([60, 3600, 86_400].map(sums), [[false, true, true], [false, false, true], [false; 3]]);
+    }
+
+    #[test]
+    fn a_first_message_is_spread_over_a_tick() {
+        let mut past = Past { since: 5, buckets: Default::default() };
+        past.add(5, Count::of(1, 0));
+        assert_eq!(rates(&past, 50), [(1, 0.1); 3]);
+    }
+}
