@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 use uringmq_proto::command::{Command, Ext, Head, OwnedCommand, Value, write_frame};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::frame::{Frame, Serialize, Split, split};
+use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::headers::{self, Header};
 use uringmq_proto::{ha, ha_switch};
 use uringmq_security::networks::Networks;
@@ -90,6 +91,10 @@ fn command(frame: Frame<'_>) {
         route::NotifyMinBrokerIdChange send::SendMessage send::ConsumerSendMsgBack topic::CreateTopic topic::TopicOnly
         topic::GetTopicConfig topic::GetAllTopicConfig topic::QueryConsumeQueue transaction::EndTransaction
         transaction::CheckTransactionState transaction::ResumeCheckHalfMessage
+    }
+    // The access check and the handler must read the same.
+    if let Ok(send) = SendMessage::decode(&cmd) {
+        assert_eq!(SendMessage::topic_and_properties(&cmd).ok(), Some((send.topic, send.properties)));
     }
     signature(&cmd);
     let ext: Vec<_> = cmd.ext.0.iter().map(|(key, value)| (key.clone(), Value::from(&**value))).collect();

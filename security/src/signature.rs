@@ -44,7 +44,7 @@ impl Credentials {
         &self.secret
     }
 
-    #[inline]
+    #[inline(always)]
     fn digest(&self) -> Digest {
         Digest { mac: self.keyed.clone(), values: [0; 512], length: 0 }
     }
@@ -113,10 +113,13 @@ struct Digest {
 }
 
 impl Digest {
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, value: &str) {
         if let Some(room) = self.values.get_mut(self.length..self.length + value.len()) {
-            room.copy_from_slice(value.as_bytes());
+            match (room, value.as_bytes()) {
+                ([to], [from]) => *to = *from, // half of a send's fields, and cheaper than a call
+                (room, value) => room.copy_from_slice(value),
+            }
             self.length += value.len();
         } else {
             self.mac.update(&self.values[..std::mem::take(&mut self.length)]);
@@ -124,7 +127,7 @@ impl Digest {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn with_body(mut self, body: &[u8]) -> Hmac<Sha1> {
         self.mac.update(&self.values[..self.length]);
         self.mac.update(body);
@@ -159,8 +162,12 @@ type Order = SmallVec<[Key; 24]>;
 /// Fills `order` with `count` fields, by name and then by index. Returns whether all names differ.
 #[inline]
 fn sort_by_name<'a>(order: &mut Order, count: usize, name_of: impl Fn(usize) -> &'a str) -> bool {
-    order.extend((0..count).map(|index| Key::new(name_of(index), index)));
+    order.reserve(count);
+    (0..count).for_each(|index| order.push(Key::new(name_of(index), index)));
     order.sort_unstable();
+    if order.is_sorted_by(|a, b| a.start() < b.start()) {
+        return true;
+    }
     let mut are_distinct = true;
     for alike in order.chunk_by_mut(|a, b| a.start() == b.start()).filter(|alike| alike.len() > 1) {
         alike.sort_unstable_by_key(|key| (name_of(key.index()), *key));

@@ -11,8 +11,8 @@ use uringmq_proto::body::pop::{BatchAckRequest, QueryAssignmentRequest, SetMessa
 use uringmq_proto::body::topic::CreateTopicList;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
+use uringmq_proto::headers::HeaderError;
 use uringmq_proto::headers::send::SendMessage;
-use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_security::acl::Actions as A;
 
 pub struct Rule {
@@ -73,8 +73,8 @@ fn pop(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
 
 // Producers.
 pub const SEND: Rule = rule("Pub on the topic and on its light queues", |j, cmd| {
-    let header = SendMessage::decode(cmd)?;
-    j.send(header.topic, header.properties)
+    let (topic, properties) = SendMessage::topic_and_properties(cmd)?;
+    j.send(topic, properties)
 });
 pub const REPLY: Rule = rule("Pub on the topic and on the cluster's reply topic", |j, cmd| {
     (SEND.check)(j, cmd)?;
