@@ -1,3 +1,7 @@
-//! Operator commands: `uringmq admin`, and `uringmq store`, which works on a store that no broker has open.
+//! Operator commands: `uringmq admin`, which talks to a running cluster, and `uringmq store`, which works on a store that no broker has
+//! open. The web console shows the same views as `uringmq admin`.
+pub mod cli;
+pub mod cluster;
 pub mod secure;
 pub mod store;
+mod time;

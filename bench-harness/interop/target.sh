@@ -67,7 +67,7 @@ transactionCheckInterval=3000
 EOF
   if [ -n "${MORE_CONF:-}" ]; then printf '%s\n' "$MORE_CONF" >>"$1"; fi
   case $TARGET in
-    ours) echo "shards=$SHARDS" >>"$1" ;;
+    ours) printf 'shards=%s\nmetricsPromExporterPort=0\n' "$SHARDS" >>"$1" ;;
     # Clients and broker share few cores here; at its default of 200 ms Apache refuses sends that waited for the machine.
     apache) echo "waitTimeMillsInSendQueue=10000" >>"$1" ;;
   esac

@@ -137,12 +137,34 @@ impl BrokerConfig {
         Self::read(Reader::new(machine.cpus), path, text, namesrv_flag, machine).map(Loaded::into_parts)
     }
 
+    /// As [`BrokerConfig::load_marked`] for a file's text, where `more` sets keys over it or reads which of them it gives.
+    pub fn load_with(
+        path: Option<&Path>,
+        text: &str,
+        machine: &Machine,
+        more: &dyn Fn(&mut Reader<BrokerConfig>) -> Result<(), ConfigError>,
+    ) -> Result<Loaded<BrokerConfig>, ConfigError> {
+        Self::read_with(Reader::new(machine.cpus), path, text, machine, more)
+    }
+
     fn read(
-        mut reader: Reader<BrokerConfig>,
+        reader: Reader<BrokerConfig>,
         path: Option<&Path>,
         text: &str,
         namesrv_flag: Option<&str>,
         machine: &Machine,
+    ) -> Result<Loaded<BrokerConfig>, ConfigError> {
+        Self::read_with(reader, path, text, machine, &|reader| {
+            namesrv_flag.map_or(Ok(()), |addr| reader.set("namesrvAddr", addr, Place::Flag("-n")))
+        })
+    }
+
+    fn read_with(
+        mut reader: Reader<BrokerConfig>,
+        path: Option<&Path>,
+        text: &str,
+        machine: &Machine,
+        more: &dyn Fn(&mut Reader<BrokerConfig>) -> Result<(), ConfigError>,
     ) -> Result<Loaded<BrokerConfig>, ConfigError> {
         reader.file(path.unwrap_or(Path::new("-")), text)?;
         reader.config().path = path.map(Path::to_owned);
@@ -151,9 +173,7 @@ impl BrokerConfig {
         {
             reader.set("namesrvAddr", addr, Place::Environment("NAMESRV_ADDR"))?;
         }
-        if let Some(addr) = namesrv_flag {
-            reader.set("namesrvAddr", addr, Place::Flag("-n"))?;
-        }
+        more(&mut reader)?;
         reader.finish(|config, warnings| config.complete(machine, warnings))
     }
 

@@ -4,6 +4,7 @@ use crate::peers::Peers;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_monitor::MonitorConfig;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home};
 use uringmq_proto::settings::{ConfigError, Place};
@@ -21,13 +22,9 @@ const ACCEPTED: &[(&str, &str)] = &[
     ("metricGrpcExporterIntervalInMills", "60000"),
     ("metricGrpcExporterTimeOutInMills", "3000"),
     ("metricLoggingExporterIntervalInMills", "10000"),
-    ("metricsExporterType", "DISABLE"),
     ("metricsGrpcExporterHeader", ""),
     ("metricsGrpcExporterTarget", ""),
     ("metricsInDelta", "false"),
-    ("metricsLabel", ""),
-    ("metricsPromExporterHost", ""),
-    ("metricsPromExporterPort", "5557"),
     ("rocketmqHome", ""),
     ("serverAsyncSemaphoreValue", "64"),
     ("serverCallbackExecutorThreads", "0"),
@@ -55,6 +52,7 @@ listed_config! {
         /// Made from `security` when the server starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
+    shared { monitor: MonitorConfig; }
     guarded { security: SecurityConfig; }
 
     ["Honoured keys"]

@@ -13,6 +13,7 @@ pub mod raft;
 pub mod requests;
 mod server;
 pub mod state;
+mod watch;
 mod wire;
 
 pub use config::ControllerConfig;
@@ -42,7 +43,6 @@ use uringmq_proto::headers::HeaderError;
 use uringmq_proto::settings::listed::UpdateError;
 use uringmq_proto::settings::update::Pending;
 use uringmq_security::Transport;
-use uringmq_security::tls::Purpose;
 
 /// How long a stop waits for what is under way.
 const STOP_MAX: Duration = Duration::from_secs(3);
@@ -296,14 +296,9 @@ async fn serve(
     ready: Ready<'_>,
 ) -> Result<Option<String>, StartError> {
     let addr = config.listen_addrs()[0];
-    let opened = Transport::open(&config.security);
+    let opened =
+        Transport::open_for("controller", &config.security, addr.ip(), "elect masters and change its configuration");
     config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;
-    let door = "elect masters and change its configuration (authenticationEnabled, nodeAddresses)";
-    config.transport.warn_if_open(
-        "controller",
-        addr.ip(),
-        &[(config.transport.is_open_to_nodes(Purpose::Remoting), door)],
-    );
     let mut listeners = Vec::new();
     for addr in config.listen_addrs() {
         listeners.push(TcpListener::bind(addr).await.map_err(|source| StartError::Bind { addr, source })?);
@@ -313,6 +308,8 @@ async fn serve(
     let mut tasks = JoinSet::new();
     let mut open = Some(|tasks: &mut JoinSet<()>| {
         listeners.into_iter().for_each(|listener| drop(tasks.spawn(server::accept(front.clone(), listener))));
+        tasks.spawn(watch::answer(front.clone()));
+        front.config.monitor.watch.start();
         ready(addr);
     });
     if config.all_peers().iter().count() > 1 {

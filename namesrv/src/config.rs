@@ -4,6 +4,7 @@ use crate::route_table::Rules;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_monitor::MonitorConfig;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home};
 use uringmq_security::{SecurityConfig, Transport};
@@ -41,6 +42,7 @@ listed_config! {
         /// Made from `security` when the server starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
+    shared { monitor: MonitorConfig; }
     guarded { security: SecurityConfig; }
 
     ["Honoured keys"]

@@ -158,7 +158,7 @@ pub fn delete_topic(server: &Namesrv, header: DeleteTopicInNamesrv<'_>, _: &Ask<
 
 pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, ask: &Ask<'_>) -> Handled {
     let config = server.config.borrow();
-    if config.wait_for_service && server.started.elapsed().as_secs() < config.wait_seconds {
+    if server.waits_for_brokers() {
         return Err(NamesrvError::NotReady);
     }
     let found = server.table.borrow().route(header.topic);
@@ -239,6 +239,7 @@ pub fn update_config(server: &Namesrv, _: NoHeader, ask: &Ask<'_>) -> Handled {
     }
     let changes = update.changes();
     server.table.borrow_mut().set_rules(update.running.rules());
+    uringmq_monitor::logs::follow(&server.config.borrow().monitor, &update.running.monitor);
     *server.config.borrow_mut() = update.running;
     *server.pending.borrow_mut() = update.pending;
     info!("configuration updated by {}", ask.conn.peer());

@@ -6,6 +6,7 @@ mod handlers;
 pub mod kv;
 pub mod requests;
 pub mod route_table;
+mod watch;
 
 pub use config::NamesrvConfig;
 
@@ -15,7 +16,7 @@ use glommio::sync::Semaphore;
 use glommio::timer::Timer;
 use kv::Kv;
 use route_table::{MinIdNotice, RouteTable};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -39,7 +40,6 @@ use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
 use uringmq_security::Transport;
-use uringmq_security::tls::Purpose;
 
 /// Requests to a name server are small but for registrations.
 const READ_BYTES: usize = 64 << 10;
@@ -134,6 +134,7 @@ pub struct Namesrv {
     transport: Arc<Transport>,
     saver: Rc<Saver>,
     started: Instant,
+    requests: Cell<u64>,
 }
 
 impl Namesrv {
@@ -151,12 +152,19 @@ impl Namesrv {
             transport,
             saver: Rc::default(),
             started: Instant::now(),
+            requests: Cell::new(0),
         })
     }
 
     /// A steady clock; ms since the start.
     fn now_ms(&self) -> i64 {
         self.started.elapsed().as_millis() as i64
+    }
+
+    /// Whether `needWaitForService` still withholds routes.
+    fn waits_for_brokers(&self) -> bool {
+        let config = self.config.borrow();
+        config.wait_for_service && self.started.elapsed().as_secs() < config.wait_seconds
     }
 
     /// Answers `ask` once the key-value table is on disk.
@@ -226,6 +234,7 @@ fn answer_saved(ask: &Ask<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
 
 impl Service for Namesrv {
     fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, _: &[u8]) {
+        self.requests.set(self.requests.get() + 1);
         let admitted = match requests::who(cmd.code) {
             requests::Who::Anyone => Ok(()),
             requests::Who::Nodes => self.transport.admit_node(conn.peer().ip(), cmd),
@@ -260,14 +269,11 @@ impl Service for Namesrv {
 /// An address that cannot be bound; a damaged key-value file.
 pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
     let (addr, security) = (config.listen_addr(), config.security.clone());
-    let opened = glommio::executor().spawn_blocking(move || Transport::open(&security)).await;
+    let open = move || {
+        Transport::open_for("NameServer", &security, addr.ip(), "register brokers and change its configuration")
+    };
+    let opened = glommio::executor().spawn_blocking(open).await;
     config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;
-    let door = "register brokers and change its configuration (authenticationEnabled, nodeAddresses)";
-    config.transport.warn_if_open(
-        "NameServer",
-        addr.ip(),
-        &[(config.transport.is_open_to_nodes(Purpose::Remoting), door)],
-    );
     let bound = listener::bind(addr).map_err(|source| StartError::Bind { addr, source })?;
     let addr = bound.addr;
     let path = config.kv_path.clone();
@@ -292,6 +298,8 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     behind(Box::pin(listener::accept(bound, spread.clone(), gate.clone())));
     behind(Box::pin(listener::serve(spread, 0, conns.clone(), server.clone(), limits, gate.clone())));
     behind(Box::pin(scan_until_closed(server.clone(), gate.clone())));
+    behind(Box::pin(watch::answer_until_closed(server.clone(), addr, gate.clone())));
+    server.config.borrow().monitor.watch.start();
     behind(Box::pin(close_connections(server, gate.clone())));
     info!("name server listening on {addr}");
     Ok(addr)

@@ -131,6 +131,11 @@ impl RouteTable {
         RouteTable { rules, ..RouteTable::default() }
     }
 
+    /// The numbers of live brokers and of topics.
+    pub(crate) fn sizes(&self) -> (usize, usize) {
+        (self.live.len(), self.topics.len())
+    }
+
     /// Takes effect with the next change.
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;

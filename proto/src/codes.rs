@@ -177,6 +177,7 @@ pub mod request {
         AUTH_GET_ACL = 3009,
         AUTH_LIST_ACL = 3010,
         SWITCH_TIMER_ENGINE = 5001,
+        GET_BROKER_REPORT = 31000, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

@@ -88,6 +88,11 @@ listed_config! {
 pub struct Secret(String);
 
 impl Secret {
+    /// This secret as the password of a user; `None` if it is not set.
+    pub fn of_user(&self, name: &str) -> Option<Credentials> {
+        Some(Credentials::new(name, &self.0)).filter(|_| !self.0.is_empty() && self.0 != HIDDEN)
+    }
+
     /// The credentials in a JSON object with these two members. The error does not repeat the text.
     fn credentials(&self, [name, secret]: [&str; 2]) -> Result<Option<Credentials>, String> {
         if self.0.is_empty() {

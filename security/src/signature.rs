@@ -44,6 +44,12 @@ impl Credentials {
         &self.secret
     }
 
+    /// Compares the secrets in constant time.
+    pub fn matches(&self, other: &Credentials) -> bool {
+        let theirs = other.keyed.clone().finalize().into_bytes();
+        self.keyed.clone().verify(&theirs).is_ok() & (self.name == other.name)
+    }
+
     #[inline(always)]
     fn digest(&self) -> Digest {
         Digest { mac: self.keyed.clone(), values: [0; 512], length: 0 }

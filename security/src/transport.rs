@@ -92,6 +92,10 @@ impl Transport {
         Ok(Some(Greeting { header_bytes, peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()), tls }))
     }
 
+    pub fn enforces_tls(&self) -> bool {
+        self.config.mode == TlsMode::Enforcing
+    }
+
     pub fn server_tls(&self, purpose: Purpose) -> Option<Arc<ServerConfig>> {
         self.contexts.load().of(purpose).server.clone()
     }
@@ -131,6 +135,13 @@ impl Transport {
     pub fn is_open_to_nodes(&self, purpose: Purpose) -> bool {
         let is_checked = if purpose == Purpose::Replication { self.config.ha_tls } else { self.config.authentication };
         self.config.node_addresses.is_empty() && !is_checked
+    }
+
+    /// As [`Transport::open`], for a NameServer or a controller. `door` says what any host can do while it is unprotected.
+    pub fn open_for(server: &str, config: &SecurityConfig, bound: IpAddr, door: &str) -> Result<Arc<Self>, String> {
+        let (transport, door) = (Self::open(config)?, format!("{door} (authenticationEnabled, nodeAddresses)"));
+        transport.warn_if_open(server, bound, &[(transport.is_open_to_nodes(Purpose::Remoting), &door)]);
+        Ok(transport)
     }
 
     /// Logs one warning if other hosts can reach the server and something is unprotected. Each of `doors` tells whether it is open, and

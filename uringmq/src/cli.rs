@@ -25,7 +25,17 @@ pub enum What {
     Broker(BrokerArgs),
     Bench(Box<uringmq_bench::BenchArgs>),
     Store(Box<uringmq_admin::store::StoreArgs>),
-    Admin(uringmq_admin::secure::AdminArgs),
+    Admin(uringmq_admin::cli::AdminLine),
+    /// Print the completion script for a shell
+    Completions {
+        shell: clap_complete::Shell,
+    },
+    /// Print the manual page, or write one for each subcommand
+    Man {
+        /// Write the pages into this directory
+        #[arg(long)]
+        dir: Option<PathBuf>,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -33,6 +43,18 @@ pub struct StandaloneArgs {
     /// Broker properties file; the NameServer listens on the first address in its namesrvAddr
     #[arg(short, long = "configFile", value_name = "FILE")]
     pub config_file: Option<PathBuf>,
+    /// Print every key with its value, its state and the source of the value, and exit
+    #[arg(short, long = "printConfigItem")]
+    pub print: bool,
+    /// The NameServer's port [default: 9876]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub namesrv_port: Option<u16>,
+    /// The broker's port; it also takes the next one, and the second below [default: 10911]
+    #[arg(long, value_name = "PORT")]
+    pub broker_port: Option<u16>,
+    /// The port of the console and the metrics [default: 5557]
+    #[arg(long, value_name = "PORT")]
+    pub console_port: Option<u16>,
 }
 
 #[derive(Args, Debug)]

@@ -41,9 +41,10 @@ fn code_of(path: &Path) -> String {
 
 /// The keys whose field is not read in the crate or in the binary, although they are honoured.
 fn unread<C: Settings>(directory: &str) -> Vec<&'static str> {
-    let code = code_of(&Path::new(ROOT).join(directory).join("src"))
-        + &code_of(&Path::new(ROOT).join("uringmq/src/servers.rs"))
-        + &code_of(&Path::new(ROOT).join("security/src"));
+    let own = format!("{directory}/src");
+    let places =
+        [&own, "uringmq/src/servers.rs", "uringmq/src/watching.rs", "security/src", "monitor/src", "console/src"];
+    let code = String::from_iter(places.map(|place| code_of(&Path::new(ROOT).join(place))));
     let is_read = |field: &str| {
         code.split(&format!(".{field}")).skip(1).any(|rest| {
             !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_' || c == '(') && !rest.starts_with(" = ")

@@ -1,32 +1,37 @@
 //! The `uringmq` binary. It sets up flags, configuration, logging and signals for the other crates, and contains no protocol or store
 //! logic.
 mod cli;
+mod doctor;
 #[cfg(test)]
 mod key_tables;
+mod reference;
 #[cfg(test)]
 mod released_interface;
 mod servers;
 #[cfg(target_arch = "x86_64")]
 mod system_calls;
+mod watching;
 
 use clap::Parser;
 use cli::{Cli, What};
-use std::io::IsTerminal;
-use tracing_subscriber::EnvFilter;
 use uringmq_broker::stop_signal::is_leftover;
+use uringmq_monitor::logs;
 use uringmq_store::io::blocks::WithBlocks;
 
 #[global_allocator]
 static ALLOCATOR: WithBlocks<mimalloc::MiMalloc> = WithBlocks(mimalloc::MiMalloc);
 
 fn main() {
-    let cli = Cli::try_parse().unwrap_or_else(|error| {
+    let cli = Cli::try_parse_from(uringmq_admin::cli::arguments()).unwrap_or_else(|error| {
         // Help and version are no errors; a bad option ends with status 1, as Apache's commands do.
         let status = i32::from(error.use_stderr());
         let _ = error.print(); // a closed stdout is no reason to complain about it on stdout
         std::process::exit(status);
     });
-    log_to_stderr();
+    // A server's log follows its configuration.
+    if matches!(cli.what, What::Bench(_) | What::Store(_) | What::Admin(_)) {
+        logs::start_plain();
+    }
     die_on_panic();
     let status = match cli.what {
         What::Standalone(args) => servers::standalone(args),
@@ -35,19 +40,12 @@ fn main() {
         What::Broker(args) => servers::broker(args),
         What::Bench(args) => uringmq_bench::main(*args),
         What::Store(args) => uringmq_admin::store::main(*args, servers::store_config),
-        What::Admin(args) => uringmq_admin::secure::main(args),
+        What::Admin(args) => uringmq_admin::cli::main(args, doctor::check_file),
+        What::Completions { shell } => reference::completions(shell),
+        What::Man { dir } => reference::man(dir.as_deref()),
     };
+    logs::summarise();
     std::process::exit(status);
-}
-
-/// `RUST_LOG` says what is logged; info when it is silent.
-fn log_to_stderr() {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .init();
 }
 
 /// A panic on any core ends the process: half a broker is worse than a restart.

@@ -1,6 +1,7 @@
 //! The server subcommands. Each one loads its configuration, runs the startup checks, reports readiness on standard output, and serves
 //! until it receives a signal.
 use crate::cli::{BrokerArgs, ControllerArgs, NamesrvArgs, StandaloneArgs};
+use crate::watching;
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
@@ -10,12 +11,13 @@ use std::rc::Rc;
 use std::thread::JoinHandle;
 use uringmq_broker::config::{BrokerConfig, HostPort, Machine};
 use uringmq_broker::startup::Beside;
-use uringmq_broker::stop_signal::{self, StopHandle};
+use uringmq_broker::stop_signal::StopHandle;
 use uringmq_broker::{BrokerRun, Ended, descriptors, start_checks};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::settings::listed::Settings;
-use uringmq_proto::settings::reader;
+use uringmq_proto::settings::reader::{self, Loaded, Reader};
+use uringmq_proto::settings::{ConfigError, Place, file};
 
 /// What standalone is without a file: everything below one directory, and a name server for this machine and its neighbours.
 const STANDALONE: &str = "storePathRootDir=uringmq-data\nnamesrvAddr=127.0.0.1:9876\n";
@@ -33,6 +35,12 @@ fn say(text: &str) {
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
+/// Says that the server serves, to scripts and to systemd.
+fn announce(text: &str) {
+    say(text);
+    watching::notify_ready();
+}
+
 fn warn_of(warnings: &[String]) {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
 }
@@ -43,7 +51,7 @@ pub fn broker(args: BrokerArgs) -> i32 {
         Ok(loaded) => loaded,
         Err(error) => return refuse("broker", &error),
     };
-    warn_of(&loaded.warnings);
+    watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print || args.important {
         say(&if args.important { loaded.config.to_text(machine.cpus, true) } else { loaded.to_marked_text() });
         return 0;
@@ -52,16 +60,16 @@ pub fn broker(args: BrokerArgs) -> i32 {
     if config.namesrv_addr.0.is_empty() {
         tracing::warn!("no NameServer is set, so clients cannot find this broker; set namesrvAddr, -n or NAMESRV_ADDR");
     }
-    let stop = StopHandle::new();
-    if let Err(error) = stop_signal::on_signals(stop.clone()) {
-        return refuse("broker", &error);
-    }
+    let stop = match watching::start(watching::http_of_broker(&config, None)) {
+        Ok((stop, _)) => stop,
+        Err(error) => return refuse("broker", &error),
+    };
     let (name, namesrv) = (config.broker_name.clone(), config.to_namesrv_text());
     let ip = config.clone();
     let ready = move |addr: SocketAddr| {
         let listens = ip.broker_addr(addr.port());
         let with = if namesrv.is_empty() { String::new() } else { format!(" and name server is {namesrv}") };
-        say(&format!(
+        announce(&format!(
             "The broker[{name}, {listens}] boot success. serializeType=JSON{with}\nuringmq ready: broker {name} at {listens}\n"
         ));
     };
@@ -74,6 +82,7 @@ fn end(server: &str, ended: Ended) -> i32 {
         Ended::Status(status) => return status,
         Ended::Again { variable, value } => (variable, value),
     };
+    uringmq_monitor::logs::summarise();
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "uringmq".into());
     let why = Command::new("/proc/self/exe").arg0(name).args(arguments).env(variable, value).exec();
@@ -104,16 +113,17 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
         let more: Vec<String> = others.iter().filter(|other| holds(other) && !own.contains(other)).cloned().collect();
         own.extend(more);
     }
-    warn_of(&loaded.warnings);
+    watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
         say(&loaded.to_marked_text());
         return 0;
     }
     let config = loaded.config;
-    let stop = StopHandle::new();
-    if let Err(error) = stop_signal::on_signals(stop.clone()) {
-        return refuse("namesrv", &error);
-    }
+    let controller = inside.as_ref().map(|(config, _)| &config.monitor.watch);
+    let stop = match watching::start(watching::http(&config.monitor, &config.bind_address, controller)) {
+        Ok((stop, _)) => stop,
+        Err(error) => return refuse("namesrv", &error),
+    };
     // The warning about locked memory concerns buffers for direct I/O, which a NameServer does not use.
     if let Err(error) = start_checks::io_uring().and_then(|()| start_checks::locked_memory(1)) {
         return refuse("namesrv", &error);
@@ -123,7 +133,7 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
     let inside = inside.map(|(config, _)| controller_inside(config, stop.clone()));
     let ends = stop.clone();
     let status = uringmq_namesrv::run(config, async move { ends.wait().await }, |addr| {
-        say(&format!(
+        announce(&format!(
             "The Name Server boot success. serializeType=JSON, address {addr}\nuringmq ready: name server at {addr}\n"
         ));
     });
@@ -149,59 +159,94 @@ pub fn controller(args: ControllerArgs) -> i32 {
         Ok(loaded) => loaded,
         Err(error) => return refuse("controller", &error),
     };
-    warn_of(&loaded.warnings);
+    watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
         say(&loaded.to_marked_text());
         return 0;
     }
     let config = loaded.config;
-    let stop = StopHandle::new();
-    if let Err(error) = stop_signal::on_signals(stop.clone()) {
-        return refuse("controller", &error);
-    }
+    let stop = match watching::start(watching::http(&config.monitor, &config.bind_address, None)) {
+        Ok((stop, _)) => stop,
+        Err(error) => return refuse("controller", &error),
+    };
     warn_of(&Vec::from_iter(start_checks::open_files()));
     uringmq_controller::run(config, async move { stop.wait().await }, |addr| {
-        say(&format!(
+        announce(&format!(
             "The Controller Server boot success. serializeType=JSON, address {addr}\nuringmq ready: controller at {addr}\n"
         ));
     })
 }
 
-pub fn standalone(args: StandaloneArgs) -> i32 {
-    let machine = Machine::this();
-    let loaded = match args.config_file.as_deref() {
-        Some(file) => BrokerConfig::load(Some(file), None, &machine),
-        None => BrokerConfig::from_text(None, STANDALONE, None, &machine),
+/// The broker's configuration, with the flags over it. Unless the file says otherwise, the console is served on loopback.
+fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, ConfigError> {
+    let text = args.config_file.as_deref().map_or(Ok(STANDALONE.to_owned()), file::read)?;
+    let more = |reader: &mut Reader<BrokerConfig>| {
+        if !reader.is_given("metricsExporterType")
+            || (args.console_port.is_some() && !reader.config().monitor.serves_http())
+        {
+            reader.set("metricsExporterType", "PROM", Place::Default)?;
+            if !reader.is_given("metricsPromExporterHost") {
+                reader.set("metricsPromExporterHost", "127.0.0.1", Place::Default)?;
+            }
+        }
+        let mut namesrv = reader.config().namesrv_addr.0.clone();
+        if namesrv.is_empty() {
+            namesrv.push(HostPort::read(NAMESRV_DEFAULT).expect("a right address"));
+            reader.set("namesrvAddr", NAMESRV_DEFAULT, Place::Default)?;
+        }
+        let namesrv = args.namesrv_port.map(|port| {
+            namesrv[0].port = port;
+            Vec::from_iter(namesrv.iter().map(HostPort::to_string)).join(";")
+        });
+        for (key, flag, value) in [
+            ("namesrvAddr", "--namesrv-port", namesrv),
+            ("listenPort", "--broker-port", args.broker_port.map(|port| port.to_string())),
+            ("metricsPromExporterPort", "--console-port", args.console_port.map(|port| port.to_string())),
+        ] {
+            value.map_or(Ok(()), |value| reader.set(key, &value, Place::Flag(flag)))?;
+        }
+        Ok(())
     };
-    let (mut config, warnings) = match loaded {
+    BrokerConfig::load_with(args.config_file.as_deref(), &text, &Machine::this(), &more)
+}
+
+pub fn standalone(args: StandaloneArgs) -> i32 {
+    let loaded = match load_standalone(&args) {
         Ok(loaded) => loaded,
         Err(error) => return refuse("standalone", &error),
     };
-    warn_of(&warnings);
-    if config.namesrv_addr.0.is_empty() {
-        config.namesrv_addr.0.push(HostPort::read(NAMESRV_DEFAULT).expect("a right address"));
+    watching::start_log(&loaded.config.monitor, &loaded.warnings);
+    if args.print {
+        say(&loaded.to_marked_text());
+        return 0;
     }
-    let stop = StopHandle::new();
-    if let Err(error) = stop_signal::on_signals(stop.clone()) {
-        return refuse("standalone", &error);
-    }
+    let config = loaded.config;
     let namesrv = beside(&config);
+    let (stop, console) = match watching::start(watching::http_of_broker(&config, Some(&namesrv.monitor.watch))) {
+        Ok((stop, http)) => (stop, http.filter(|_| config.console.is_enabled)),
+        Err(error) => return refuse("standalone", &error),
+    };
     let clients_use = config.namesrv_addr.0[0].to_string();
     let store = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let addrs = config.clone();
     let ready =
-        move |addr: SocketAddr| say(&greeting(&clients_use, &addrs.broker_addr(addr.port()), &store, addr.port()));
+        move |addr: SocketAddr| announce(&greeting(&clients_use, &addrs.broker_addr(addr.port()), &store, console));
     let ended =
         uringmq_broker::run(BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) });
     end("standalone", ended)
 }
 
 /// Where it listens, where it stores, what to do next; and the line that scripts wait for.
-fn greeting(namesrv: &str, broker: &str, store: &Path, port: u16) -> String {
+fn greeting(namesrv: &str, broker: &str, store: &Path, console: Option<SocketAddr>) -> String {
+    let flag = if namesrv == NAMESRV_DEFAULT { String::new() } else { format!(" -n {namesrv}") };
+    let reachable =
+        |addr: SocketAddr| if addr.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, addr.port()).into() } else { addr };
+    let console = console.map(|addr| format!("console  http://{}/\n", reachable(addr))).unwrap_or_default();
     format!(
         "listens  name server {namesrv} (the namesrvAddr of clients), broker {broker}\n\
          stores   {}\n\
-         try      uringmq bench send --broker 127.0.0.1:{port}\n\
+         {console}\
+         try      uringmq admin produce{flag} -t Hello 'Hello UringMQ'\n\
          uringmq ready: name server {namesrv}, broker {broker}\n",
         store.display()
     )
@@ -273,8 +318,9 @@ mod tests {
         assert_eq!(config.commit_log_dir, Path::new("uringmq-data/commitlog"));
         let namesrv = super::beside(&config);
         assert_eq!(namesrv.kv_path, Path::new("uringmq-data/namesrv/kvConfig.json"));
-        let text = greeting("127.0.0.1:9876", "10.0.0.5:10911", Path::new("/x/uringmq-data"), 10911);
-        assert_eq!(text.lines().count(), 4);
+        let text =
+            greeting("127.0.0.1:9876", "10.0.0.5:10911", Path::new("/x/uringmq-data"), "0.0.0.0:5557".parse().ok());
+        assert!(text.lines().count() == 5 && text.contains("\nconsole  http://127.0.0.1:5557/\n"), "{text}");
         assert!(text.lines().last().unwrap().starts_with("uringmq ready"));
     }
 }

@@ -3,6 +3,7 @@ use super::bar::Bar;
 use super::files::{Parts, has_lights, names, topic_forms};
 use super::log::{Step, Walk};
 use super::{Place, ReadConfig, SOUND, ToolError};
+use crate::time::show;
 use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -173,19 +174,34 @@ fn text(stat: &Stat, queues: bool, mut out: impl Write) -> io::Result<()> {
     let all = &stat.count;
     writeln!(
         out,
-        "stored   {} messages, {} bytes, from {} to {} ms",
-        all.messages, all.bytes, all.oldest_ms, all.newest_ms
+        "stored   {} messages, {} bytes, from {} to {}",
+        all.messages,
+        all.bytes,
+        show(all.oldest_ms),
+        show(all.newest_ms)
     )?;
-    writeln!(out, "\n{:>12} {:>16} {:>14} {:>14}  topic", "messages", "bytes", "oldest ms", "newest ms")?;
+    writeln!(out, "\n{:>12} {:>16} {:>24} {:>24}  topic", "messages", "bytes", "oldest", "newest")?;
     for (name, topic) in &stat.topics {
         let c = &topic.count;
-        writeln!(out, "{:>12} {:>16} {:>14} {:>14}  {name}", c.messages, c.bytes, c.oldest_ms, c.newest_ms)?;
+        writeln!(
+            out,
+            "{:>12} {:>16} {:>24} {:>24}  {name}",
+            c.messages,
+            c.bytes,
+            show(c.oldest_ms),
+            show(c.newest_ms)
+        )?;
         for (id, queue) in topic.queues.iter().filter(|_| queues) {
             let c = &queue.count;
             writeln!(
                 out,
-                "{:>12} {:>16} {:>14} {:>14}    queue {id}: {} to {}",
-                c.messages, c.bytes, c.oldest_ms, c.newest_ms, queue.min_offset, queue.max_offset
+                "{:>12} {:>16} {:>24} {:>24}    queue {id}: {} to {}",
+                c.messages,
+                c.bytes,
+                show(c.oldest_ms),
+                show(c.newest_ms),
+                queue.min_offset,
+                queue.max_offset
             )?;
         }
     }

@@ -431,7 +431,7 @@ public final class Security {
         }
         Path dir = directory(name);
         Server server = configure(dir, settings);
-        Broker process = Broker.spawn(List.of(programs.uringmq().toString(), "standalone", "-c", dir.resolve("broker.conf").toString()),
+        Broker process = Broker.spawn(List.of(programs.uringmq().toString(), "standalone", "--console-port", "0", "-c", dir.resolve("broker.conf").toString()),
             dir.resolve("broker.log"), dir);
         process.await("uringmq ready");
         servers.add(process);

@@ -8,6 +8,7 @@ use super::values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskTyp
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use uringmq_monitor::{ConsoleConfig, MonitorConfig};
 use uringmq_proto::settings::key::Limit;
 use uringmq_proto::settings::update::Pending;
 use uringmq_proto::{frame, ha, listed_config};
@@ -31,7 +32,8 @@ listed_config! {
         /// Made from `security` when the broker starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
-    guarded { security: SecurityConfig; acl: AclConfig; }
+    shared { monitor: MonitorConfig; }
+    guarded { console: ConsoleConfig; security: SecurityConfig; acl: AclConfig; }
 
     ["Identity and addresses"]
     /// The name shared by a master and its slaves. Empty: the host name.
@@ -440,6 +442,8 @@ listed_config! {
     "maxGroups" => groups_max: usize = 200_000, AtOnce, 1..;
     /// The most queues of all topics together, including light queues.
     "maxQueues" => queues_max: u64 = 5_000_000, AtOnce, 1..;
+    /// A request that takes more ms is logged, a send with the time of each stage. 0: none is.
+    "slowRequestMillis" => slow_request_ms: u64 = 1_000, AtOnce;
     /// Messages a second that a topic accepts, such as `Orders:5000;*:20000`. `*` stands for each other topic.
     "sendRateByTopic" => topic_rates: Rates<String> = Rates::default(), AtOnce;
     /// Messages a second that a client's IP address may send, such as `10.0.0.7:100;*:20000`.

@@ -23,12 +23,12 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{Response, VERSION};
+use uringmq_proto::fastjson;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::ResetMasterFlushOffset;
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::settings::update::{self, Update};
 use uringmq_proto::types::QueueKey;
-use uringmq_proto::{fastjson, record};
 use uringmq_store::io::Io as _;
 
 /// What [`VERSION`] is called.
@@ -59,6 +59,7 @@ async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<Response, BrokerE
     let (new, changes) = BrokerConfig::after(update);
     let new = Arc::new(new);
     publish_config(shard, &new);
+    uringmq_monitor::logs::follow(&old.monitor, &new.monitor);
     let version = shard.get::<Figures>().config_version.get();
     shard.get::<Figures>().config_version.set(version.next(version.state_version, shard.now_ms()));
     if new.broker_permission != old.broker_permission {
@@ -246,13 +247,8 @@ fn add_process(table: &mut Table, shard: &Shard) {
 
 /// The ceiling, and what counts against it beside the caches.
 fn add_memory(table: &mut Table, shard: &Shard) {
-    let (requests, responses) = shard.conns.buffered_bytes();
     put(table, "memory.limitBytes", shard.memory.limit_bytes);
-    put(table, "memory.requestBytes", requests);
-    put(table, "memory.responseBytes", responses);
-    put(table, "memory.sendBytes", shard.appends.memory.used());
-    put(table, "memory.workBytes", shard.memory.work.used());
-    put(table, "memory.heldBytes", shard.memory.held.used());
+    shard.memory_used().into_iter().for_each(|(pool, bytes)| put(table, &format!("memory.{pool}Bytes"), bytes));
 }
 
 /// As Java writes it.
@@ -326,12 +322,7 @@ async fn add_log(table: &mut Table, shard: &Shard) {
     let unsynced = shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.marks.durable().0);
     put(table, "remainHowManyDataToFlush", format!("{unsynced} B"));
     put(table, "remainTransientStoreBufferNumbs", i32::MAX);
-    let mut first = Vec::new();
-    let first_ms = match shard.read_record(min, 0, &mut first).await {
-        Ok(()) => record::store_timestamp_ms(&first),
-        Err(_) => None, // an empty log
-    };
-    put(table, "earliestMessageTimeStamp", first_ms.unwrap_or(-1));
+    put(table, "earliestMessageTimeStamp", stats::report::earliest_ms(shard).await.unwrap_or(-1));
 }
 
 async fn add_disk(table: &mut Table, shard: &Shard) {

@@ -97,6 +97,7 @@ async fn end(
     }
     if claim == Claim::Open {
         shard.get::<HalfMessages>().end(offset, shard.config.borrow().transaction_op_bytes);
+        shard.topic(real_topic(&half)).iter().for_each(|topic| shard.traffic.ended(topic.id, commit));
     }
     Ok(Response::ok())
 }

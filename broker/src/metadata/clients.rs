@@ -4,6 +4,7 @@ use crate::metadata::snapshot::{OnlineGroup, Sql, Subscription};
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::Bound;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_filter::Expression;
@@ -52,6 +53,8 @@ impl Client {
 #[derive(Debug)]
 pub struct ConsumerGroup {
     members: BTreeMap<ConnId, Client>,
+    /// What each member subscribes, as text.
+    subscribes: HashMap<ConnId, Arc<str>>,
     pub consume_type: ConsumeType,
     pub model: MessageModel,
     pub from_where: ConsumeFromWhere,
@@ -66,6 +69,10 @@ pub struct ConsumerGroup {
 impl ConsumerGroup {
     pub fn members(&self) -> impl Iterator<Item = &Client> {
         self.members.values()
+    }
+
+    pub(crate) fn subscribes(&self, member: ConnId) -> Arc<str> {
+        self.subscribes.get(&member).cloned().unwrap_or_default()
     }
 
     /// Sorted, each once: a client that comes again on a new connection while the old one is not closed yet is one client.
@@ -122,6 +129,19 @@ impl ConsumerGroup {
     fn filter(&mut self, said: &SubscriptionData) {
         let old = self.filters.get(&said.topic).and_then(|old| old.sql.clone());
         self.filters.insert(said.topic.clone(), Arc::new(filter_of(said, old)));
+    }
+}
+
+/// A short text that is the same for members that subscribe the same.
+fn describe(said: &[SubscriptionData]) -> Arc<str> {
+    const CHARS_MAX: usize = 300;
+    let own = said.iter().filter(|sub| !sub.topic.starts_with(RETRY_PREFIX));
+    let mut parts = Vec::from_iter(own.map(|sub| format!("{} ({})", sub.topic, sub.sub_string)));
+    parts.sort_unstable();
+    let text = parts.join(", ");
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}… #{:x}", &text[..end], message::java_hash(&text, 0)).into(),
+        None => text.into(),
     }
 }
 
@@ -233,6 +253,11 @@ impl Clients {
         self.producers.get(group).map(BTreeMap::values)
     }
 
+    /// The name of the producer group that follows one, for a walk in steps.
+    pub(crate) fn producer_group_after(&self, name: &str) -> Option<Arc<str>> {
+        self.producers.range::<str, _>((Bound::Excluded(name), Bound::Unbounded)).next().map(|(name, _)| name.clone())
+    }
+
     pub(crate) fn producer_group_count(&self) -> usize {
         self.producers.len()
     }
@@ -264,6 +289,7 @@ impl Clients {
         let name = name.unwrap_or_else(|| said.group_name.as_str().into());
         let group = self.consumers.entry(name.clone()).or_insert_with(|| ConsumerGroup {
             members: BTreeMap::new(),
+            subscribes: HashMap::new(),
             consume_type: said.consume_type,
             model: said.message_model,
             from_where: said.consume_from_where,
@@ -275,6 +301,9 @@ impl Clients {
         (group.consume_type, group.model, group.from_where) =
             (said.consume_type, said.message_model, said.consume_from_where);
         let joined = join(&mut group.members, beat, now_ms);
+        if !beat.without_sub {
+            group.subscribes.insert(beat.conn, describe(&said.subscription_data_set));
+        }
         let (changed, renewed) = match beat.without_sub {
             true => (false, false),
             false => group.subscribe(&said.subscription_data_set),
@@ -348,6 +377,7 @@ impl Clients {
         let (key, model) = (key.clone(), group.model);
         let group = self.consumers.get_mut(name)?;
         group.members.remove(&conn)?;
+        group.subscribes.remove(&conn);
         let gone = group.members.is_empty();
         if gone {
             self.consumers.remove(name);

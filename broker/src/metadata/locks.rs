@@ -85,6 +85,12 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         self.groups.get(group).is_some_and(|held| held.values().any(|lock| lock.is_live(now_ms)))
     }
 
+    /// The holder of a live lock, and the ms until it expires.
+    pub(crate) fn holder(&self, group: &str, queue: &Q, now_ms: i64) -> Option<(String, i64)> {
+        let lock = self.groups.get(group)?.get(queue).filter(|lock| lock.is_live(now_ms))?;
+        Some((lock.client_id.clone(), lock.renewed_ms + LOCK_LIVE_MS - now_ms))
+    }
+
     /// Forgets dead locks; called now and then so that groups that are gone take no memory.
     pub fn drop_dead(&mut self, now_ms: i64) {
         self.groups.retain(|_, held| {

@@ -13,6 +13,7 @@ use crate::shard::clients::Origin;
 use crate::shard::memory::busy;
 use crate::shard::mesh::{Forward, Msg};
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 use uringmq_proto::codes::request as code;
 use uringmq_proto::command::Command;
 use uringmq_proto::frame::{self, Split};
@@ -160,12 +161,24 @@ fn handle(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
             let (origin, code, charge) = (req.origin, row.code, shard.memory.task(req.frame.len()));
             let task = handler(shard.clone(), Rc::new(req.frame.to_vec()), origin);
             glommio::spawn_local(async move {
+                let since = Instant::now();
                 let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
                 drop(charge);
+                // That pop waits for messages on purpose.
+                if code != code::POP_LITE_MESSAGE {
+                    note_time(&shard, origin, code, since.elapsed());
+                }
                 shard.respond_or_refuse(origin, code, response);
             })
             .detach();
         }
+    }
+}
+
+fn note_time(shard: &Shard, origin: Origin, code: i32, took: Duration) {
+    shard.traffic.task(code, took);
+    if took >= shard.slow_limit() {
+        tracing::warn!(peer = %origin.peer, request = code::name(code), total_ms = took.as_millis() as u64, "slow request");
     }
 }
 

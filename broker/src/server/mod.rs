@@ -5,5 +5,6 @@ mod inbox;
 pub mod intake;
 pub(crate) mod locked_memory;
 pub mod requests;
+mod shutdown;
 pub mod start_checks;
 pub mod startup;

@@ -117,6 +117,7 @@ requests! {
     QUERY_TOPICS_BY_CONSUMER => Local,   Light, task, GET_GROUP, h::stats::topics_by_consumer;
     QUERY_SUBSCRIPTION_BY_CONSUMER => Local, Light, task, GET_BOTH, h::stats::subscription_by_consumer;
     VIEW_BROKER_STATS_DATA   => Control, Light, task, INSPECT, h::stats::broker_stats;
+    GET_BROKER_REPORT        => Control, Read,  task, INSPECT, h::stats::report::report;
 
     UPDATE_BROKER_CONFIG     => Control, Light, task, CONFIGURE, h::admin::update_config;
     GET_BROKER_CONFIG        => Control, Light, sync, INSPECT, h::admin::get_config;

@@ -1,9 +1,7 @@
-//! Starts a broker from its configuration and shuts it down: which role runs on which core, and the order in which components open and
-//! close.
+//! Starts a broker from its configuration: which role runs on which core, and the order in which components open.
 use crate::access::{self, Access};
-use crate::base::error::BrokerError;
 use crate::base::placement::ShardId;
-use crate::base::stop_signal::{self, StopHandle};
+use crate::base::stop_signal::StopHandle;
 use crate::base::{descriptors, machine};
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
 use crate::control::{self, Control};
@@ -23,7 +21,7 @@ use crate::server::cores::Cores;
 use crate::server::inbox::{self, watch_flushes};
 use crate::server::intake::BrokerService;
 use crate::server::locked_memory::Reserve;
-use crate::server::{doors, start_checks};
+use crate::server::{doors, shutdown, start_checks};
 use crate::shard::appends::Appends;
 use crate::shard::components::Components;
 use crate::shard::memory::{Memory, Pools};
@@ -32,7 +30,7 @@ use crate::shard::queue_info::bounds;
 use crate::shard::records::OnDisk;
 use crate::shard::stages::Stages;
 use crate::shard::{self, Marks, Shard};
-use crate::writer::checkpoint::{checkpoint_periodically, write_checkpoint};
+use crate::writer::checkpoint::checkpoint_periodically;
 use crate::writer::copy::Copier;
 use crate::writer::{self, Writer, held, upkeep};
 use crate::{Index, Io, Log, LogReader};
@@ -46,7 +44,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 use uringmq_proto::epochs::Epochs;
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound, Spread};
@@ -58,7 +56,7 @@ use uringmq_store::io::blocks;
 use uringmq_store::io::glommio::OpLog;
 use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
-use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, StoreError, checkpoint, cut, late_writes, queue_ends};
+use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, StoreError, checkpoint, cut, late_writes};
 
 const RING_DEPTH: usize = 512;
 const OWN_PORT_PATIENCE: Duration = Duration::from_secs(5);
@@ -516,6 +514,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
         counters: shard::Counters::default(),
         traffic: shard::traffic::Meter::default(),
         stages: Stages::default(),
+        slow: Default::default(),
         components,
         events: &inbox::Events,
         index,
@@ -613,7 +612,7 @@ async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
     }
     parts.stop.wait().await;
     if glommio::timer::timeout(STOP_MAX, async {
-        stop(&shard, &parts).await;
+        shutdown::stop(&shard, &parts.store.root).await;
         Ok::<(), glommio::GlommioError<()>>(())
     })
     .await
@@ -685,6 +684,8 @@ async fn open_doors(
     crate::delivery::lite::expiry::start(shard);
     glommio::spawn_local(pop::save_orders_periodically(shard.clone())).detach();
     glommio::spawn_local(stats::sample(shard.clone())).detach();
+    glommio::spawn_local(stats::metrics::answer(shard.clone())).detach();
+    parts.config.monitor.watch.start();
     glommio::spawn_local(checkpoint_periodically(shard.clone())).detach();
     Ok(addr)
 }
@@ -710,98 +711,6 @@ async fn set_next_offsets(shard: &Rc<Shard>) {
         .run_on(shard.writer_shard, move |s| async move {
             let writer = s.get::<Writer>();
             writer.set_next(next.into_iter().flatten().collect());
-        })
-        .await;
-}
-
-/// Listeners and requests, then the writer, then what is derived from the log, then the tables, then the clean mark.
-async fn stop(shard: &Rc<Shard>, parts: &Parts) {
-    shard
-        .run_on_all(|s| async move {
-            s.doors.close();
-            for queue in s.queues.all_holding() {
-                s.release_held(&queue);
-            }
-        })
-        .await;
-    hand_over::lay_down(shard).await;
-    hand_over::save(shard).await;
-    control::unregister(shard).await;
-    shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker is stopping")) }).await;
-    if let Err(e) = transaction::flush_ops(shard).await {
-        warn!(error = %e, "failed to write op messages; some transactions will be checked again");
-    }
-    shard
-        .run_on(shard.writer_shard, |s| async move {
-            let writer = s.get::<Writer>();
-            writer.stop().await;
-            // Nobody reads any more, and the derived files end where the log does.
-            writer.unconfirmed.release(&s, u64::MAX);
-            let path = s.config.borrow().operation_log_path.clone();
-            if let Some(ops) = &writer.ops
-                && let Err(e) = std::fs::write(&path, ops.text())
-            {
-                error!(error = %e, path, "failed to write operationLogPath");
-            }
-        })
-        .await;
-    settle(shard).await;
-    delay::log_totals(shard);
-    transaction::log_totals(shard);
-    timer::log_totals(shard);
-    shard.run_on_all(|s| async move { pop::log_totals(&s) }).await;
-    let mut clean = true;
-    if let Err(e) = write_checkpoint(shard).await {
-        error!(error = %e, "failed to flush derived files; the next start will rebuild them");
-        clean = false;
-    }
-    if let Err(e) = timer::save(shard, true).await {
-        warn!(error = %e, "failed to save timer progress; some timer messages will be redelivered");
-    }
-    if let Err(e) = pop::save_orders(shard).await {
-        warn!(error = %e, "failed to save ordered pop state; some messages may be redelivered");
-    }
-    let tables = async {
-        control::save_all(shard).await?;
-        Ok::<(), BrokerError>(delay::save(shard).await?)
-    };
-    if let Err(e) = tables.await {
-        error!(error = %e, "failed to save metadata tables");
-        clean = false;
-    }
-    if clean {
-        if let Err(e) = note_queue_ends(shard, &parts.store.root).await {
-            warn!(error = %e, "failed to record queue end offsets; the next start may not detect lost queue files");
-        }
-        match checkpoint::mark_clean(&shard.io, &parts.store.root).await {
-            Ok(()) => info!("stopped clean"),
-            Err(e) => error!(error = %e, "failed to write the clean shutdown marker; the next start will run recovery"),
-        }
-    }
-    stop_signal::note_done();
-    shard.run_on_all(|s| async move { s.gate.close() }).await;
-}
-
-/// Where all queues end, by which the next start sees that files of a queue were lost or zeroed (known fault S12).
-async fn note_queue_ends(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
-    let ends = shard.run_on_all(|s| async move {
-        let all = s.queues.all();
-        all.iter().map(|q| (q.topic.name.clone(), q.key.queue, q.cq.max())).collect::<Vec<_>>()
-    });
-    let ends: Vec<_> = ends.await.into_iter().flatten().collect();
-    let checkpoint = checkpoint::read(&shard.io, root).await?;
-    let ends = ends.iter().map(|(topic, queue, max)| (&**topic, *queue, *max));
-    queue_ends::write(&shard.io, root, &checkpoint, ends).await
-}
-
-/// Waits until every shard's cursor has reached the end of the log.
-async fn settle(shard: &Rc<Shard>) {
-    shard
-        .run_on_all(|s| async move {
-            while s.dispatch.at() < s.marks.readable() {
-                s.start_catch_up();
-                s.dispatch.moved.wait().await;
-            }
         })
         .await;
 }

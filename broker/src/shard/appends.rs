@@ -590,16 +590,24 @@ impl Shard {
         count
     }
 
-    pub(crate) fn on_appended(&self, appended: Appended, answer: impl Fn(PendingSend, Result<Receipt, Refusal>)) {
+    pub(crate) fn on_appended(
+        self: &Rc<Self>,
+        appended: Appended,
+        answer: impl Fn(PendingSend, Result<Receipt, Refusal>),
+    ) {
         let arrived = Instant::now();
         self.stages.took(Stage::Back, arrived - appended.sent);
+        let slow = self.slow_limit();
         for (token, outcome) in appended.acks {
             let InFlight { pending, topic, messages, bytes, since } =
                 self.appends.pending.borrow_mut().remove(token as usize);
             if outcome.is_ok() {
-                let is_send = matches!(pending, Pending::Send(_));
-                self.traffic.stored(topic, Count::of(messages.into(), bytes), is_send.then(|| arrived - since));
-                if is_send {
+                let waited = matches!(pending, Pending::Send(_)).then(|| arrived - since);
+                self.traffic.stored(topic, Count::of(messages.into(), bytes), waited);
+                if let Pending::Send(send) = &pending {
+                    if waited >= Some(slow) {
+                        self.log_slow_send(send.conn.peer(), topic, since, appended.sent);
+                    }
                     self.counters.put_messages.set(self.counters.put_messages.get() + u64::from(messages));
                     self.counters.put_bytes.set(self.counters.put_bytes.get() + bytes as u64);
                 }

@@ -15,6 +15,7 @@ pub mod pulls;
 pub mod queue_info;
 pub mod queues;
 pub(crate) mod records;
+pub(crate) mod slow;
 pub mod stages;
 pub(crate) mod tables;
 pub mod tail_cache;
@@ -148,6 +149,7 @@ pub struct Shard {
     pub counters: Counters,
     pub(crate) traffic: traffic::Meter,
     pub stages: Stages,
+    pub(crate) slow: slow::Slow,
     /// Shard 0 only, when messageIndexEnable.
     pub index: Option<Index>,
     /// Held by whoever writes the checkpoint; shard 0 only.
@@ -179,6 +181,17 @@ impl Shard {
     /// A slave's master feeds it just now.
     pub fn master_is_there(&self) -> bool {
         self.marks.following.load(Ordering::Relaxed) != 0
+    }
+    /// What counts against the memory ceiling beside the caches, by pool, for the whole process.
+    pub(crate) fn memory_used(&self) -> [(&'static str, usize); 5] {
+        let ((requests, responses), memory) = (self.conns.buffered_bytes(), &self.memory);
+        [
+            ("request", requests),
+            ("response", responses),
+            ("send", self.appends.memory.used()),
+            ("work", memory.work.used()),
+            ("held", memory.held.used()),
+        ]
     }
     /// Waits for so long, not longer than until the doors close.
     pub async fn sleep(&self, time: Duration) {

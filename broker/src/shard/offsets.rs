@@ -5,10 +5,12 @@
 //! Many pulls carry a commit, so committing for a known group costs two lookups and no allocation.
 use crate::base::placement::{self, ShardId};
 use crate::metadata::snapshot::TopicTable;
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashMap};
+use indexmap::IndexMap;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_monitor::survey::Offset;
 use uringmq_proto::types::{QueueKey, TopicId};
 
 /// Between topic and group in the stored table; no name may hold it.
@@ -26,15 +28,21 @@ struct Progress {
     reset: i64,
     /// In memory only.
     pulled: i64,
+    /// The time of the last pull or pop, and the serial of its connection. In memory only.
+    last_pull: (i64, u64),
+    /// An offset and the store time of its message, so that a group that stands still costs a scrape no read.
+    dated: (u64, i64),
 }
 
-const NO_PROGRESS: Progress = Progress { committed: NONE, reset: NONE, pulled: NONE };
+const NO_PROGRESS: Progress =
+    Progress { committed: NONE, reset: NONE, pulled: NONE, last_pull: (NONE, 0), dated: (u64::MAX, NONE) };
 
 #[derive(Default)]
 struct Tables {
     numbers: HashMap<Arc<str>, GroupNo>,
     names: Vec<Arc<str>>,
-    progress: HashMap<(QueueKey, GroupNo), Progress>,
+    /// Indexed, so that a survey can walk it in steps.
+    progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
     /// Rows of `progress` per topic, so that a new topic table is checked without walking them.
     rows: HashMap<TopicId, usize>,
     /// Stored rows whose topic is not known here: written back as they were. Shard 0 only.
@@ -176,10 +184,34 @@ impl Offsets {
 
     /// Notes how far a pull read; kept in memory only.
     pub fn pulled(&self, key: QueueKey, group: &str, next: i64) {
+        self.tables.borrow_mut().row(key, group).pulled = next;
+    }
+
+    /// Notes a pull and how far it read, or a pop; with its time and the serial of its connection.
+    pub(crate) fn asked(&self, key: QueueKey, group: &str, next: Option<i64>, last_pull: (i64, u64)) {
         let mut tables = self.tables.borrow_mut();
-        match tables.find_mut(key, group) {
-            Some(row) => row.pulled = next,
-            None => tables.row(key, group).pulled = next,
+        let row = tables.row(key, group);
+        (row.pulled, row.last_pull) = (next.unwrap_or(row.pulled), last_pull);
+    }
+
+    /// The row at an index, and the offset that its `oldest_ms` belongs to. Removing rows moves those behind them.
+    pub(crate) fn surveyed(&self, index: usize) -> Option<(Offset, u64)> {
+        let tables = self.tables.borrow();
+        let ((key, no), row) = tables.progress.get_index(index)?;
+        let offset = Offset {
+            key: *key,
+            group: tables.names[*no as usize].clone(),
+            committed: u64::try_from(row.committed).ok(),
+            pulled: row.pulled.max(0) as u64,
+            last_pull: Some(row.last_pull).filter(|pull| pull.0 != NONE),
+            oldest_ms: Some(row.dated.1),
+        };
+        Some((offset, row.dated.0))
+    }
+
+    pub(crate) fn date(&self, key: QueueKey, group: &str, offset: u64, stored_ms: i64) {
+        if let Some(row) = self.tables.borrow_mut().find_mut(key, group) {
+            row.dated = (offset, stored_ms);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::shard::mesh::Msg;
 use crate::shard::property_filter::{Excluded, PropertyFilter};
 use crate::shard::queues::Queue;
 use crate::shard::records::Records;
-use crate::shard::traffic::Count;
+use crate::shard::traffic::{Count, Source};
 use glommio::sync::Semaphore;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -377,7 +377,7 @@ impl Shard {
             }
             _ => plain,
         };
-        let bytes = look.positions.iter().map(|(_, bytes, _)| *bytes as usize).sum();
+        let bytes = bytes_of(&look.positions);
         let found = PullFound {
             origin: ask.origin,
             status: look.status,
@@ -396,7 +396,7 @@ impl Shard {
         } else {
             self.counters.get_missed.set(self.counters.get_missed.get() + 1);
         }
-        self.offsets.pulled(ask.key, &ask.group.name, found.next);
+        self.offsets.asked(ask.key, &ask.group.name, Some(found.next), (self.now_ms(), ask.origin.conn.serial));
         if ask.origin.conn.shard == self.id {
             self.on_pull_found(found);
         } else {
@@ -407,7 +407,7 @@ impl Shard {
     /// On the connection's shard: fetch the bytes, answer.
     pub(crate) fn on_pull_found(self: &Rc<Self>, found: PullFound) {
         let Some(conn) = self.conns.get(found.origin.conn).filter(|_| !found.origin.oneway) else { return };
-        let bytes = found.positions.iter().map(|(_, bytes, _)| *bytes as usize).sum();
+        let bytes = bytes_of(&found.positions);
         if bytes == 0 {
             return self.write_found(&found, &[]);
         }
@@ -433,6 +433,7 @@ impl Shard {
             }
         }
         if chunks.len() == found.positions.len() {
+            self.traffic.found_in(Source::TailCache);
             return self.write_found(&found, &chunks);
         }
         drop(chunks);
@@ -440,13 +441,19 @@ impl Shard {
         let mut records = Records::default();
         let cached = self.gather_cached(&found.positions, &mut records);
         if cached == found.positions.len() {
+            self.traffic.found_in(Source::BlockCache);
             return self.answer_cold(found, &records);
         }
         let shard = self.clone();
         glommio::spawn_local(async move {
             let (_reserved, since) = (reserved, Instant::now());
             let gathered = shard.gather_records(&found.positions[cached..], &mut records).await;
-            shard.traffic.read(since.elapsed());
+            let waited = since.elapsed();
+            shard.traffic.read(waited);
+            shard.traffic.found_in(Source::Disk);
+            if waited >= shard.slow_limit() {
+                tracing::warn!(peer = %found.origin.peer, read_ms = waited.as_millis() as u64, "slow pull");
+            }
             match gathered {
                 Ok(()) => shard.answer_cold(found, &records),
                 Err(e) => shard.respond(found.origin, crate::base::responses::of_error(&e.into())),
@@ -490,6 +497,10 @@ impl Shard {
         };
         conn.write_frame(&head, chunks);
     }
+}
+
+pub(crate) fn bytes_of(positions: &[(PhyOffset, u32, u32)]) -> usize {
+    positions.iter().map(|(_, bytes, _)| *bytes as usize).sum()
 }
 
 /// An answer with the four fields that clients unbox without a look.

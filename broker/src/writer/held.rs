@@ -6,6 +6,7 @@ use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::appends::{Appended, Receipt, Refusal};
 use crate::shard::mesh::Msg;
+use crate::shard::slow::Wait;
 use crate::writer::Writer;
 use futures_lite::future;
 use glommio::timer::sleep;
@@ -26,6 +27,7 @@ pub type Acks = Vec<Vec<(u32, Result<Receipt, Refusal>)>>;
 struct Batch {
     /// Where it ends in the log.
     end: u64,
+    since: Instant,
     until: Instant,
     acks: Acks,
 }
@@ -39,10 +41,11 @@ pub struct HeldAcks {
 impl HeldAcks {
     /// Holds what a batch that ends at `end` has to answer, for `patience` at most.
     pub fn hold(&self, end: u64, acks: Acks, patience: Duration) {
-        let (mut batches, until) = (self.batches.borrow_mut(), Instant::now() + patience);
+        let (mut batches, since) = (self.batches.borrow_mut(), Instant::now());
+        let until = since + patience;
         // They leave in order, so a lowered slaveTimeout also holds for those that wait already.
         batches.iter_mut().rev().take_while(|batch| batch.until > until).for_each(|batch| batch.until = until);
-        batches.push_back(Batch { end, until, acks });
+        batches.push_back(Batch { end, since, until, acks });
         self.filled.set();
     }
 
@@ -77,10 +80,11 @@ impl HeldAcks {
     }
 
     fn send_due(&self, shard: &Shard, mark: u64, now: Instant) {
-        if self.batches.borrow().is_empty() {
-            return;
-        }
+        let Some(since) = self.batches.borrow().front().map(|batch| batch.since) else { return };
         let (due, late) = self.take_due(mark, now, shard.shards as usize);
+        if due.iter().any(|acks| !acks.is_empty()) {
+            shard.slow.waited(Wait::Slaves, since, now);
+        }
         if late > 0 {
             warn!(late, mark, "slaves did not confirm messages within slaveTimeout; they are stored on the master");
         }

@@ -8,6 +8,7 @@ use super::commit::{Unsynced, announce};
 use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
+use crate::shard::slow::Wait;
 use crate::shard::stages::Stage;
 use futures_lite::future;
 use std::collections::VecDeque;
@@ -225,7 +226,9 @@ impl Pipeline {
     /// A batch is in the log.
     fn written(&mut self, waiting: Waiting, written: Written, (begun, stage): (Instant, Stage)) {
         let shard = &self.shard;
-        shard.stages.since(stage, begun);
+        let now = Instant::now();
+        shard.stages.took(stage, now - begun);
+        shard.slow.waited(if stage == Stage::Sync { Wait::Sync } else { Wait::Write }, begun, now);
         shard.get::<Writer>().grown(shard, written.from, written.to);
         if !self.sync_flush {
             return announce(shard, waiting, written);
@@ -263,7 +266,9 @@ impl Pipeline {
         };
         while self.unsynced.front().is_some_and(|unsynced| unsynced.written.to <= durable) {
             let unsynced = self.unsynced.pop_front().expect("looked at just now");
-            shard.stages.since(Stage::Sync, unsynced.since);
+            let now = Instant::now();
+            shard.stages.took(Stage::Sync, now - unsynced.since);
+            shard.slow.waited(Wait::Sync, unsynced.since, now);
             unsynced.commit(&shard, OpKind::AckedDurable);
         }
     }

@@ -111,4 +111,10 @@ header! {
         master_flush_offset: Option<i64> = "masterFlushOffset",
         master_address: Option<&'c str> = "masterAddress",
     }
+    /// 31000. Without a field, the report covers all topics and groups.
+    pub struct GetBrokerReport<'c> {
+        topic: Option<&'c str> = "topic",
+        consumer_group: Option<&'c str> = "consumerGroup",
+        node_only: bool = "nodeOnly" or false,
+    }
 }

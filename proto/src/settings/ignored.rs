@@ -9,7 +9,10 @@ const REASONS: &[(&[&str], &str)] = &[
         "nothing is stored in RocksDB",
     ),
     (&["auth", "acl", "usercache"], "users and policies have one built-in provider, and every request is checked"),
-    (&["metric", "stat", "commercial", "diskfall", "accumulation", "samplecount"], "these metrics are not collected"),
+    (
+        &["metric", "stat", "commercial", "diskfall", "accumulation", "samplecount"],
+        "it tunes Apache's statistics and exporters",
+    ),
     (&["cold"], "reads of cold data are not limited"),
     (&["compaction"], "topics are not compacted"),
     (&["dnslookup", "addressserver", "fetchnamesrv"], "addresses come from namesrvAddr and controllerAddr only"),

@@ -183,6 +183,11 @@ pub trait Settings: Listed {
         self.values(1).remove(key)
     }
 
+    /// A warning about each key that was given a value without effect.
+    fn unhonoured(&self, cpus: usize) -> Vec<String> {
+        self.others().iter().filter_map(|(key, value)| super::reader::not_honoured::<Self>(key, value, cpus)).collect()
+    }
+
     /// Sorted `key=value` lines.
     fn to_text(&self) -> String {
         properties::write(&mut self.effective())
@@ -196,13 +201,14 @@ pub fn home() -> PathBuf {
 
 /// One row a key: `/// description "key" => field: Type = default, Effect, limit;`. The effect (`AtOnce` if left out) and the limit
 /// (a range or a [`Limit`](crate::settings::key::Limit)) are optional. `["Heading"]` before a row starts a section of the manual.
-/// From the list come the struct, with its `own` fields behind it, the defaults, reading, printing and the manual. `guarded { field: Type; }` adds the
-/// keys of other lists, which only the file may change.
+/// From the list come the struct, with its `own` fields behind it, the defaults, reading, printing and the manual. `shared { field: Type; }` adds the
+/// keys of other lists, and `guarded { field: Type; }` adds them as keys that only the file may change.
 #[macro_export]
 macro_rules! listed_config {
     (
         $(#[$about:meta])* $name:ident
         own { $( $(#[$own_doc:meta])* $own_vis:vis $own:ident: $own_kind:ty = $own_default:expr; )* }
+        $(shared { $( $common:ident: $common_kind:ty; )* })?
         $(guarded { $( $part:ident: $part_kind:ty; )* })?
         $(
             $([$section:literal])? $(#[doc = $doc:literal])*
@@ -214,6 +220,7 @@ macro_rules! listed_config {
         pub struct $name {
             $( $(#[doc = $doc])* pub $field: $kind, )*
             $( $(#[$own_doc])* $own_vis $own: $own_kind, )*
+            $($( pub $common: $common_kind, )*)?
             $($( pub $part: $part_kind, )*)?
             /// Values given for keys that are not in the list.
             others: std::collections::BTreeMap<String, String>,
@@ -225,6 +232,7 @@ macro_rules! listed_config {
                 $name {
                     $( $field: $default, )*
                     $( $own: $own_default, )*
+                    $($( $common: Default::default(), )*)?
                     $($( $part: Default::default(), )*)?
                     others: Default::default(),
                 }
@@ -235,12 +243,18 @@ macro_rules! listed_config {
             fn assign(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
                 match key {
                     $( $key => Some($crate::settings::read_into(&mut self.$field, text)), )*
-                    _ => None $($( .or_else(|| $crate::settings::listed::Listed::assign(&mut self.$part, key, text)) )*)?,
+                    _ => None
+                        $($( .or_else(|| $crate::settings::listed::Listed::assign(&mut self.$common, key, text)) )*)?
+                        $($( .or_else(|| $crate::settings::listed::Listed::assign(&mut self.$part, key, text)) )*)?,
                 }
             }
             fn rows(&self) -> Vec<(&'static str, String)> {
                 let own = vec![$( ($key, $crate::settings::ConfigValue::show(&self.$field)) ),*];
-                [own $($(, $crate::settings::listed::Listed::rows(&self.$part) )*)?].concat()
+                [
+                    own
+                    $($(, $crate::settings::listed::Listed::rows(&self.$common) )*)?
+                    $($(, $crate::settings::listed::Listed::rows(&self.$part) )*)?
+                ].concat()
             }
             fn others(&self) -> &std::collections::BTreeMap<String, String> {
                 &self.others
@@ -256,7 +270,10 @@ macro_rules! listed_config {
                         &[$(Effect::$effect)?],
                         &[$($(($limit).into())?)?],
                     )
-                ),*] $($(, Key::guarded(<$part_kind as $crate::settings::listed::Listed>::keys()) )*)?].concat());
+                ),*]
+                    $($(, <$common_kind as $crate::settings::listed::Listed>::keys().to_vec() )*)?
+                    $($(, Key::guarded(<$part_kind as $crate::settings::listed::Listed>::keys()) )*)?
+                ].concat());
                 &KEYS
             }
         }

@@ -38,6 +38,11 @@ impl<C: Settings> Reader<C> {
         Reader { serves: false, ..Self::new(cpus) }
     }
 
+    /// Whether a source has named this key.
+    pub fn is_given(&self, key: &str) -> bool {
+        self.given.contains_key(key)
+    }
+
     pub fn config(&mut self) -> &mut C {
         &mut self.loaded.config
     }

@@ -187,6 +187,14 @@ impl Table {
         name.and_then(|name| self.user(name)).filter(|user| user.is_enabled).map_or(Caller::Anonymous, Caller::User)
     }
 
+    /// Whether these are the name and password of an enabled super user.
+    pub fn is_super_user(&self, given: &Credentials) -> bool {
+        // An unknown name takes the same work.
+        let user = self.user(given.name());
+        user.map_or(given, |user| &user.credentials).matches(given)
+            && user.is_some_and(|user| user.is_super && user.is_enabled)
+    }
+
     /// A request that names a user must be signed by that user.
     pub fn authenticate(&self, cmd: &Command<'_>, peer: IpAddr) -> Result<Caller<'_>, String> {
         if self.white.contains(peer) {

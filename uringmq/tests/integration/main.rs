@@ -8,6 +8,7 @@ mod faults;
 mod immediate;
 mod kill;
 mod limits;
+mod operating;
 mod parsers;
 mod release;
 mod replication;

@@ -7,6 +7,7 @@ use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use crate::shard::property_filter::PropertyFilter;
+use crate::shard::pulls::bytes_of;
 use crate::shard::pulls::{Look, Positions, PullAsk, PullStatus, SysFlags};
 use crate::shard::queue_info::base_at;
 use crate::shard::traffic::Count;
@@ -99,10 +100,6 @@ impl Taken {
     pub(crate) fn bytes(&self) -> usize {
         self.parts.iter().map(|part| bytes_of(&part.positions)).sum()
     }
-}
-
-fn bytes_of(positions: &Positions) -> usize {
-    positions.iter().map(|(_, bytes, _)| *bytes as usize).sum()
 }
 
 /// Takes up to `want` messages from these queues, in their order. On their owner.
@@ -210,6 +207,7 @@ async fn take_one(
         } else if shard.offsets.get(key, group).is_none() {
             shard.offsets.set(key, group, offset);
         }
+        shard.offsets.asked(key, group, None, (ask.pop_ms, ask.origin.conn.serial));
     }
     match ask.mode {
         Mode::Ordered if blocked(shard, ask, key).is_some() => return Ok(0),

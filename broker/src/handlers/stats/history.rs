@@ -1,22 +1,24 @@
 //! The counts of the last minute, hour and day by topic and group, and the recent send times. Shard 0 keeps them.
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
-use crate::shard::traffic::{Count, Counted, SERIES_MAX, Series, no_times};
-use hashbrown::HashMap;
+use crate::shard::traffic::{Count, Counted, SERIES_MAX, Series, Spreads, no_times};
+use hashbrown::DefaultHashBuilder;
 use hdrhistogram::Histogram;
+use indexmap::IndexMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_monitor::report::Traffic;
 use uringmq_proto::names;
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::turn::Turn;
 
 /// The shortest bucket. Times are counted in ticks from the start.
 const TICK: Duration = Duration::from_secs(10);
-/// Series merged in one turn of the event loop.
-const MERGED_A_TURN: usize = 512;
+/// Rows of a table that are handled in one turn of the event loop.
+const ROWS_A_TURN: usize = 128;
 
 /// A number of buckets, of which the newest is still being filled.
 #[derive(Clone, Copy)]
@@ -41,14 +43,17 @@ fn tick_of(uptime: Duration) -> u32 {
 }
 
 /// One series. Only buckets with traffic take room, and an idle series takes no work.
+#[derive(Default)]
 struct Past {
     since: u32,
+    total: Count,
     /// For each window, its buckets by their first tick.
     buckets: [VecDeque<(u32, Count)>; 3],
 }
 
 impl Past {
     fn add(&mut self, tick: u32, count: Count) {
+        self.total += count;
         for window in [MINUTE, HOUR, DAY] {
             let (buckets, start) = (&mut self.buckets[window.index], tick - tick % window.bucket_ticks);
             buckets.drain(..buckets.partition_point(|bucket| bucket.0 < window.first_tick(tick)));
@@ -65,13 +70,32 @@ impl Past {
         self.buckets[window.index].iter().filter(|bucket| bucket.0 >= first).for_each(|bucket| sum += bucket.1);
         (sum, uptime.saturating_sub(TICK * first.max(self.since)).max(TICK).as_secs_f64())
     }
+
+    fn traffic(&self, uptime: Duration) -> Traffic {
+        let ((minute, seconds), Count { messages, bytes, .. }) = (self.within(MINUTE, uptime), self.total);
+        Traffic { messages, bytes, rate: minute.messages as f64 / seconds, day: self.within(DAY, uptime).0.messages }
+    }
+
+    /// For each bucket of a window, the ms since its start, and its rate.
+    fn steps(&self, window: Window, uptime: Duration) -> impl Iterator<Item = (i64, f64)> {
+        (window.first_tick(tick_of(uptime))..=tick_of(uptime)).step_by(window.bucket_ticks as usize).map(move |start| {
+            let messages = self.buckets[window.index]
+                .iter()
+                .find(|bucket| bucket.0 == start)
+                .map_or(0, |bucket| bucket.1.messages);
+            let ago = uptime - TICK * start;
+            (ago.as_millis() as i64, messages as f64 / ago.clamp(TICK, TICK * window.bucket_ticks).as_secs_f64())
+        })
+    }
 }
 
 pub(crate) struct History {
     started: Instant,
     /// The uptime at the last collection. All figures are as of then.
     as_of: Cell<Duration>,
-    series: RefCell<HashMap<Series, Past>>,
+    series: RefCell<IndexMap<Series, Past, DefaultHashBuilder>>,
+    /// Since the start.
+    pub spreads: RefCell<Spreads>,
     /// Of each tick in the last minute.
     send_times: RefCell<VecDeque<(u32, Histogram<u64>)>>,
     /// Since the start.
@@ -79,6 +103,8 @@ pub(crate) struct History {
     pub longest_read: Cell<Duration>,
     has_warned: Cell<bool>,
     turn: Turn,
+    /// Held while a report is made, so that only one copy of the tables takes memory.
+    pub surveying: Turn,
 }
 
 impl Component for History {
@@ -91,11 +117,13 @@ impl Default for History {
             started: Instant::now(),
             as_of: Cell::default(),
             series: RefCell::default(),
+            spreads: RefCell::default(),
             send_times: RefCell::default(),
             longest_send: Cell::default(),
             longest_read: Cell::default(),
             has_warned: Cell::default(),
             turn: Turn::default(),
+            surveying: Turn::default(),
         }
     }
 }
@@ -109,6 +137,22 @@ impl History {
     /// What a series counted in a window, and the seconds that this covers. `None` if it has not been seen.
     pub fn within(&self, series: &Series, window: Window) -> Option<(Count, f64)> {
         Some(self.series.borrow().get(series)?.within(window, self.as_of.get()))
+    }
+
+    pub fn traffic(&self, series: &Series) -> Traffic {
+        self.series.borrow().get(series).map(|past| past.traffic(self.as_of.get())).unwrap_or_default()
+    }
+
+    /// For a walk in steps.
+    pub fn traffic_at(&self, index: usize) -> Option<(Series, Traffic)> {
+        self.series.borrow().get_index(index).map(|(series, past)| (series.clone(), past.traffic(self.as_of.get())))
+    }
+
+    /// The rates of the last minute, hour and day, each with the time at which its step starts.
+    pub fn chart(&self, series: &Series, now_ms: i64) -> Vec<Vec<(i64, f64)>> {
+        let (all, idle) = (self.series.borrow(), Past::default());
+        let steps = |window| all.get(series).unwrap_or(&idle).steps(window, self.as_of.get());
+        [MINUTE, HOUR, DAY].map(|window| steps(window).map(|(ago_ms, rate)| (now_ms - ago_ms, rate)).collect()).into()
     }
 
     /// The last minute's send times, in microseconds.
@@ -128,25 +172,33 @@ impl History {
                 if is_kept(shard, &series) {
                     self.add(tick, series, count);
                 }
-                if nth % MERGED_A_TURN == MERGED_A_TURN - 1 {
-                    yield_to_io().await;
-                }
+                pace(nth).await;
             }
         }
         self.as_of.set(uptime);
         let now = tick_of(uptime);
         self.send_times.borrow_mut().retain(|(tick, _)| *tick >= MINUTE.first_tick(now));
         if now / DAY.bucket_ticks != tick / DAY.bucket_ticks {
-            let is_recent =
-                |past: &Past| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
-            let is_total = |series: &Series| matches!(series, Series::Sent | Series::Delivered);
-            self.series
-                .borrow_mut()
-                .retain(|series, past| is_total(series) || (is_recent(past) && is_kept(shard, series)));
+            self.forget_idle(shard, now).await;
+        }
+    }
+
+    async fn forget_idle(&self, shard: &Shard, now: u32) {
+        let is_recent = |past: &Past| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
+        let count = self.series.borrow().len();
+        for index in (0..count).rev() {
+            pace(index).await;
+            let mut all = self.series.borrow_mut();
+            let stays =
+                |(series, past): (&Series, _)| series.topic().is_none() || (is_recent(past) && is_kept(shard, series));
+            if !all.get_index(index).is_some_and(stays) {
+                all.swap_remove_index(index);
+            }
         }
     }
 
     fn add_totals(&self, tick: u32, counted: &Counted) {
+        self.spreads.borrow_mut().add(&counted.spreads);
         self.add(tick, Series::Sent, counted.sent);
         self.add(tick, Series::Delivered, counted.delivered);
         self.longest_read.set(self.longest_read.get().max(counted.longest_read));
@@ -162,7 +214,7 @@ impl History {
     fn add(&self, tick: u32, series: Series, count: Count) {
         let mut all = self.series.borrow_mut();
         if all.len() < SERIES_MAX || all.contains_key(&series) {
-            all.entry(series).or_insert_with(|| Past { since: tick, buckets: Default::default() }).add(tick, count);
+            all.entry(series).or_insert_with(|| Past { since: tick, ..Past::default() }).add(tick, count);
         } else if !self.has_warned.replace(true) {
             warn!("statistics are kept for {SERIES_MAX} topics and subscriptions; further ones show no rates");
         }
@@ -171,11 +223,15 @@ impl History {
 
 /// Light queues may be millions, and would crowd out the topics.
 fn is_kept(shard: &Shard, series: &Series) -> bool {
-    match series {
-        Series::Sent | Series::Delivered => true,
-        Series::Put(id) | Series::Get(id, _) | Series::SendBack(id, _) => {
-            shard.topics.borrow().by_id(*id).is_some_and(|topic| !names::is_light_queue(&topic.name))
-        }
+    series
+        .topic()
+        .is_none_or(|id| shard.topics.borrow().by_id(id).is_some_and(|topic| !names::is_light_queue(&topic.name)))
+}
+
+/// For each row of a walk through a table, so that requests are served in between.
+pub(super) async fn pace(row: usize) {
+    if row % ROWS_A_TURN == ROWS_A_TURN - 1 {
+        yield_to_io().await;
     }
 }
 
@@ -196,9 +252,11 @@ mod tests {
 
     #[test]
     fn a_steady_load_has_its_rate_in_every_window_and_then_ages_out() {
-        let mut past = Past { since: 100, buckets: Default::default() };
+        let mut past = Past { since: 100, ..Past::default() };
         (100..103).for_each(|tick| past.add(tick, Count::of(90, 0)));
         assert_eq!(rates(&past, 1030), [(270, 9.0); 3]);
+        let steps = Vec::from_iter(past.steps(MINUTE, Duration::from_secs(1029)));
+        assert_eq!(steps[2..], [(39_000, 0.0), (29_000, 9.0), (19_000, 9.0), (9_000, 9.0)]);
         (103..20_000).for_each(|tick| past.add(tick, Count::of(90, 0)));
         assert_eq!(rates(&past, 200_000), [(450, 9.0), (28_800, 9.0), (763_200, 9.0)]);
         assert_eq!(past.buckets.each_ref().map(VecDeque::len), [6, 6, 24]);
@@ -208,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_first_message_is_spread_over_a_tick() {
-        let mut past = Past { since: 5, buckets: Default::default() };
+        let mut past = Past { since: 5, ..Past::default() };
         past.add(5, Count::of(1, 0));
         assert_eq!(rates(&past, 50), [(1, 0.1); 3]);
     }

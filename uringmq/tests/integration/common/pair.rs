@@ -55,7 +55,7 @@ impl DerefMut for Node {
 pub struct Pair {
     pub master: Node,
     pub slave: Node,
-    _namesrv: Node,
+    pub namesrv: Node,
     dir: PathBuf,
 }
 
@@ -78,7 +78,7 @@ impl Pair {
         let mut pair = Pair {
             master: Node::new("broker", at("master"), master_conf, master),
             slave: Node::new("broker", at("slave"), slave_conf, slave),
-            _namesrv: Node::new(
+            namesrv: Node::new(
                 "namesrv",
                 at("namesrv"),
                 format!("listenPort={namesrv}\nbindAddress=127.0.0.1\n"),
@@ -86,7 +86,7 @@ impl Pair {
             ),
             dir,
         };
-        pair._namesrv.start();
+        pair.namesrv.start();
         pair
     }
 }

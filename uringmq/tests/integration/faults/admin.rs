@@ -122,7 +122,7 @@ fn a08_files_that_are_none() {
         for file in ["missing", "missing/too", "directory", "broken", "bytes"] {
             for print in [false, true] {
                 let mut args = vec![server, "-c", file];
-                if print && server != "standalone" {
+                if print {
                     args.insert(1, "-p");
                 }
                 let output = run(&dir, &args);

@@ -82,7 +82,7 @@ fn utf16_is_read_and_utf32_is_named() {
 fn print_marks_state_and_source_and_ignored_keys_warn_unless_at_their_default() {
     let dir = test_dir("config-marks");
     let ignored = [
-        "metricsExporterType=PROM",
+        "metricsInDelta=true",
         "messageStorePlugIn=a.Secret",
         "defaultMessageRequestMode=POP",
         "storePathEpochFile=/epochs",
@@ -101,7 +101,7 @@ fn print_marks_state_and_source_and_ignored_keys_warn_unless_at_their_default() 
     for marked in [
         "# honoured at once; source: my.conf line 1\ntraceOn=false\n",
         "# honoured at restart; source: default\nlistenPort=10911\n",
-        "# ignored; source: my.conf line 2\nmetricsExporterType=PROM\n",
+        "# ignored; source: my.conf line 2\nmetricsInDelta=true\n",
         "# refused if true; source: default\nenableDLegerCommitLog=false\n",
         "# unknown, ignored; source: my.conf line 10\nListenport=1\n",
     ] {

@@ -378,6 +378,7 @@ pub const BROKER: &[Request] = &[
     head(343, &[must("group", Text, "g")]),
     head(345, &[must("topic", Text, "P"), must("group", Text, "g")]),
     head(315, &[must("statsName", Text, "TOPIC_PUT_NUMS"), must("statsKey", Text, "P")]),
+    head(31000, &[may("topic", Text, "P"), may("consumerGroup", Text, "g"), may("nodeOnly", Bool, "false")]),
     // An unknown key is a warning, so that this sets nothing.
     Request { takes: Takes::Lines, ..with_body(25, "someUnknownKey=1") },
     head(26, &[]),

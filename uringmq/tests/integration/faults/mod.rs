@@ -24,7 +24,7 @@ mod query;
 mod refusals;
 mod relayout;
 pub mod restart;
-mod retry;
+pub mod retry;
 mod settings;
 mod state;
 pub mod static_topic;

@@ -11,7 +11,7 @@ fn tried(client: &mut Client, topic: &str, properties: &str, times: &str) -> Mes
     client.pull(&Pull::at(topic, 0, offset)).messages.remove(0)
 }
 
-pub(super) fn send_back(client: &mut Client, message: &Message, group: &str, level: &str, limit: &str) {
+pub fn send_back(client: &mut Client, message: &Message, group: &str, level: &str, limit: &str) {
     let ext: [(&str, &str); 7] = [
         ("offset", &message.phy_offset.to_string()),
         ("group", group),

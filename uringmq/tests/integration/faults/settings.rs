@@ -24,7 +24,7 @@ fn no_server_starts_open_when_its_configuration_promises_security() {
             let (port, namesrv) = (free_port(), free_port());
             let conf = format!(
                 "{line}\nlistenPort={port}\nbindAddress=127.0.0.1\nnamesrvAddr=127.0.0.1:{namesrv}\nstorePathRootDir=store\n\
-                 controllerStorePath=store\n"
+                 controllerStorePath=store\nmetricsPromExporterPort=0\n"
             );
             let refusal = process.start(&conf).expect_err(line);
             assert!(refusal.lines().last().unwrap().contains(named), "{server}: {refusal}");

@@ -1,6 +1,6 @@
 //! Probes of the limits of tables and of a send, and of the properties that the broker adds to it.
 use super::Key;
-use crate::common::{Client, Pop, Pull, Server, eventually, send_ext, stays, test_dir};
+use crate::common::{Client, Pair, Pop, Pull, Server, eventually, send_ext, stays, test_dir};
 use crate::faults::full_disk::{Disk, Frozen};
 
 probes! { BROKER:
@@ -14,6 +14,8 @@ probes! { BROKER:
     queue_count => "maxQueues",
     topic_rate => "sendRateByTopic",
     client_rate => "sendRateByClient",
+    slow_requests => "slowRequestMillis",
+    log_level => "logLevel",
 }
 
 fn assert_names(key: &Key, remark: Option<String>) {
@@ -160,4 +162,37 @@ fn flush_timeout(key: &Key) {
     assert_eq!(admin.answer_to(update).code, 0);
     key.set(&mut admin, "3600000");
     assert_eq!(client.sent("Frozen", 0, "", b"after").queue_offset, 2, "stored, and no second response came");
+}
+
+fn slow_requests(key: &Key) {
+    let mut pair = Pair::new(
+        &key.dir(),
+        "slowRequestMillis=0",
+        "brokerRole=SYNC_MASTER\ntotalReplicas=2\ninSyncReplicas=2\nslaveTimeout=300",
+    );
+    pair.master.start();
+    pair.slave.start();
+    let mut client = pair.master.client();
+    assert!(eventually(|| client.send("Slow", 0, "", b"x").code == 0));
+    pair.slave.signal("STOP");
+    assert_eq!(client.send("Slow", 0, "", b"x").code, 12);
+    assert!(stays(|| !pair.master.log().contains("slow send")));
+    key.set(&mut client, "200");
+    assert_eq!(client.send("Slow", 0, "", b"x").code, 12);
+    let line = || {
+        pair.master
+            .log()
+            .lines()
+            .find(|line| line.contains("slow send") && line.contains("response_ms"))
+            .map(str::to_owned)
+    };
+    assert!(eventually(|| line().is_some()));
+    let line = line().unwrap();
+    let part = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok()).expect(name);
+    assert!(line.contains("topic=Slow") && (300..=part("total_ms=")).contains(&part("slaves_ms=")), "{line}");
+}
+
+fn log_level(key: &Key) {
+    let server = Server::start(&key.dir(), "");
+    super::follows_log_level(key, &server, &mut server.client());
 }

@@ -1,6 +1,6 @@
 //! Verifies every configuration key that is declared to take effect immediately. Each probe observes a running server, changes one key by
 //! request, and observes the difference without a restart.
-use crate::common::Client;
+use crate::common::{Client, Process};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use uringmq_proto::settings::key::Effect;
@@ -41,6 +41,16 @@ impl Key {
         client.ok(self.request, &[], format!("{}={value}", self.name).as_bytes());
         self.was_set.set(true);
     }
+}
+
+/// Each server logs an update of its configuration as information, after applying it.
+fn follows_log_level(key: &Key, server: &Process, client: &mut Client) {
+    let updates = || server.log().matches("configuration updated").count();
+    key.set(client, "warn");
+    assert_eq!(updates(), 0);
+    assert_ne!(client.call(key.request, &[], b"logLevel=loud").code, 0);
+    key.set(client, "error,uringmq=info");
+    assert_eq!(updates(), 1);
 }
 
 /// Makes a test of each `function => "key"`, and lists the keys in `KEYS`.

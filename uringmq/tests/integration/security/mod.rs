@@ -42,7 +42,7 @@ fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
     json!({"subject": format!("User:{name}"), "policies": [{"entries": entries}]}).to_string().into_bytes()
 }
 
-fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
+pub fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
     let user = json!({"username": name, "password": format!("{name}{SECRET}"), "userType": "Normal"});
     root.ok(3001, &[("username", name)], user.to_string().as_bytes());
     if !entries.is_empty() {
@@ -51,7 +51,7 @@ fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
 }
 
 /// A secured server, and its administrator.
-fn secured(name: &str, more: &str) -> (Server, Client) {
+pub fn secured(name: &str, more: &str) -> (Server, Client) {
     let server = Server::start(name, &format!("shards=2\n{ACL}{more}"));
     let root = login(server.broker, "root");
     (server, root)
@@ -64,13 +64,13 @@ fn assert_refused(answer: &OwnedCommand, why: &str) {
 }
 
 /// What `uringmq admin secure` wrote.
-struct Closed {
-    dir: PathBuf,
-    settings: String,
+pub struct Closed {
+    pub dir: PathBuf,
+    pub settings: String,
 }
 
 impl Closed {
-    fn make(parent: &Path, name: &str) -> Self {
+    pub fn make(parent: &Path, name: &str) -> Self {
         let dir = parent.join(name);
         let made = uringmq().args(["admin", "secure", "--dir"]).arg(&dir).output().unwrap();
         assert!(made.status.success(), "{made:?}");

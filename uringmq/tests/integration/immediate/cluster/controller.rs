@@ -16,6 +16,7 @@ const LONG_MS: u64 = 600_000;
 const ELECTION_FAILED: i32 = 2012;
 
 probes! { CONTROLLER:
+    log_level => "logLevel",
     unclean_election => "enableElectUncleanMaster",
     notify_role_changed => "notifyBrokerRoleChanged",
     broker_scan_interval => "scanNotActiveBrokerInterval",
@@ -119,4 +120,12 @@ fn master_scan_interval(key: &Key) {
         let _broker = returned_master(&mut controller, &group);
         stays(|| controller.master(&group).is_none())
     }));
+}
+
+fn log_level(key: &Key) {
+    let port = crate::common::free_port();
+    let conf = format!("bindAddress=127.0.0.1\ncontrollerStorePath=store\nlistenPort={port}\n");
+    let mut server = crate::common::Node::new("controller", crate::common::test_dir(&key.dir()), conf, port);
+    server.start();
+    crate::immediate::follows_log_level(key, &server, &mut server.client());
 }

@@ -14,6 +14,7 @@ use uringmq_proto::fastjson;
 const ORDER: &str = "broker-a:1";
 
 probes! { NAMESRV:
+    log_level => "logLevel",
     order_message => "orderMessageEnable",
     return_order_config => "returnOrderTopicConfigToBroker",
     scan_interval => "scanNotActiveBrokerInterval",
@@ -154,4 +155,12 @@ fn delete_topic_with_registration(key: &Key) {
     key.set(&mut client, "true");
     register(&mut client, "0", &["T", "U"], &[]);
     assert!(brokers_of(&names, "absent").is_empty());
+}
+
+fn log_level(key: &Key) {
+    let port = crate::common::free_port();
+    let conf = format!("bindAddress=127.0.0.1\nkvConfigPath=kv.json\nlistenPort={port}\n");
+    let mut server = crate::common::Node::new("namesrv", crate::common::test_dir(&key.dir()), conf, port);
+    server.start();
+    crate::immediate::follows_log_level(key, &server, &mut server.client());
 }

@@ -1,0 +1,232 @@
+//! Subcommands for brokers, NameServers and controllers.
+use super::Subcommand;
+use super::flags::{BROKER, CLUSTER, Flag, Given, INTERVAL, LONG, may, members, must, switch};
+use super::output::{on_each, repeat};
+use crate::cluster::{Broker, Cluster, Outcome, number, parse, views};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+use uringmq_proto::body::controller::BrokerReplicasInfo;
+use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
+use uringmq_proto::codes::request;
+use uringmq_proto::headers::controller::ElectMaster;
+use uringmq_proto::{fastjson, properties};
+
+const KEY: Flag = must('k', "key", "The key");
+const VALUE: Flag = must('v', "value", "Its new value");
+const NAME: Flag = must('b', "brokerName", "The broker's name");
+const CONTROLLER: Flag = must('a', "controllerAddress", "A controller, as HOST:PORT");
+
+pub(super) const ALL: &[Subcommand] = &[
+    Subcommand {
+        name: "clusterList",
+        about: "List the brokers with their load",
+        flags: &[
+            may('c', "clusterName", "Only this cluster"),
+            switch('m', "moreStats", "Today's and yesterday's totals instead"),
+            INTERVAL,
+        ],
+        run: |cluster, given| repeat(given, &|| list(cluster, given)),
+    },
+    Subcommand { name: "brokerStatus", about: "Show a broker's runtime info", flags: &[BROKER, CLUSTER], run: status },
+    Subcommand {
+        name: "getBrokerConfig",
+        about: "Show a broker's configuration",
+        flags: &[BROKER, CLUSTER],
+        run: |cluster, given| config(cluster, &given.targets(cluster, true)?, request::GET_BROKER_CONFIG),
+    },
+    Subcommand {
+        name: "updateBrokerConfig",
+        about: "Change a key of a broker",
+        flags: &[BROKER, CLUSTER, KEY, VALUE, may('a', "updateAllBroker", "With -c, whether slaves are changed too")],
+        run: |cluster, given| {
+            set(
+                cluster,
+                given,
+                &given.targets(cluster, given.truth("updateAllBroker")? == Some(true))?,
+                request::UPDATE_BROKER_CONFIG,
+            )
+        },
+    },
+    Subcommand {
+        name: "getNamesrvConfig",
+        about: "Show the NameServers' configuration",
+        flags: &[],
+        run: |cluster, _| config(cluster, &name_servers(cluster), request::GET_NAMESRV_CONFIG),
+    },
+    Subcommand {
+        name: "updateNamesrvConfig",
+        about: "Change a key of the NameServers",
+        flags: &[KEY, VALUE],
+        run: |cluster, given| set(cluster, given, &name_servers(cluster), request::UPDATE_NAMESRV_CONFIG),
+    },
+    Subcommand {
+        name: "wipeWritePerm",
+        about: "Stop routing sends to a broker",
+        flags: &[NAME],
+        run: |cluster, given| write_perm(cluster, given, request::WIPE_WRITE_PERM_OF_BROKER, "wipeTopicCount"),
+    },
+    Subcommand {
+        name: "addWritePerm",
+        about: "Route sends to a broker again",
+        flags: &[NAME],
+        run: |cluster, given| write_perm(cluster, given, request::ADD_WRITE_PERM_OF_BROKER, "addTopicCount"),
+    },
+    Subcommand {
+        name: "haStatus",
+        about: "Show how far the slaves are",
+        flags: &[BROKER, CLUSTER, INTERVAL],
+        run: |cluster, given| repeat(given, &|| replication(cluster, given)),
+    },
+    Subcommand {
+        name: "getControllerMetaData",
+        about: "Show the controllers and their leader",
+        flags: &[CONTROLLER],
+        run: controllers,
+    },
+    Subcommand {
+        name: "getSyncStateSet",
+        about: "Show the replicas that a controller knows",
+        flags: &[CONTROLLER, CLUSTER, may('b', "brokerName", "Only this broker name"), INTERVAL],
+        run: |cluster, given| repeat(given, &|| sync_state(cluster, given)),
+    },
+    Subcommand {
+        name: "electMaster",
+        about: "Make a replica the master",
+        flags: &[
+            CONTROLLER,
+            must('b', "brokerId", "Its id at the controller"),
+            must(LONG, "brokerName", "The broker's name; also -bn"),
+            must('c', "clusterName", "Its cluster"),
+        ],
+        run: elect,
+    },
+];
+
+fn list(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    let is_wanted = |name: &str| given.get("clusterName").is_none_or(|wanted| wanted == name);
+    if !given.on("moreStats") {
+        return Ok(cluster.nodes()?.iter().filter(|node| is_wanted(&node.cluster)).map(views::node).collect());
+    }
+    let totals = |broker: Broker| {
+        let info = cluster.get::<KvTable>(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[])?.table;
+        let at = |way: &str, when: &str| {
+            info.get(&format!("msg{way}Total{when}")).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0)
+        };
+        let days = |way| {
+            (at(way, "TodayMorning") - at(way, "YesterdayMorning"), at(way, "TodayNow") - at(way, "TodayMorning"))
+        };
+        let (put, got) = (days("Put"), days("Get"));
+        Ok(
+            json!({"cluster": broker.cluster, "broker": broker.name, "id": broker.id, "inYesterday": put.0, "outYesterday": got.0, "inToday": put.1, "outToday": got.1}),
+        )
+    };
+    cluster.brokers()?.into_iter().filter(|broker| is_wanted(&broker.cluster)).map(totals).collect()
+}
+
+fn name_servers(cluster: &Cluster) -> Vec<Broker> {
+    cluster.namesrv.iter().map(|address| Broker { address: address.clone(), ..Broker::default() }).collect()
+}
+
+/// An object with a member for each server.
+fn by_address(targets: &[Broker], ask: &dyn Fn(&str) -> Outcome<Value>) -> Outcome<Value> {
+    let all: Outcome<Map<_, _>> =
+        targets.iter().map(|target| Ok((target.address.clone(), ask(&target.address)?))).collect();
+    Ok(all?.into())
+}
+
+fn status(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    by_address(&given.targets(cluster, true)?, &|address| {
+        Ok(json!(cluster.get::<KvTable>(address, request::GET_BROKER_RUNTIME_INFO, &[])?.table))
+    })
+}
+
+fn config(cluster: &Cluster, targets: &[Broker], code: i32) -> Outcome<Value> {
+    by_address(targets, &|address| {
+        let body = cluster.ok(address, code, &[], b"")?.body;
+        let mut pairs =
+            properties::parse(&String::from_utf8_lossy(&body)).map_err(|error| format!("{address}: {error}"))?;
+        pairs.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
+    })
+}
+
+fn set(cluster: &Cluster, given: &Given<'_>, targets: &[Broker], code: i32) -> Outcome<Value> {
+    let body = properties::write(&mut vec![(given.text("key").to_owned(), given.text("value").to_owned())]);
+    on_each(targets, &|address| Ok(cluster.ok(address, code, &[], body.as_bytes())?.remark))
+}
+
+fn write_perm(cluster: &Cluster, given: &Given<'_>, code: i32, count: &str) -> Outcome<Value> {
+    on_each(&name_servers(cluster), &|address| {
+        let answer = cluster.ok(address, code, &[("brokerName", given.text("brokerName").into())], b"")?;
+        Ok(Some(format!("{} topics", number(&answer, count)?)))
+    })
+}
+
+fn replication(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    by_address(&given.targets(cluster, false)?, &|address| {
+        let status: HaRuntimeInfo = cluster.get(address, request::GET_BROKER_HA_STATUS, &[])?;
+        let slaves = status.ha_connection_info.iter().map(|slave| {
+            json!({"slave": slave.addr, "ackOffset": slave.slave_ack_offset, "lagBytes": slave.diff, "bytesPerSecond": slave.transferred_byte_in_second, "inSync": slave.in_sync})
+        });
+        Ok(match status.ha_client_runtime_info.as_ref().filter(|_| !status.master) {
+            Some(slave) => {
+                json!({"master": slave.master_addr, "maxOffset": slave.max_offset, "lastReadTime": slave.last_read_timestamp})
+            }
+            None => {
+                json!({"masterCommitLogMaxOffset": status.master_commit_log_max_offset, "slaves": Vec::from_iter(slaves)})
+            }
+        })
+    })
+}
+
+fn controllers(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    let answer = cluster.ok(given.text("controllerAddress"), request::CONTROLLER_GET_METADATA_INFO, &[], b"")?;
+    let peers = Vec::from_iter(answer.get("peers").unwrap_or_default().split_terminator(';'));
+    Ok(
+        json!({"group": answer.get("group"), "leader": answer.get("controllerLeaderId"), "leaderAddress": answer.get("controllerLeaderAddress"), "peers": peers}),
+    )
+}
+
+fn leader(cluster: &Cluster, given: &Given<'_>) -> Outcome<String> {
+    controllers(cluster, given)?["leaderAddress"]
+        .as_str()
+        .map(str::to_owned)
+        .ok_or_else(|| "the controllers have no leader".into())
+}
+
+fn sync_state(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    let names: BTreeSet<String> = match (given.get("brokerName"), given.get("clusterName")) {
+        (Some(name), _) => [name.to_owned()].into(),
+        (None, Some(name)) => members(cluster, name, true)?.into_iter().map(|broker| broker.name).collect(),
+        (None, None) => return Err("give either -b NAME or -c CLUSTER".into()),
+    };
+    let known: BrokerReplicasInfo = parse(&cluster.ok(
+        &leader(cluster, given)?,
+        request::CONTROLLER_GET_SYNC_STATE_DATA,
+        &[],
+        &fastjson::to_vec(&names),
+    )?)?;
+    let rows = known.replicas_info_table.iter().flat_map(|(name, group)| {
+        group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas).map(move |replica| {
+            json!({
+                "broker": name, "id": replica.broker_id, "address": replica.broker_address, "master": group.master_broker_id == Some(replica.broker_id),
+                "inSync": group.in_sync_replicas.contains(replica), "alive": replica.alive, "masterEpoch": group.master_epoch,
+            })
+        })
+    });
+    Ok(rows.collect())
+}
+
+fn elect(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    let header = ElectMaster {
+        cluster_name: given.text("clusterName"),
+        broker_name: given.text("brokerName"),
+        broker_id: given.within("brokerId", 0..=i64::MAX)?.unwrap_or_default(),
+        designate_elect: true,
+        invoke_ms: Some(crate::time::now_ms()),
+    };
+    let answer = cluster.ok(&leader(cluster, given)?, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"")?;
+    Ok(
+        json!({"broker": header.broker_name, "master": answer.get("masterAddress"), "masterEpoch": number(&answer, "masterEpoch").ok()}),
+    )
+}

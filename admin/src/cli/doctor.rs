@@ -1,0 +1,186 @@
+//! `doctor`: looks for the usual faults of a cluster, and names the remedy of each.
+use super::flags::{Given, may};
+use super::{Subcommand, output};
+use crate::cluster::{Broker, Cluster, Outcome, parse};
+use crate::time::now_ms;
+use serde_json::{Value, json};
+use std::path::Path;
+use uringmq_monitor::report::{Node, Scope};
+use uringmq_proto::body::route::ClusterInfo;
+use uringmq_proto::codes::{request, response};
+
+const OPEN_FILES_MIN: u64 = 16_384;
+/// The defaults of `diskMaxUsedSpaceRatio` and `diskSpaceWarningLevelRatio`.
+const DISK_RATIOS: (f64, f64) = (0.75, 0.9);
+const CLOCK_MS_MAX: i64 = 1000;
+
+pub(super) const ALL: &[Subcommand] = &[Subcommand {
+    name: "doctor",
+    about: "Check reachability, limits, disks, clocks, replicas and ignored keys; the status is 1 if a check fails",
+    flags: &[may('c', "configFile", "Instead, check this machine and a broker's file before a start")],
+    run,
+}];
+
+/// Checks this machine for the broker of a configuration file.
+pub type CheckFile = fn(&Path) -> Vec<Check>;
+
+pub struct Check {
+    state: &'static str,
+    subject: String,
+    text: String,
+    /// Empty if the text names it.
+    remedy: &'static str,
+}
+
+impl Check {
+    pub fn ok(subject: &str, text: String) -> Self {
+        Check { state: "ok", subject: subject.to_owned(), text, remedy: "" }
+    }
+
+    pub fn warn(subject: &str, text: String, remedy: &'static str) -> Self {
+        Check { state: "warn", remedy, ..Self::ok(subject, text) }
+    }
+
+    pub fn fail(subject: &str, text: String, remedy: &'static str) -> Self {
+        Check { state: "fail", remedy, ..Self::ok(subject, text) }
+    }
+}
+
+fn run(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    let checks =
+        given.get("configFile").map_or_else(|| of_cluster(cluster), |file| (given.check_file)(Path::new(file)));
+    if given.on("json") {
+        let row = |check: &Check| json!({"state": check.state, "subject": check.subject, "finding": check.text, "remedy": Some(check.remedy).filter(|text| !text.is_empty())});
+        output::print(&checks.iter().map(row).collect(), true)?;
+    }
+    for Check { state, subject, text, remedy } in checks.iter().filter(|_| !given.on("json")) {
+        let remedy = if remedy.is_empty() { String::new() } else { format!("      {remedy}\n") };
+        output::write(format!("{state:5} {}\n{remedy}", output::visible(&format!("{subject}: {text}"))).as_bytes())?;
+    }
+    match checks.iter().filter(|check| check.state == "fail").count() {
+        0 => Ok(Value::Null),
+        failed => Err(format!("{failed} of {} checks failed", checks.len()).into()),
+    }
+}
+
+fn of_cluster(cluster: &Cluster) -> Vec<Check> {
+    let (mut checks, mut lists) = (Vec::new(), Vec::new());
+    for address in &cluster.namesrv {
+        let subject = format!("NameServer {address}");
+        match cluster
+            .ok(address, request::GET_BROKER_CLUSTER_INFO, &[], b"")
+            .and_then(|answer| parse::<ClusterInfo>(&answer))
+        {
+            Ok(info) => lists.push((subject, Vec::from_iter(info.broker_addr_table.values().flat_map(Broker::all_of)))),
+            Err(failure) => {
+                checks.push(Check::fail(&subject, failure.text, "Start it, or correct -n or NAMESRV_ADDR."))
+            }
+        }
+    }
+    let mut brokers: Vec<&Broker> = Vec::new();
+    for broker in lists.iter().flat_map(|list| &list.1) {
+        brokers.extend((!brokers.contains(&broker)).then_some(broker));
+    }
+    for (subject, known) in &lists {
+        let remedy = "List every NameServer in the namesrvAddr of every broker.";
+        checks.push(match known.len() {
+            0 => Check::fail(subject, "no broker is registered".to_owned(), remedy),
+            count if count < brokers.len() => {
+                Check::fail(subject, format!("knows {count} of {} brokers", brokers.len()), remedy)
+            }
+            count => Check::ok(subject, format!("responds; registered brokers: {count}")),
+        });
+    }
+    for broker in &brokers {
+        let (subject, asked_ms) = (format!("{} at {}", broker.name, broker.address), now_ms());
+        if !brokers.iter().any(|other| other.name == broker.name && other.id == 0) {
+            checks.push(Check::fail(
+                &subject,
+                "has no master, so it takes no messages".to_owned(),
+                "Start its master. In controller mode, see getSyncStateSet.",
+            ));
+        }
+        match cluster.report(broker, &Scope::Node) {
+            Ok(report) => checks.extend(of_broker(&subject, &report.node, (asked_ms, now_ms()))),
+            Err(failure) if failure.code == Some(response::NO_PERMISSION) => {
+                checks.push(Check::fail(&subject, failure.text, "Use a user with Get on the cluster."))
+            }
+            Err(failure) => checks.push(Check::fail(
+                &subject,
+                failure.text,
+                "Clients connect to this address too: set brokerIP1 to one that they reach, and open the port.",
+            )),
+        }
+    }
+    checks
+}
+
+/// The broker read its clock between the two times of `asked`.
+fn of_broker(subject: &str, node: &Node, asked: (i64, i64)) -> Vec<Check> {
+    let judge = |is_fine: bool, text: String, remedy| {
+        if is_fine { Check::ok(subject, text) } else { Check::warn(subject, text, remedy) }
+    };
+    let mut checks = vec![match &node.unready {
+        None => Check::ok(subject, format!("responds; {}, {}", node.version, node.role)),
+        Some(why) => Check::fail(subject, why.clone(), "Its log names the address that it cannot reach."),
+    }];
+    for disk in &node.disks {
+        let text = format!("the disk of {} is {:.0} % full", disk.path, disk.used * 100.0);
+        let remedy = "Add space, or lower fileReservedTime. By default, unexpired messages are deleted from 85 %, and sends refused from 90 %.";
+        checks.push(if disk.used >= DISK_RATIOS.1 {
+            Check::fail(subject, text, remedy)
+        } else {
+            judge(disk.used < DISK_RATIOS.0, text, remedy)
+        });
+    }
+    for slave in &node.replication.ha_connection_info {
+        checks.push(judge(
+            slave.in_sync,
+            format!("slave {} is {} bytes behind", slave.addr, slave.diff),
+            "Check the slave's disk, and the network between them.",
+        ));
+    }
+    let Some(theirs) = node.now_time else {
+        checks.push(Check::ok(subject, "clock, limits and keys are not checked: only UringMQ reports them".to_owned()));
+        return checks;
+    };
+    let off_ms = (theirs - theirs.clamp(asked.0, asked.1.max(asked.0))).abs();
+    checks.push(judge(
+        off_ms <= CLOCK_MS_MAX,
+        format!("its clock is {off_ms} ms from this host's"),
+        "Run NTP on both: timers, retries and searches by time depend on it.",
+    ));
+    checks.extend(node.open_files_limit.map(|limit| {
+        judge(
+            limit >= OPEN_FILES_MIN,
+            format!("may open {limit} files"),
+            "Raise ulimit -n, or LimitNOFILE in the unit: it bounds connections and open queues.",
+        )
+    }));
+    checks.extend(node.ignored_keys.iter().map(|warning| judge(false, warning.clone(), "Correct or remove the key.")));
+    checks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uringmq_monitor::report::Disk;
+
+    #[test]
+    fn a_full_disk_a_wrong_clock_and_a_low_limit_each_have_a_remedy() {
+        let states = |used, now_time, limit| {
+            let node = Node {
+                disks: vec![Disk { used, ..Disk::default() }],
+                now_time: Some(now_time),
+                open_files_limit: Some(limit),
+                ..Node::default()
+            };
+            let checks = of_broker("b", &node, (5000, 8000));
+            assert!(checks.iter().all(|check| (check.state == "ok") == check.remedy.is_empty()));
+            Vec::from_iter(checks.iter().map(|check| check.state))
+        };
+        assert_eq!(states(0.5, 8900, 65_536), ["ok"; 4]);
+        assert_eq!(states(0.8, 3000, 65_536), ["ok", "warn", "warn", "ok"]);
+        assert_eq!(states(0.95, 9500, 1024), ["ok", "fail", "warn", "warn"]);
+    }
+}

@@ -1,0 +1,268 @@
+//! A blocking client for a whole cluster, UringMQ's or Apache's: connections, routes, and who the brokers are.
+mod apache;
+pub mod findings;
+pub mod messages;
+pub mod reader;
+pub mod reports;
+pub mod sending;
+pub mod traces;
+pub mod views;
+
+use serde::de::DeserializeOwned;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+use uringmq_proto::body::route::{BrokerData, ClusterInfo, TopicRouteData};
+use uringmq_proto::codes::{request, response, response_name};
+use uringmq_proto::command::{Command, FAQ, OwnedCommand, Value};
+use uringmq_proto::fastjson;
+use uringmq_proto::frame::{LARGE_FRAME_BYTES_MAX, Split, split_within};
+use uringmq_security::Transport;
+use uringmq_security::signature::{self, Credentials};
+use uringmq_security::tls::Purpose;
+use uringmq_security::tls::blocking::Stream;
+
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+
+/// Why a command failed, in words for the operator.
+#[derive(Debug)]
+pub struct Failure {
+    pub text: String,
+    /// The response code, if a server refused.
+    pub code: Option<i32>,
+}
+
+pub type Outcome<T> = Result<T, Failure>;
+
+impl From<String> for Failure {
+    fn from(text: String) -> Self {
+        Failure { text, code: None }
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
+/// `None` in place of a refusal with this code.
+pub(crate) fn unless<T>(code: i32, outcome: Outcome<T>) -> Outcome<Option<T>> {
+    outcome.map(Some).or_else(|failure| if failure.code == Some(code) { Ok(None) } else { Err(failure) })
+}
+
+pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
+
+/// One replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Broker {
+    pub cluster: String,
+    pub name: String,
+    pub id: i64,
+    pub address: String,
+}
+
+impl Broker {
+    /// The master comes first.
+    pub(crate) fn all_of(data: &BrokerData) -> impl Iterator<Item = Broker> {
+        data.broker_addrs.iter().map(|(id, address)| Broker {
+            cluster: data.cluster.clone(),
+            name: data.broker_name.clone(),
+            id: *id,
+            address: address.clone(),
+        })
+    }
+}
+
+pub struct Cluster {
+    pub(crate) namesrv: Vec<String>,
+    transport: Arc<Transport>,
+    credentials: Option<Credentials>,
+    /// For each response.
+    pub timeout: Cell<Duration>,
+    /// Stands for the cluster while no NameServer responds.
+    pub fallback: Option<BrokerData>,
+    streams: RefCell<HashMap<String, Stream>>,
+    problems: RefCell<Vec<String>>,
+}
+
+impl Cluster {
+    /// `namesrv` is separated by `;`. `transport` gives the TLS settings, but does not sign.
+    pub fn new(namesrv: &str, transport: Arc<Transport>, credentials: Option<Credentials>) -> Self {
+        let namesrv =
+            namesrv.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(str::to_owned).collect();
+        let timeout = Cell::new(Duration::from_secs(10));
+        Cluster {
+            namesrv,
+            transport,
+            credentials,
+            timeout,
+            fallback: None,
+            streams: RefCell::default(),
+            problems: RefCell::default(),
+        }
+    }
+
+    /// Notes why a result is incomplete.
+    pub(crate) fn note(&self, problem: String) {
+        let mut problems = self.problems.borrow_mut();
+        if !problems.contains(&problem) {
+            problems.push(problem);
+        }
+    }
+
+    pub fn take_problems(&self) -> Vec<String> {
+        self.problems.take()
+    }
+
+    fn connect(&self, address: &str) -> io::Result<Stream> {
+        let mut socket = Err(ErrorKind::NotFound.into());
+        for resolved in address.to_socket_addrs()? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&resolved, CONNECT_MAX));
+        }
+        let socket = socket?;
+        socket.set_nodelay(true)?;
+        socket.set_write_timeout(Some(self.timeout.get()))?;
+        Stream::open(socket, &self.transport, Purpose::Remoting, self.timeout.get())
+    }
+
+    /// A connection is kept only after a response, so there is never more than one request on it.
+    fn exchange(&self, address: &str, frame: &[u8]) -> io::Result<OwnedCommand> {
+        let kept = self.streams.borrow_mut().remove(address).and_then(|mut stream| stream.is_open().then_some(stream));
+        let mut stream = kept.map_or_else(|| self.connect(address), Ok)?;
+        stream.write_all(frame)?;
+        let mut bytes = Vec::new();
+        loop {
+            let need = match split_within(&bytes, true, LARGE_FRAME_BYTES_MAX).map_err(io::Error::other)? {
+                Split::More { need } => need.saturating_sub(bytes.len()).max(1),
+                Split::Whole { frame, bytes: length } => {
+                    let command = Command::decode(frame).map_err(io::Error::other)?;
+                    if command.is_response() {
+                        self.streams.borrow_mut().insert(address.to_owned(), stream);
+                        return Ok(OwnedCommand::from(&command));
+                    }
+                    bytes.drain(..length);
+                    continue;
+                }
+            };
+            if (&mut stream).take(need as u64).read_to_end(&mut bytes)? < need {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// Any response is a success.
+    pub(crate) fn call(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
+        let mut frame = Vec::new();
+        signature::write_request(self.credentials.as_ref(), &mut frame, (code, 1, false), ext, body);
+        self.exchange(address, &frame).map_err(|error| {
+            match error.kind() {
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{address} did not respond in time"),
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
+                    format!("{address} closed the connection; it may need TLS (--tls), or have TLS disabled")
+                }
+                _ => format!("cannot reach {address}: {error}"),
+            }
+            .into()
+        })
+    }
+
+    pub(crate) fn ok(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
+        let answer = self.call(address, code, ext, body)?;
+        if answer.code == response::SUCCESS { Ok(answer) } else { Err(self.refusal(address, &answer)) }
+    }
+
+    pub(crate) fn refusal(&self, address: &str, answer: &OwnedCommand) -> Failure {
+        let remark = answer.remark.as_deref().unwrap_or_default().trim_end_matches(FAQ).trim();
+        let hint = if answer.code == response::NO_PERMISSION && self.credentials.is_none() {
+            " (see --credentials)"
+        } else {
+            ""
+        };
+        Failure { text: format!("{address}: {}: {remark}{hint}", response_name(answer.code)), code: Some(answer.code) }
+    }
+
+    pub(crate) fn get<T: DeserializeOwned>(&self, address: &str, code: i32, ext: &Fields<'_>) -> Outcome<T> {
+        parse(&self.ok(address, code, ext, b"")?)
+    }
+
+    /// The response of the first NameServer that can be reached.
+    pub(crate) fn ask_namesrv(&self, code: i32, ext: &Fields<'_>) -> Outcome<OwnedCommand> {
+        let mut failures = Vec::new();
+        for address in &self.namesrv {
+            match self.ok(address, code, ext, b"") {
+                Err(failure) if failure.code.is_none() => failures.push(failure.text),
+                answered => return answered,
+            }
+        }
+        let why = if failures.is_empty() { "none is set".to_owned() } else { failures.join("; ") };
+        Err(format!("no NameServer responds: {why}").into())
+    }
+
+    /// Every replica, by broker name and id.
+    pub fn brokers(&self) -> Outcome<Vec<Broker>> {
+        match (self.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]), &self.fallback) {
+            (Err(failure), Some(own)) => {
+                self.note(format!("{}; only this broker is shown", failure.text));
+                Ok(Broker::all_of(own).collect())
+            }
+            (answer, _) => {
+                Ok(parse::<ClusterInfo>(&answer?)?.broker_addr_table.values().flat_map(Broker::all_of).collect())
+            }
+        }
+    }
+
+    /// Of each broker name, the master, or else the slave with the smallest id.
+    pub(crate) fn leaders(&self) -> Outcome<Vec<Broker>> {
+        let mut brokers = self.brokers()?;
+        brokers.dedup_by(|later, first| later.name == first.name);
+        Ok(brokers)
+    }
+
+    pub(crate) fn route(&self, topic: &str) -> Outcome<TopicRouteData> {
+        let found = unless(
+            response::TOPIC_NOT_EXIST,
+            self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic.into())]),
+        )?;
+        let missing =
+            || Failure { text: format!("topic {topic} does not exist"), code: Some(response::TOPIC_NOT_EXIST) };
+        parse(&found.ok_or_else(missing)?)
+    }
+
+    /// The leaders that have a topic, each with its number of readable queues. `via` is a cluster that they must be in, or the parent of a
+    /// light queue, which has no route of its own.
+    pub(crate) fn holders(&self, topic: &str, via: Option<&str>) -> Outcome<Vec<(Broker, i32)>> {
+        let parent = via.filter(|_| uringmq_proto::names::is_light_queue(topic));
+        let route = self.route(parent.unwrap_or(topic))?;
+        let queues = |broker: &Broker| match parent {
+            Some(_) => 1,
+            None => route
+                .queue_datas
+                .iter()
+                .find(|queues| queues.broker_name == broker.name)
+                .map_or(0, |queues| queues.read_queue_nums),
+        };
+        let leaders = route.broker_datas.iter().filter_map(|data| Broker::all_of(data).next());
+        let wanted = leaders.filter(|broker| parent.is_some() || via.is_none_or(|cluster| cluster == broker.cluster));
+        let mut holders = Vec::from_iter(wanted.map(|broker| (broker.clone(), queues(&broker))));
+        holders.sort_unstable_by(|a, b| a.0.name.cmp(&b.0.name));
+        match holders.is_empty() {
+            true => Err(format!("topic {topic} is on no broker of cluster {}", via.unwrap_or_default()).into()),
+            false => Ok(holders),
+        }
+    }
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(answer: &OwnedCommand) -> Outcome<T> {
+    fastjson::from_slice(&answer.body).map_err(|error| format!("a response cannot be read: {error}").into())
+}
+
+pub(crate) fn number(answer: &OwnedCommand, field: &str) -> Outcome<i64> {
+    answer
+        .get(field)
+        .and_then(|text| text.parse().ok())
+        .ok_or_else(|| format!("a response has no number {field}").into())
+}

@@ -1,0 +1,118 @@
+//! Puts a report together from standard requests, for a broker that lacks `GET_BROKER_REPORT`. It has no locks, pull times or ages.
+use super::{Broker, Cluster, Outcome, unless};
+use std::collections::BTreeMap;
+use uringmq_monitor::report::{Disk, Group, Member, Node, Queue, Report, Scope, Subscription, Topic, Traffic};
+use uringmq_proto::body::stats::{BrokerConsumeStats, BrokerStatsData, ConsumeStats, ConsumerConnection, KvTable};
+use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::names;
+
+pub(super) fn report(cluster: &Cluster, broker: &Broker, scope: &Scope) -> Outcome<Report> {
+    let mut report = Report { node: node(cluster, broker)?, ..Report::default() };
+    if *scope == Scope::Node {
+        return Ok(report);
+    }
+    for (name, all) in consume_stats(cluster, broker, scope)? {
+        let mut by_topic: BTreeMap<&str, Vec<Queue>> = BTreeMap::new();
+        for (queue, row) in
+            all.iter().flat_map(|stats| stats.offset_table.iter()).filter(|(queue, _)| scope.has_topic(&queue.topic))
+        {
+            let (end, committed) = (row.broker_offset.max(0) as u64, row.consumer_offset.max(0) as u64);
+            let in_flight = (row.pull_offset.max(0) as u64).min(end).saturating_sub(committed);
+            by_topic.entry(&queue.topic).or_default().push(Queue {
+                id: queue.queue_id as u32,
+                end,
+                committed,
+                in_flight,
+                ..Queue::default()
+            });
+        }
+        let group = group(cluster, broker, &name)?;
+        for (topic, queues) in by_topic {
+            let got = traffic(cluster, broker, "GROUP_GET_NUMS", &format!("{topic}@{name}"))?;
+            let mut row =
+                Subscription { group: group.name.clone(), topic: topic.into(), got, queues, ..Subscription::default() };
+            row.add_up();
+            report.subscriptions.push(row);
+        }
+        report.groups.push(group);
+    }
+    let table: TopicConfigSerializeWrapper = cluster.get(&broker.address, request::GET_ALL_TOPIC_CONFIG, &[])?;
+    for (name, config) in table.topic_config_table.iter().filter(|(name, _)| scope.has_topic(name)) {
+        if !matches!(scope, Scope::Group(_)) || report.subscriptions.iter().any(|row| *row.topic == **name) {
+            report.topics.push(Topic {
+                name: name.as_str().into(),
+                is_system: names::is_system_topic(name)
+                    || [&broker.cluster, &broker.name, &names::reply_topic(&broker.cluster)].contains(&name),
+                read_queues: config.read_queue_nums,
+                perm: config.perm,
+                put: traffic(cluster, broker, "TOPIC_PUT_NUMS", name)?,
+                ..Topic::default()
+            });
+        }
+    }
+    Ok(report)
+}
+
+fn node(cluster: &Cluster, broker: &Broker) -> Outcome<Node> {
+    let info = cluster.get::<KvTable>(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[])?.table;
+    let text = |key: &str| info.get(key).map_or("", String::as_str);
+    let figure = |key: &str| text(key).split(' ').next().and_then(|first| first.parse::<f64>().ok()).unwrap_or(0.0);
+    let traffic = |total, rate| Traffic { messages: figure(total) as u64, rate: figure(rate), ..Traffic::default() };
+    Ok(Node {
+        cluster: broker.cluster.clone(),
+        name: broker.name.clone(),
+        id: broker.id,
+        address: broker.address.clone(),
+        role: if broker.id == 0 { "MASTER" } else { "SLAVE" }.to_owned(),
+        version: text("brokerVersionDesc").to_owned(),
+        start_time: figure("bootTimestamp") as i64,
+        sent: traffic("msgPutTotalTodayNow", "putTps"),
+        delivered: traffic("msgGetTotalTodayNow", "getTransferredTps"),
+        disks: vec![Disk { path: "the commit log".to_owned(), used: figure("commitLogDiskRatio"), ..Disk::default() }],
+        replication: cluster.get(&broker.address, request::GET_BROKER_HA_STATUS, &[]).unwrap_or_default(),
+        ..Node::default()
+    })
+}
+
+fn consume_stats(cluster: &Cluster, broker: &Broker, scope: &Scope) -> Outcome<Vec<(String, Vec<ConsumeStats>)>> {
+    if let Scope::Group(group) = scope {
+        let stats: ConsumeStats =
+            cluster.get(&broker.address, request::GET_CONSUME_STATS, &[("consumerGroup", group.as_str().into())])?;
+        return Ok(Vec::from_iter((!stats.offset_table.is_empty()).then(|| (group.clone(), vec![stats]))));
+    }
+    let all: BrokerConsumeStats =
+        cluster.get(&broker.address, request::GET_BROKER_CONSUME_STATS, &[("isOrder", false.into())])?;
+    Ok(all.consume_stats_list.into_iter().flatten().collect())
+}
+
+fn group(cluster: &Cluster, broker: &Broker, name: &str) -> Outcome<Group> {
+    let asked = cluster.get::<ConsumerConnection>(
+        &broker.address,
+        request::GET_CONSUMER_CONNECTION_LIST,
+        &[("consumerGroup", name.into())],
+    );
+    let connections =
+        unless(response::CONSUMER_NOT_ONLINE, asked)?.map(|online| online.connection_set).unwrap_or_default();
+    let members = Vec::from_iter(connections.into_iter().map(|client| Member {
+        id: client.client_id.into(),
+        address: client.client_addr,
+        language: client.language,
+        version: client.version,
+        ..Member::default()
+    }));
+    let is_system = names::is_system_group(name) || names::BOOT_GROUPS.iter().any(|boot| boot.0 == name);
+    Ok(Group { name: name.into(), is_system, member_count: members.len(), members, ..Group::default() })
+}
+
+/// There is no total, so the day's sum stands for it. A series without traffic does "not exist".
+fn traffic(cluster: &Cluster, broker: &Broker, name: &str, key: &str) -> Outcome<Traffic> {
+    let asked = cluster.get::<BrokerStatsData>(
+        &broker.address,
+        request::VIEW_BROKER_STATS_DATA,
+        &[("statsName", name.into()), ("statsKey", key.into())],
+    );
+    let data = unless(response::SYSTEM_ERROR, asked)?.unwrap_or_default();
+    let day = data.stats_day.sum.max(data.stats_hour.sum).max(data.stats_minute.sum).max(0) as u64;
+    Ok(Traffic { messages: day, bytes: 0, rate: data.stats_minute.tps, day })
+}

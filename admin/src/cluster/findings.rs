@@ -1,0 +1,163 @@
+//! Why a group is behind, from one broker's report of it.
+use crate::time::show_span;
+use std::collections::BTreeMap;
+use uringmq_monitor::report::{Group, Queue, Report, Subscription};
+use uringmq_proto::names::perm;
+
+/// Longer than clients hold a pull, and than their pause between two rebalances.
+const IDLE_MS: i64 = 30_000;
+const NAMES_SHOWN: usize = 8;
+
+pub struct Finding {
+    pub cause: String,
+    pub remedy: &'static str,
+}
+
+fn list(items: &[String]) -> String {
+    let more = items.len().checked_sub(NAMES_SHOWN + 1).map(|rest| format!(" and {} more", rest + 1));
+    items[..items.len().min(NAMES_SHOWN)].join(", ") + &more.unwrap_or_default()
+}
+
+pub fn of(report: &Report) -> Vec<Finding> {
+    let Some(group) = report.groups.first() else { return Vec::new() };
+    let mut found = Vec::new();
+    let mut add = |cause: String, remedy| found.push(Finding { cause, remedy });
+    let behind = Vec::from_iter(report.subscriptions.iter().filter(|row| row.lag > Some(0)));
+    if group.is_disabled {
+        add("Consuming is disabled for the group.".to_owned(), "Enable it with updateSubGroup -s true.");
+    }
+    if group.members.is_empty() && !behind.is_empty() {
+        add(
+            "No consumer of the group is connected.".to_owned(),
+            "Start its consumers, and check their NameServer address and group name.",
+        );
+    }
+    if group.members_differ() {
+        let mut kinds: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        group
+            .members
+            .iter()
+            .for_each(|member| kinds.entry(&member.subscribes).or_default().push(member.id.to_string()));
+        let kinds = Vec::from_iter(kinds.iter().map(|(text, ids)| format!("{} subscribes to {text}", list(ids))));
+        add(
+            format!("The members' subscriptions differ: {}.", kinds[..kinds.len().min(NAMES_SHOWN)].join("; ")),
+            "Give all members the same topics and filters, or use separate groups. Until then, queues are left unread or messages are skipped.",
+        );
+    }
+    for row in behind {
+        let topic = report.topics.iter().find(|topic| topic.name == row.topic);
+        let place = format!("{} on {}", row.topic, report.node.name);
+        if topic.is_some_and(|topic| topic.perm & perm::READ == 0) {
+            add(format!("{place} is not readable."), "Allow reading with updateTopicPerm -p 6.");
+        } else if group.forbidden_topics.iter().any(|name| **name == *row.topic) {
+            add(format!("The group is forbidden to read {place}."), "Allow it again with request 353 (readable=true).");
+        }
+        let causes = of_queues(group, row, report.node.now_time.is_some());
+        let is_explained = !causes.is_empty() || group.members.is_empty();
+        for ((what, remedy), queues) in causes {
+            add(
+                format!("Queue{} {} of {place}: {what}.", if queues.len() > 1 { "s" } else { "" }, list(&queues)),
+                remedy,
+            );
+        }
+        if let Some(rate) = topic.map(|topic| topic.put.rate).filter(|rate| !is_explained && row.got.rate < rate * 0.9)
+        {
+            add(
+                format!("{place} gets {rate:.1} messages a second, and the group takes {:.1}.", row.got.rate),
+                "Add consumer threads, or members up to the number of queues.",
+            );
+        }
+    }
+    found
+}
+
+/// The ids of the queues with each cause.
+fn of_queues(group: &Group, row: &Subscription, knows_pulls: bool) -> BTreeMap<(String, &'static str), Vec<String>> {
+    let mut causes: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for queue in row.queues.iter().filter(|queue| knows_pulls && queue.lag() > 0) {
+        if let Some(cause) = of_queue(group, queue) {
+            causes.entry(cause).or_default().push(queue.id.to_string());
+        }
+    }
+    causes
+}
+
+fn of_queue(group: &Group, queue: &Queue) -> Option<(String, &'static str)> {
+    let waited = queue.age_ms.filter(|age| *age > IDLE_MS).map(show_span);
+    match (&queue.lock, waited) {
+        (Some(lock), _) if !group.members.iter().any(|member| *member.id == *lock.holder) => Some((
+            format!("locked by {}, which is not a member of the group", lock.holder),
+            "The lock expires a minute after its last renewal. If it does not, stop that client.",
+        )),
+        _ if group.members.is_empty() => None,
+        (Some(lock), Some(waited)) => Some((
+            format!("locked by {}, and the next message has waited {waited}", lock.holder),
+            "That member consumes in order, so one slow or failing message holds up the queue. Read its log.",
+        )),
+        (None, Some(waited)) if queue.in_flight > 0 => Some((
+            format!(
+                "{} has pulled a message that is {waited} old and not committed",
+                queue.puller.as_deref().unwrap_or("a client")
+            ),
+            "The consumer is catching up, or is stuck if the committed offset stands still. See consumerStatus -s.",
+        )),
+        _ if queue.idle_ms.is_none_or(|idle| idle > IDLE_MS) => Some((
+            "nobody pulls".to_owned(),
+            "Check that the members have different client ids, the same subscriptions and the same allocation strategy.",
+        )),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uringmq_monitor::report::{Lock, Member, Topic, Traffic};
+
+    fn causes(queue: Queue, members: &[(&str, &str)]) -> Vec<String> {
+        let member =
+            |(id, text): &(&str, &str)| Member { id: (*id).into(), subscribes: (*text).into(), ..Member::default() };
+        let mut row = Subscription {
+            topic: "T".into(),
+            queues: vec![Queue { id: 3, end: 9, ..queue }],
+            ..Subscription::default()
+        };
+        row.add_up();
+        let mut report = Report { subscriptions: vec![row], ..Report::default() };
+        (report.node.name, report.node.now_time) = ("b".to_owned(), Some(1));
+        report.groups.push(Group { members: members.iter().map(member).collect(), ..Group::default() });
+        report.topics.push(Topic {
+            name: "T".into(),
+            perm: 6,
+            put: Traffic { rate: 5.0, ..Traffic::default() },
+            ..Topic::default()
+        });
+        of(&report).into_iter().map(|finding| finding.cause).collect()
+    }
+
+    #[test]
+    fn each_cause_is_named() {
+        let (one, pulled) = ([("a", "T (*)")], Queue { idle_ms: Some(10), ..Queue::default() });
+        let lock = |holder: &str| Some(Lock { holder: holder.to_owned(), expires_in_ms: 1 });
+        let old = Queue { age_ms: Some(60_000), in_flight: 1, puller: Some("a".into()), ..pulled.clone() };
+        assert_eq!(causes(Queue::default(), &[]), ["No consumer of the group is connected."]);
+        assert_eq!(causes(Queue::default(), &one), ["Queue 3 of T on b: nobody pulls."]);
+        assert_eq!(causes(pulled.clone(), &one), ["T on b gets 5.0 messages a second, and the group takes 0.0."]);
+        assert_eq!(
+            causes(old.clone(), &one),
+            ["Queue 3 of T on b: a has pulled a message that is 60 s old and not committed."]
+        );
+        assert_eq!(
+            causes(Queue { lock: lock("a"), ..old }, &one),
+            ["Queue 3 of T on b: locked by a, and the next message has waited 60 s."]
+        );
+        assert_eq!(
+            causes(Queue { lock: lock("z"), ..pulled.clone() }, &one),
+            ["Queue 3 of T on b: locked by z, which is not a member of the group."]
+        );
+        assert_eq!(
+            causes(Queue { committed: 9, ..pulled }, &[("a", "T (x)"), ("b", "T (y)")]),
+            ["The members' subscriptions differ: a subscribes to T (x); b subscribes to T (y)."]
+        );
+    }
+}

@@ -1,0 +1,211 @@
+//! Stored messages as operators read them, and their lookup by id and by key.
+use super::{Broker, Cluster, Outcome, unless};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
+use uringmq_proto::message::{self, prop, sys_flag};
+use uringmq_proto::record::{self, Found};
+
+/// The most that a compressed body may grow to.
+const INFLATED_BYTES_MAX: usize = 128 << 20;
+/// The bits of `sys_flag` that name the compression.
+const METHOD: i32 = 0x700;
+
+#[derive(Clone)]
+pub struct Message {
+    pub broker: String,
+    pub topic: String,
+    pub queue: i32,
+    pub offset: i64,
+    pub(super) position: u64,
+    pub(super) flag: i32,
+    pub(super) sys_flag: i32,
+    pub(super) born_ms: i64,
+    pub(super) born_host: SocketAddr,
+    pub stored_ms: i64,
+    pub(super) store_host: SocketAddr,
+    pub(super) reconsume_times: i32,
+    pub(super) properties: String,
+    /// As stored, perhaps compressed.
+    pub(super) stored_body: Vec<u8>,
+}
+
+/// What a key is compared with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Index {
+    Keys,
+    Id,
+    Tags,
+}
+
+/// Store times in ms, both included.
+pub type Span = (i64, i64);
+pub const ALWAYS: Span = (0, i64::MAX);
+
+impl Message {
+    /// The records of a response. A batch that is stored as one record becomes its messages.
+    pub(super) fn all(broker: &str, mut bytes: &[u8]) -> Outcome<Vec<Message>> {
+        let mut all = Vec::new();
+        while !bytes.is_empty() {
+            let Ok(Found::Record(record)) = record::parse(bytes, false) else {
+                return Err(format!("{broker} sent a damaged message").into());
+            };
+            bytes = &bytes[record.bytes..];
+            let whole = Message {
+                broker: broker.to_owned(),
+                topic: record.topic.to_owned(),
+                queue: record.queue_id,
+                offset: record.queue_offset,
+                position: record.phy_offset as u64,
+                flag: record.flag,
+                sys_flag: record.sys_flag,
+                born_ms: record.born_timestamp_ms,
+                born_host: record.born_host,
+                stored_ms: record.store_timestamp_ms,
+                store_host: record.store_host,
+                reconsume_times: record.reconsume_times,
+                properties: record.properties.to_owned(),
+                stored_body: record.body.to_vec(),
+            };
+            all.extend(whole.items().unwrap_or_else(|| vec![whole]));
+        }
+        Ok(all)
+    }
+
+    fn items(&self) -> Option<Vec<Message>> {
+        let body = (self.sys_flag & sys_flag::NEED_UNWRAP != 0).then(|| self.body())?;
+        let head = Message { sys_flag: 0, stored_body: Vec::new(), ..self.clone() };
+        let item = |(item, offset): (Result<message::BatchItem<'_>, _>, i64)| {
+            let item = item.ok()?;
+            Some(Message {
+                offset,
+                flag: item.flag,
+                properties: item.properties.to_owned(),
+                stored_body: item.body.to_vec(),
+                ..head.clone()
+            })
+        };
+        message::batch_items(&body).zip(self.offset..).map(item).collect()
+    }
+
+    pub fn property(&self, name: &str) -> Option<&str> {
+        message::property(&self.properties, name)
+    }
+
+    pub fn offset_id(&self) -> String {
+        let mut id = String::new();
+        message::write_offset_id(&mut id, self.store_host, self.position);
+        id
+    }
+
+    /// The id that its producer gave it.
+    pub fn id(&self) -> String {
+        self.property(prop::UNIQ_KEY).map_or_else(|| self.offset_id(), str::to_owned)
+    }
+
+    /// As its producer gave it; as stored if it cannot be decompressed.
+    pub fn body(&self) -> Cow<'_, [u8]> {
+        let stored = self.stored_body.as_slice();
+        let inflate = || -> io::Result<Vec<u8>> {
+            let decoder: Box<dyn Read> = match self.sys_flag & METHOD {
+                0x100 => Box::new(lz4_flex::frame::FrameDecoder::new(stored)),
+                0x200 => Box::new(ruzstd::decoding::StreamingDecoder::new(stored).map_err(io::Error::other)?),
+                _ => Box::new(flate2::read::ZlibDecoder::new(stored)),
+            };
+            let mut body = Vec::new();
+            decoder.take(INFLATED_BYTES_MAX as u64 + 1).read_to_end(&mut body).map(|_| body)
+        };
+        let inflated = (self.sys_flag & sys_flag::COMPRESSED != 0).then(inflate).and_then(Result::ok);
+        inflated.filter(|body| body.len() <= INFLATED_BYTES_MAX).map_or(Cow::Borrowed(stored), Cow::Owned)
+    }
+
+    /// With at most so much of its body: as `body` if that is UTF-8, else as `bodyBase64`.
+    pub fn to_json(&self, body_bytes_max: usize) -> Value {
+        let body = self.body();
+        let properties: Map<_, _> =
+            message::properties(&self.properties).map(|(name, value)| (name.to_owned(), value.into())).collect();
+        let mut json = json!({
+            "id": self.id(), "offsetId": self.offset_id(), "topic": self.topic, "broker": self.broker, "queue": self.queue, "offset": self.offset,
+            "tags": self.property(prop::TAGS), "keys": self.property(prop::KEYS), "bornTime": self.born_ms, "bornHost": self.born_host.to_string(),
+            "storeTime": self.stored_ms, "reconsumeTimes": self.reconsume_times, "properties": properties, "bodyBytes": body.len(),
+        });
+        let shown = &body[..body.len().min(body_bytes_max)];
+        match std::str::from_utf8(&body) {
+            Ok(_) => json["body"] = shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()).into(),
+            Err(_) => json["bodyBase64"] = STANDARD.encode(shown).into(),
+        }
+        json
+    }
+}
+
+impl Cluster {
+    /// The newest `most` of each broker, by store time.
+    pub fn find_by_key(
+        &self,
+        brokers: &[(Broker, i32)],
+        topic: &str,
+        (index, key): (Index, &str),
+        span: Span,
+        most: i32,
+    ) -> Outcome<Vec<Message>> {
+        let header = QueryMessage {
+            topic,
+            key,
+            max_num: most,
+            begin_timestamp_ms: span.0,
+            end_timestamp_ms: span.1,
+            unique_key: index == Index::Id,
+            index_type: Some(["K", "U", "T"][index as usize]),
+            last_key: None,
+        };
+        // Apache's broker compares only hashes.
+        let matches = |found: &Message| match index {
+            Index::Id => found.id() == key,
+            Index::Tags => found.property(prop::TAGS) == Some(key),
+            Index::Keys => {
+                found.id() == key
+                    || found.property(prop::KEYS).is_some_and(|keys| keys.split(' ').any(|word| word == key))
+            }
+        };
+        let mut found = Vec::new();
+        for (broker, _) in brokers {
+            if let Some(answer) =
+                unless(response::QUERY_NOT_FOUND, self.ok(&broker.address, request::QUERY_MESSAGE, &header.ext(), b""))?
+            {
+                found.extend(Message::all(&broker.name, &answer.body)?.into_iter().filter(matches));
+            }
+        }
+        found.sort_unstable_by_key(|message| (message.stored_ms, message.position));
+        Ok(found)
+    }
+
+    /// By either kind of id. The topic's brokers are asked, never the address in an offset id: an id is a user's text, and a failover moves
+    /// the message.
+    pub fn find_by_id(&self, topic: &str, via: Option<&str>, id: &str) -> Outcome<Vec<Message>> {
+        let holders = self.holders(topic, via)?;
+        if let Some((_, position)) = message::parse_offset_id(id) {
+            let header = ViewMessage { offset: position as i64, topic: Some(topic) };
+            for (broker, _) in &holders {
+                let answer = unless(
+                    response::SYSTEM_ERROR,
+                    self.ok(&broker.address, request::VIEW_MESSAGE_BY_ID, &header.ext(), b""),
+                )?;
+                let found = answer.and_then(|answer| Message::all(&broker.name, &answer.body).ok()).unwrap_or_default();
+                if found.first().is_some_and(|message| message.offset_id().eq_ignore_ascii_case(id)) {
+                    return Ok(found);
+                }
+            }
+        }
+        self.find_by_key(&holders, topic, (Index::Id, id), ALWAYS, 32)
+    }
+
+    /// Within a topic.
+    pub fn search(&self, topic: &str, key: &str, most: i32) -> Outcome<Vec<Message>> {
+        self.find_by_key(&self.holders(topic, None)?, topic, (Index::Keys, key), ALWAYS, most)
+    }
+}

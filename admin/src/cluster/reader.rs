@@ -1,0 +1,181 @@
+//! Reads the queues of a topic as one sequence, by store time.
+use super::messages::Message;
+use super::{Broker, Cluster, Outcome, number, unless};
+use std::collections::VecDeque;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::offset::{QueryConsumerOffset, UpdateConsumerOffset};
+use uringmq_proto::headers::pull::{PullMessage, pull_flag};
+use uringmq_proto::message::prop;
+use uringmq_proto::names::TOOLS_CONSUMER;
+
+const PULLED_MAX: i32 = 32;
+
+/// Where a queue is read from.
+#[derive(Clone, Copy)]
+pub enum Start {
+    First,
+    End,
+    Time(i64),
+    Offset(i64),
+    /// So many messages before the end.
+    Last(i64),
+}
+
+struct Cursor {
+    broker: Broker,
+    queue: i32,
+    next: i64,
+    pulled: VecDeque<Message>,
+    is_drained: bool,
+    committed: i64,
+}
+
+pub struct Reader<'a> {
+    cluster: &'a Cluster,
+    topic: &'a str,
+    pub group: &'a str,
+    /// Its queues start at the group's offsets, where it has some.
+    pub resumes: bool,
+    /// A tag expression.
+    pub tags: &'a str,
+    cursors: Vec<Cursor>,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(cluster: &'a Cluster, topic: &'a str) -> Self {
+        Reader { cluster, topic, group: TOOLS_CONSUMER, resumes: false, tags: "*", cursors: Vec::new() }
+    }
+
+    /// Adds the queues of the topic that it does not read yet, and follows a change of master.
+    pub fn open_all(&mut self, via: Option<&str>, start: Start) -> Outcome<()> {
+        for (broker, queues) in self.cluster.holders(self.topic, via)? {
+            (0..queues).try_for_each(|queue| self.open(&broker, queue, start))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn open(&mut self, broker: &Broker, queue: i32, start: Start) -> Outcome<()> {
+        if let Some(known) =
+            self.cursors.iter_mut().find(|known| known.broker.name == broker.name && known.queue == queue)
+        {
+            known.broker = broker.clone();
+            return Ok(());
+        }
+        let ask = |code, time_ms: i64| {
+            let ext = [("topic", self.topic.into()), ("queueId", queue.into()), ("timestamp", time_ms.into())];
+            number(&self.cluster.ok(&broker.address, code, &ext, b"")?, "offset")
+        };
+        let header = QueryConsumerOffset {
+            consumer_group: self.group,
+            topic: self.topic,
+            queue_id: queue,
+            set_zero_if_not_found: Some(false),
+        };
+        let committed = match self.resumes {
+            true => unless(
+                response::QUERY_NOT_FOUND,
+                self.cluster.ok(&broker.address, request::QUERY_CONSUMER_OFFSET, &header.ext(), b""),
+            )?,
+            false => None,
+        };
+        let next = match (committed, start) {
+            (Some(answer), _) => number(&answer, "offset")?,
+            (None, Start::First) => ask(request::GET_MIN_OFFSET, 0)?,
+            (None, Start::End) => ask(request::GET_MAX_OFFSET, 0)?,
+            (None, Start::Time(time_ms)) => ask(request::SEARCH_OFFSET_BY_TIMESTAMP, time_ms)?,
+            (None, Start::Offset(offset)) => offset,
+            (None, Start::Last(count)) => ask(request::GET_MAX_OFFSET, 0)? - count,
+        };
+        self.cursors.push(Cursor {
+            broker: broker.clone(),
+            queue,
+            next: next.max(0),
+            pulled: VecDeque::new(),
+            is_drained: false,
+            committed: -1,
+        });
+        Ok(())
+    }
+
+    pub fn queues(&self) -> usize {
+        self.cursors.len()
+    }
+
+    /// `None` once every queue was read to its end. The next call looks at all of them again.
+    pub fn read(&mut self) -> Outcome<Option<Message>> {
+        for index in 0..self.cursors.len() {
+            // A pull that only confirms a reset does not move, and the next one does.
+            let mut stalls = 0;
+            while self.cursors[index].pulled.is_empty() && !self.cursors[index].is_drained {
+                stalls += u8::from(!self.pull(index)?);
+                self.cursors[index].is_drained |= stalls == 2;
+            }
+        }
+        let waiting = self.cursors.iter_mut().filter(|cursor| !cursor.pulled.is_empty());
+        let oldest = waiting.min_by_key(|cursor| (cursor.pulled[0].stored_ms, cursor.pulled[0].position));
+        let message = oldest.and_then(|cursor| cursor.pulled.pop_front());
+        if message.is_none() {
+            self.cursors.iter_mut().for_each(|cursor| cursor.is_drained = false);
+        }
+        Ok(message)
+    }
+
+    /// Returns whether the cursor has moved.
+    fn pull(&mut self, index: usize) -> Outcome<bool> {
+        let cursor = &mut self.cursors[index];
+        let header = PullMessage {
+            consumer_group: self.group,
+            topic: self.topic,
+            queue_id: cursor.queue,
+            queue_offset: cursor.next,
+            max_msg_nums: PULLED_MAX,
+            sys_flag: pull_flag::SUBSCRIPTION,
+            commit_offset: 0,
+            suspend_timeout_ms: 0,
+            subscription: Some(self.tags),
+            sub_version: 0,
+            expression_type: Some("TAG"),
+            max_msg_bytes: Some(i32::MAX),
+            request_source: None,
+            proxy_forward_client_id: None,
+            lite_topic: None,
+        };
+        let answer = self.cluster.call(&cursor.broker.address, request::PULL_MESSAGE, &header.ext(), b"")?;
+        if ![response::SUCCESS, response::PULL_NOT_FOUND, response::PULL_RETRY_IMMEDIATELY, response::PULL_OFFSET_MOVED]
+            .contains(&answer.code)
+        {
+            return Err(self.cluster.refusal(&cursor.broker.address, &answer));
+        }
+        // The broker compares only hashes of tags, and returns a stored batch whole.
+        let is_wanted = |message: &Message| {
+            let has_tag = |tag: &str| tag.trim() == "*" || Some(tag.trim()) == message.property(prop::TAGS);
+            self.tags.split("||").any(has_tag) && (message.topic != self.topic || message.offset >= header.queue_offset)
+        };
+        let delta = number(&answer, "offsetDelta").unwrap_or(0);
+        let messages = Message::all(&cursor.broker.name, &answer.body)?.into_iter();
+        cursor
+            .pulled
+            .extend(messages.map(|message| Message { offset: message.offset + delta, ..message }).filter(is_wanted));
+        let next = number(&answer, "nextBeginOffset")?;
+        cursor.is_drained = answer.code == response::PULL_NOT_FOUND;
+        Ok(std::mem::replace(&mut cursor.next, next) != next)
+    }
+
+    /// Commits what [`Reader::read`] has returned.
+    pub(crate) fn commit(&mut self) -> Outcome<()> {
+        for cursor in &mut self.cursors {
+            let offset = cursor.pulled.front().map_or(cursor.next, |unread| unread.offset);
+            if offset != cursor.committed {
+                let header = UpdateConsumerOffset {
+                    consumer_group: self.group,
+                    topic: self.topic,
+                    queue_id: cursor.queue,
+                    commit_offset: offset,
+                };
+                self.cluster.ok(&cursor.broker.address, request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"")?;
+                cursor.committed = offset;
+            }
+        }
+        Ok(())
+    }
+}

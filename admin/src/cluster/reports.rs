@@ -1,0 +1,43 @@
+//! Fetches the reports of brokers. One that cannot be reached is noted as a problem, and the others still count.
+use super::{Broker, Cluster, Outcome, apache, unless};
+use uringmq_monitor::report::{Report, Scope};
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::admin::GetBrokerReport;
+
+impl Cluster {
+    pub fn report(&self, broker: &Broker, scope: &Scope) -> Outcome<Report> {
+        let (topic, consumer_group) = match scope {
+            Scope::Topic(topic) => (Some(topic.as_str()), None),
+            Scope::Group(group) => (None, Some(group.as_str())),
+            Scope::Node | Scope::All => (None, None),
+        };
+        let header = GetBrokerReport { topic, consumer_group, node_only: *scope == Scope::Node };
+        match unless(
+            response::REQUEST_CODE_NOT_SUPPORTED,
+            self.ok(&broker.address, request::GET_BROKER_REPORT, &header.ext(), b""),
+        )? {
+            Some(answer) => Report::decode(&answer.body)
+                .map_err(|error| format!("the report of {} cannot be read: {error}", broker.address).into()),
+            None => apache::report(self, broker, scope),
+        }
+    }
+
+    /// One for each broker name. Fails only if all do.
+    pub fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
+        let (mut reports, mut failures) = (Vec::new(), Vec::new());
+        for broker in self.leaders()? {
+            match self.report(&broker, scope) {
+                Ok(report) => reports.push(report),
+                Err(failure) => failures.push(failure),
+            }
+        }
+        if let Some(failure) = failures.pop_if(|_| reports.is_empty()) {
+            return Err(failure);
+        }
+        failures.into_iter().for_each(|failure| self.note(failure.text));
+        for report in reports.iter().filter(|report| report.omitted > 0) {
+            self.note(format!("{} left out {} rows of idle topics and small lags", report.node.name, report.omitted));
+        }
+        Ok(reports)
+    }
+}

@@ -1,0 +1,171 @@
+//! Sends messages: new ones, and dead letters once more.
+use super::messages::Message;
+use super::{Broker, Cluster, Outcome, number, unless};
+use crate::time::now_ms;
+use serde_json::{Value, json};
+use std::net::Ipv4Addr;
+use uringmq_monitor::report::Scope;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::send::SendMessage;
+use uringmq_proto::message::{self, UniqKeys, prop, sys_flag};
+use uringmq_proto::names::{self, perm};
+
+const GROUP: &str = "uringmq-admin";
+/// Of a topic that a send creates, as with Apache's client.
+const NEW_QUEUES: i32 = 4;
+
+/// Sends to one queue, so that its messages stay in order.
+pub(crate) struct Sender<'a> {
+    cluster: &'a Cluster,
+    topic: &'a str,
+    broker: Broker,
+    queue: i32,
+    /// The topic had no route.
+    pub creates: bool,
+    ids: UniqKeys,
+}
+
+impl<'a> Sender<'a> {
+    /// Picks at random among the writable queues that fit `broker` and `queue`.
+    pub fn new(cluster: &'a Cluster, topic: &'a str, broker: Option<&str>, queue: Option<i32>) -> Outcome<Self> {
+        names::check_topic(topic).map_err(|error| error.to_string())?;
+        let own = unless(response::TOPIC_NOT_EXIST, cluster.route(topic))?;
+        let creates = own.is_none();
+        let route = match own {
+            Some(route) => route,
+            None => unless(response::TOPIC_NOT_EXIST, cluster.route(names::AUTO_CREATE_TOPIC))?
+                .ok_or_else(|| format!("topic {topic} does not exist; create it with updateTopic"))?,
+        };
+        let mut queues = Vec::new();
+        for master in route
+            .broker_datas
+            .iter()
+            .flat_map(Broker::all_of)
+            .filter(|one| one.id == 0 && broker.is_none_or(|name| name == one.name))
+        {
+            let data =
+                route.queue_datas.iter().find(|data| data.broker_name == master.name && data.perm & perm::WRITE != 0);
+            let count = data.map_or(0, |data| data.write_queue_nums).min(if creates { NEW_QUEUES } else { i32::MAX });
+            queues.extend(
+                (0..count).filter(|id| queue.is_none_or(|wanted| wanted == *id)).map(|id| (master.clone(), id)),
+            );
+        }
+        let (broker, queue) = fastrand::choice(queues)
+            .ok_or_else(|| format!("topic {topic} has no such writable queue; see topicRoute"))?;
+        let ids = UniqKeys::new(Ipv4Addr::from_bits(fastrand::u32(..)).into(), std::process::id(), fastrand::u32(..));
+        Ok(Sender { cluster, topic, broker, queue, creates, ids })
+    }
+
+    pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<Value> {
+        let mut properties = properties.to_owned();
+        message::push_property(&mut properties, prop::UNIQ_KEY, &self.ids.next(now_ms()));
+        self.send_with((0, 0, now_ms()), &properties, body)
+    }
+
+    fn send_with(
+        &self,
+        (flag, sys_flag, born_timestamp_ms): (i32, i32, i64),
+        properties: &str,
+        body: &[u8],
+    ) -> Outcome<Value> {
+        if properties.len() > uringmq_proto::record::PROPERTIES_BYTES_MAX {
+            return Err(format!(
+                "the properties have {} bytes, limit {}",
+                properties.len(),
+                uringmq_proto::record::PROPERTIES_BYTES_MAX
+            )
+            .into());
+        }
+        let header = SendMessage {
+            producer_group: GROUP,
+            topic: self.topic,
+            default_topic: names::AUTO_CREATE_TOPIC,
+            default_topic_queue_nums: NEW_QUEUES,
+            queue_id: self.queue,
+            sys_flag,
+            born_timestamp_ms,
+            flag,
+            properties,
+            reconsume_times: 0,
+            unit_mode: false,
+            max_reconsume_times: None,
+            batch: false,
+            broker_name: Some(&self.broker.name),
+        };
+        let answer = self.cluster.call(
+            &self.broker.address,
+            request::SEND_MESSAGE_V2,
+            &header.ext(request::SEND_MESSAGE_V2),
+            body,
+        )?;
+        let status = match answer.code {
+            response::SUCCESS => "SEND_OK",
+            // Stored all the same.
+            code @ (response::FLUSH_DISK_TIMEOUT | response::SLAVE_NOT_AVAILABLE | response::FLUSH_SLAVE_TIMEOUT) => {
+                response::name(code)
+            }
+            _ => return Err(self.cluster.refusal(&self.broker.address, &answer)),
+        };
+        Ok(json!({
+            "status": status, "broker": self.broker.name, "queue": self.queue, "offset": number(&answer, "queueOffset").ok(),
+            "id": message::property(properties, prop::UNIQ_KEY), "offsetId": answer.get("msgId"),
+        }))
+    }
+}
+
+impl Cluster {
+    /// Sends a copy with the same id, and without what earlier deliveries and delays added.
+    pub(crate) fn send_copy(&self, message: &Message, topic: &str) -> Outcome<Value> {
+        use prop::*;
+        let mut added = vec![
+            DELAY,
+            REAL_TOPIC,
+            REAL_QID,
+            WAIT,
+            MSG_REGION,
+            TRACE_ON,
+            CLUSTER,
+            RECONSUME_TIME,
+            CRC32,
+            TRAN_MSG,
+            PGROUP,
+            POP_CK,
+            FIRST_POP_TIME,
+            INNER_MULTI_QUEUE_OFFSET,
+            TIMER_DELAY_SEC,
+            TIMER_DELAY_MS,
+            TIMER_DELIVER_MS,
+            TIMER_OUT_MS,
+            TIMER_ENQUEUE_MS,
+            TIMER_DEQUEUE_MS,
+            TIMER_ROLL_TIMES,
+        ];
+        added.push(if topic.starts_with(names::RETRY_PREFIX) { INNER_MULTI_DISPATCH } else { RETRY_TOPIC });
+        let sender = Sender::new(self, topic, None, None)?;
+        let flags = (message.flag, message.sys_flag & !sys_flag::OF_BROKER, message.born_ms);
+        sender.send_with(flags, &message::without(&message.properties, &added), &message.stored_body)
+    }
+
+    /// Gives a dead letter to its group again, through the retry topic; or to every group, through its first topic. The dead letter stays.
+    pub fn resend(&self, group: &str, offset_id: &str, to_all_groups: bool) -> Outcome<Value> {
+        let dead = names::dlq_topic(group);
+        let found = self.find_by_id(&dead, None, offset_id)?.into_iter().find(|message| message.topic == dead);
+        let message = found.ok_or_else(|| format!("group {group} has no dead letter {offset_id}"))?;
+        if to_all_groups {
+            return self.send_copy(
+                &message,
+                message.property(prop::RETRY_TOPIC).ok_or("the message does not name its first topic")?,
+            );
+        }
+        let reports = self.reports(&Scope::Group(group.to_owned()))?;
+        if reports
+            .iter()
+            .flat_map(|report| &report.subscriptions)
+            .flat_map(|row| &row.queues)
+            .any(|queue| queue.lock.is_some())
+        {
+            return Err("the group consumes in order, so the broker would make a retry a dead letter again; resend it to the topic".into());
+        }
+        self.send_copy(&message, &names::retry_topic(group))
+    }
+}

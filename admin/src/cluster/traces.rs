@@ -1,0 +1,41 @@
+//! The traces that clients with `enableMsgTrace` send to the trace topic.
+use super::messages::{Index, Span};
+use super::{Cluster, Outcome};
+use serde_json::{Value, json};
+use uringmq_proto::message::{NAME_END, VALUE_END};
+
+/// Each kind of event, with the places of its time, group, message id, duration and outcome. 0: it has none.
+const EVENTS: [(&str, &str, [usize; 5]); 5] = [
+    ("Pub", "sent", [1, 3, 5, 10, 13]),
+    ("SubBefore", "received", [1, 3, 5, 0, 0]),
+    ("SubAfter", "consumed", [7, 8, 2, 3, 4]),
+    ("EndTransaction", "transaction ended", [1, 3, 5, 0, 11]),
+    ("Recall", "recalled", [1, 3, 5, 0, 6]),
+];
+
+fn event(line: &str, id: &str) -> Option<Value> {
+    let fields = Vec::from_iter(line.split(NAME_END));
+    let (_, name, places) = EVENTS.iter().find(|kind| kind.0 == fields[0])?;
+    let [time, group, named, took, outcome] = places.map(|at| fields.get(at).copied().filter(|_| at > 0));
+    let number = |text: Option<&str>| text?.parse::<i64>().ok();
+    let outcome = outcome.map(|text| match text {
+        "true" => "success",
+        "false" => "failure",
+        state => state,
+    });
+    (named == Some(id)).then(|| json!({"event": name, "eventTime": number(time), "group": group, "tookMs": number(took), "outcome": outcome}))
+}
+
+impl Cluster {
+    /// The events of the message with this id, by time.
+    pub fn trace(&self, trace_topic: &str, id: &str, span: Span, most: i32) -> Outcome<Vec<Value>> {
+        let mut events = Vec::new();
+        for message in
+            self.find_by_key(&self.holders(trace_topic, None)?, trace_topic, (Index::Keys, id), span, most)?
+        {
+            events.extend(String::from_utf8_lossy(&message.body()).split(VALUE_END).filter_map(|line| event(line, id)));
+        }
+        events.sort_by_key(|event| event["eventTime"].as_i64());
+        Ok(events)
+    }
+}

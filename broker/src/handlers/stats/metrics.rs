@@ -1,0 +1,126 @@
+//! Answers the HTTP port's questions about health and metrics, on shard 0. That port's thread does the joins and the encoding.
+use super::history::{History, pace};
+use super::{broker_addr, report, totals};
+use crate::access::Access;
+use crate::control::Control;
+use crate::delivery::timer::{self, Timers};
+use crate::shard::{Shard, stages};
+use hashbrown::{HashMap, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
+use uringmq_monitor::report::Scope;
+use uringmq_monitor::watch::{Broker, Question, Seen};
+use uringmq_proto::body::route::BrokerData;
+use uringmq_proto::codes::request_name;
+use uringmq_proto::command::language_name;
+use uringmq_remoting::turn::yield_to_io;
+
+pub(crate) async fn answer(shard: Rc<Shard>) {
+    let watch = shard.config().monitor.watch.clone();
+    loop {
+        // A health check must not wait behind a scrape. The HTTP port bounds their number.
+        glommio::spawn_local(answer_one(shard.clone(), watch.next().await)).detach();
+    }
+}
+
+async fn answer_one(shard: Rc<Shard>, question: Question) {
+    shard.taken_by_all().await;
+    let config = shard.config();
+    let own = BrokerData {
+        broker_addrs: [(config.broker_id, broker_addr(&shard))].into_iter().collect(),
+        broker_name: config.broker_name.clone(),
+        cluster: config.cluster_name.clone(),
+        ..BrokerData::default()
+    };
+    let mut seen = Seen {
+        unready: report::unready(&shard),
+        transport: config.transport.clone(),
+        broker: Some(Broker { own, namesrv: config.to_namesrv_text(), users: shard.get::<Access>().keeper.clone() }),
+        metrics: Metrics::of_node(&config.cluster_name, "broker", &config.broker_name),
+        survey: None,
+    };
+    if question.wants_metrics {
+        let _turn = shard.get::<History>().surveying.take().await;
+        seen.survey = Some(report::gather(&shard, &Scope::All).await);
+        add_figures(&shard, &mut seen.metrics).await;
+        add_spreads(&shard, &mut seen.metrics).await;
+        add_producers(&shard, &mut seen.metrics).await;
+    }
+    question.answer(seen);
+}
+
+async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
+    let (marks, timers) = (&shard.marks, shard.get::<Timers>());
+    let undispatched =
+        shard.run_on_all(|each| async move { each.marks.readable().0.saturating_sub(each.dispatch.at().0) }).await;
+    let (failed, timers_behind, earliest_ms) =
+        (totals(shard).await.put_failed, timer::behind(shard).await, report::earliest_ms(shard).await);
+    let (written, now_ms) = (marks.written.load(Ordering::Acquire), shard.now_ms());
+    for (metric, value) in [
+        (m::TOPICS, shard.topics.borrow().by_name.len() as u64),
+        (m::GROUPS, shard.groups.borrow().by_name.len() as u64),
+        (m::PERMISSION, shard.config.borrow().broker_permission.into()),
+        (m::SEND_FAILURES, failed),
+        (m::TIMERS, timers.waiting().max(0) as u64),
+        (m::TIMERS_IN, timers.enqueued.get()),
+        (m::TIMERS_OUT, timers.delivered.get()),
+        (m::TIMERS_BEHIND, timers_behind),
+        (m::TIMERS_LATE, timers.read_behind_s(now_ms).max(0) as u64),
+        (m::LOG_SIZE, written.saturating_sub(marks.min().0)),
+        (m::UNFLUSHED, written.saturating_sub(marks.durable().0)),
+        (m::UNDISPATCHED, undispatched.into_iter().max().unwrap_or(0)),
+        (m::RESERVE_TIME, earliest_ms.map_or(0, |first_ms| (now_ms - first_ms).max(0) as u64)),
+        (m::DISK_FULL, marks.disk_full.load(Ordering::Relaxed)),
+        (m::MEMORY_LIMIT, shard.memory.limit_bytes as u64),
+    ] {
+        out.set(metric, value as f64);
+    }
+    shard.memory_used().into_iter().for_each(|(pool, bytes)| out.add(m::MEMORY, &[pool], bytes as f64));
+    if shard.follows() {
+        out.set(m::FOLLOWING, shard.master_is_there().into());
+    }
+}
+
+async fn add_spreads(shard: &Rc<Shard>, out: &mut Metrics) {
+    let spreads = shard.get::<History>().spreads.borrow().clone();
+    out.add_histogram(m::MESSAGE_SIZE, &[], &spreads.sizes, 1.0);
+    out.add_histogram(m::RPC_LATENCY, &["send_message", "remoting"], &spreads.sends, 1e3);
+    for (code, times) in &spreads.tasks {
+        out.add_histogram(m::RPC_LATENCY, &[&request_name(*code).to_lowercase(), "remoting"], times, 1e3);
+    }
+    for (source, count) in ["tail_cache", "block_cache", "disk"].into_iter().zip(spreads.reads) {
+        out.add(m::READS, &[source], count as f64);
+    }
+    for (name, times) in stages::gathered(shard, false).await {
+        yield_to_io().await;
+        let mut buckets = Buckets::STAGES;
+        times
+            .iter_recorded()
+            .for_each(|step| buckets.record((step.value_iterated_to() + 500) / 1000, step.count_at_value().into()));
+        out.add_histogram(m::STAGES, &[name], &buckets, 1e6);
+    }
+}
+
+async fn add_producers(shard: &Shard, out: &mut Metrics) {
+    let clients = &shard.get::<Control>().clients;
+    let (mut counted, mut kinds, mut name) = (HashSet::new(), HashMap::<_, u64>::new(), Arc::<str>::default());
+    for index in 0.. {
+        pace(index).await;
+        let Some(next) = clients.borrow().producer_group_after(&name) else { break };
+        name = next;
+        for client in
+            clients.borrow().producers(&name).into_iter().flatten().filter(|client| counted.insert(client.conn))
+        {
+            *kinds.entry((client.language, client.version)).or_default() += 1;
+        }
+    }
+    for ((language, version), count) in kinds {
+        out.add(
+            m::PRODUCERS,
+            &[&language_name(language).to_lowercase(), &version.to_string(), "remoting"],
+            count as f64,
+        );
+    }
+}

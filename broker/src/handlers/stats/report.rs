@@ -1,0 +1,118 @@
+//! `GET_BROKER_REPORT` (UringMQ only): what the console and `uringmq admin` show of this broker, in one response.
+use super::history::History;
+use super::{Figures, broker_addr, survey};
+use crate::base::aside::aside;
+use crate::base::error::BrokerError;
+use crate::base::machine;
+use crate::control::Control;
+use crate::handlers::request::Request;
+use crate::replication::Replication;
+use crate::shard::traffic::Series;
+use crate::shard::{Shard, stages};
+use hdrhistogram::{Counter, Histogram};
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
+use std::rc::Rc;
+use uringmq_monitor::report::{Core, Disk, Latency, Node, Scope};
+use uringmq_monitor::survey::Survey;
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::GetBrokerReport;
+use uringmq_proto::record;
+use uringmq_proto::settings::ConfigValue;
+use uringmq_proto::settings::listed::Settings;
+use uringmq_store::io::Io as _;
+
+/// What is reserved for the response.
+const RESPONSE_BYTES: usize = 4 << 20;
+
+/// On control.
+pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let h = GetBrokerReport::decode(req.cmd)?;
+    let scope = match (h.consumer_group, h.topic) {
+        _ if h.node_only => Scope::Node,
+        (Some(group), _) => Scope::Group(group.to_owned()),
+        (None, Some(topic)) => Scope::Topic(topic.to_owned()),
+        (None, None) => Scope::All,
+    };
+    let _reserved = shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
+    let _turn = shard.get::<History>().surveying.take().await;
+    let mut survey = gather(shard, &scope).await;
+    if scope == Scope::Node {
+        add_details(shard, &mut survey.report.node).await;
+    }
+    Ok(Response::ok().body(aside(survey.rows(), move || survey.into_report(&scope).encode(&scope)).await))
+}
+
+/// On shard 0.
+pub(super) async fn gather(shard: &Rc<Shard>, scope: &Scope) -> Survey {
+    let (history, config) = (shard.get::<History>(), shard.config());
+    history.collect(shard).await;
+    let mut survey = survey::take(shard, scope).await;
+    let status = |there: Rc<Shard>| async move { there.get::<Replication>().status(&there) };
+    let mut node = Node {
+        cluster: config.cluster_name.clone(),
+        name: config.broker_name.clone(),
+        id: config.broker_id,
+        address: broker_addr(shard),
+        role: config.role.show(),
+        version: concat!("UringMQ ", env!("CARGO_PKG_VERSION")).to_owned(),
+        start_time: shard.get::<Figures>().started_ms.get(),
+        sent: history.traffic(&Series::Sent),
+        delivered: history.traffic(&Series::Delivered),
+        cores: shard.run_on_all(|each| async move { core(&each) }).await,
+        replication: shard.run_on(shard.ha_shard, status).await.unwrap_or_default(),
+        unready: unready(shard),
+        ..Node::default()
+    };
+    for path in [&config.commit_log_dir, &config.store_root] {
+        let Ok(space) = shard.io.space(path).await else { continue };
+        let used = space.total_bytes.saturating_sub(space.free_bytes) as f64 / space.total_bytes.max(1) as f64;
+        let path = path.display().to_string();
+        if node.disks.iter().all(|known| known.path != path) {
+            node.disks.push(Disk { path, total_bytes: space.total_bytes, used });
+        }
+    }
+    node.now_time = Some(shard.now_ms());
+    survey.report.node = node;
+    survey
+}
+
+fn core(shard: &Shard) -> Core {
+    let micros =
+        getrusage(UsageWho::RUSAGE_THREAD).map_or(0, |used| (used.user_time() + used.system_time()).num_microseconds());
+    Core {
+        cpu_seconds: micros as f64 / 1e6,
+        connections: shard.conns.count(),
+        is_writer: shard.id == shard.writer_shard,
+    }
+}
+
+async fn add_details(shard: &Rc<Shard>, node: &mut Node) {
+    fn latency<T: Counter>(name: &str, times: &Histogram<T>, units: f64) -> Latency {
+        let micros = [0.5, 0.99, 0.999, 1.0].map(|quantile| times.value_at_quantile(quantile) as f64 / units);
+        Latency { name: name.to_owned(), count: times.len(), micros }
+    }
+    node.latencies.push(latency("send", &shard.get::<History>().send_times(), 1.0));
+    node.latencies.extend(stages::gathered(shard, false).await.iter().map(|(name, times)| latency(name, times, 1e3)));
+    node.open_files_limit = machine::limit(libc::RLIMIT_NOFILE).ok().map(|limit| limit.rlim_cur);
+    node.ignored_keys = shard.config().unhonoured(shard.shards.into());
+}
+
+/// On shard 0: why clients should not be sent here.
+pub(crate) fn unready(shard: &Shard) -> Option<String> {
+    let why = match shard.get::<Control>().registration.up() {
+        _ if shard.doors.is_closed() => "the broker is stopping",
+        (0, 1..) => "no NameServer has taken the broker's registration",
+        _ if shard.follows() && !shard.master_is_there() => "the slave is not connected to its master",
+        _ => return None,
+    };
+    Some(why.to_owned())
+}
+
+/// The store time of the log's first message.
+pub(crate) async fn earliest_ms(shard: &Shard) -> Option<i64> {
+    let mut first = Vec::new();
+    shard.read_record(shard.marks.min(), 0, &mut first).await.ok()?;
+    record::store_timestamp_ms(&first)
+}

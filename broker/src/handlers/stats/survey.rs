@@ -1,0 +1,162 @@
+//! Copies the rows of a report from the tables of all shards, a few in each turn of their event loops.
+use super::history::{History, pace};
+use crate::control::Control;
+use crate::metadata::snapshot::{Group, Topic};
+use crate::shard::Shard;
+use crate::shard::queue_info::store_time_at;
+use crate::shard::traffic::Series;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use uringmq_monitor::report::{self, Lock, Member, Scope};
+use uringmq_monitor::survey::{Offset, Share, Survey};
+use uringmq_proto::body::MessageQueue;
+use uringmq_proto::body::heartbeat::{ConsumeType, MessageModel};
+use uringmq_proto::command::language_name;
+use uringmq_proto::names;
+use uringmq_proto::types::QueueKey;
+
+/// How long a shard reads messages to learn the age of lags. The rest have no age in this survey.
+const DATING_MAX: Duration = Duration::from_millis(100);
+
+/// On shard 0, after [`History::collect`]. Light queues may be millions, and are left out.
+pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
+    let (mut survey, history) = (Survey::default(), shard.get::<History>());
+    if *scope == Scope::Node {
+        return survey;
+    }
+    let (config, normal) = (shard.config(), Arc::<str>::from("normal"));
+    for index in 0.. {
+        pace(index).await;
+        let Some(topic) = topic_at(shard, index, scope) else { break };
+        let Some(topic) = topic else { continue };
+        let name = &*topic.name;
+        let is_own = [&config.cluster_name, &config.broker_name].iter().any(|own| *own == name);
+        let mut row = report::Topic {
+            name: topic.name.clone(),
+            is_system: is_own
+                || names::is_system_topic(name)
+                || name.strip_suffix("_REPLY_TOPIC") == Some(&config.cluster_name),
+            message_type: topic
+                .config
+                .attributes
+                .get("message.type")
+                .map_or_else(|| normal.clone(), |kind| kind.to_lowercase().into()),
+            read_queues: topic.config.read_queue_nums,
+            perm: topic.config.perm,
+            ..report::Topic::default()
+        };
+        if matches!(scope, Scope::Topic(_)) {
+            row.history = history.chart(&Series::Put(topic.id), shard.now_ms());
+        }
+        survey.topics.push((topic.id, row));
+    }
+    for index in 0.. {
+        pace(index).await;
+        let Some(counted) = history.traffic_at(index) else { break };
+        survey.counts.push(counted);
+    }
+    let groups = shard.groups.borrow().clone();
+    for (index, group) in groups.by_name.values().enumerate() {
+        pace(index).await;
+        if scope.has_group(&group.name) {
+            add_group(shard, group, &mut survey);
+        }
+    }
+    let asked = scope.clone();
+    survey.shards = shard.run_on_all(move |owner| share(owner, asked.clone())).await;
+    if let Scope::Group(group) = scope {
+        let rows = survey.shards.iter().flat_map(|share| &share.bounds);
+        for (index, (key, ..)) in rows.enumerate() {
+            pace(index).await;
+            survey.locks.extend(lock_on(shard, group, *key));
+        }
+    }
+    survey
+}
+
+/// `None` behind the last topic. Holding the table instead would make its next change copy it.
+fn topic_at(shard: &Shard, index: usize, scope: &Scope) -> Option<Option<Arc<Topic>>> {
+    let topics = shard.topics.borrow();
+    let is_wanted = |topic: &&Arc<Topic>| {
+        scope.has_topic(&topic.name) && !names::is_light_queue(&topic.name) && topics.get(&topic.name).is_some()
+    };
+    Some(topics.by_id.get(index)?.as_ref().filter(is_wanted).cloned())
+}
+
+fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
+    let mut row = report::Group {
+        name: group.name.clone(),
+        is_system: names::is_system_group(&group.name) || names::BOOT_GROUPS.iter().any(|boot| boot.0 == &*group.name),
+        is_disabled: !group.config.consume_enable,
+        forbidden_topics: group.forbidden.clone(),
+        ..report::Group::default()
+    };
+    if let Some(online) = shard.get::<Control>().clients.borrow().group(&group.name) {
+        let mode = match (online.model, online.consume_type) {
+            (MessageModel::Broadcasting, _) => "broadcast",
+            (_, ConsumeType::Passively) => "push",
+            (_, ConsumeType::Actively) => "pull",
+            (_, ConsumeType::Pop) => "pop",
+        };
+        row.members.extend(online.members().map(|client| Member {
+            id: client.client_id.clone(),
+            address: client.peer.to_string(),
+            language: language_name(client.language).to_owned(),
+            version: client.version,
+            subscribes: online.subscribes(client.conn),
+            connection: client.conn.serial,
+        }));
+        (row.mode, row.member_count) = (mode.to_owned(), row.members.len());
+        let topics = online.subscriptions.keys().filter_map(|name| shard.topic(name));
+        survey.subscribed.extend(topics.map(|topic| (group.name.clone(), topic.id)));
+    }
+    survey.report.groups.push(row);
+}
+
+fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)> {
+    let (locks, now_ms) = (shard.get::<Control>().locks.borrow(), shard.now_ms());
+    let topic = shard.topics.borrow().by_id(key.topic)?.name.to_string();
+    let queue =
+        MessageQueue { broker_name: shard.config.borrow().broker_name.clone(), queue_id: key.queue as i32, topic };
+    locks.holder(group, &queue, now_ms).map(|(holder, expires_in_ms)| (key, Lock { holder, expires_in_ms }))
+}
+
+async fn share(owner: Rc<Shard>, scope: Scope) -> Share {
+    let (mut share, mut steps) = (Share::default(), 0..);
+    for index in 0.. {
+        pace(index).await;
+        let Some(topic) = topic_at(&owner, index, &scope) else { break };
+        let Some(topic) = topic else { continue };
+        let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums).max(0) as u32;
+        for (queue, step) in (0..queues).zip(&mut steps) {
+            pace(step).await;
+            let key = QueueKey { topic: topic.id, queue };
+            share.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.cq.min().0, queue.cq.max().0)));
+        }
+    }
+    let mut dating = Duration::ZERO;
+    for index in 0.. {
+        pace(index).await;
+        let Some((mut row, dated)) = owner.offsets.surveyed(index) else { break };
+        let has_topic = |topic: &Arc<Topic>| scope.has_topic(&topic.name) && !names::is_light_queue(&topic.name);
+        if scope.has_group(&row.group) && owner.topics.borrow().by_id(row.key.topic).is_some_and(has_topic) {
+            row.oldest_ms = oldest_ms(&owner, &row, dated, &mut dating).await;
+            share.offsets.push(row);
+        }
+    }
+    share
+}
+
+/// `row.oldest_ms` is the time of the message at `dated`.
+async fn oldest_ms(owner: &Shard, row: &Offset, dated: u64, spent: &mut Duration) -> Option<i64> {
+    let queue = owner.queues.get(row.key)?;
+    let first = Some(row.committed.unwrap_or(0).max(queue.cq.min().0)).filter(|first| *first < queue.cq.max().0)?;
+    if first == dated {
+        return row.oldest_ms;
+    }
+    let since = (*spent < DATING_MAX).then(Instant::now)?;
+    let stored_ms = store_time_at(owner, &queue, first).await.ok().flatten();
+    *spent += since.elapsed();
+    stored_ms.inspect(|stored_ms| owner.offsets.date(row.key, &row.group, first, *stored_ms))
+}

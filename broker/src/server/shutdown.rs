@@ -1,0 +1,105 @@
+//! The order in which a broker's components close.
+use crate::base::error::BrokerError;
+use crate::base::stop_signal;
+use crate::control;
+use crate::delivery::{delay, pop, timer, transaction};
+use crate::replication::acting::hand_over;
+use crate::shard::Shard;
+use crate::writer::Writer;
+use crate::writer::checkpoint::write_checkpoint;
+use std::path::Path;
+use std::rc::Rc;
+use tracing::{error, info, warn};
+use uringmq_store::{StoreError, checkpoint, queue_ends};
+
+/// Listeners and requests, then the writer, then what is derived from the log, then the tables, then the clean mark.
+pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
+    shard
+        .run_on_all(|s| async move {
+            s.doors.close();
+            for queue in s.queues.all_holding() {
+                s.release_held(&queue);
+            }
+        })
+        .await;
+    hand_over::lay_down(shard).await;
+    hand_over::save(shard).await;
+    control::unregister(shard).await;
+    shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker is stopping")) }).await;
+    if let Err(e) = transaction::flush_ops(shard).await {
+        warn!(error = %e, "failed to write op messages; some transactions will be checked again");
+    }
+    shard
+        .run_on(shard.writer_shard, |s| async move {
+            let writer = s.get::<Writer>();
+            writer.stop().await;
+            // Nobody reads any more, and the derived files end where the log does.
+            writer.unconfirmed.release(&s, u64::MAX);
+            let path = s.config.borrow().operation_log_path.clone();
+            if let Some(ops) = &writer.ops
+                && let Err(e) = std::fs::write(&path, ops.text())
+            {
+                error!(error = %e, path, "failed to write operationLogPath");
+            }
+        })
+        .await;
+    settle(shard).await;
+    delay::log_totals(shard);
+    transaction::log_totals(shard);
+    timer::log_totals(shard);
+    shard.run_on_all(|s| async move { pop::log_totals(&s) }).await;
+    let mut clean = true;
+    if let Err(e) = write_checkpoint(shard).await {
+        error!(error = %e, "failed to flush derived files; the next start will rebuild them");
+        clean = false;
+    }
+    if let Err(e) = timer::save(shard, true).await {
+        warn!(error = %e, "failed to save timer progress; some timer messages will be redelivered");
+    }
+    if let Err(e) = pop::save_orders(shard).await {
+        warn!(error = %e, "failed to save ordered pop state; some messages may be redelivered");
+    }
+    let tables = async {
+        control::save_all(shard).await?;
+        Ok::<(), BrokerError>(delay::save(shard).await?)
+    };
+    if let Err(e) = tables.await {
+        error!(error = %e, "failed to save metadata tables");
+        clean = false;
+    }
+    if clean {
+        if let Err(e) = note_queue_ends(shard, root).await {
+            warn!(error = %e, "failed to record queue end offsets; the next start may not detect lost queue files");
+        }
+        match checkpoint::mark_clean(&shard.io, root).await {
+            Ok(()) => info!("stopped clean"),
+            Err(e) => error!(error = %e, "failed to write the clean shutdown marker; the next start will run recovery"),
+        }
+    }
+    stop_signal::note_done();
+    shard.run_on_all(|s| async move { s.gate.close() }).await;
+}
+
+/// Where all queues end, by which the next start sees that files of a queue were lost or zeroed (known fault S12).
+async fn note_queue_ends(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
+    let ends = shard.run_on_all(|s| async move {
+        let all = s.queues.all();
+        all.iter().map(|q| (q.topic.name.clone(), q.key.queue, q.cq.max())).collect::<Vec<_>>()
+    });
+    let ends: Vec<_> = ends.await.into_iter().flatten().collect();
+    let checkpoint = checkpoint::read(&shard.io, root).await?;
+    let ends = ends.iter().map(|(topic, queue, max)| (&**topic, *queue, *max));
+    queue_ends::write(&shard.io, root, &checkpoint, ends).await
+}
+
+/// Waits until every shard's cursor has reached the end of the log.
+async fn settle(shard: &Rc<Shard>) {
+    shard
+        .run_on_all(|s| async move {
+            while s.dispatch.at() < s.marks.readable() {
+                s.start_catch_up();
+                s.dispatch.moved.wait().await;
+            }
+        })
+        .await;
+}

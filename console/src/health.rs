@@ -1,0 +1,73 @@
+//! `/healthz`, `/readyz` and `/metrics`.
+use crate::Port;
+use crate::replies::{self, Reply};
+use hyper::StatusCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use uringmq_monitor::Watch;
+use uringmq_monitor::metrics::{self, names};
+use uringmq_monitor::report::Scope;
+use uringmq_monitor::watch::Seen;
+
+const HEALTH_MAX: Duration = Duration::from_secs(5);
+const SURVEY_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) async fn look(server: &Watch, wants_metrics: bool) -> Result<Box<Seen>, String> {
+    if !server.has_started() {
+        return Err("the server is starting".to_owned());
+    }
+    let patience = if wants_metrics { SURVEY_MAX } else { HEALTH_MAX };
+    let seen = timeout(patience, server.ask(wants_metrics)).await.ok().flatten();
+    seen.ok_or_else(|| format!("the server has not responded for {} s", patience.as_secs()))
+}
+
+fn verdict(fault: Option<String>) -> Reply {
+    fault
+        .map_or_else(|| replies::text(StatusCode::OK, "ok"), |why| replies::text(StatusCode::SERVICE_UNAVAILABLE, &why))
+}
+
+/// A server that recovers its store, or waits for a role, is alive: a restart would only make it begin again.
+pub(crate) async fn alive(port: &Port) -> Reply {
+    let mut fault = None;
+    for server in port.settings.servers.iter().filter(|server| server.has_started()) {
+        fault = fault.or(look(server, false).await.err());
+    }
+    verdict(fault)
+}
+
+pub(crate) async fn ready(port: &Port) -> Reply {
+    let mut fault = None;
+    for server in &port.settings.servers {
+        fault = fault.or(look(server, false).await.map_or_else(Some, |seen| seen.unready));
+    }
+    verdict(fault)
+}
+
+pub(crate) async fn metrics(port: Arc<Port>) -> Reply {
+    let permit = port.scrapes.clone().acquire_owned().await.expect("it is never closed");
+    let mut all = Vec::new();
+    for server in &port.settings.servers {
+        match look(server, true).await {
+            Ok(seen) => all.push(*seen),
+            Err(why) => return verdict(Some(why)),
+        }
+    }
+    let encode = move || {
+        let complete = |Seen { mut metrics, survey, unready, .. }| {
+            metrics.set(names::READY, unready.is_none().into());
+            survey.into_iter().for_each(|survey| metrics.add_report(&survey.into_report(&Scope::All)));
+            metrics
+        };
+        let monitor = &port.settings.monitor;
+        replies::held(
+            metrics::encode(all.into_iter().map(complete).collect(), &monitor.extra_labels().0, monitor.series_max),
+            permit,
+        )
+    };
+    replies::reply(
+        StatusCode::OK,
+        metrics::CONTENT_TYPE,
+        tokio::task::spawn_blocking(encode).await.expect("a panic ends the process"),
+    )
+}

@@ -1,0 +1,84 @@
+//! The HTTP port of a server: `/metrics`, `/healthz`, `/readyz`, and a broker's web console. It runs on threads of its own, and reaches the
+//! cluster as a client does.
+mod api;
+mod health;
+mod listener;
+mod login;
+mod replies;
+
+pub use login::Password;
+
+use hyper::body::Incoming;
+use hyper::{Method, Request, StatusCode};
+use listener::Peer;
+use replies::Reply;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use uringmq_monitor::{MonitorConfig, Watch};
+
+/// Each holds its response in memory until that is sent.
+const SCRAPES_MAX: usize = 2;
+const CALLS_MAX: usize = 4;
+/// The threads that join and encode tables give way to the shards.
+const NICE: i32 = 10;
+
+pub struct Settings {
+    pub monitor: MonitorConfig,
+    /// For an empty `metricsPromExporterHost`.
+    pub bind_address: String,
+    /// The servers of this process. The first one gives the TLS settings, and is the console's broker.
+    pub servers: Vec<Watch>,
+    /// `None`: there is no console.
+    pub console: Option<Password>,
+}
+
+struct Port {
+    settings: Settings,
+    sessions: login::Sessions,
+    scrapes: Arc<Semaphore>,
+    calls: Arc<Semaphore>,
+}
+
+/// Serves until the process ends. Returns the address that it listens on.
+pub fn start(settings: Settings) -> io::Result<SocketAddr> {
+    let (http_host, http_port) = (&settings.monitor.http_host, settings.monitor.http_port);
+    let host = if http_host.is_empty() { &settings.bind_address } else { http_host }.trim_matches(['[', ']']);
+    let named =
+        |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {host}:{http_port}: {error}"));
+    let socket = TcpListener::bind((host, http_port)).map_err(named)?;
+    socket.set_nonblocking(true)?;
+    let addr = socket.local_addr()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .thread_name("http-work")
+        .max_blocking_threads(SCRAPES_MAX + CALLS_MAX)
+        // SAFETY: takes a number, and on Linux changes the priority of this thread alone.
+        .on_thread_start(|| _ = unsafe { libc::nice(NICE) })
+        .enable_io()
+        .enable_time()
+        .build()?;
+    let [scrapes, calls] = [SCRAPES_MAX, CALLS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
+    let port = Arc::new(Port { settings, sessions: login::Sessions::default(), scrapes, calls });
+    std::thread::Builder::new().name("http".to_owned()).spawn(move || {
+        runtime.spawn(login::prepare(port.clone()));
+        runtime.block_on(listener::accept(socket, port));
+    })?;
+    Ok(addr)
+}
+
+async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Reply {
+    let (path, has_console) = (request.uri().path(), port.settings.console.is_some());
+    match path {
+        _ if has_console && path.starts_with("/api/") => api::respond(port, peer, request).await,
+        _ if ![Method::GET, Method::HEAD].contains(request.method()) => {
+            replies::text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served")
+        }
+        "/metrics" => health::metrics(port).await,
+        "/healthz" => health::alive(&port).await,
+        "/readyz" => health::ready(&port).await,
+        _ => replies::asset(path)
+            .filter(|_| has_console)
+            .unwrap_or_else(|| replies::text(StatusCode::NOT_FOUND, "not found; see /metrics, /healthz and /readyz")),
+    }
+}

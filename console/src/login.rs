@@ -1,0 +1,151 @@
+//! Who may use the console. A session is a token that the page sends in a header. It is no cookie, so a browser never adds it to another
+//! site's request, nor sends it to another port of this host.
+use crate::Port;
+use std::collections::{HashMap, VecDeque};
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+use tracing::warn;
+use uringmq_security::acl::Keeper;
+use uringmq_security::config::Secret;
+use uringmq_security::signature::Credentials;
+use uringmq_security::tls::certificates::random_secret;
+use uringmq_security::write_private;
+
+pub(crate) const USER: &str = "admin";
+const SESSION_MAX: Duration = Duration::from_secs(12 * 3600);
+/// A further login ends the oldest session.
+const SESSIONS_MAX: usize = 256;
+/// For one address, within `FAILURES_SPAN`.
+const FAILURES_MAX: u32 = 10;
+const FAILURES_SPAN: Duration = Duration::from_secs(60);
+const ADDRESSES_MAX: usize = 4096;
+
+/// The password of `admin` while ACL is off.
+pub struct Password {
+    pub configured: Secret,
+    /// Holds a random one where none is configured.
+    pub file: PathBuf,
+}
+
+impl Password {
+    pub(crate) fn is_configured(&self) -> bool {
+        self.configured.of_user(USER).is_some()
+    }
+
+    /// Blocking. The file is read each time, so that replacing or removing it ends the sessions.
+    fn credentials(&self) -> Result<Credentials, String> {
+        static WRITING: Mutex<()> = Mutex::new(());
+        let _writing = WRITING.lock();
+        let failed = |error| format!("{}: {error}", self.file.display());
+        if let Some(configured) = self.configured.of_user(USER) {
+            return Ok(configured);
+        }
+        let mut text = std::fs::read_to_string(&self.file).or_else(|error| {
+            if error.kind() == ErrorKind::NotFound { Ok(String::new()) } else { Err(failed(error)) }
+        })?;
+        if text.trim().is_empty() {
+            text = random_secret()? + "\n";
+            write_private(&self.file, text.as_bytes()).map_err(failed)?;
+        }
+        Ok(Credentials::new(USER, text.trim()))
+    }
+
+    /// With ACL, only its super users pass: the broker would judge a policy's source addresses by the console's.
+    pub(crate) fn admits(&self, users: &Keeper, given: &Credentials) -> Result<bool, String> {
+        if users.authenticates() {
+            Ok(users.table().is_super_user(given))
+        } else {
+            Ok(self.credentials()?.matches(given))
+        }
+    }
+}
+
+/// Writes the password file once the broker has its store.
+pub(crate) async fn prepare(port: Arc<Port>) {
+    let Some(seen) = port.settings.servers[0].ask(false).await else { return };
+    if seen.broker.is_some_and(|broker| !broker.users.authenticates()) {
+        let write = move || {
+            port.settings
+                .console
+                .iter()
+                .filter_map(|password| password.credentials().err())
+                .for_each(|why| warn!("nobody can log in to the console: {why}"))
+        };
+        tokio::task::spawn_blocking(write);
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions(Mutex<Tables>);
+
+#[derive(Default)]
+struct Tables {
+    /// The token, the user and the start; the oldest first.
+    open: VecDeque<(Credentials, Credentials, Instant)>,
+    attempts: HashMap<IpAddr, (Instant, u32)>,
+}
+
+impl Sessions {
+    fn tables(&self) -> MutexGuard<'_, Tables> {
+        self.0.lock().expect("a panic ends the process")
+    }
+
+    /// Counts an attempt as failed until [`Sessions::open`] follows it.
+    pub fn may_try(&self, from: IpAddr, now: Instant) -> bool {
+        let attempts = &mut self.tables().attempts;
+        attempts.retain(|_, (first, _)| now.duration_since(*first) < FAILURES_SPAN);
+        if attempts.len() >= ADDRESSES_MAX && !from.is_loopback() {
+            return false;
+        }
+        let (_, count) = attempts.entry(from).or_insert((now, 0));
+        *count = count.saturating_add(1);
+        *count <= FAILURES_MAX
+    }
+
+    /// Returns the token.
+    pub fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, String> {
+        let (token, mut tables) = (random_secret()?, self.tables());
+        tables.attempts.entry(from).and_modify(|(_, count)| *count = count.saturating_sub(1));
+        if tables.open.len() == SESSIONS_MAX {
+            tables.open.pop_front();
+        }
+        tables.open.push_back((Credentials::new("", &token), user, now));
+        Ok(token)
+    }
+
+    pub fn user(&self, token: &str, now: Instant) -> Option<Credentials> {
+        let token = Credentials::new("", token);
+        self.tables()
+            .open
+            .iter()
+            .find(|open| open.0.matches(&token) && now.duration_since(open.2) < SESSION_MAX)
+            .map(|open| open.1.clone())
+    }
+
+    pub fn close(&self, token: &str) {
+        let token = Credentials::new("", token);
+        self.tables().open.retain(|open| !open.0.matches(&token));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_expire_and_guesses_are_limited_for_each_address() {
+        let (sessions, now, from) = (Sessions::default(), Instant::now(), IpAddr::from([10, 0, 0, 1]));
+        assert!(sessions.may_try(from, now));
+        let token = sessions.open(Credentials::new("u", "p"), from, now).unwrap();
+        assert!(
+            sessions.user(&token, now).is_some()
+                && sessions.user("", now).is_none()
+                && sessions.user(&token, now + SESSION_MAX).is_none()
+        );
+        assert_eq!((0..20).filter(|_| sessions.may_try(from, now)).count(), 10);
+        assert!(sessions.may_try([10, 0, 0, 2].into(), now) && sessions.may_try(from, now + FAILURES_SPAN));
+    }
+}

@@ -1,0 +1,50 @@
+//! The process's log on standard error: its format, its level, and the summaries of repeated warnings.
+mod repeats;
+
+use crate::config::{LogFormat, LogLevel, MonitorConfig};
+use std::io::{IsTerminal, stderr};
+use std::sync::OnceLock;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::layer::{Layer, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Registry, fmt, reload};
+
+pub use repeats::{summarise, summarise_periodically};
+
+static LEVEL: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+
+fn filter(level: &LogLevel) -> Targets {
+    let text = if level.0.is_empty() { std::env::var("RUST_LOG").unwrap_or_default() } else { level.0.clone() };
+    let directives = Vec::from_iter(text.split(',').map(str::trim).filter(|item| !item.is_empty())).join(",");
+    let parsed = Some(directives).filter(|text| !text.is_empty()).and_then(|text| text.parse().ok());
+    parsed.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO))
+}
+
+/// The log of a command that is no server: text, and every line.
+pub fn start_plain() {
+    start_with(&MonitorConfig::default(), None);
+}
+
+/// The log of a server. It starts no thread.
+pub fn start(config: &MonitorConfig) {
+    start_with(config, Some(repeats::Gate));
+}
+
+fn start_with(config: &MonitorConfig, gate: Option<repeats::Gate>) {
+    let (filter, handle) = reload::Layer::new(filter(&config.log_level));
+    let lines = fmt::layer().with_writer(stderr);
+    let lines = match config.log_format {
+        LogFormat::Text => lines.with_ansi(stderr().is_terminal()).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
+    };
+    if tracing_subscriber::registry().with(filter).with(gate).with(lines).try_init().is_ok() {
+        LEVEL.get_or_init(|| handle);
+    }
+}
+
+/// Follows a change of `logLevel`. Does nothing in a program that has set up its own log.
+pub fn follow(old: &MonitorConfig, new: &MonitorConfig) {
+    if let Some(handle) = LEVEL.get().filter(|_| old.log_level != new.log_level) {
+        handle.reload(filter(&new.log_level)).expect("the global subscriber is never dropped");
+    }
+}

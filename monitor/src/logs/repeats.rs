@@ -1,0 +1,85 @@
+//! Lets the first few of a warning or an error pass in each period, and counts the rest. Lines are alike if their messages are, whatever
+//! their fields.
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Write};
+use std::sync::Mutex;
+use std::time::Duration;
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber, warn};
+use tracing_subscriber::layer::{Context, Layer};
+
+const PERIOD: Duration = Duration::from_secs(10);
+const PASSED_MAX: u64 = 20;
+/// Further messages of one period are not counted, and pass.
+const MESSAGES_MAX: usize = 1000;
+
+static COUNTS: Mutex<Counts> = Mutex::new(Counts(BTreeMap::new()));
+
+#[derive(Default)]
+struct Counts(BTreeMap<String, u64>);
+
+impl Counts {
+    fn passes(&mut self, message: String) -> bool {
+        if self.0.len() >= MESSAGES_MAX && !self.0.contains_key(&message) {
+            return true;
+        }
+        let count = self.0.entry(message).or_default();
+        *count += 1;
+        *count <= PASSED_MAX
+    }
+
+    fn withheld(self) -> impl Iterator<Item = (String, u64)> {
+        self.0.into_iter().filter(|row| row.1 > PASSED_MAX).map(|(message, count)| (message, count - PASSED_MAX))
+    }
+}
+
+pub(super) struct Gate;
+
+impl<S: Subscriber> Layer<S> for Gate {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        if *event.metadata().level() > Level::WARN || event.metadata().target() == module_path!() {
+            return true;
+        }
+        let mut message = String::new();
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            if field.name() == "message" {
+                let _ = write!(message, "{value:?}");
+            }
+        });
+        // A shard must not wait, so a line that meets another thread here just passes.
+        COUNTS.try_lock().map_or(true, |mut counts| counts.passes(message))
+    }
+}
+
+/// Logs how many lines were withheld, and starts a new period.
+pub fn summarise() {
+    let counts = std::mem::take(&mut *COUNTS.lock().expect("a panic ends the process"));
+    for (message, times) in counts.withheld() {
+        warn!(times, "repeated, and not logged again: {message}");
+    }
+}
+
+/// Starts a thread that does so for the life of the process.
+pub fn summarise_periodically() -> std::io::Result<()> {
+    let run = || {
+        loop {
+            std::thread::sleep(PERIOD);
+            summarise();
+        }
+    };
+    std::thread::Builder::new().name("log".to_owned()).spawn(run).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_message_has_its_own_count_in_a_bounded_table() {
+        let mut counts = Counts::default();
+        assert_eq!((0..25).filter(|_| counts.passes("disk".to_owned())).count(), 20);
+        assert!((0..2 * MESSAGES_MAX).all(|n| counts.passes(n.to_string())));
+        assert!(!counts.passes("disk".to_owned()) && counts.0.len() == MESSAGES_MAX);
+        assert_eq!(Vec::from_iter(counts.withheld()), [("disk".to_owned(), 6)]);
+    }
+}

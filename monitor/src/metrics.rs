@@ -1,0 +1,208 @@
+//! The samples of one server at one scrape, and their text for Prometheus.
+pub mod names;
+mod tables;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// On every sample. Only a broker has a cluster.
+const NODE_LABELS: [&str; 3] = ["cluster", "node_type", "node_id"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Counter,
+    Gauge,
+    Histogram,
+}
+
+pub struct Metric {
+    pub name: &'static str,
+    pub kind: Kind,
+    pub labels: &'static [&'static str],
+    pub help: &'static str,
+}
+
+pub(crate) fn is_label(name: &str) -> bool {
+    name == "le" || NODE_LABELS.contains(&name) || names::ALL.iter().any(|metric| metric.labels.contains(&name))
+}
+
+/// A histogram of whole numbers, cheap enough for each message.
+#[derive(Clone, Copy)]
+pub struct Buckets {
+    bounds: &'static [u64],
+    /// One more is used than there are bounds.
+    counts: [u64; 12],
+    sum: u64,
+}
+
+impl Buckets {
+    /// Apache's, in bytes.
+    pub const SIZES: Self = Self::of(&[1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20]);
+    /// Apache's, in microseconds.
+    pub const REQUESTS: Self = Self::of(&[1000, 3000, 5000, 7000, 10_000, 100_000, 1_000_000, 2_000_000, 3_000_000]);
+    /// In microseconds.
+    pub const STAGES: Self = Self::of(&[10, 30, 100, 300, 1000, 3000, 10_000, 30_000, 100_000, 300_000, 1_000_000]);
+
+    const fn of(bounds: &'static [u64]) -> Self {
+        Buckets { bounds, counts: [0; 12], sum: 0 }
+    }
+
+    #[inline]
+    pub fn record(&mut self, value: u64, times: u64) {
+        self.counts[self.bounds.iter().take_while(|bound| value > **bound).count()] += times;
+        self.sum += value * times;
+    }
+
+    /// Adds one with the same bounds.
+    pub fn add(&mut self, other: &Self) {
+        self.counts.iter_mut().zip(other.counts).for_each(|(count, more)| *count += more);
+        self.sum += other.sum;
+    }
+}
+
+enum Value {
+    Number(f64),
+    /// With the number of its units that make one of the metric's.
+    Buckets(Box<Buckets>, f64),
+}
+
+type Sample = (Arc<[Arc<str>]>, Value);
+
+#[derive(Default)]
+pub struct Metrics {
+    node: [String; 3],
+    samples: BTreeMap<&'static str, Vec<Sample>>,
+}
+
+impl Metrics {
+    pub fn of_node(cluster: &str, kind: &str, id: &str) -> Self {
+        Metrics { node: [cluster, kind, id].map(str::to_owned), samples: BTreeMap::new() }
+    }
+
+    /// For a metric without labels of its own.
+    pub fn set(&mut self, metric: &Metric, value: f64) {
+        self.add(metric, &[], value);
+    }
+
+    /// `labels` are the values of the metric's labels, in their order.
+    pub fn add(&mut self, metric: &Metric, labels: &[&str], value: f64) {
+        self.push(metric, labels.iter().copied().map(Arc::from).collect(), Value::Number(value));
+    }
+
+    pub fn add_histogram(&mut self, metric: &Metric, labels: &[&str], buckets: &Buckets, units: f64) {
+        self.push(metric, labels.iter().copied().map(Arc::from).collect(), Value::Buckets(Box::new(*buckets), units));
+    }
+
+    fn push(&mut self, metric: &Metric, labels: Arc<[Arc<str>]>, value: Value) {
+        assert_eq!(labels.len(), metric.labels.len(), "{}", metric.name);
+        self.samples.entry(metric.name).or_default().push((labels, value));
+    }
+
+    /// Keeps the first samples of each metric.
+    fn limit(&mut self, most: usize) {
+        let dropped: usize = self.samples.values().map(|samples| samples.len().saturating_sub(most)).sum();
+        self.samples.values_mut().for_each(|samples| samples.truncate(most));
+        self.set(names::DROPPED, dropped as f64);
+    }
+}
+
+/// The text of the servers of one process, with at most `series_max` series of a metric each.
+pub fn encode(mut servers: Vec<Metrics>, labels: &[(String, String)], series_max: usize) -> String {
+    servers.iter_mut().for_each(|metrics| metrics.limit(series_max));
+    let mut registry =
+        Registry::with_labels(labels.iter().map(|(name, value)| (name.clone().into(), value.clone().into())));
+    registry.register_collector(Box::new(Scrape(servers)));
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &registry).expect("a string takes any text");
+    text
+}
+
+struct Scrape(Vec<Metrics>);
+
+impl fmt::Debug for Scrape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Scrape")
+    }
+}
+
+impl Collector for Scrape {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut labels: Vec<(&str, &str)> = Vec::new();
+        for metric in
+            names::ALL.iter().filter(|metric| self.0.iter().any(|server| server.samples.contains_key(metric.name)))
+        {
+            let kind = match metric.kind {
+                Kind::Counter => MetricType::Counter,
+                Kind::Gauge => MetricType::Gauge,
+                Kind::Histogram => MetricType::Histogram,
+            };
+            // The encoder appends a counter's suffix.
+            let mut family =
+                encoder.encode_descriptor(metric.name.trim_end_matches("_total"), metric.help, None, kind)?;
+            for server in &self.0 {
+                for (values, value) in server.samples.get(metric.name).into_iter().flatten() {
+                    labels.clear();
+                    labels.extend(
+                        NODE_LABELS
+                            .into_iter()
+                            .zip(server.node.iter().map(String::as_str))
+                            .filter(|label| !label.1.is_empty()),
+                    );
+                    labels.extend(metric.labels.iter().copied().zip(values.iter().map(|value| &**value)));
+                    let mut sample = family.encode_family(&labels)?;
+                    match value {
+                        Value::Number(number) if metric.kind == Kind::Counter => {
+                            sample.encode_counter::<NoLabelSet, _, f64>(number, None)?
+                        }
+                        Value::Number(number) => sample.encode_gauge(number)?,
+                        Value::Buckets(buckets, units) => {
+                            let bounds =
+                                buckets.bounds.iter().map(|bound| *bound as f64 / units).chain([f64::INFINITY]);
+                            let (sum, count) = (buckets.sum as f64 / units, buckets.counts.iter().sum());
+                            sample.encode_histogram::<NoLabelSet>(
+                                sum,
+                                count,
+                                &Vec::from_iter(bounds.zip(buckets.counts)),
+                                None,
+                            )?;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_are_escaped_and_series_beyond_the_limit_are_counted() {
+        let mut metrics = Metrics::of_node("", "broker", "b");
+        ["a\"\n\\", "b", "c"].iter().for_each(|topic| metrics.add(names::COMMITS, &[topic], 7.0));
+        let text = encode(vec![metrics], &[("zone".to_owned(), "east".to_owned())], 1);
+        let samples = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
+        let node = r#"zone="east",node_type="broker",node_id="b""#;
+        let commits = format!(r#"rocketmq_commit_messages_total{{{node},topic="a\"\n\\"}} 7.0"#);
+        assert_eq!(samples, [commits, format!("uringmq_dropped_series{{{node}}} 2.0")]);
+    }
+
+    #[test]
+    fn a_bound_belongs_to_its_bucket() {
+        let (mut buckets, mut metrics) = (Buckets::REQUESTS, Metrics::default());
+        [1000, 1001, 9_000_000].into_iter().for_each(|micros| buckets.record(micros, 2));
+        metrics.add_histogram(names::MESSAGE_SIZE, &[], &buckets, 1000.0);
+        let text = encode(vec![metrics], &[], 9);
+        for line in [r#"{le="1"} 2"#, r#"{le="3"} 4"#, r#"{le="3000"} 4"#, r#"{le="+Inf"} 6"#, "_sum 18004.002"] {
+            assert!(text.contains(line), "{line}: {text}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Every metric. Those named `rocketmq_` have the names and units of Apache RocketMQ 5. The table in `docs/monitoring.md` is generated from
+//! this one.
+use super::{Kind, Metric};
+
+macro_rules! metrics {
+    ($($id:ident = $kind:ident $name:literal [$($label:ident)*] $help:literal;)*) => {
+        $(pub const $id: &Metric = &Metric { name: $name, kind: Kind::$kind, labels: &[$(stringify!($label)),*], help: $help };)*
+
+        pub const ALL: &[&Metric] = &[$($id),*];
+    };
+}
+
+metrics! {
+    MESSAGES_IN = Counter "rocketmq_messages_in_total" [topic message_type is_system] "Messages stored";
+    BYTES_IN = Counter "rocketmq_throughput_in_total" [topic message_type is_system] "Bytes stored";
+    MESSAGES_OUT = Counter "rocketmq_messages_out_total" [topic consumer_group is_retry is_system] "Messages given to pulls and pops";
+    BYTES_OUT = Counter "rocketmq_throughput_out_total" [topic consumer_group is_retry is_system] "Bytes given to pulls and pops";
+    MESSAGE_SIZE = Histogram "rocketmq_message_size" [] "Stored bytes of each message sent";
+    SEND_FAILURES = Counter "uringmq_send_failures_total" [] "Sends that were invalid or could not be stored";
+    LAG = Gauge "rocketmq_consumer_lag_messages" [topic consumer_group is_retry is_system] "Messages stored and not committed";
+    IN_FLIGHT = Gauge "rocketmq_consumer_inflight_messages" [topic consumer_group is_retry is_system] "The part of the lag that was pulled";
+    READY_MESSAGES = Gauge "rocketmq_consumer_ready_messages" [topic consumer_group is_retry is_system] "The part of the lag that was not pulled";
+    LAG_AGE = Gauge "rocketmq_consumer_lag_latency" [topic consumer_group is_retry is_system] "Age of the oldest message of the lag, in ms";
+    QUEUE_LAG = Gauge "uringmq_consumer_queue_lag_messages" [topic consumer_group queue_id] "Lag of each queue that has one";
+    SENT_BACK = Counter "uringmq_send_back_messages_total" [topic consumer_group is_retry is_system] "Messages that consumers sent back";
+    DEAD_LETTERS = Counter "rocketmq_send_to_dlq_messages_total" [consumer_group] "Messages stored as dead letters";
+    COMMITS = Counter "rocketmq_commit_messages_total" [topic] "Transactions committed";
+    ROLLBACKS = Counter "rocketmq_rollback_messages_total" [topic] "Transactions rolled back";
+    TIMERS = Gauge "rocketmq_timing_messages" [] "Timer messages that wait";
+    TIMERS_IN = Counter "rocketmq_timer_enqueue_total" [] "Timer messages put on the wheel";
+    TIMERS_OUT = Counter "rocketmq_timer_dequeue_total" [] "Timer messages delivered";
+    TIMERS_BEHIND = Gauge "rocketmq_timer_enqueue_lag" [] "Timer messages not yet on the wheel";
+    TIMERS_LATE = Gauge "rocketmq_timer_dequeue_latency" [] "How late timer messages are delivered, in seconds";
+    TOPICS = Gauge "rocketmq_topic_number" [] "Topics";
+    GROUPS = Gauge "rocketmq_consumer_group_number" [] "Consumer groups";
+    PERMISSION = Gauge "rocketmq_broker_permission" [] "The value of brokerPermission";
+    PRODUCERS = Gauge "rocketmq_producer_connections" [language version protocol_type] "Producer connections";
+    CONSUMERS = Gauge "rocketmq_consumer_connections" [consumer_group language version consume_mode protocol_type is_system] "Members of consumer groups";
+    RPC_LATENCY = Histogram "rocketmq_rpc_latency" [request_code protocol_type] "Time to respond to sends and to requests that run as tasks, in ms";
+    STAGES = Histogram "uringmq_stage_duration_seconds" [stage] "Time that batches of sends spend in each stage";
+    LOG_SIZE = Gauge "rocketmq_storage_size" [] "Bytes in the commit log";
+    UNFLUSHED = Gauge "rocketmq_storage_flush_behind_bytes" [] "Bytes written and not synced";
+    UNDISPATCHED = Gauge "rocketmq_storage_dispatch_behind_bytes" [] "Bytes that the slowest shard has not put into its queues";
+    RESERVE_TIME = Gauge "rocketmq_storage_message_reserve_time" [] "Age of the oldest message, in ms";
+    DISK_SIZE = Gauge "uringmq_disk_size_bytes" [path] "Size of each filesystem of the store";
+    DISK_USED = Gauge "uringmq_disk_used_ratio" [path] "Its used share";
+    DISK_FULL = Gauge "uringmq_disk_refuses_writes" [] "1 while sends are refused for lack of space";
+    READS = Counter "uringmq_pull_reads_total" [source] "Pulls served from the tail cache, the block cache or the disk";
+    MEMORY = Gauge "uringmq_memory_used_bytes" [pool] "Memory that counts against the ceiling, beside the caches";
+    MEMORY_LIMIT = Gauge "uringmq_memory_limit_bytes" [] "The ceiling";
+    MASTER = Gauge "uringmq_replication_master" [] "1 on a master, 0 on a slave";
+    FOLLOWING = Gauge "uringmq_replication_following" [] "On a slave, 1 while its master feeds it";
+    SLAVES = Gauge "uringmq_replication_slaves" [] "On a master, the connected slaves";
+    SLAVE_LAG = Gauge "uringmq_replication_lag_bytes" [] "On a master, what its slowest slave has not confirmed";
+    CORE_CPU = Counter "uringmq_core_cpu_seconds_total" [core] "Processor time of each shard";
+    CORE_CONNECTIONS = Gauge "uringmq_core_connections" [core] "Connections of each shard";
+    NAMESRV_BROKERS = Gauge "uringmq_namesrv_brokers" [] "Brokers registered with a NameServer";
+    NAMESRV_TOPICS = Gauge "uringmq_namesrv_topics" [] "Topics that have a route";
+    NAMESRV_CONNECTIONS = Gauge "uringmq_namesrv_connections" [] "Connections of a NameServer";
+    NAMESRV_REQUESTS = Counter "uringmq_namesrv_requests_total" [] "Requests to a NameServer";
+    LEADER = Gauge "uringmq_controller_leader" [] "1 on the controller that leads";
+    TERM = Gauge "uringmq_controller_term" [] "The Raft term";
+    HAS_MASTER = Gauge "uringmq_controller_has_master" [broker_name] "1 if the broker group has a master";
+    EPOCH = Gauge "uringmq_controller_master_epoch" [broker_name] "Grows with each change of master";
+    IN_SYNC = Gauge "uringmq_controller_in_sync_replicas" [broker_name] "Size of the SyncStateSet";
+    REPLICAS = Gauge "uringmq_controller_replicas" [broker_name] "Brokers registered in the group";
+    READY = Gauge "uringmq_ready" [] "1 while /readyz succeeds";
+    DROPPED = Gauge "uringmq_dropped_series" [] "Series left out by metricsOtelCardinalityLimit";
+}

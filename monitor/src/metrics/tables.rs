@@ -1,0 +1,77 @@
+//! The metrics that a broker's report has the figures for.
+use super::{Metrics, Value, names as m};
+use crate::report::Report;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use uringmq_proto::names::{DLQ_PREFIX, RETRY_PREFIX};
+
+impl Metrics {
+    /// Samples follow the order of the report, so that a limit keeps the important ones.
+    pub fn add_report(&mut self, report: &Report) {
+        let words = ["false", "true"].map(Arc::<str>::from);
+        let word = |flag: bool| words[usize::from(flag)].clone();
+        for topic in &report.topics {
+            let labels: Arc<[_]> = Arc::new([topic.name.clone(), topic.message_type.clone(), word(topic.is_system)]);
+            // A series that starts at 0 shows its first messages as an increase.
+            self.push(m::MESSAGES_IN, labels.clone(), Value::Number(topic.put.messages as f64));
+            self.push(m::BYTES_IN, labels, Value::Number(topic.put.bytes as f64));
+            if topic.commits + topic.rollbacks > 0 {
+                self.add(m::COMMITS, &[&topic.name], topic.commits as f64);
+                self.add(m::ROLLBACKS, &[&topic.name], topic.rollbacks as f64);
+            }
+            if let Some(group) = topic.name.strip_prefix(DLQ_PREFIX) {
+                self.add(m::DEAD_LETTERS, &[group], topic.put.messages as f64);
+            }
+        }
+        let system_topics: HashSet<&str> =
+            report.topics.iter().filter(|row| row.is_system).map(|row| &*row.name).collect();
+        let system_groups: HashSet<&str> =
+            report.groups.iter().filter(|row| row.is_system).map(|row| &*row.name).collect();
+        for row in &report.subscriptions {
+            let is_system = system_topics.contains(&*row.topic) || system_groups.contains(&*row.group);
+            let is_retry = row.topic.starts_with(RETRY_PREFIX);
+            let labels: Arc<[_]> = Arc::new([row.topic.clone(), row.group.clone(), word(is_retry), word(is_system)]);
+            for (metric, value) in [
+                (m::MESSAGES_OUT, Some(row.got.messages)),
+                (m::BYTES_OUT, Some(row.got.bytes)),
+                (m::SENT_BACK, Some(row.sent_back).filter(|count| *count > 0)),
+                (m::LAG, row.lag),
+                (m::IN_FLIGHT, row.lag.map(|_| row.in_flight)),
+                (m::READY_MESSAGES, row.lag.map(|lag| lag - row.in_flight)),
+                (m::LAG_AGE, row.age_ms.map(|age| age as u64)),
+            ] {
+                value.into_iter().for_each(|value| self.push(metric, labels.clone(), Value::Number(value as f64)));
+            }
+            for queue in &row.queues {
+                let labels = [row.topic.clone(), row.group.clone(), queue.id.to_string().into()];
+                self.push(m::QUEUE_LAG, Arc::new(labels), Value::Number(queue.lag() as f64));
+            }
+        }
+        for group in &report.groups {
+            let mut kinds: BTreeMap<(&str, i32), usize> = BTreeMap::new();
+            group.members.iter().for_each(|member| *kinds.entry((&member.language, member.version)).or_default() += 1);
+            for ((language, version), count) in kinds {
+                let (language, version) = (language.to_lowercase(), version.to_string());
+                self.add(
+                    m::CONSUMERS,
+                    &[&group.name, &language, &version, &group.mode, "remoting", &word(group.is_system)],
+                    count as f64,
+                );
+            }
+        }
+        for disk in &report.node.disks {
+            self.add(m::DISK_SIZE, &[&disk.path], disk.total_bytes as f64);
+            self.add(m::DISK_USED, &[&disk.path], disk.used);
+        }
+        for (id, core) in report.node.cores.iter().enumerate() {
+            self.add(m::CORE_CPU, &[&id.to_string()], core.cpu_seconds);
+            self.add(m::CORE_CONNECTIONS, &[&id.to_string()], core.connections as f64);
+        }
+        let (is_master, slaves) = (report.node.replication.master, &report.node.replication.ha_connection_info);
+        self.set(m::MASTER, is_master.into());
+        if is_master {
+            self.set(m::SLAVES, slaves.len() as f64);
+            self.set(m::SLAVE_LAG, slaves.iter().map(|slave| slave.diff).max().unwrap_or(0).max(0) as f64);
+        }
+    }
+}

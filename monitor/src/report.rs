@@ -1,0 +1,207 @@
+//! The body of `GET_BROKER_REPORT`: one broker's topics, groups and load at one moment. Times are ms since the epoch.
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use uringmq_proto::body::stats::HaRuntimeInfo;
+
+/// The most rows of each table in a response, which must fit a frame.
+const ROWS_MAX: usize = 20_000;
+
+/// What a report is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The broker alone, with its warnings.
+    Node,
+    /// Every topic and group, without queues and members.
+    All,
+    Topic(String),
+    Group(String),
+}
+
+impl Scope {
+    pub fn has_topic(&self, name: &str) -> bool {
+        !matches!(self, Scope::Topic(only) if only != name)
+    }
+
+    pub fn has_group(&self, name: &str) -> bool {
+        !matches!(self, Scope::Group(only) if only != name)
+    }
+}
+
+macro_rules! parts {
+    ($($(#[$about:meta])* $name:ident { $($(#[$note:meta])* $field:ident: $kind:ty,)* })*) => {$(
+        $(#[$about])*
+        #[derive(Clone, Default, Serialize, Deserialize)]
+        #[serde(rename_all = "camelCase", default)]
+        pub struct $name { $($(#[$note])* pub $field: $kind,)* }
+    )*};
+}
+
+parts! {
+    Report {
+        node: Node,
+        /// The busiest first.
+        topics: Vec<Topic>,
+        /// The largest lag first.
+        subscriptions: Vec<Subscription>,
+        /// Those with members first.
+        groups: Vec<Group>,
+        /// Rows that did not fit.
+        omitted: usize,
+    }
+    Node {
+        cluster: String,
+        name: String,
+        id: i64,
+        address: String,
+        role: String,
+        version: String,
+        /// By the broker's clock; absent for Apache's broker.
+        now_time: Option<i64>,
+        start_time: i64,
+        sent: Traffic,
+        delivered: Traffic,
+        disks: Vec<Disk>,
+        cores: Vec<Core>,
+        /// Whole sends of the last minute, then each stage since the start.
+        latencies: Vec<Latency>,
+        replication: HaRuntimeInfo,
+        /// Why `/readyz` fails.
+        unready: Option<String>,
+        open_files_limit: Option<u64>,
+        /// About keys of its configuration that have no effect.
+        ignored_keys: Vec<String>,
+    }
+    #[derive(Copy)]
+    Traffic {
+        /// Since the start.
+        messages: u64,
+        bytes: u64,
+        /// Messages a second in the last minute.
+        rate: f64,
+        /// Messages in the last day.
+        day: u64,
+    }
+    Disk {
+        path: String,
+        total_bytes: u64,
+        /// From 0 to 1.
+        used: f64,
+    }
+    Core {
+        cpu_seconds: f64,
+        connections: usize,
+        is_writer: bool,
+    }
+    Latency {
+        name: String,
+        count: u64,
+        /// p50, p99, p99.9 and the maximum.
+        micros: [f64; 4],
+    }
+    Topic {
+        name: Arc<str>,
+        is_system: bool,
+        /// Its attribute `message.type`, in lower case.
+        message_type: Arc<str>,
+        read_queues: i32,
+        perm: i32,
+        /// Messages that can be read now.
+        stored: u64,
+        put: Traffic,
+        commits: u64,
+        rollbacks: u64,
+        /// For the last minute, hour and day: the start of each step, and its messages a second. Only in the report of this topic.
+        history: Vec<Vec<(i64, f64)>>,
+    }
+    /// One group on one topic.
+    Subscription {
+        group: Arc<str>,
+        topic: Arc<str>,
+        /// Stored and not committed. Absent where the broker has no offsets that count, as with broadcasting.
+        lag: Option<u64>,
+        /// The part of the lag that was pulled.
+        in_flight: u64,
+        /// How long the oldest message of the lag has waited, if that is known.
+        age_ms: Option<i64>,
+        got: Traffic,
+        sent_back: u64,
+        queues: Vec<Queue>,
+    }
+    Queue {
+        id: u32,
+        end: u64,
+        committed: u64,
+        in_flight: u64,
+        age_ms: Option<i64>,
+        /// Since the last pull or pop; absent if there was none since the start.
+        idle_ms: Option<i64>,
+        /// The client id of that pull, if it is still a member.
+        puller: Option<Arc<str>>,
+        lock: Option<Lock>,
+    }
+    Lock {
+        holder: String,
+        expires_in_ms: i64,
+    }
+    Group {
+        name: Arc<str>,
+        is_system: bool,
+        is_disabled: bool,
+        forbidden_topics: Vec<String>,
+        /// `push`, `pull`, `pop` or `broadcast`; empty without members.
+        mode: String,
+        member_count: usize,
+        members: Vec<Member>,
+    }
+    Member {
+        id: Arc<str>,
+        address: String,
+        language: String,
+        version: i32,
+        /// What its last heartbeat subscribed, as text.
+        subscribes: Arc<str>,
+        #[serde(skip)]
+        connection: u64,
+    }
+}
+
+impl Queue {
+    pub fn lag(&self) -> u64 {
+        self.end.saturating_sub(self.committed)
+    }
+}
+
+impl Subscription {
+    /// Sets the lag and its parts from the queues.
+    pub fn add_up(&mut self) {
+        self.lag = Some(self.queues.iter().map(Queue::lag).sum());
+        self.in_flight = self.queues.iter().map(|queue| queue.in_flight).sum();
+        self.age_ms =
+            self.queues.iter().filter_map(|queue| queue.age_ms).max().or(self.lag.filter(|lag| *lag == 0).map(|_| 0));
+    }
+}
+
+impl Group {
+    pub fn members_differ(&self) -> bool {
+        self.members.windows(2).any(|pair| pair[0].subscribes != pair[1].subscribes)
+    }
+}
+
+impl Report {
+    pub fn encode(mut self, scope: &Scope) -> Vec<u8> {
+        let lengths = [self.topics.len(), self.subscriptions.len(), self.groups.len()];
+        self.omitted = lengths.iter().map(|length| length.saturating_sub(ROWS_MAX)).sum();
+        self.topics.truncate(ROWS_MAX);
+        self.subscriptions.truncate(ROWS_MAX);
+        self.groups.truncate(ROWS_MAX);
+        if *scope == Scope::All {
+            self.subscriptions.iter_mut().for_each(|row| row.queues.clear());
+            self.groups.iter_mut().for_each(|group| group.members.clear());
+        }
+        serde_json::to_vec(&self).expect("plain fields")
+    }
+
+    pub fn decode(body: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(body)
+    }
+}

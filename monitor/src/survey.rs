@@ -1,0 +1,206 @@
+//! Rows as a broker's shards copy them from their tables, and the joins that make a [`Report`] of them. The joins grow with the tables, so
+//! they never run on a shard.
+use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traffic};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+use uringmq_proto::types::{QueueKey, TopicId};
+
+#[derive(Default)]
+pub struct Survey {
+    /// With its node and groups.
+    pub report: Report,
+    pub topics: Vec<(TopicId, Topic)>,
+    /// A group, and a topic that it subscribes now.
+    pub subscribed: Vec<(Arc<str>, TopicId)>,
+    pub counts: Vec<(Series, Traffic)>,
+    pub locks: Vec<(QueueKey, Lock)>,
+    pub shards: Vec<Share>,
+}
+
+/// What is counted.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Series {
+    /// All that clients sent and the broker stored.
+    Sent,
+    /// All that pulls and pops got.
+    Delivered,
+    /// Stored in a topic, by a client or by the broker.
+    Put(TopicId),
+    Get(TopicId, Arc<str>),
+    SendBack(TopicId, Arc<str>),
+    Commit(TopicId),
+    Rollback(TopicId),
+}
+
+/// One shard's queues and offsets.
+#[derive(Default)]
+pub struct Share {
+    /// The first offset and the end.
+    pub bounds: Vec<(QueueKey, u64, u64)>,
+    pub offsets: Vec<Offset>,
+}
+
+pub struct Offset {
+    pub key: QueueKey,
+    pub group: Arc<str>,
+    pub committed: Option<u64>,
+    pub pulled: u64,
+    /// The time of the last pull or pop, and the serial of its connection.
+    pub last_pull: Option<(i64, u64)>,
+    /// The store time of the first message that is not committed.
+    pub oldest_ms: Option<i64>,
+}
+
+impl Series {
+    pub fn topic(&self) -> Option<TopicId> {
+        match self {
+            Series::Sent | Series::Delivered => None,
+            Series::Put(id) | Series::Commit(id) | Series::Rollback(id) => Some(*id),
+            Series::Get(id, _) | Series::SendBack(id, _) => Some(*id),
+        }
+    }
+}
+
+/// What is known of one group on one topic.
+#[derive(Default)]
+struct Pair<'a> {
+    is_subscribed: bool,
+    offsets: Vec<&'a Offset>,
+    got: Traffic,
+    sent_back: u64,
+}
+
+impl Survey {
+    /// A measure of the work of [`Survey::into_report`].
+    pub fn rows(&self) -> usize {
+        let of_shards: usize = self.shards.iter().map(|share| share.bounds.len() + share.offsets.len()).sum();
+        of_shards + self.topics.len() + self.report.groups.len()
+    }
+
+    /// For [`Scope::All`], only queues with a lag are listed.
+    pub fn into_report(self, scope: &Scope) -> Report {
+        let Survey { mut report, topics, subscribed, counts, locks, shards } = self;
+        let mut topics: HashMap<TopicId, (Topic, Vec<_>)> =
+            topics.into_iter().map(|(id, row)| (id, (row, Vec::new()))).collect();
+        for &(key, min, max) in shards.iter().flat_map(|share| &share.bounds) {
+            if let Some((topic, queues)) = topics.get_mut(&key.topic) {
+                topic.stored += max.saturating_sub(min);
+                queues.push((key, min, max));
+            }
+        }
+        let mut pairs: HashMap<(&Arc<str>, TopicId), Pair<'_>> = HashMap::new();
+        for (group, topic) in &subscribed {
+            pairs.entry((group, *topic)).or_default().is_subscribed = true;
+        }
+        for offset in shards.iter().flat_map(|share| &share.offsets) {
+            pairs.entry((&offset.group, offset.key.topic)).or_default().offsets.push(offset);
+        }
+        for (series, count) in &counts {
+            match (series, series.topic().and_then(|id| topics.get_mut(&id))) {
+                (Series::Put(_), Some((topic, _))) => topic.put = *count,
+                (Series::Commit(_), Some((topic, _))) => topic.commits = count.messages,
+                (Series::Rollback(_), Some((topic, _))) => topic.rollbacks = count.messages,
+                (Series::Get(id, group), _) => pairs.entry((group, *id)).or_default().got = *count,
+                (Series::SendBack(id, group), _) => pairs.entry((group, *id)).or_default().sent_back = count.messages,
+                _ => {}
+            }
+        }
+        let groups: HashMap<&str, &Group> = report.groups.iter().map(|group| (&*group.name, group)).collect();
+        let locks: HashMap<QueueKey, Lock> = locks.into_iter().collect();
+        let now_ms = report.node.now_time.unwrap_or(0);
+        for ((name, id), mut pair) in pairs.into_iter().filter(|((group, _), _)| scope.has_group(group)) {
+            let Some((topic, queues)) = topics.get(&id) else { continue };
+            let (group, Pair { got, sent_back, .. }) = (groups.get(&**name).copied(), &pair);
+            let mut row = Subscription { group: name.clone(), topic: topic.name.clone(), ..Subscription::default() };
+            (row.got, row.sent_back) = (*got, *sent_back);
+            if pair.has_lag(group) {
+                pair.offsets.sort_unstable_by_key(|offset| offset.key.queue);
+                for &(key, min, end) in
+                    queues.iter().filter(|queue| i64::from(queue.0.queue) < topic.read_queues.into())
+                {
+                    let queue = pair.queue(key.queue, (min, end), group, now_ms);
+                    if *scope != Scope::All || queue.lag() > 0 {
+                        row.queues.push(report::Queue { lock: locks.get(&key).cloned(), ..queue });
+                    }
+                }
+                row.queues.sort_unstable_by_key(|queue| queue.id);
+                row.add_up();
+            }
+            if row.lag.is_some() || row.got.messages + row.sent_back > 0 {
+                report.subscriptions.push(row);
+            }
+        }
+        let is_wanted = |topic: &Topic| {
+            !matches!(scope, Scope::Group(_)) || report.subscriptions.iter().any(|row| row.topic == topic.name)
+        };
+        report.topics = topics.into_values().map(|(topic, _)| topic).filter(is_wanted).collect();
+        report.topics.sort_unstable_by(|a, b| (Reverse(a.put.day), &a.name).cmp(&(Reverse(b.put.day), &b.name)));
+        report.subscriptions.sort_unstable_by(|a, b| (b.lag, &a.group, &a.topic).cmp(&(a.lag, &b.group, &b.topic)));
+        report.groups.sort_unstable_by(|a, b| (b.member_count, &a.name).cmp(&(a.member_count, &b.name)));
+        report
+    }
+}
+
+impl Pair<'_> {
+    /// Offsets on a topic that the group has left count no more. While its members differ, the group's subscriptions change with each
+    /// heartbeat, and prove nothing.
+    fn has_lag(&self, group: Option<&Group>) -> bool {
+        let has_offsets = self.offsets.iter().any(|offset| offset.committed.is_some());
+        match group.filter(|group| !group.members.is_empty()) {
+            Some(group) if group.mode == "broadcast" => false,
+            Some(group) => {
+                self.is_subscribed
+                    || (has_offsets && (group.members_differ() || group.members[0].subscribes.is_empty()))
+            }
+            None => has_offsets && group.is_some(),
+        }
+    }
+
+    /// Messages that have expired are no lag, and neither is a commit beyond the end.
+    fn queue(&self, id: u32, (min, end): (u64, u64), group: Option<&Group>, now_ms: i64) -> report::Queue {
+        let offset = self.offsets.binary_search_by_key(&id, |offset| offset.key.queue).ok().map(|at| self.offsets[at]);
+        let committed = offset.and_then(|offset| offset.committed).unwrap_or(0).max(min).min(end);
+        let last_pull = offset.and_then(|offset| offset.last_pull);
+        let member = |(_, serial)| group?.members.iter().find(|member| member.connection == serial);
+        report::Queue {
+            id,
+            end,
+            committed,
+            in_flight: offset.map_or(0, |offset| offset.pulled.min(end).saturating_sub(committed)),
+            age_ms: offset.and_then(|offset| offset.oldest_ms).map(|stored_ms| (now_ms - stored_ms).max(0)),
+            idle_ms: last_pull.map(|(at_ms, _)| (now_ms - at_ms).max(0)),
+            puller: last_pull.and_then(member).map(|member| member.id.clone()),
+            lock: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::Member;
+
+    /// The lag of a group whose members subscribe these, on a queue that holds offsets 10 to 30.
+    fn lag(committed: Option<u64>, members: &[&str], mode: &str) -> Option<u64> {
+        let key = QueueKey { topic: TopicId(1), queue: 0 };
+        let mut survey = Survey::default();
+        survey.topics.push((key.topic, Topic { name: "T".into(), read_queues: 1, ..Topic::default() }));
+        survey.subscribed.extend(members.last().filter(|last| **last == "T").map(|_| ("g".into(), key.topic)));
+        let members = members.iter().map(|text| Member { subscribes: (*text).into(), ..Member::default() }).collect();
+        survey.report.groups.push(Group { name: "g".into(), mode: mode.to_owned(), members, ..Group::default() });
+        let offset = Offset { key, group: "g".into(), committed, pulled: 0, last_pull: None, oldest_ms: None };
+        survey.shards.push(Share { bounds: vec![(key, 10, 30)], offsets: vec![offset] });
+        survey.into_report(&Scope::All).subscriptions.first()?.lag
+    }
+
+    #[test]
+    fn lag_is_what_the_group_can_and_wants_to_consume() {
+        assert_eq!([25, 3, 99].map(|committed| lag(Some(committed), &[], "")), [Some(5), Some(20), Some(0)]);
+        assert_eq!(lag(None, &[], ""), None);
+        assert_eq!(lag(None, &["T"], "push"), Some(20));
+        assert_eq!(lag(Some(25), &["T"], "broadcast"), None);
+        assert_eq!(lag(Some(25), &["U", "U"], "push"), None);
+        assert_eq!(lag(Some(25), &["T", "U"], "push"), Some(5));
+    }
+}

@@ -1,0 +1,30 @@
+//! Answers the HTTP port's questions about health and metrics.
+use crate::Namesrv;
+use futures_lite::future::or;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use uringmq_monitor::metrics::{Metrics, names as m};
+use uringmq_monitor::watch::Seen;
+use uringmq_remoting::stop::Gate;
+
+pub(crate) async fn answer_until_closed(server: Rc<Namesrv>, addr: SocketAddr, gate: Rc<Gate>) {
+    let watch = server.config.borrow().monitor.watch.clone();
+    let answering = async {
+        loop {
+            watch.next().await.answer(look(&server, addr));
+        }
+    };
+    or(answering, gate.closed()).await;
+}
+
+fn look(server: &Namesrv, addr: SocketAddr) -> Seen {
+    let mut metrics = Metrics::of_node("", "namesrv", &addr.to_string());
+    let (brokers, topics) = server.table.borrow().sizes();
+    metrics.set(m::NAMESRV_BROKERS, brokers as f64);
+    metrics.set(m::NAMESRV_TOPICS, topics as f64);
+    metrics.set(m::NAMESRV_CONNECTIONS, server.conns.count() as f64);
+    metrics.set(m::NAMESRV_REQUESTS, server.requests.get() as f64);
+    let unready =
+        server.waits_for_brokers().then(|| "the NameServer waits for brokers (needWaitForService)".to_owned());
+    Seen { unready, transport: server.transport.clone(), metrics, ..Seen::default() }
+}

@@ -1,0 +1,99 @@
+//! `uringmq admin` where it needs more than one server, and the rest of the command line that operators use.
+use super::{admin, try_admin};
+use crate::common::{Running, eventually, free_port, test_dir, uringmq};
+use crate::failover::group::{Group, NAME};
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
+
+fn text(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).unwrap()
+}
+
+#[test]
+fn replicas_are_shown_and_a_master_is_elected() {
+    let group = Group::start("admin-group", 2, "");
+    group.in_sync(&[1, 2]);
+    let (namesrv, controller, (master, epoch)) = (group.servers[1].addr, group.servers[0].addr, group.master());
+    assert!(eventually(|| admin(namesrv, "clusterList")[1]["state"] == "ready"));
+    let status = admin(namesrv, "haStatus -c DefaultCluster");
+    assert_eq!(status[group.brokers[master].addr.to_string()]["slaves"][0]["inSync"], true, "{status}");
+    assert_eq!(
+        admin(namesrv, &format!("getControllerMetaData -a {controller}"))["leaderAddress"],
+        controller.to_string()
+    );
+    let replicas = admin(namesrv, &format!("getSyncStateSet -a {controller} -c DefaultCluster"));
+    assert!(
+        replicas[0]["inSync"] == true
+            && replicas[1]["inSync"] == true
+            && replicas[0]["master"] != replicas[1]["master"],
+        "{replicas}"
+    );
+    let elected = admin(
+        namesrv,
+        &format!("electMaster -a {controller} -b {} -bn {NAME} -c DefaultCluster", group.id_of(1 - master)),
+    );
+    assert!(
+        elected["master"] == group.brokers[1 - master].addr.to_string() && elected["masterEpoch"] == epoch + 1,
+        "{elected}"
+    );
+}
+
+#[test]
+fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
+    let (dir, [namesrv, broker, console]) = (test_dir("admin-standalone"), [(); 3].map(|()| free_port().to_string()));
+    std::fs::write(dir.join("my.conf"), "bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nstorePathRootDir=store\nmappedFileSizeCommitLog=1048576\nlistenport=1\n").unwrap();
+    let flags = [
+        "standalone",
+        "-c",
+        "my.conf",
+        "--namesrv-port",
+        &namesrv,
+        "--broker-port",
+        &broker,
+        "--console-port",
+        &console,
+    ];
+    let printed = text(uringmq().args(flags).arg("-p").current_dir(&dir).output().unwrap().stdout);
+    assert!(
+        printed.contains(&format!("source: flag --broker-port\nlistenPort={broker}\n")) && !dir.join("store").exists(),
+        "{printed}"
+    );
+    assert!(printed.contains("\nmetricsPromExporterHost=127.0.0.1\n"));
+
+    // A socket's path has at most 108 bytes.
+    let short = tempfile::tempdir().unwrap();
+    let systemd = UnixDatagram::bind(short.path().join("notify")).unwrap();
+    systemd.set_read_timeout(Some(Duration::from_secs(90))).unwrap();
+    let server = Running::spawn(
+        uringmq().args(flags).current_dir(&dir).env("NOTIFY_SOCKET", short.path().join("notify")),
+        &dir.join("log"),
+    );
+    let mut notice = [0; 64];
+    let length = systemd.recv(&mut notice).unwrap();
+    assert_eq!(notice[..length].trim_ascii(), b"READY=1");
+    let namesrv = format!("127.0.0.1:{namesrv}").parse().unwrap();
+    assert_eq!(admin(namesrv, "clusterList")[0]["address"], format!("127.0.0.1:{broker}"));
+    let server = server.ready().unwrap();
+    assert!(server.said.contains(&format!("console  http://127.0.0.1:{console}/\n")), "{}", server.said);
+
+    let conf = format!("doctor -c {}", dir.join("my.conf").display());
+    for line in ["doctor", &conf] {
+        let said = text(try_admin(namesrv, line).stdout);
+        assert!(
+            said.contains("listenport is not a known key; did you mean listenPort?\n      Correct or remove"),
+            "{said}"
+        );
+    }
+    drop(server);
+    let failed = try_admin(namesrv, "doctor");
+    assert!(failed.status.code() == Some(1) && text(failed.stdout).starts_with("fail  NameServer"));
+}
+
+#[test]
+fn completions_and_manual_pages_name_the_subcommands() {
+    assert!(text(uringmq().args(["completions", "bash"]).output().unwrap().stdout).contains("consumerProgress"));
+    assert!(text(uringmq().arg("man").output().unwrap().stdout).contains(".TH uringmq 1"));
+    let dir = test_dir("admin-man");
+    assert!(uringmq().args(["man", "--dir"]).arg(&dir).status().unwrap().success());
+    assert!(std::fs::read_to_string(dir.join("uringmq-admin-consume.1")).unwrap().contains("follow"));
+}

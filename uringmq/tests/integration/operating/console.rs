@@ -1,0 +1,168 @@
+//! Who may call the console's API, and what it finds.
+use super::{Http, admin};
+use crate::common::{Client, Pull, Server, eventually};
+use crate::faults::retry::send_back;
+use crate::security::{Closed, add_user, secured};
+use serde_json::Value;
+use std::os::unix::fs::PermissionsExt;
+use uringmq_security::Transport;
+
+const PAGE: &str = "X-Requested-With: uringmq";
+
+/// The header of the session, or the status of the refusal.
+fn log_in(http: &Http, user: &str, password: &str) -> Result<String, u16> {
+    let (status, body) = http.call("POST /api/login", &[PAGE], &format!("user={user}&password={password}"));
+    let body: Value = serde_json::from_str(&body).unwrap();
+    body["token"].as_str().map(|token| format!("Authorization: Bearer {token}")).ok_or(status)
+}
+
+fn result(http: &Http, path: &str) -> Value {
+    let (status, body) = http.get(path);
+    assert_eq!(status, 200, "{path}: {body}");
+    serde_json::from_str::<Value>(&body).unwrap()["result"].take()
+}
+
+/// Group `g` gets a dead letter; the form that resends it.
+fn bury(server: &Server, client: &mut Client) -> String {
+    client.create_topic("T", 1);
+    client.sent("T", 0, "", b"secret body");
+    let message = client.pull_all("T", 0, 0, 1).remove(0);
+    send_back(client, &message, "g", "-1", "16");
+    client.pull_all("%DLQ%g", 0, 0, 1);
+    assert!(eventually(|| ["%DLQ%g", "%RETRY%g"].iter().all(|topic| server
+        .namesrv_client()
+        .call(105, &[("topic", topic)], b"")
+        .code
+        == 0)));
+    format!("group=g&id={}", result(&Http::of(server), "/api/dead-letters?group=g")[0]["offsetId"].as_str().unwrap())
+}
+
+#[test]
+fn bodies_from_another_host_and_every_change_need_a_login() {
+    let server = Server::start("console-rights", "");
+    let (http, mut client) = (Http::of(&server), server.client());
+    let (form, file) = (bury(&server, &mut client), server.store().join("config/consolePassword"));
+    assert!(http.addr.ip().is_loopback() && eventually(|| file.exists()));
+    assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0);
+    let password = std::fs::read_to_string(&file).unwrap();
+    assert_eq!([log_in(&http, "admin", "guess"), log_in(&http, "root", password.trim())], [Err(403), Err(403)]);
+    let session = log_in(&http, "admin", password.trim()).unwrap();
+    for elsewhere in ["Host: mq.example.com", "X-Forwarded-For: 192.0.2.1"] {
+        assert_eq!(http.call("GET /api/topics", &[elsewhere], "").0, 200);
+        for line in ["GET /api/messages?topic=T", "GET /api/dead-letters?group=g"] {
+            assert_eq!(http.call(line, &[elsewhere], "").0, 401, "{line}");
+            assert!(http.call(line, &[elsewhere, &session], "").1.contains("secret body"), "{line}");
+        }
+    }
+    assert_eq!(http.call("POST /api/resend", &[PAGE], &form).0, 401);
+    assert_eq!(http.call("POST /api/resend", &[&session], &form).0, 403);
+    assert_eq!(http.call(&format!("GET /api/resend?{form}"), &[PAGE, &session], "").0, 404);
+    assert_eq!(client.bounds("%RETRY%g", 0), (0, 0));
+    assert_eq!(http.call("POST /api/resend", &[PAGE, &session], &form).0, 200);
+    let again = client.pull_all("%RETRY%g", 0, 0, 1).remove(0);
+    assert_eq!(
+        (again.body.as_slice(), again.prop("RETRY_TOPIC"), again.reconsume_times),
+        (&b"secret body"[..], Some("T"), 0)
+    );
+    assert_eq!(http.call("POST /api/resend", &[PAGE, &session], &format!("{form}&to=topic")).0, 200);
+    assert_eq!(client.pull_all("T", 0, 1, 1)[0].prop("RETRY_TOPIC"), None);
+
+    std::fs::write(&file, "another\n").unwrap();
+    assert_eq!(http.call("POST /api/resend", &[PAGE, &session], &form).0, 401);
+    assert!((0..10).any(|_| log_in(&http, "admin", "guess") == Err(429)));
+    assert!(!server.log().contains(password.trim()));
+}
+
+#[test]
+fn with_acl_only_a_super_user_sees_anything() {
+    let (server, mut root) = secured("console-acl", "consolePassword=unused");
+    let http = Http::of(&server);
+    add_user(&mut root, "app", &["* All"]);
+    root.ok(3001, &[("username", "boss")], br#"{"username":"boss","password":"pw","userType":"Super"}"#);
+    assert_eq!(["/api/topics", "/", "/metrics"].map(|path| http.get(path).0), [401, 200, 200]);
+    assert_eq!([log_in(&http, "admin", "unused"), log_in(&http, "app", "app-s3cret")], [Err(403), Err(403)]);
+    let session = log_in(&http, "boss", "pw").unwrap();
+    assert_eq!(http.call("GET /api/topics", &[&session], "").0, 200);
+    root.ok(3002, &[("username", "boss")], br#"{"username":"boss","userStatus":"disable"}"#);
+    assert_eq!(http.call("GET /api/topics", &[&session], "").0, 401);
+}
+
+#[test]
+fn a_closed_cluster_serves_the_console_by_tls_and_admin_with_its_files() {
+    let mut server = Server::stopped("console-closed", "");
+    let closed = Closed::make(&server.dir, "security");
+    server.settings = closed.settings.clone();
+    server.start_again();
+    let tools = closed.dir.join("tools.yml");
+    let password = uringmq_security::signature::Credentials::read(&tools).unwrap().secret().to_owned();
+    let http = Http { transport: Transport::client(None, true).unwrap(), ..Http::of(&server) };
+    let session = log_in(&http, "admin", &password).unwrap();
+    assert!(http.call("GET /api/overview", &[&session], "").1.contains(r#""state":"ready""#));
+
+    let tls = format!("--tls-ca {}", closed.dir.join("ca.pem").display());
+    let refusal = |line: &str| String::from_utf8(super::try_admin(server.namesrv, line).stderr).unwrap();
+    assert!(refusal("lag").contains("--tls") && refusal(&format!("lag {tls}")).contains("--credentials"));
+    let other = Closed::make(&server.dir, "other").dir.join("ca.pem");
+    assert!(refusal(&format!("topicList --tls-ca {}", other.display())).contains("certificate"));
+    let run = |line: &str| admin(server.namesrv, &format!("{line} {tls} --credentials {}", tools.display()));
+    run("createUser -c DefaultCluster -u app -p first -t Normal");
+    run("updateUser -c DefaultCluster -u app -s disable");
+    assert_eq!(run("getUser -c DefaultCluster -u app")[0]["userStatus"], "disable");
+    assert_eq!(run("listUser -c DefaultCluster -f ap").as_array().unwrap().len(), 1);
+    run("createAcl -c DefaultCluster -s User:app -r Topic:a,Group:b -a Pub,Sub -d Allow -i 10.0.0.0/8");
+    run("updateAcl -c DefaultCluster -s User:app -r Topic:a -a Pub -d Deny");
+    run("deleteAcl -c DefaultCluster -s User:app -r Group:b");
+    let entries = run("getAcl -c DefaultCluster -s User:app");
+    assert!(
+        entries == run("listAcl -c DefaultCluster -r Topic")
+            && entries[0]["decision"] == "Deny"
+            && entries[1].is_null(),
+        "{entries}"
+    );
+    run("deleteUser -c DefaultCluster -u app");
+    assert_eq!(run("getUser -c DefaultCluster -u app"), serde_json::json!([]));
+    assert_eq!(run("produce -t Closed hello")["status"], "SEND_OK");
+}
+
+#[test]
+fn the_idle_queue_the_lock_and_the_differing_member_are_named() {
+    let server = Server::start("console-findings", "shards=2\nbrokerName=b");
+    let (http, mut first, mut second) = (Http::of(&server), server.client(), server.client());
+    first.create_topic("T", 3);
+    (0..3).for_each(|queue| first.send_many("T", queue, "", 2));
+    (0..3).for_each(|queue| drop(first.pull_all("T", queue, 0, 2)));
+    first.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    assert_eq!(first.commit("g", "T", 0, 1).code, 0);
+    first.pull(&Pull { group: "g", ..Pull::at("T", 0, 1) });
+    second.ok(
+        41,
+        &[],
+        br#"{"clientId":"gone","consumerGroup":"g","mqSet":[{"topic":"T","brokerName":"b","queueId":2}]}"#,
+    );
+    second.heartbeat("g", "T", ("TAG", "A"), "CONSUME_FROM_FIRST_OFFSET");
+    let view = result(&http, "/api/group?name=g");
+    let causes = |view: &Value| {
+        Vec::from_iter(
+            view["findings"].as_array().unwrap().iter().map(|found| found["cause"].as_str().unwrap().to_owned()),
+        )
+    };
+    let expected = [
+        "The members' subscriptions differ: client-of-g subscribes to T (*); client-of-g subscribes to T (A).",
+        "Queue 2 of T on b: locked by gone, which is not a member of the group.",
+        "Queue 1 of T on b: nobody pulls.",
+    ];
+    assert_eq!(causes(&view)[..3], expected);
+    assert_eq!(causes(&admin(server.namesrv, "lag -g g"))[..3], expected);
+    let pulled = view["queues"].as_array().unwrap().iter().find(|queue| queue["topic"] == "T").unwrap();
+    assert_eq!(
+        [&pulled["lag"], &pulled["inFlight"], &pulled["pulledBy"]],
+        [&Value::from(1), &1.into(), &"client-of-g".into()]
+    );
+}
+
+#[test]
+fn the_console_can_be_turned_off_and_no_request_turns_it_on() {
+    let server = Server::start("console-off", "consoleEnable=false");
+    assert_eq!(["/", "/api/session", "/healthz"].map(|path| Http::of(&server).get(path).0), [404, 404, 200]);
+    assert_eq!(server.client().call(25, &[], b"consoleEnable=true").code, 16);
+}

@@ -1,0 +1,149 @@
+//! `/metrics`, `/healthz` and `/readyz` of the three servers.
+use super::{Http, PROM};
+use crate::common::halves::send_half;
+use crate::common::{Node, Pair, Pop, Pull, Server, eventually, free_port, test_dir};
+use crate::failover::group::Group;
+use crate::faults::retry::send_back;
+use uringmq_monitor::metrics::names;
+
+#[test]
+fn the_metrics_equal_the_load() {
+    let server = Server::start("metrics-load", "shards=3\nmetricsLabel=zone:east");
+    let (http, mut clients) = (Http::of(&server), [server.client(), server.client(), server.client()]);
+    clients[0].create_topic("T", 3);
+    (0..).zip(&mut clients).for_each(|(queue, client)| client.send_many("T", queue, "", 10 + queue as usize));
+    let client = &mut clients[0];
+    let messages = [0, 1, 2].map(|queue| client.pull_all("T", queue, 0, 10 + queue as usize));
+    let stored_bytes = http.metric("rocketmq_storage_size", &[]);
+    assert_eq!(client.pull(&Pull { group: "g", count: 7, ..Pull::at("T", 0, 0) }).messages.len(), 7);
+    client.commit("g", "T", 0, 4);
+    client.commit("g", "T", 1, 11);
+    client.pop_all(&Pop::of("T", "popping"), 33);
+    send_back(client, &messages[0][0], "g", "-1", "16");
+    let (topic, of_g) =
+        ([("topic", "T"), ("zone", "east"), ("node_type", "broker")], [("topic", "T"), ("consumer_group", "g")]);
+    for (name, labels, expected) in [
+        ("rocketmq_messages_in_total", &topic[..], Some(33.0)),
+        ("rocketmq_throughput_in_total", &topic, stored_bytes),
+        ("rocketmq_message_size_count", &[], Some(33.0)),
+        ("rocketmq_rpc_latency_count", &[("request_code", "send_message")], Some(33.0)),
+        ("rocketmq_messages_out_total", &of_g, Some(7.0)),
+        ("rocketmq_messages_out_total", &[("consumer_group", "popping")], Some(33.0)),
+        ("rocketmq_throughput_out_total", &[("consumer_group", "test-group")], stored_bytes),
+        ("rocketmq_consumer_lag_messages", &of_g, Some(18.0)),
+        ("rocketmq_consumer_lag_messages", &[("consumer_group", "popping")], Some(0.0)),
+        ("rocketmq_consumer_lag_messages", &[("consumer_group", "test-group")], None),
+        ("rocketmq_consumer_inflight_messages", &of_g, Some(3.0)),
+        ("rocketmq_consumer_ready_messages", &of_g, Some(15.0)),
+        ("uringmq_consumer_queue_lag_messages", &[("consumer_group", "g"), ("queue_id", "2")], Some(12.0)),
+        ("uringmq_consumer_queue_lag_messages", &[("consumer_group", "g"), ("queue_id", "1")], None),
+        ("uringmq_send_back_messages_total", &of_g, Some(1.0)),
+        ("rocketmq_send_to_dlq_messages_total", &[("consumer_group", "g")], Some(1.0)),
+        ("uringmq_core_connections", &[], Some(3.0)),
+        ("uringmq_namesrv_brokers", &[("node_type", "namesrv")], Some(1.0)),
+        ("uringmq_ready", &[], Some(2.0)),
+    ] {
+        assert_eq!(http.metric(name, labels), expected, "{name} {labels:?}");
+    }
+    let (before_ms, age_ms) =
+        (crate::common::now_ms(), http.metric("rocketmq_consumer_lag_latency", &of_g).unwrap() as i64);
+    assert!((before_ms..=crate::common::now_ms()).contains(&(messages[0][4].store_timestamp_ms + age_ms)));
+    assert!(http.metric("uringmq_core_cpu_seconds_total", &[]) > Some(0.0));
+    assert!(http.metric("uringmq_stage_duration_seconds_count", &[("stage", "4-write")]) > Some(0.0));
+    send_half(client, "T", 0, "producers", "k", &[]);
+    assert_eq!(http.metric("rocketmq_messages_in_total", &topic), Some(33.0));
+}
+
+#[test]
+fn the_limit_keeps_the_busiest_topics() {
+    let server = Server::start("metrics-limit", "metricsOtelCardinalityLimit=2");
+    let (http, mut client) = (Http::of(&server), server.client());
+    for (topic, count) in [("A", 1), ("B", 3), ("C", 2)] {
+        client.create_topic(topic, 1);
+        client.send_many(topic, 0, "", count);
+    }
+    assert_eq!(
+        ["A", "B", "C"].map(|topic| http.metric("rocketmq_messages_in_total", &[("topic", topic)])),
+        [None, Some(3.0), Some(2.0)]
+    );
+    assert!(http.metric("uringmq_dropped_series", &[]) > Some(0.0));
+}
+
+#[test]
+fn a_slave_is_ready_only_with_its_master_and_alive_without() {
+    let mut pair = Pair::new("metrics-pair", PROM, "");
+    pair.slave.start();
+    let slave = Http::of(&pair.slave);
+    assert_eq!([slave.get("/healthz").0, slave.get("/readyz").0], [200, 503]);
+    assert!(eventually(|| slave.get("/readyz").1.contains("not connected to its master")));
+    assert_eq!(slave.metric("uringmq_replication_following", &[]), Some(0.0));
+    pair.master.start();
+    let master = Http::of(&pair.master);
+    assert!(eventually(|| slave.get("/readyz") == (200, "ok\n".to_owned())
+        && master.metric("uringmq_replication_slaves", &[]) == Some(1.0)));
+    pair.slave.signal("STOP");
+    pair.master.client().sent("T", 0, "", b"x");
+    assert_eq!(master.metric("uringmq_replication_lag_bytes", &[]), master.metric("rocketmq_storage_size", &[]));
+    pair.slave.signal("CONT");
+    assert!(eventually(|| master.metric("uringmq_replication_lag_bytes", &[]) == Some(0.0)));
+}
+
+#[test]
+fn a_broker_that_waits_for_its_role_is_alive_and_not_ready() {
+    let (port, absent) = (free_port(), free_port());
+    let conf = format!(
+        "{PROM}bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort={port}\nstorePathRootDir=store\nmappedFileSizeCommitLog=1048576\n\
+         enableControllerMode=true\ncontrollerAddr=127.0.0.1:{absent}\n"
+    );
+    let mut broker = Node::new("broker", test_dir("metrics-waiting"), conf, port);
+    broker.launch();
+    let http = Http::of(&broker);
+    assert_eq!((http.get("/healthz").0, http.get("/readyz")), (200, (503, "the server is starting\n".to_owned())));
+}
+
+#[test]
+fn name_server_and_controller_have_metrics_and_no_console() {
+    let group = Group::start_with("metrics-group", 2, "", PROM);
+    group.in_sync(&[1, 2]);
+    let ports = Vec::from_iter(group.servers.iter().map(|server| Http::of(server)));
+    let sum = |name| ports.iter().filter_map(|http| http.metric(name, &[])).sum::<f64>();
+    let names = [
+        "uringmq_controller_leader",
+        "uringmq_controller_has_master",
+        "uringmq_controller_in_sync_replicas",
+        "uringmq_namesrv_brokers",
+    ];
+    assert!(eventually(|| names.map(sum) == [1.0, 1.0, 2.0, 2.0]), "{:?}", names.map(sum));
+    for http in &ports {
+        assert_eq!(["/readyz", "/", "/api/topics"].map(|path| http.get(path).0), [200, 404, 404]);
+    }
+}
+
+#[test]
+fn a_port_in_use_only_warns() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let server =
+        Server::start("metrics-port", &format!("metricsPromExporterPort={}", taken.local_addr().unwrap().port()));
+    assert!(server.log().contains("running without metrics and console"), "{}", server.log());
+    server.check_healthy("a port in use");
+}
+
+/// With `UPDATE=1` the table is written.
+#[test]
+fn the_manual_lists_the_metrics() {
+    const MARK: &str = "<!-- The rest is generated: UPDATE=1 cargo test --test integration lists_the_metrics -->\n";
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
+    let text = std::fs::read_to_string(path).unwrap();
+    let rows = names::ALL.iter().map(|metric| {
+        format!("| `{}` | {:?} | {} | {} |\n", metric.name, metric.kind, metric.labels.join(", "), metric.help)
+    });
+    let wanted = format!(
+        "{}{MARK}\n| Name | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n{}",
+        text.split_once(MARK).unwrap().0,
+        String::from_iter(rows)
+    );
+    match std::env::var_os("UPDATE") {
+        Some(_) => std::fs::write(path, wanted).unwrap(),
+        None => assert!(text == wanted, "docs/monitoring.md is out of date: {MARK}"),
+    }
+}

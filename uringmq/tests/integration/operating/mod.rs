@@ -1,0 +1,81 @@
+//! What operators use: the HTTP port, `uringmq admin` and the log. `bench-harness/interop/operations` adds a browser, promtool, mqadmin
+//! and Apache's broker.
+mod admin;
+mod console;
+mod logs;
+mod metrics;
+
+use crate::common::{Process, eventually, uringmq};
+use serde_json::Value;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Output;
+use std::sync::Arc;
+use std::time::Duration;
+use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
+use uringmq_security::tls::blocking::Stream;
+
+const PROM: &str = "metricsExporterType=PROM\nmetricsPromExporterHost=127.0.0.1\nmetricsPromExporterPort=0\n";
+
+/// A server's HTTP port.
+struct Http {
+    addr: SocketAddr,
+    transport: Arc<Transport>,
+}
+
+impl Http {
+    /// Of its last start.
+    fn of(server: &Process) -> Self {
+        let find =
+            || server.log().lines().rev().find_map(|line| line.split_once("HTTP port is open addr=")?.1.parse().ok());
+        assert!(eventually(|| find().is_some()), "{}", server.log());
+        Http { addr: find().unwrap(), transport: Arc::default() }
+    }
+
+    /// The status and the body. `headers` may replace Host.
+    fn call(&self, line: &str, headers: &[&str], body: &str) -> (u16, String) {
+        let socket = TcpStream::connect(self.addr).unwrap();
+        let mut stream = Stream::open(socket, &self.transport, Purpose::Remoting, Duration::from_secs(60)).unwrap();
+        let host = if headers.iter().any(|header| header.starts_with("Host:")) {
+            String::new()
+        } else {
+            format!("Host: {}\r\n", self.addr)
+        };
+        let headers = String::from_iter(headers.iter().map(|header| format!("{header}\r\n")));
+        stream
+            .write_all(
+                format!("{line} HTTP/1.1\r\n{host}{headers}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes(),
+            )
+            .unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).unwrap();
+        (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_owned())
+    }
+
+    fn get(&self, path: &str) -> (u16, String) {
+        self.call(&format!("GET {path}"), &[], "")
+    }
+
+    /// The sum of the samples of a metric that have all these labels; `None` if there is none.
+    fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
+        let (status, text) = self.get("/metrics");
+        assert_eq!(status, 200, "{text}");
+        let has_labels =
+            |line: &&str| labels.iter().all(|(label, value)| line.contains(&format!("{label}=\"{value}\"")));
+        let samples = text.lines().filter(|line| line.starts_with(&format!("{name}{{"))).filter(has_labels);
+        samples.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).reduce(|a, b| a + b)
+    }
+}
+
+/// `line` is split at its spaces.
+fn try_admin(namesrv: SocketAddr, line: &str) -> Output {
+    uringmq().arg("admin").args(line.split(' ')).args(["-n", &namesrv.to_string()]).output().unwrap()
+}
+
+#[track_caller]
+fn admin(namesrv: SocketAddr, line: &str) -> Value {
+    let output = try_admin(namesrv, &format!("{line} --json"));
+    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
