@@ -1,0 +1,80 @@
+# Alert rules for Prometheus. Adjust the thresholds to your load, and add a rule on `up` for your scrape job.
+groups:
+  - name: uringmq
+    rules:
+      - alert: UringMQNotReady
+        expr: uringmq_ready == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.node_type }} at {{ $labels.instance }} is not ready; its /readyz says why."
+      - alert: UringMQRefusesWrites
+        expr: uringmq_disk_refuses_writes == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} refuses sends because its disk is full."
+      - alert: UringMQDiskFilling
+        expr: uringmq_disk_used_ratio > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.path }} of {{ $labels.node_id }} is over 80 % full; from 85 %, unexpired messages are deleted."
+      - alert: UringMQSendsFail
+        expr: rate(uringmq_send_failures_total[5m]) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Sends to {{ $labels.node_id }} fail; its log has the reasons."
+      - alert: UringMQSendsSlow
+        expr: histogram_quantile(0.99, sum by (instance, node_id, le) (rate(rocketmq_rpc_latency_bucket{request_code="send_message"}[5m]))) > 100
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "1 % of the sends to {{ $labels.node_id }} take over 100 ms."
+      - alert: UringMQGroupBehind
+        expr: max by (cluster, consumer_group, topic) (rocketmq_consumer_lag_latency{is_system="false"}) > 600000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer_group }} is over ten minutes behind on {{ $labels.topic }}; run uringmq admin lag -g {{ $labels.consumer_group }}."
+      - alert: UringMQDeadLetters
+        expr: sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[10m])) > 0 or sum by (cluster, consumer_group) (rocketmq_send_to_dlq_messages_total unless rocketmq_send_to_dlq_messages_total offset 10m) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer_group }} has new dead letters."
+      - alert: UringMQSlaveBehind
+        expr: uringmq_replication_lag_bytes > 268435456
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A slave of {{ $labels.node_id }} is over 256 MiB behind."
+      - alert: UringMQTimersLate
+        expr: rocketmq_timer_dequeue_latency > 60 and on (instance) uringmq_replication_master == 1 and on (instance) rocketmq_timing_messages > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} delivers timer messages over a minute late."
+      - alert: UringMQCoreSaturated
+        expr: rate(uringmq_core_cpu_seconds_total[5m]) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shard {{ $labels.core }} of {{ $labels.node_id }} is over 90 % busy."
+      - alert: UringMQNoBrokers
+        expr: uringmq_namesrv_brokers == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No broker is registered with the NameServer at {{ $labels.instance }}."
+      - alert: UringMQNoMaster
+        expr: uringmq_controller_has_master == 0 and on (instance) uringmq_controller_leader == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.broker_name }} has no master."
+      - alert: UringMQReplicaOutOfSync
+        expr: uringmq_controller_in_sync_replicas < uringmq_controller_replicas and on (instance) uringmq_controller_leader == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica of {{ $labels.broker_name }} is outside its SyncStateSet."

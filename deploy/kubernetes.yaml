@@ -1,0 +1,261 @@
+# Two NameServers, three controllers, and one group of three brokers that fails over. README.md says what the nodes need.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: uringmq
+data:
+  # Adds what differs between pods. Run-time changes are saved to the copy, and end with the container.
+  start: |
+    set -eu
+    server=$1
+    shift
+    cat /etc/uringmq/common.conf "/etc/uringmq/$server.conf" >/tmp/server.conf
+    case $server in
+      broker) printf 'brokerIP1=%s\nbrokerIP2=%s\n' "$POD_IP" "$POD_IP" ;;
+      controller) echo "controllerDLegerSelfId=n${POD_NAME##*-}" ;;
+    esac >>/tmp/server.conf
+    exec uringmq "$server" -c /tmp/server.conf "$@"
+  common.conf: |
+    metricsExporterType=PROM
+    logFormat=json
+  namesrv.conf: |
+    kvConfigPath=/var/lib/uringmq/kvConfig.json
+  controller.conf: |
+    controllerStorePath=/var/lib/uringmq/controller
+    controllerDLegerGroup=uringmq
+    controllerDLegerPeers=n0-controller-0.controller:9877;n1-controller-1.controller:9877;n2-controller-2.controller:9877
+  broker.conf: |
+    brokerName=broker-a
+    storePathRootDir=/var/lib/uringmq/store
+    namesrvAddr=namesrv-0.namesrv:9876;namesrv-1.namesrv:9876
+    enableControllerMode=true
+    controllerAddr=controller-0.controller:9877;controller-1.controller:9877;controller-2.controller:9877
+    allAckInSyncStateSet=true
+    minInSyncReplicas=2
+    inSyncReplicas=2
+    totalReplicas=3
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: namesrv
+spec:
+  clusterIP: None
+  # Servers must find each other before they can be ready.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: namesrv}
+  ports:
+    - {name: remoting, port: 9876}
+    - {name: http, port: 5557}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: namesrv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: namesrv}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: namesrv
+spec:
+  serviceName: namesrv
+  replicas: 2
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: &labels {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: namesrv}
+  template:
+    metadata:
+      labels: *labels
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "5557"}
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 120
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10911
+        fsGroup: 10911
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: Localhost, localhostProfile: uringmq.json}
+      topologySpreadConstraints:
+        - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
+      containers:
+        - name: namesrv
+          image: uringmq:0.1.0
+          command: [sh, /etc/uringmq/start, namesrv]
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+          ports:
+            - {name: remoting, containerPort: 9876}
+            - {name: http, containerPort: 5557}
+          livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 6, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, timeoutSeconds: 6, periodSeconds: 5}
+          resources:
+            requests: {cpu: "100m", memory: 256Mi}
+            limits: {memory: 256Mi}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/uringmq}
+            - {name: config, mountPath: /etc/uringmq}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: config, configMap: {name: uringmq}}
+        - {name: tmp, emptyDir: {}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: controller
+spec:
+  clusterIP: None
+  # Servers must find each other before they can be ready.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: controller}
+  ports:
+    - {name: remoting, port: 9877}
+    - {name: http, port: 5557}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: controller
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: controller}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: controller
+spec:
+  serviceName: controller
+  replicas: 3
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: &labels {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: controller}
+  template:
+    metadata:
+      labels: *labels
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "5557"}
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 120
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10911
+        fsGroup: 10911
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: Localhost, localhostProfile: uringmq.json}
+      topologySpreadConstraints:
+        - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
+      containers:
+        - name: controller
+          image: uringmq:0.1.0
+          command: [sh, /etc/uringmq/start, controller]
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+          ports:
+            - {name: remoting, containerPort: 9877}
+            - {name: http, containerPort: 5557}
+          livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 6, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, timeoutSeconds: 6, periodSeconds: 5}
+          resources:
+            requests: {cpu: "100m", memory: 256Mi}
+            limits: {memory: 256Mi}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/uringmq}
+            - {name: config, mountPath: /etc/uringmq}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: config, configMap: {name: uringmq}}
+        - {name: tmp, emptyDir: {}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: broker
+spec:
+  clusterIP: None
+  # Servers must find each other before they can be ready.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: broker}
+  ports:
+    - {name: remoting, port: 10911}
+    - {name: http, port: 5557}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: broker
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: broker}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: broker
+spec:
+  serviceName: broker
+  replicas: 3
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: &labels {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: broker}
+  template:
+    metadata:
+      labels: *labels
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "5557"}
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 120
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10911
+        fsGroup: 10911
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: Localhost, localhostProfile: uringmq.json}
+      topologySpreadConstraints:
+        - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
+      containers:
+        - name: broker
+          image: uringmq:0.1.0
+          command: [sh, /etc/uringmq/start, broker]
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+          ports:
+            - {name: remoting, containerPort: 10911}
+            - {name: http, containerPort: 5557}
+          livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 6, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, timeoutSeconds: 6, periodSeconds: 5}
+          resources:
+            requests: {cpu: "2", memory: 2Gi}
+            limits: {cpu: "2", memory: 2Gi}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/uringmq}
+            - {name: config, mountPath: /etc/uringmq}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: config, configMap: {name: uringmq}}
+        - {name: tmp, emptyDir: {}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Gi}}}
