@@ -83,6 +83,10 @@ tools() {
   command -v ip >/dev/null && command -v tc >/dev/null || missing+=(iproute2)
   command -v strace >/dev/null || missing+=(strace)
   command -v shellcheck >/dev/null || missing+=(shellcheck)
+  command -v npm >/dev/null || missing+=(npm)
+  command -v "${CHROMIUM:-chromium}" >/dev/null || missing+=(chromium fonts-dejavu-core)
+  command -v systemd-analyze >/dev/null || missing+=(systemd)
+  [ -x /usr/bin/python3 ] || missing+=(python3)
   if [ ${#missing[@]} -gt 0 ]; then
     echo "installing ${missing[*]}"
     as_root env DEBIAN_FRONTEND=noninteractive apt-get update -q || return 1
@@ -134,7 +138,7 @@ leftovers = {
     r"(?<![\w.])/(home|Users|root)/(?!mq\b)\w+": "a path of one machine", # /home/mq is the example of the tests
 }
 for path in files:
-    if not path.endswith((".rs", ".java", ".go", ".sh", ".toml", ".md", ".xml", ".conf", ".py")) or path == "test.sh":
+    if not path.endswith((".rs", ".java", ".go", ".sh", ".toml", ".md", ".xml", ".conf", ".py", ".js", ".yaml", ".yml")) or path == "test.sh":
         continue
     for number, line in enumerate(read(path).splitlines(), 1):
         for pattern, what in leftovers.items():
@@ -167,10 +171,14 @@ clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop
 
 # Shell and Python outside these directories are older than the checks.
 lint() {
-  local bin
+  local bin node
   bin=$(with_interop python_env)/bin || return
-  shellcheck -x scripts/check-* bench-harness/interop/run-security && "$bin/ruff" check --no-cache bench-harness/interop/python scripts \
-    && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts
+  node=$(dirname "$bin")/eslint-9.39.1
+  [ -x "$node/node_modules/.bin/eslint" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 || return
+  shellcheck -x scripts/check-* bench-harness/interop/run-{security,operations} deploy/build-deb deploy/debian/* \
+    && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations} scripts \
+    && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts \
+    && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets)
 }
 
 # Most of these tests wait for their servers, so more of them run at once than there are cores.
@@ -307,6 +315,9 @@ run_stage() {
     dledger) stage dledger dledger ;;
     security-short) stage security-short security --only mqadmin --only acl2 --only tls-default --only tls-closed ;;
     security) stage security security ;;
+    operations) stage operations bench-harness/interop/run-operations ;;
+    operations-apache) stage operations-apache bench-harness/interop/run-operations apache ;;
+    deb) stage deb as_root env URINGMQ_BIN="${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/debug/uringmq}" scripts/check-deb ;;
     two-masters) stage two-masters two_masters ;;
     controller) stage controller controller ;;
     storm) stage storm storm ;;
@@ -339,11 +350,11 @@ run_stage() {
 # One by one: the compiler takes every core.
 FIRST=(tools format tree clients lint build clippy)
 # Each list has its longest stages first.
-QUICK=(unit interop-short security-short pairs-short stores-short campaign-short readme)
+QUICK=(unit interop-short operations security-short pairs-short stores-short campaign-short readme)
 # In place of QUICK, with the whole of each short stage.
-FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm security two-masters dledger chaos kill kill-sync readme)
+FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters dledger chaos kill kill-sync readme)
 # After FULL: the two cluster stages use the same network namespaces.
-SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big kill-20 kill-sync-20 deny)
+SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big deb kill-20 kill-sync-20 deny)
 
 case ${1:-} in
   --captured) captured "$2" "$3"; exit ;;

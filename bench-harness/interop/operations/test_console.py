@@ -1,0 +1,165 @@
+"""The console in headless Chromium."""
+
+import json
+import os
+import re
+import shutil
+import time
+
+import pytest
+from playwright.sync_api import expect, sync_playwright
+from support import PATIENCE_S, WORK, admin, console_url, create, fetch, mqadmin, produce, run, text, until
+
+MARKUP = "<img/src=x/onerror=window.hit=1>"
+expect.set_options(timeout=PATIENCE_S * 1000)
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which(os.environ.get("CHROMIUM", "chromium")), timeout=PATIENCE_S * 1000)
+
+
+@pytest.fixture
+def page(browser):
+    """A tab in which no script may fail, no policy be violated, and nothing be fetched from elsewhere."""
+    tab, faults = browser.new_page(viewport={"width": 1280, "height": 800}), []
+    tab.set_default_timeout(PATIENCE_S * 1000)
+    tab.on("pageerror", faults.append)
+    tab.on("console", lambda line: line.type == "error" and "Failed to load resource" not in line.text and faults.append(line.text))
+    tab.on("request", lambda request: request.url.startswith(console_url()) or faults.append(request.url))
+    yield tab
+    tab.close()
+    assert faults == []
+
+
+def visit(page, place):
+    page.goto(f"{console_url()}#/{place}")
+
+
+def picture(page, name):
+    if "SCREENSHOTS" in os.environ:
+        page.screenshot(path=f"{os.environ['SCREENSHOTS']}/{name}.png", full_page=True)
+
+
+def tile(page, name):
+    return page.locator(".tile").filter(has=page.get_by_text(name, exact=True)).locator("b")
+
+
+def row(page, name):
+    return page.get_by_role("row").filter(has=page.get_by_role("link", name=name, exact=True))
+
+
+def test_a_message_is_found_by_key_and_its_markup_stays_text(page, java):
+    create("Orders")
+    body = f"</pre><script>window.hit=1</script>{MARKUP}"
+    sent = java.send("Orders", MARKUP, body)
+    until("its trace", lambda: admin("queryMsgTraceById", "-i", sent))
+    visit(page, "messages")
+    page.get_by_label("Topic", exact=True).fill("Orders")
+    page.get_by_label("Find").select_option("By key")
+    page.get_by_label("Key", exact=True).fill(MARKUP)
+    page.get_by_role("button", name="Search").click()
+    expect(page.locator("#message pre")).to_have_text(body)
+    expect(page.get_by_role("cell", name=MARKUP, exact=True)).to_be_visible()
+    expect(page.locator("#message").get_by_role("row").filter(has_text="sent")).to_contain_text("shop")
+    assert page.locator("main img, main script").count() == 0 and page.evaluate("window.hit") is None
+    picture(page, "messages")
+    for query, found in [(f"id={sent}", "1 message"), ("from=1000", "1 message"), ("from=1000&to=2000", "0 messages"), ("key=absent", "0 messages")]:
+        visit(page, f"messages?topic=Orders&{query}")
+        expect(page.get_by_role("heading", name=found, exact=True)).to_be_visible()
+
+
+def test_a_lag_grows_and_shrinks(page, java):
+    create("Payments", 4)
+    produce("Payments", 1)
+    text("consume", "-t", "Payments", "-g", "billing")
+    visit(page, "groups")
+    page.get_by_role("link", name="billing").click()
+    expect(tile(page, "Lag")).to_have_text("0")
+    for step in (1, 2, 3):
+        produce("Payments", 400, "-q", step)
+        expect(tile(page, "Lag")).to_have_text(f"{400 * step:,}")
+    expect(page.locator("#findings")).to_contain_text("No consumer of the group is connected.")
+    picture(page, "group-behind")
+    java.do("start", "billing", "Payments")
+    expect(tile(page, "Lag")).to_have_text("0")
+    expect(page.locator("#findings")).to_have_text("It is not behind.")
+    expect(page.get_by_role("cell", name="Payments (*)")).to_be_visible()
+    picture(page, "group")
+    java.do("stop", "billing")
+
+
+def test_a_dead_letter_is_resent_after_a_login(page, java):
+    create("Parcels")
+    java.do("refuse", "true")
+    java.do("start", "shipping", "Parcels")
+    sent = java.send("Parcels", "parcel-7", '{"parcel": 7, "to": "nowhere"}')
+    until("the dead letter", lambda: run("consume", "-t", "%DLQ%shipping").stdout)
+    java.do("refuse", "false")
+    visit(page, "dead-letters")
+    expect(row(page, "shipping")).to_be_visible()
+    picture(page, "dead-letters")
+    page.get_by_role("link", name="shipping").click()
+    page.get_by_role("button", name="Resend").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("A change needs a login.")
+    dialog.get_by_label("Password").fill("a guess")
+    dialog.get_by_role("button", name="Log in").click()
+    expect(dialog).to_contain_text("The name or the password is wrong.")
+    picture(page, "login")
+    assert ("shipping", "Parcels", sent) not in java.got
+    dialog.get_by_label("Password").fill((WORK / "store/config/consolePassword").read_text().strip())
+    dialog.get_by_role("button", name="Log in").click()
+    expect(page.get_by_role("status")).to_have_text(f"{sent} was sent again.")
+    until("its delivery", lambda: ("shipping", "Parcels", sent) in java.got)
+    picture(page, "resent")
+    java.do("stop", "shipping")
+
+
+def test_metrics_mqadmin_admin_and_the_console_agree_with_a_known_load(page):
+    create("Known", 4)
+    begun = time.monotonic()
+    produce("Known", 640, "-q", 0)
+    produce("Known", 260, "-q", 1)
+    # Pulls take 32 messages, and the reader has one pull of the second queue in hand.
+    assert len(text("consume", "-t", "Known", "-g", "auditors", "-c", 640).splitlines()) == 640
+    counts = {"in": 900, "out": 672, "lag": 260}
+
+    def is_rate_of(count, rate):
+        """A rate covers at least 10 s, and starts up to 10 s before the first message. After 50 s the load leaves the window."""
+        elapsed = time.monotonic() - begun
+        return (count / (elapsed + 10) if elapsed < 50 else 0) - 0.1 <= float(rate) <= count / 10 + 0.1
+
+    scrape = fetch("metrics")
+
+    def sample(name):
+        return float(re.search(rf'^{name}\{{.*topic="Known".*\}} (\S+)$', scrape, re.MULTILINE)[1])
+
+    assert [sample(f"rocketmq_{name}") for name in ("messages_in_total", "messages_out_total", "consumer_lag_messages")] == list(counts.values())
+    [lag] = admin("lag", "-t", "Known")
+    assert (lag["lag"], lag["outTotal"]) == (counts["lag"], counts["out"]) and is_rate_of(counts["out"], lag["outRate"])
+    [line] = [line.split() for line in mqadmin("statsAll", "-t", "Known").splitlines() if line.startswith("Known")]
+    assert [line[1], *map(int, (line[5], line[6], line[2]))] == ["auditors", *counts.values()]
+    assert is_rate_of(counts["in"], line[3]) and is_rate_of(counts["out"], line[4]), line
+    visit(page, "topics")
+    expect(row(page, "Known")).to_be_visible()
+    _, _, stored, sent, in_rate, delivered, out_rate, behind = row(page, "Known").get_by_role("cell").all_inner_texts()
+    assert [int(stored), int(sent), int(delivered), int(behind)] == [counts["in"], *counts.values()]
+    assert is_rate_of(counts["in"], in_rate) and is_rate_of(counts["out"], out_rate)
+
+
+def test_every_other_page_shows_its_figures(page):
+    create("Clicks")
+    for place, words in [("overview", "broker-a"), ("topics", "Clicks"), ("topic?name=Clicks", "read, write"), ("groups", "Lag"), ("latency", "Writing to the disk")]:
+        produce("Clicks", 20)
+        text("consume", "-t", "Clicks", "-g", "analytics", "-c", 10)
+        visit(page, place)
+        expect(page.locator("main table").filter(has_text=words)).to_be_visible()
+        picture(page, place.split("?")[0])
+    visit(page, "topic?name=Clicks")
+    page.get_by_label("Period").select_option("Last minute")
+    expect(page.locator("canvas:visible")).to_have_count(1)
+    assert sum(rate for _, rate in json.loads(fetch("api/topic?name=Clicks"))["result"]["brokers"][0]["history"][2]) > 0
+    visit(page, "topic?name=Absent")
+    expect(page.locator("#problems")).to_have_text("topic Absent does not exist")

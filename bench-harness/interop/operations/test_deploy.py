@@ -1,0 +1,74 @@
+"""The metrics, and the files of deploy/ that depend on them or on the configuration."""
+
+import json
+import os
+import re
+import subprocess
+
+import kubernetes_validate
+import yaml
+from support import REPO, URINGMQ, create, fetch, produce, text
+
+DEPLOY = REPO / "deploy"
+# The table is generated from the list that the servers export.
+LABELS = {
+    name: {*labels.split(", "), "cluster", "node_type", "node_id", "instance", "le"}
+    for name, labels in re.findall(r"^\| `(\w+)` \| (?:Counter|Gauge|Histogram) \| (.*?) \|", (REPO / "docs/monitoring.md").read_text(), re.MULTILINE)
+}
+
+
+def promtool(*words, stdin=""):
+    done = subprocess.run([os.environ["PROMTOOL"], *words], input=stdin, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def assert_real(query, template):
+    names = [re.sub(r"_(bucket|sum|count)$", "", name) for name in re.findall(r"\b(?:rocketmq|uringmq)_\w+", query)]
+    assert names and set(names) <= set(LABELS), query
+    grouped = [label.strip() for labels in re.findall(r"\b(?:by|on) \((.*?)\)", query) for label in labels.split(",")]
+    used = {*grouped, *re.findall(r"(\w+)(?:=~?|!=|!~)\"", query), *re.findall(r"\{\{ ?(?:\$labels\.)?(\w+) ?\}\}", template)}
+    assert used <= set().union(*(LABELS[name] for name in names)), query
+
+
+def test_promtool_accepts_the_metrics():
+    create("Scraped")
+    produce("Scraped", 3)
+    text("consume", "-t", "Scraped", "-g", "scraper", "-c", 1)
+    scrape = fetch("metrics")
+    promtool("check", "metrics", stdin=scrape)
+    names = set(re.findall(r"^# TYPE (\w+)", scrape, re.MULTILINE))
+    assert {"rocketmq_consumer_lag_latency", "uringmq_stage_duration_seconds", "uringmq_namesrv_brokers"} <= names <= set(LABELS)
+
+
+def test_the_rules_are_valid_and_name_real_metrics():
+    promtool("check", "rules", DEPLOY / "alerts.yml")
+    for rule in yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]:
+        assert_real(rule["expr"], rule["annotations"]["summary"])
+
+
+def test_the_dashboard_has_valid_queries_of_real_metrics(tmp_path):
+    targets = [target for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"] for target in panel["targets"]]
+    for target in targets:
+        assert_real(target["expr"], target["legendFormat"])
+    rules = [{"record": f"query_{n}", "expr": target["expr"].replace("$__rate_interval", "1m")} for n, target in enumerate(targets)]
+    (tmp_path / "rules.yml").write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": rules}]}))
+    promtool("check", "rules", tmp_path / "rules.yml")
+
+
+def test_the_manifests_fit_the_schemas_and_configure_valid_servers(tmp_path):
+    objects = list(yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text()))
+    for one in objects:
+        kubernetes_validate.validate(one, "1.33", strict=True)
+    [files] = [one["data"] for one in objects if one["kind"] == "ConfigMap"]
+    for name, content in files.items():
+        (tmp_path / name).write_text(re.sub("/etc/uringmq/|/tmp/", f"{tmp_path}/", content))
+    (tmp_path / "uringmq").symlink_to(URINGMQ)
+    pods = [one["spec"]["template"]["spec"] for one in objects if one["kind"] == "StatefulSet"]
+    assert len(pods) == 3
+    for pod in pods:
+        [container] = pod["containers"]
+        assert pod["securityContext"]["seccompProfile"]["type"] == "Localhost" and {"livenessProbe", "readinessProbe"} <= set(container)
+        env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "POD_NAME": f"{container['name']}-2", "POD_IP": "127.0.0.1"}
+        words = [word.replace("/etc/uringmq", str(tmp_path)) for word in container["command"]]
+        done = subprocess.run([*words, "-p"], env=env, capture_output=True, text=True)
+        assert (done.returncode, done.stderr) == (0, "") and "\nmetricsExporterType=PROM\n" in done.stdout
