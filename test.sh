@@ -83,6 +83,7 @@ tools() {
   command -v ip >/dev/null && command -v tc >/dev/null || missing+=(iproute2)
   command -v strace >/dev/null || missing+=(strace)
   command -v shellcheck >/dev/null || missing+=(shellcheck)
+  command -v dpkg-shlibdeps >/dev/null || missing+=(dpkg-dev)
   command -v npm >/dev/null || missing+=(npm)
   command -v "${CHROMIUM:-chromium}" >/dev/null || missing+=(chromium fonts-dejavu-core)
   command -v systemd-analyze >/dev/null || missing+=(systemd)

@@ -58,7 +58,7 @@ pub fn main(args: AdminArgs) -> i32 {
                  security.conf           append it to the configuration file of every broker, NameServer and controller\n  \
                  ca.pem                  for every server and client\n  \
                  node.pem, node.key      for every server, at this same path\n  \
-                 tools.yml               the administrator; for mqadmin's conf directory\n  \
+                 tools.yml               the administrator; for --credentials, or mqadmin's conf directory\n  \
                  client.pem, client.key  for clients, if you set tls.server.need.client.auth=require\n  \
                  ca.key                  signs more certificates; keep it off the servers\n\
                  next: start the servers, then run uringmq admin createUser and createAcl (docs/security.md)",

@@ -31,8 +31,7 @@ export function overview() {
         ["Brokers ready", `${ready} of ${data.brokers.length}`],
       ]),
     );
-    const now = rates([data.inTotal, data.outTotal]);
-    if (now) load.push(...now);
+    load.push(...(rates([data.inTotal, data.outTotal]) ?? [sum(data.brokers, "inRate"), sum(data.brokers, "outRate")]));
     brokers.fill(data.brokers);
     lags.fill(data.lags);
   };
@@ -84,8 +83,7 @@ export function topic({ name }) {
     figures.replaceChildren(
       ...tiles([["Sent a second, last minute", rate(total.inRate)], ["Sent since the start", count(total.inTotal)], ["Stored", count(total.stored)], ["Lag of all groups", count(total.lag ?? 0)]]),
     );
-    const now = rates([total.inTotal, total.outTotal]);
-    if (now) live.push(...now);
+    live.push(...(rates([total.inTotal, total.outTotal]) ?? [total.inRate, total.outRate]));
     last = parts;
     window.onchange();
     readers.fill(rows);
@@ -137,14 +135,14 @@ export function latency() {
   const [all, loads] = [el("div", { className: "stack" }), new Map()];
   const micros = numeric((value) => (value < 1000 ? `${value.toFixed(0)} µs` : `${(value / 1000).toFixed(1)} ms`));
   const bar = (value) => el("meter", { value });
-  const columns = [["Stage", "stage"], ["Count", "count", count], ["p50", 0, micros], ["p99", 1, micros], ["p99.9", 2, micros], ["Max", 3, micros], ["p99, of the largest", "share", bar]];
+  const columns = [["Stage", "stage"], ["Count", "count", count], ["p50", 0, micros], ["p99", 1, micros], ["p99.9", 2, micros], ["Max", 3, micros], ["p99, compared", "share", bar]];
   const ofNode = (node) => {
     const measured = node.latencies.filter((row) => row.count > 0);
     const largest = Math.max(1, ...measured.map((row) => row.micros[1]));
     const stages = measured.map((row) => ({ ...row.micros, count: row.count, stage: STAGES[row.name.replace(/^\d-/, "")] ?? row.name, share: row.micros[1] / largest }));
     if (!loads.has(node.address)) loads.set(node.address, differences());
     const busy = loads.get(node.address)(node.cores.map((core) => core.cpuSeconds));
-    const cores = node.cores.map((core, id) => ({ ...core, name: core.isWriter ? `${id}, the writer` : id, load: busy?.[id], percent: busy && busy[id] * 100 }));
+    const cores = node.cores.map((core, id) => ({ ...core, name: core.isWriter ? `${id}, the writer` : id, load: busy?.[id] ?? 0, percent: busy && busy[id] * 100 }));
     return card(
       `${node.name} at ${node.address}`,
       table(columns, node.unready ?? (node.nowTime ? "Nothing was sent yet." : "Only UringMQ brokers report their latency."), stages),

@@ -2,6 +2,8 @@
 import { card, count, el, field, flagged, href, link, note, pairs, table, time } from "./parts.js";
 
 const PREVIEW_CHARS = 200;
+// The ids of one producer differ only at their ends.
+const ID_CHARS = 16;
 
 function details(message, api) {
   const trace = el("div", {}, note("Loading…"));
@@ -41,7 +43,7 @@ function results(api, call, fields, more) {
       show(message);
       open.scrollIntoView({ block: "nearest" });
     };
-    return el("button", { type: "button", className: "link", onclick }, el("code", {}, id));
+    return el("button", { type: "button", className: "link", onclick, title: id }, el("code", {}, id.length > ID_CHARS ? `…${id.slice(-ID_CHARS)}` : id));
   };
   const load = () =>
     api(call, fields).then(
