@@ -16,13 +16,11 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use uringmq_monitor::{MonitorConfig, Watch};
+use uringmq_monitor::{MonitorConfig, Watch, priority};
 
 /// Each holds its response in memory until that is sent.
 const SCRAPES_MAX: usize = 2;
 const CALLS_MAX: usize = 4;
-/// The threads that join and encode tables give way to the shards.
-const NICE: i32 = 10;
 
 pub struct Settings {
     pub monitor: MonitorConfig,
@@ -53,8 +51,7 @@ pub fn start(settings: Settings) -> io::Result<SocketAddr> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .thread_name("http-work")
         .max_blocking_threads(SCRAPES_MAX + CALLS_MAX)
-        // SAFETY: takes a number, and on Linux changes the priority of this thread alone.
-        .on_thread_start(|| _ = unsafe { libc::nice(NICE) })
+        .on_thread_start(priority::give_way)
         .enable_io()
         .enable_time()
         .build()?;

@@ -3,6 +3,7 @@
 pub mod config;
 pub mod logs;
 pub mod metrics;
+pub mod priority;
 pub mod report;
 pub mod survey;
 pub mod watch;

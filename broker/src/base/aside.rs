@@ -7,6 +7,16 @@ pub(crate) const INLINE_ENTRIES_MAX: usize = 500;
 const NICE: i32 = 5;
 
 pub(crate) async fn aside<T: Send + 'static>(entries: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
+    // SAFETY: takes a number, and on Linux changes the priority of the calling thread alone.
+    aside_at(|| _ = unsafe { libc::nice(NICE) }, entries, work).await
+}
+
+/// `set_priority` runs first on the new thread.
+pub(crate) async fn aside_at<T: Send + 'static>(
+    set_priority: fn(),
+    entries: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     if entries <= INLINE_ENTRIES_MAX {
         return work();
     }
@@ -14,8 +24,7 @@ pub(crate) async fn aside<T: Send + 'static>(entries: usize, work: impl FnOnce()
     let _ = give.send(move || _ = done.send(work())); // `job` is there to receive it
     let theirs = job.clone();
     let spawned = std::thread::Builder::new().name("tables".into()).spawn(move || {
-        // SAFETY: takes a number, and on Linux changes the priority of this thread alone.
-        unsafe { libc::nice(NICE) };
+        set_priority();
         theirs.try_iter().for_each(|work| work());
     });
     if spawned.is_err() {

@@ -1,7 +1,7 @@
 //! `GET_BROKER_REPORT` (UringMQ only): what the console and `uringmq admin` show of this broker, in one response.
 use super::history::History;
 use super::{Figures, broker_addr, survey};
-use crate::base::aside::aside;
+use crate::base::aside::aside_at;
 use crate::base::error::BrokerError;
 use crate::base::machine;
 use crate::control::Control;
@@ -13,6 +13,7 @@ use hdrhistogram::{Counter, Histogram};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use std::rc::Rc;
+use uringmq_monitor::priority;
 use uringmq_monitor::report::{Core, Disk, Latency, Node, Scope};
 use uringmq_monitor::survey::Survey;
 use uringmq_proto::command::Response;
@@ -41,7 +42,8 @@ pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     if scope == Scope::Node {
         add_details(shard, &mut survey.report.node).await;
     }
-    Ok(Response::ok().body(aside(survey.rows(), move || survey.into_report(&scope).encode(&scope)).await))
+    let rows = survey.rows();
+    Ok(Response::ok().body(aside_at(priority::give_way, rows, move || survey.into_report(&scope).encode(&scope)).await))
 }
 
 /// On shard 0.

@@ -17,7 +17,7 @@ use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
 /// How long a shard reads messages to learn the age of lags. The rest have no age in this survey.
-const DATING_MAX: Duration = Duration::from_millis(100);
+const DATING_MAX: Duration = Duration::from_millis(40);
 
 /// On shard 0, after [`History::collect`]. Light queues may be millions, and are left out.
 pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {

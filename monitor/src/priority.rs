@@ -1,0 +1,41 @@
+//! The scheduling of threads that join and encode tables for operators. They share cores with the shards.
+
+/// The lowest priority. `SCHED_IDLE` would delay a shard no less, and a scrape of a saturated broker five times as long.
+const NICE: i32 = 19;
+/// From Linux 6.12, a thread that wakes preempts one with a longer time slice. This is the longest.
+const SLICE_NS: u64 = 100_000_000;
+
+/// Makes the calling thread give way to the shards. Where a sandbox refuses, the thread keeps its priority.
+pub fn give_way() {
+    let attributes = libc::sched_attr {
+        size: size_of::<libc::sched_attr>() as u32,
+        sched_policy: libc::SCHED_BATCH as u32,
+        sched_flags: 0,
+        sched_nice: NICE,
+        sched_priority: 0,
+        sched_runtime: SLICE_NS,
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+    // SAFETY: the kernel reads `size` bytes of `attributes`, which outlives the call. Thread 0 is the caller.
+    unsafe { libc::syscall(libc::SYS_sched_setattr, 0_i64, &raw const attributes, 0_i64) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fields 19 and 41 of proc_pid_stat(5).
+    fn nice_and_policy() -> [i32; 2] {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        let fields: Vec<_> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
+        [19, 41].map(|field| fields[field - 3].parse().unwrap())
+    }
+
+    #[test]
+    fn only_the_caller_gives_way() {
+        let before = nice_and_policy();
+        let lowered = std::thread::spawn(|| (give_way(), nice_and_policy()).1).join().unwrap();
+        assert_eq!((lowered, nice_and_policy()), ([19, libc::SCHED_BATCH], before));
+    }
+}
