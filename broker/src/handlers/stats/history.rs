@@ -17,8 +17,8 @@ use uringmq_store::turn::Turn;
 
 /// The shortest bucket. Times are counted in ticks from the start.
 const TICK: Duration = Duration::from_secs(10);
-/// Rows of a table that are handled in one turn of the event loop.
-const ROWS_A_TURN: usize = 128;
+/// Rows of a table that are handled in one turn of the event loop. Most rows miss the processor's caches, and a send takes several turns.
+const ROWS_A_TURN: usize = 32;
 
 /// A number of buckets, of which the newest is still being filled.
 #[derive(Clone, Copy)]

@@ -1,6 +1,6 @@
 //! `/metrics`, `/healthz` and `/readyz` of the three servers.
 use super::{Http, PROM};
-use crate::common::halves::send_half;
+use crate::common::halves::{COMMIT, ROLLBACK, end, send_half};
 use crate::common::{Node, Pair, Pop, Pull, Server, eventually, free_port, test_dir};
 use crate::failover::group::Group;
 use crate::faults::retry::send_back;
@@ -50,8 +50,22 @@ fn the_metrics_equal_the_load() {
     assert!((before_ms..=crate::common::now_ms()).contains(&(messages[0][4].store_timestamp_ms + age_ms)));
     assert!(http.metric("uringmq_core_cpu_seconds_total", &[]) > Some(0.0));
     assert!(http.metric("uringmq_stage_duration_seconds_count", &[("stage", "4-write")]) > Some(0.0));
-    send_half(client, "T", 0, "producers", "k", &[]);
-    assert_eq!(http.metric("rocketmq_messages_in_total", &topic), Some(33.0));
+}
+
+#[test]
+fn a_transaction_counts_for_its_topic_when_it_ends() {
+    let server = Server::start("metrics-halves", "shards=2");
+    let (http, mut client) = (Http::of(&server), server.client());
+    client.create_topic("T", 1);
+    client.send_many("T", 0, "", 1);
+    let halves = ["a", "b", "c"].map(|key| send_half(&mut client, "T", 0, "producers", key, &[]));
+    let counts = || {
+        ["messages_in", "commit_messages", "rollback_messages"]
+            .map(|name| http.metric(&format!("rocketmq_{name}_total"), &[("topic", "T")]).unwrap_or(0.0))
+    };
+    assert_eq!(counts(), [1.0, 0.0, 0.0]);
+    halves.iter().zip([COMMIT, ROLLBACK, COMMIT]).for_each(|(half, how)| end(&mut client, "producers", half, how));
+    assert!(eventually(|| counts() == [3.0, 2.0, 1.0]), "{:?}", counts());
 }
 
 #[test]
