@@ -1,7 +1,7 @@
 //! The scheduling of threads that join and encode tables for operators. They share cores with the shards.
 
-/// About 3 % of a saturated core. With `SCHED_IDLE`'s tenth of that, a busy broker's scrapes would time out.
-const NICE: i32 = 15;
+/// About 1.5 % of a saturated core. With `SCHED_IDLE`'s fifth of that, a busy broker's scrapes would time out.
+const NICE: i32 = 19;
 /// From Linux 6.12, a thread that wakes preempts one with a longer time slice. This is the longest.
 const SLICE_NS: u64 = 100_000_000;
 
@@ -36,6 +36,6 @@ mod tests {
     fn only_the_caller_gives_way() {
         let before = nice_and_policy();
         let lowered = std::thread::spawn(|| (give_way(), nice_and_policy()).1).join().unwrap();
-        assert_eq!((lowered, nice_and_policy()), ([15, libc::SCHED_BATCH], before));
+        assert_eq!((lowered, nice_and_policy()), ([19, libc::SCHED_BATCH], before));
     }
 }
