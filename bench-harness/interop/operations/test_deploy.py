@@ -68,7 +68,7 @@ def test_the_manifests_fit_the_schemas_and_configure_valid_servers(tmp_path):
     for pod in pods:
         [container] = pod["containers"]
         assert pod["securityContext"]["seccompProfile"]["type"] == "Localhost" and {"livenessProbe", "readinessProbe"} <= set(container)
-        env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "POD_NAME": f"{container['name']}-2", "POD_IP": "127.0.0.1"}
+        env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "POD_NAME": f"{container['name']}-2", "POD_IP": "192.0.2.7"}
         words = [word.replace("/etc/uringmq", str(tmp_path)) for word in container["command"]]
         done = subprocess.run([*words, "-p"], env=env, capture_output=True, text=True)
         assert (done.returncode, done.stderr) == (0, "") and "\nmetricsExporterType=PROM\n" in done.stdout
