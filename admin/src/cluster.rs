@@ -136,7 +136,8 @@ impl Cluster {
         stream.write_all(frame)?;
         let mut bytes = Vec::new();
         loop {
-            let need = match split_within(&bytes, true, LARGE_FRAME_BYTES_MAX).map_err(io::Error::other)? {
+            let foreign = |error| io::Error::other(format!("it does not speak RocketMQ's remoting protocol ({error})"));
+            let need = match split_within(&bytes, true, LARGE_FRAME_BYTES_MAX).map_err(foreign)? {
                 Split::More { need } => need.saturating_sub(bytes.len()).max(1),
                 Split::Whole { frame, bytes: length } => {
                     let command = Command::decode(frame).map_err(io::Error::other)?;
@@ -177,7 +178,9 @@ impl Cluster {
 
     pub(crate) fn refusal(&self, address: &str, answer: &OwnedCommand) -> Failure {
         let remark = answer.remark.as_deref().unwrap_or_default().trim_end_matches(FAQ).trim();
-        let hint = if answer.code == response::NO_PERMISSION && self.credentials.is_none() {
+        // The code also stands for a topic that is not readable, and for other faults that no credentials mend.
+        let misses_name = ["username", "accessKey"].iter().any(|word| remark.contains(word));
+        let hint = if answer.code == response::NO_PERMISSION && misses_name && self.credentials.is_none() {
             " (see --credentials)"
         } else {
             ""
@@ -195,6 +198,9 @@ impl Cluster {
         for address in &self.namesrv {
             match self.ok(address, code, ext, b"") {
                 Err(failure) if failure.code.is_none() => failures.push(failure.text),
+                Err(failure) if failure.code == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+                    failures.push(format!("{address} is not a NameServer"))
+                }
                 answered => return answered,
             }
         }

@@ -8,7 +8,7 @@ pub fn check_file(file: &Path) -> Vec<Check> {
     let machine = Machine::this();
     let (config, warnings) = match BrokerConfig::load(Some(file), None, &machine) {
         Ok(loaded) => loaded,
-        Err(error) => return vec![Check::fail("configuration", error.to_string(), "Correct that line.")],
+        Err(error) => return vec![Check::fail("configuration", error.to_string(), "Correct the file, or its path.")],
     };
     let mut checks = vec![Check::ok("configuration", "is valid".to_owned())];
     checks.extend(

@@ -9,6 +9,7 @@ use uringmq_proto::body::controller::BrokerReplicasInfo;
 use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::controller::ElectMaster;
+use uringmq_proto::settings::reader::UNKNOWN;
 use uringmq_proto::{fastjson, properties};
 
 const KEY: Flag = must('k', "key", "The key");
@@ -104,8 +105,18 @@ pub(super) const ALL: &[Subcommand] = &[
 
 fn list(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     let is_wanted = |name: &str| given.get("clusterName").is_none_or(|wanted| wanted == name);
+    if let Some(name) = given.get("clusterName") {
+        members(cluster, name, true)?;
+    }
     if !given.on("moreStats") {
-        return Ok(cluster.nodes()?.iter().filter(|node| is_wanted(&node.cluster)).map(views::node).collect());
+        let mut nodes = cluster.nodes()?;
+        nodes.retain(|node| is_wanted(&node.cluster));
+        // With -i, the next list may be better.
+        let is_failure = given.get("interval").is_none() && !nodes.iter().any(views::has_responded);
+        return match nodes.first().and_then(|node| node.unready.clone()).filter(|_| is_failure) {
+            Some(why) => Err(why.into()),
+            None => Ok(nodes.iter().map(views::node).collect()),
+        };
     }
     let totals = |broker: Broker| {
         let info = cluster.get::<KvTable>(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[])?.table;
@@ -152,12 +163,19 @@ fn config(cluster: &Cluster, targets: &[Broker], code: i32) -> Outcome<Value> {
 
 fn set(cluster: &Cluster, given: &Given<'_>, targets: &[Broker], code: i32) -> Outcome<Value> {
     let body = properties::write(&mut vec![(given.text("key").to_owned(), given.text("value").to_owned())]);
-    on_each(targets, &|address| Ok(cluster.ok(address, code, &[], body.as_bytes())?.remark))
+    on_each(targets, &|address| match cluster.ok(address, code, &[], body.as_bytes())?.remark {
+        Some(remark) if remark.contains(UNKNOWN) => Err(format!("{address}: {remark}").into()),
+        remark => Ok(remark),
+    })
 }
 
 fn write_perm(cluster: &Cluster, given: &Given<'_>, code: i32, count: &str) -> Outcome<Value> {
+    let name = given.text("brokerName");
+    if cluster.brokers()?.iter().all(|broker| broker.name != name) {
+        return Err(format!("broker {name} does not exist; see clusterList").into());
+    }
     on_each(&name_servers(cluster), &|address| {
-        let answer = cluster.ok(address, code, &[("brokerName", given.text("brokerName").into())], b"")?;
+        let answer = cluster.ok(address, code, &[("brokerName", name.into())], b"")?;
         Ok(Some(format!("{} topics", number(&answer, count)?)))
     })
 }

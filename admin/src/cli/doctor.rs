@@ -72,9 +72,11 @@ fn of_cluster(cluster: &Cluster) -> Vec<Check> {
             .and_then(|answer| parse::<ClusterInfo>(&answer))
         {
             Ok(info) => lists.push((subject, Vec::from_iter(info.broker_addr_table.values().flat_map(Broker::all_of)))),
-            Err(failure) => {
-                checks.push(Check::fail(&subject, failure.text, "Start it, or correct -n or NAMESRV_ADDR."))
-            }
+            Err(failure) => checks.push(Check::fail(
+                &subject,
+                failure.text,
+                "Check that it runs, that -n or NAMESRV_ADDR names it, and whether it needs --tls.",
+            )),
         }
     }
     let mut brokers: Vec<&Broker> = Vec::new();

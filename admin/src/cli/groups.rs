@@ -1,11 +1,10 @@
 //! Subcommands for groups, their clients and their offsets.
 use super::flags::{BROKER, CLUSTER, Flag, Given, LONG, TOPIC, VIA, may, must, switch};
-use super::output::on_each;
+use super::output::{on_each, warn_unless};
 use super::{Subcommand, topics};
 use crate::cluster::{Cluster, Outcome, number, parse, unless, views};
 use serde_json::{Value, json};
 use std::time::Duration;
-use uringmq_monitor::report::Scope;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::body::stats::{
@@ -177,6 +176,9 @@ fn update(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
 fn delete(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     let (group, targets) = (given.text("groupName"), given.targets(cluster, false)?);
     let ext = [("groupName", group.into()), ("cleanOffset", given.truth("removeOffset")?.unwrap_or(false).into())];
+    if given.get("clusterName").is_some() {
+        warn_unless(cluster, config(cluster, given));
+    }
     let done =
         on_each(&targets, &|address| Ok(cluster.ok(address, request::DELETE_SUBSCRIPTIONGROUP, &ext, b"")?.remark))?;
     for topic in
@@ -211,8 +213,10 @@ fn offset_rows<'a>(group: &'a str, stats: &'a ConsumeStats) -> impl Iterator<Ite
 fn progress(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     let topic = given.get("topicName");
     let Some(group) = given.get("groupName") else {
-        let scope = topic.map_or(Scope::All, |topic| Scope::Topic(topic.to_owned()));
-        return Ok(views::groups(&cluster.reports(&scope)?).into_iter().filter(|row| row["system"] == false).collect());
+        return Ok(views::groups(&cluster.reports_of(topic)?.1)
+            .into_iter()
+            .filter(|row| row["system"] == false)
+            .collect());
     };
     let brokers = match topic {
         Some(topic) => cluster.holders(topic, given.get("cluster"))?.into_iter().map(|holder| holder.0).collect(),
@@ -230,6 +234,9 @@ fn progress(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
         let stats: ConsumeStats = cluster.get(&broker.address, request::GET_CONSUME_STATS, &ext)?;
         rows.extend(offset_rows(group, &stats));
         rate += stats.consume_tps;
+    }
+    if rows.is_empty() {
+        config(cluster, given)?;
     }
     if given.truth("showClientIP")? == Some(true) {
         let view = cluster.group_view(group, topic)?;
@@ -405,6 +412,9 @@ fn clone(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
             )?;
             rows.push(json!({"broker": broker.name, "queue": queue, "offset": offset}));
         }
+    }
+    if rows.is_empty() {
+        return Err(format!("group {} has no offsets on topic {topic}", given.text("srcGroup")).into());
     }
     Ok(rows.into())
 }

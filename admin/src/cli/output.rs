@@ -26,6 +26,11 @@ pub(super) fn problems(cluster: &Cluster) {
     cluster.take_problems().iter().for_each(|problem| eprintln!("warning: {}", visible(problem)));
 }
 
+/// For a deletion of what cannot be found. The name may be mistyped, or an earlier attempt may have left parts on some servers.
+pub(super) fn warn_unless<T>(cluster: &Cluster, found: Outcome<T>) {
+    found.err().into_iter().for_each(|failure| cluster.note(failure.text));
+}
+
 /// Prints a result once, or every `-i` seconds.
 pub(super) fn repeat(given: &Given<'_>, result: &dyn Fn() -> Outcome<Value>) -> Outcome<Value> {
     let Some(seconds) = given.within("interval", 1..=86_400)? else { return result() };

@@ -84,9 +84,10 @@ fn produce(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     let (topic, properties) = (given.text("topic"), messages::properties(&pairs)?);
     let (mut sender, mut count) = (Sender::new(cluster, topic, None, given.int("queue")?)?, 0u64);
     let mut send = |body: &[u8]| {
-        let sent = sender
-            .send(&properties, body)
-            .map_err(|failure| format!("{}; {count} messages were sent before", failure.text))?;
+        let sent = sender.send(&properties, body).map_err(|failure| match count {
+            0 => failure.text,
+            _ => format!("{} (messages sent before this one: {count})", failure.text),
+        })?;
         count += 1;
         let line = ["status", "id", "broker", "queue", "offset"]
             .map(|key| sent[key].as_str().map_or_else(|| sent[key].to_string(), str::to_owned));
@@ -104,6 +105,9 @@ fn produce(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
         [] => each_input(given.on("whole"), &mut send)?,
         _ if given.on("whole") => return Err("--whole reads standard input, and takes no arguments".into()),
         bodies => bodies.iter().try_for_each(|body| send(body.as_bytes()))?,
+    }
+    if count == 0 && given.on("whole") {
+        return Err("standard input is empty, and a message needs a body".into());
     }
     // The next command should find a new topic.
     for _ in (0..30).take_while(|_| sender.creates && count > 0 && cluster.route(topic).is_err()) {
@@ -136,7 +140,7 @@ fn consume(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     let start = match given.get("from") {
         None | Some("first") => Start::First,
         Some("now") => Start::End,
-        Some(_) => Start::Time(given.time("from")?.unwrap_or_default()),
+        Some(_) => Start::Time(given.time("from").map_err(|failure| failure.text + ", or first")?.unwrap_or_default()),
     };
     let (mut reader, follows) = (Reader::new(cluster, given.text("topic")), given.on("follow"));
     reader.tags = given.get("tag").unwrap_or("*");
@@ -205,12 +209,8 @@ fn lag(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     if let Some(group) = given.get("group") {
         return cluster.group_view(group, given.get("topic"));
     }
-    let scope = given.get("topic").map_or(Scope::All, |topic| Scope::Topic(topic.to_owned()));
-    let reports = cluster.reports(&scope)?;
-    match given.get("topic").filter(|_| reports.iter().all(|report| report.topics.is_empty())) {
-        Some(topic) => Err(format!("topic {topic} does not exist").into()),
-        None => Ok(views::lags(&reports, &scope).into()),
-    }
+    let (scope, reports) = cluster.reports_of(given.get("topic"))?;
+    Ok(views::lags(&reports, &scope).into())
 }
 
 fn top(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {

@@ -1,7 +1,7 @@
 //! Subcommands for topics.
 use super::Subcommand;
 use super::flags::{BROKER, CLUSTER, Given, TOPIC, VIA, may, members, must, switch};
-use super::output::on_each;
+use super::output::{on_each, warn_unless};
 use crate::cluster::{Broker, Cluster, Outcome, parse, views};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,12 +143,17 @@ fn put(cluster: &Cluster, address: &str, config: &TopicConfig, attributes: Optio
     Ok(cluster.ok(address, request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"")?.remark)
 }
 
+/// 1 is the bit that lets new topics inherit the others.
+fn permission(given: &Given<'_>) -> Outcome<i32> {
+    Ok(given.within("perm", 0..=7)?.unwrap_or(6) as i32)
+}
+
 fn update(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     let truth = |flag| given.truth(flag).map(Option::unwrap_or_default);
     let config = TopicConfig {
         read_queue_nums: given.int("readQueueNums")?.unwrap_or(8),
         write_queue_nums: given.int("writeQueueNums")?.unwrap_or(8),
-        perm: given.int("perm")?.unwrap_or(6),
+        perm: permission(given)?,
         order: truth("order")?,
         topic_sys_flag: i32::from(truth("unit")?) | i32::from(truth("hasUnitSub")?) << 1,
         ..TopicConfig::new(given.text("topic"), 0)
@@ -177,7 +182,7 @@ fn update(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
 }
 
 fn update_perm(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (topic, perm) = (given.text("topic"), given.int("perm")?.unwrap_or_default());
+    let (topic, perm) = (given.text("topic"), permission(given)?);
     let targets = match given.get("clusterName").filter(|_| given.get("brokerAddr").is_none()) {
         Some(name) => cluster.holders(topic, Some(name))?.into_iter().map(|holder| holder.0).collect(),
         None => given.targets(cluster, false)?,
@@ -204,12 +209,14 @@ pub(super) fn remove(cluster: &Cluster, topic: &str, brokers: &[Broker], of_clus
 }
 
 fn delete(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let name = given.text("clusterName");
-    remove(cluster, given.text("topic"), &members(cluster, name, false)?, Some(name))
+    let (name, topic) = (given.text("clusterName"), given.text("topic"));
+    let brokers = members(cluster, name, false)?;
+    warn_unless(cluster, cluster.holders(topic, Some(name)));
+    remove(cluster, topic, &brokers, Some(name))
 }
 
 fn stats(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let reports = cluster.reports(&given.get("topic").map_or(Scope::All, |topic| Scope::Topic(topic.to_owned())))?;
+    let reports = cluster.reports_of(given.get("topic"))?.1;
     let (mut readers, mut rows) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
     views::merged_subscriptions(&reports)
         .into_iter()

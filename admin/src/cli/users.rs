@@ -1,7 +1,7 @@
 //! Subcommands for the users and policies of ACL 2.0.
 use super::Subcommand;
 use super::flags::{BROKER, CLUSTER, Flag, Given, may, must};
-use super::output::on_each;
+use super::output::{on_each, warn_unless};
 use crate::cluster::{Cluster, Outcome, parse};
 use serde_json::{Value, json};
 use uringmq_proto::codes::request as code;
@@ -37,29 +37,35 @@ pub(super) const ALL: &[Subcommand] = &[
             USER_TYPE,
             may('s', "userStatus", "enable or disable"),
         ],
-        run: |cluster, given| put_user(cluster, given, code::AUTH_UPDATE_USER, given.get("userStatus")),
+        run: |cluster, given| {
+            if ["password", "userType", "userStatus"].iter().all(|flag| given.get(flag).is_none()) {
+                return Err("give at least one of -p, -t and -s".into());
+            }
+            put_user(cluster, given, code::AUTH_UPDATE_USER, given.get("userStatus"))
+        },
     },
     Subcommand {
         name: "deleteUser",
         about: "Delete a user",
         flags: &[BROKER, CLUSTER, USER],
         run: |cluster, given| {
+            warn_unless(cluster, user(cluster, given));
             change(cluster, given, code::AUTH_DELETE_USER, &[("username", given.get("username"))], None)
         },
     },
-    Subcommand {
-        name: "getUser",
-        about: "Show a user",
-        flags: &[BROKER, CLUSTER, USER],
-        run: |cluster, given| {
-            Ok(read(cluster, given, code::AUTH_GET_USER, &[("username", given.get("username"))])?.into())
-        },
-    },
+    Subcommand { name: "getUser", about: "Show a user, with its password", flags: &[BROKER, CLUSTER, USER], run: user },
     Subcommand {
         name: "listUser",
         about: "List the users",
         flags: &[BROKER, CLUSTER, may('f', "filter", "Only names that contain this")],
-        run: |cluster, given| Ok(read(cluster, given, code::AUTH_LIST_USER, &[("filter", given.get("filter"))])?.into()),
+        run: |cluster, given| {
+            let mut users = read(cluster, given, code::AUTH_LIST_USER, &[("filter", given.get("filter"))])?;
+            users
+                .iter_mut()
+                .filter_map(Value::as_object_mut)
+                .for_each(|user| user.retain(|name, _| name != "password"));
+            Ok(users.into())
+        },
     },
     Subcommand {
         name: "createAcl",
@@ -132,6 +138,12 @@ fn change(cluster: &Cluster, given: &Given<'_>, code: i32, named: &Named<'_>, bo
                 .is_ok_and(|report| report.node.now_time.is_none())
     });
     on_each(&targets, &|address| Ok(cluster.ok(address, code, &fields(named), body.as_bytes())?.remark))
+}
+
+fn user(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+    let name = given.text("username");
+    let found = read(cluster, given, code::AUTH_GET_USER, &[("username", Some(name))])?;
+    if found.is_empty() { Err(format!("user {name} does not exist").into()) } else { Ok(found.into()) }
 }
 
 fn put_user(cluster: &Cluster, given: &Given<'_>, code: i32, status: Option<&str>) -> Outcome<Value> {

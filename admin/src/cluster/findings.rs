@@ -32,6 +32,16 @@ pub fn of(report: &Report) -> Vec<Finding> {
             "Start its consumers, and check their NameServer address and group name.",
         );
     }
+    let pulled_only = |row: &&Subscription| group.members.is_empty() && row.lag.is_none() && row.got.messages > 0;
+    for row in report.subscriptions.iter().filter(pulled_only) {
+        add(
+            format!(
+                "The group has pulled from {} on {}, and has no offsets there, so its lag is unknown.",
+                row.topic, report.node.name
+            ),
+            "Unless it broadcasts, its consumers stopped before their first commit, and will start again where they began.",
+        );
+    }
     if group.members_differ() {
         let mut kinds: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         group

@@ -22,6 +22,16 @@ impl Cluster {
         }
     }
 
+    /// Of a topic that must exist, or of all.
+    pub(crate) fn reports_of(&self, topic: Option<&str>) -> Outcome<(Scope, Vec<Report>)> {
+        let scope = topic.map_or(Scope::All, |topic| Scope::Topic(topic.to_owned()));
+        let reports = self.reports(&scope)?;
+        match topic.filter(|_| reports.iter().all(|report| report.topics.is_empty())) {
+            Some(topic) => Err(format!("topic {topic} does not exist").into()),
+            None => Ok((scope, reports)),
+        }
+    }
+
     /// One for each broker name. Fails only if all do.
     pub fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
         let (mut reports, mut failures) = (Vec::new(), Vec::new());

@@ -50,8 +50,9 @@ impl<'a> Sender<'a> {
                 (0..count).filter(|id| queue.is_none_or(|wanted| wanted == *id)).map(|id| (master.clone(), id)),
             );
         }
+        let such = if queue.is_some() || broker.is_some() { "such " } else { "" };
         let (broker, queue) = fastrand::choice(queues)
-            .ok_or_else(|| format!("topic {topic} has no such writable queue; see topicRoute"))?;
+            .ok_or_else(|| format!("topic {topic} has no {such}writable queue; see topicRoute"))?;
         let ids = UniqKeys::new(Ipv4Addr::from_bits(fastrand::u32(..)).into(), std::process::id(), fastrand::u32(..));
         Ok(Sender { cluster, topic, broker, queue, creates, ids })
     }

@@ -94,12 +94,18 @@ pub fn lags(reports: &[Report], scope: &Scope) -> Vec<Value> {
     rows
 }
 
+pub(crate) fn has_responded(node: &Node) -> bool {
+    !node.version.is_empty()
+}
+
 pub fn node(node: &Node) -> Value {
-    let slaves = &node.replication.ha_connection_info;
+    let (slaves, known) = (&node.replication.ha_connection_info, has_responded(node).then_some(node));
     json!({
-        "cluster": node.cluster, "broker": node.name, "id": node.id, "address": node.address, "role": node.role, "version": node.version,
-        "inRate": node.sent.rate, "outRate": node.delivered.rate, "diskPercent": node.disks.iter().map(|disk| disk.used * 100.0).reduce(f64::max),
-        "slaves": slaves.len(), "slaveLagBytes": slaves.iter().map(|slave| slave.diff).max(), "startTime": node.start_time,
+        "cluster": node.cluster, "broker": node.name, "id": node.id, "address": node.address,
+        "role": known.map(|node| &node.role), "version": known.map(|node| &node.version),
+        "inRate": known.map(|node| node.sent.rate), "outRate": known.map(|node| node.delivered.rate),
+        "diskPercent": node.disks.iter().map(|disk| disk.used * 100.0).reduce(f64::max),
+        "slaves": known.map(|_| slaves.len()), "slaveLagBytes": slaves.iter().map(|slave| slave.diff).max(), "startTime": known.map(|node| node.start_time),
         "state": node.unready.as_deref().unwrap_or("ready"),
     })
 }

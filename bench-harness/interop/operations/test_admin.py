@@ -43,7 +43,7 @@ def test_topics_are_created_shown_changed_and_deleted():
     assert [queue["maxOffset"] for queue in admin("topicStatus", "-t", "Managed")][:2] == [0, 5]
     admin("updateTopicPerm", *CLUSTER, "-t", "Managed", "-p", 4)
     until("the permission", lambda: admin("topicRoute", "-t", "Managed") == [{**route, "perm": 4}])
-    assert "no such writable queue" in refusal("produce", "-t", "Managed", "x")
+    assert "has no writable queue" in refusal("produce", "-t", "Managed", "x")
     admin("deleteTopic", *CLUSTER, "-t", "Managed")
     assert "topic Managed does not exist" in refusal("topicStatus", "-t", "Managed")
     admin("updateTopic", *CLUSTER, "-t", "Ordered", "-o", "true")

@@ -29,6 +29,7 @@ impl Shard {
         if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !elsewhere) {
             ask.commit = None;
             let now = self.now_ms();
+            self.offsets.asked(ask.key, &ask.group.name, None, (now, ask.origin.conn.serial));
             let (until_ms, recheck_ms) = (now.saturating_add(suspend_ms as i64), now + RECHECK_MS);
             let held = Held { looked_to: ask.offset, until_ms, recheck_ms, ask };
             return self.hold(held);

@@ -1,6 +1,6 @@
 //! `uringmq admin` where it needs more than one server, and the rest of the command line that operators use.
 use super::{admin, try_admin};
-use crate::common::{Running, eventually, free_port, test_dir, uringmq};
+use crate::common::{Pull, Running, Server, eventually, free_port, test_dir, uringmq};
 use crate::failover::group::{Group, NAME};
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -87,6 +87,47 @@ fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
     drop(server);
     let failed = try_admin(namesrv, "doctor");
     assert!(failed.status.code() == Some(1) && text(failed.stdout).starts_with("fail  NameServer"));
+}
+
+#[test]
+fn a_mistyped_name_is_never_a_silent_success() {
+    let server = Server::start("admin-typos", "");
+    admin(server.namesrv, "produce -t T hello");
+    for (line, status, words) in [
+        ("wipeWritePerm -b nope", 1, "broker nope does not exist"),
+        ("clusterList -c Nope", 1, "Nope"),
+        ("consumerProgress -g nope", 1, "group nope does not exist"),
+        ("consumerProgress -t Nope", 1, "topic Nope does not exist"),
+        ("statsAll -t Nope", 1, "topic Nope does not exist"),
+        ("cloneGroupOffset -s nope -d other -t T", 1, "group nope has no offsets on topic T"),
+        ("updateBrokerConfig -c DefaultCluster -k nokey -v 1", 1, "nokey is not a known key"),
+        ("updateNamesrvConfig -k nokey -v 1", 1, "nokey is not a known key"),
+        ("updateTopicPerm -c DefaultCluster -t T -p 9", 1, "expected a number from 0 to 7"),
+        ("produce -t T --whole", 1, "standard input is empty"),
+        ("deleteTopic -c DefaultCluster -t Nope", 0, "warning: topic Nope does not exist"),
+        ("deleteSubGroup -c DefaultCluster -g nope", 0, "warning: group nope does not exist"),
+    ] {
+        let output = try_admin(server.namesrv, line);
+        let said = text(output.stderr);
+        assert!(output.status.code() == Some(status) && said.contains(words), "{line}: {said}");
+    }
+    assert!(text(try_admin(server.broker, "topicList").stderr).contains("is not a NameServer"));
+}
+
+#[test]
+fn a_group_without_offsets_and_a_held_pull_are_shown() {
+    let server = Server::start("admin-pulls", "");
+    let mut client = server.client();
+    client.create_topic("T", 2);
+    client.send_many("T", 0, "", 1);
+    client.pull_all("T", 0, 0, 1);
+    let view = || admin(server.namesrv, "lag -g test-group");
+    assert!(eventually(|| try_admin(server.namesrv, "topicRoute -t T").status.success()));
+    assert!(view()["findings"][0]["cause"].as_str().unwrap().contains("has no offsets there"));
+    client.heartbeat("test-group", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.ask_pull(&Pull { suspend_ms: 600_000, ..Pull::at("T", 1, 0) });
+    let is_pulled = |queue: &serde_json::Value| queue["queue"] == 1 && queue["pulledBy"] == "client-of-test-group";
+    assert!(eventually(|| view()["queues"].as_array().unwrap().iter().any(is_pulled)), "{}", view());
 }
 
 #[test]

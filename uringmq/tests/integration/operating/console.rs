@@ -120,7 +120,12 @@ fn a_closed_cluster_serves_the_console_by_tls_and_admin_with_its_files() {
         "{entries}"
     );
     run("deleteUser -c DefaultCluster -u app");
-    assert_eq!(run("getUser -c DefaultCluster -u app"), serde_json::json!([]));
+    for line in ["getUser", "deleteUser"] {
+        let said = refusal(&format!("{line} -c DefaultCluster -u app {tls} --credentials {}", tools.display()));
+        assert!(said.contains("user app does not exist"), "{said}");
+    }
+    assert!(!run("listUser -c DefaultCluster").to_string().contains(&password));
+    assert_eq!(super::try_admin(server.namesrv, &format!("clusterList {tls}")).status.code(), Some(1));
     assert_eq!(run("produce -t Closed hello")["status"], "SEND_OK");
 }
 
