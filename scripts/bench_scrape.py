@@ -17,7 +17,6 @@ from pathlib import Path
 
 QUEUES = 4
 SECONDS = 3
-PAUSE_S = 1.0
 
 
 def free_port() -> int:
@@ -45,23 +44,25 @@ def fetch(url: str) -> tuple[float, bytes]:
 
 
 def measure(binary: str, broker: str, console: str, rounds: int) -> None:
-    """In alternating rounds, a producer runs alone or beside one request a second."""
-    p99: dict[str, list[float]] = {"alone": [], "metrics": [], "api/topics": []}
+    """In alternating rounds, a producer runs alone, beside one request, or beside one request a second."""
     took: dict[str, list[float]] = {"metrics": [], "api/topics": []}
+    sides = {"alone": ("", 0)} | {f"{count} x {path}": (path, count) for path in took for count in (1, SECONDS)}
+    p99: dict[str, list[float]] = {side: [] for side in sides}
     words = [binary, "bench", "send", "--broker", broker, "--rate", "10000", "--warmup", "0.5", "--secs", str(SECONDS), "--json"]
     for _ in range(rounds):
-        for side in p99:
+        for side, (path, count) in sides.items():
             with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as producer:
-                for _ in range(SECONDS if side in took else 0):
-                    time.sleep(PAUSE_S - (took[side] or [0.3])[-1] % PAUSE_S)
-                    took[side].append(fetch(console + side)[0])
+                first = time.monotonic() + 0.6
+                for second in range(count):
+                    time.sleep(max(0, first + second - time.monotonic()))
+                    took[path].append(fetch(console + path)[0])
                 p99[side].append(json.loads(producer.communicate()[0].splitlines()[0])["p99_ms"] * 1000)
     for side, values in p99.items():
         ratio = statistics.median(values) / statistics.median(p99["alone"])
         print(f"{side}: producer's p99 {statistics.median(values):.0f} us ({ratio:.2f} x), rounds {[round(value) for value in values]}")
     for side, times in took.items():
-        body = fetch(console + side)[1]
-        print(f"{side}: median {statistics.median(times) * 1000:.0f} ms, slowest {max(times) * 1000:.0f} ms, {len(body)} bytes, {len(body.splitlines())} lines")
+        idle, body = fetch(console + side)
+        print(f"{side}: median {statistics.median(times) * 1000:.0f} ms, slowest {max(times) * 1000:.0f} ms, without a producer {idle * 1000:.0f} ms, {len(body)} bytes, {len(body.splitlines())} lines")
 
 
 def main(binary: str, topics: str = "5000", rounds: str = "9") -> None:

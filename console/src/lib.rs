@@ -58,6 +58,7 @@ pub fn start(settings: Settings) -> io::Result<SocketAddr> {
     let [scrapes, calls] = [SCRAPES_MAX, CALLS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
     let port = Arc::new(Port { settings, sessions: login::Sessions::default(), scrapes, calls });
     std::thread::Builder::new().name("http".to_owned()).spawn(move || {
+        priority::give_way();
         runtime.spawn(login::prepare(port.clone()));
         runtime.block_on(listener::accept(socket, port));
     })?;

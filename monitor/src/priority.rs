@@ -1,4 +1,4 @@
-//! The scheduling of threads that join and encode tables for operators. They share cores with the shards.
+//! The scheduling of threads that join, encode and send tables for operators. They share cores with the shards.
 
 /// About 1.5 % of a saturated core. With `SCHED_IDLE`'s fifth of that, a busy broker's scrapes would time out.
 const NICE: i32 = 19;
