@@ -24,7 +24,8 @@ use uringmq_security::config::TlsMode;
 use uringmq_security::signature::Credentials;
 use uringmq_security::{SecurityConfig, Transport};
 
-const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
+/// Where the commands look without `-n`, and so where `standalone` puts its NameServer.
+pub const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
 
 struct Subcommand {
     name: &'static str,

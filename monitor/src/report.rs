@@ -2,9 +2,17 @@
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uringmq_proto::body::stats::HaRuntimeInfo;
+use uringmq_proto::names;
 
 /// The most rows of each table in a response, which must fit a frame.
 const ROWS_MAX: usize = 20_000;
+
+/// Whether a topic is one of those that every broker has, or that are named after this broker or its cluster.
+pub fn is_system_topic(topic: &str, cluster: &str, broker: &str) -> bool {
+    names::is_system_topic(topic)
+        || [cluster, broker].contains(&topic)
+        || topic.strip_prefix(cluster) == Some(names::REPLY_TOPIC_SUFFIX)
+}
 
 /// What a report is about.
 #[derive(Clone, Debug, PartialEq, Eq)]

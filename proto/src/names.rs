@@ -29,7 +29,7 @@ pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const WHEEL_TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
-const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
+pub const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
 
 pub const TOOLS_CONSUMER: &str = "TOOLS_CONSUMER";
 pub const TRANS_CONSUMER: &str = "CID_RMQ_SYS_TRANS";

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
 use std::thread::JoinHandle;
+use uringmq_admin::cli::NAMESRV_DEFAULT;
 use uringmq_broker::config::{BrokerConfig, HostPort, Machine};
 use uringmq_broker::startup::Beside;
 use uringmq_broker::stop_signal::StopHandle;
@@ -21,7 +22,6 @@ use uringmq_proto::settings::{ConfigError, Place, file};
 
 /// What standalone is without a file: everything below one directory, and a name server for this machine and its neighbours.
 const STANDALONE: &str = "storePathRootDir=uringmq-data\nnamesrvAddr=127.0.0.1:9876\n";
-const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
 
 /// Says why a server does not start; the exit status.
 fn refuse(server: &str, why: &dyn std::fmt::Display) -> i32 {

@@ -288,10 +288,9 @@ pub(super) fn online(
     Ok(None)
 }
 
-fn members(cluster: &Cluster, given: &Given<'_>) -> Outcome<(String, ConsumerConnection)> {
-    let group = given.text("consumerGroup");
-    online(cluster, group, given.get("brokerAddr"))?
-        .ok_or_else(|| format!("no consumer of group {group} is connected").into())
+/// As [`online`], for a group that must have members.
+pub(super) fn members(cluster: &Cluster, group: &str, broker: Option<&str>) -> Outcome<(String, ConsumerConnection)> {
+    online(cluster, group, broker)?.ok_or_else(|| format!("no consumer of group {group} is connected").into())
 }
 
 fn client(client: &Connection) -> Value {
@@ -299,7 +298,7 @@ fn client(client: &Connection) -> Value {
 }
 
 fn consumers(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (_, group) = members(cluster, given)?;
+    let (_, group) = members(cluster, given.text("consumerGroup"), given.get("brokerAddr"))?;
     let subscriptions = group
         .subscription_table
         .iter()
@@ -311,7 +310,7 @@ fn consumers(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
 }
 
 fn status(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (address, group) = members(cluster, given)?;
+    let (address, group) = members(cluster, given.text("consumerGroup"), given.get("brokerAddr"))?;
     let ids = given
         .get("clientId")
         .map_or_else(|| group.connection_set.iter().map(|client| client.client_id.as_str()).collect(), |id| vec![id]);

@@ -8,7 +8,7 @@ use crate::cluster::{Broker, Cluster, Outcome};
 use crate::time::FORMS;
 use serde_json::{Value, json};
 use uringmq_proto::codes::request;
-use uringmq_proto::message::{prop, push_property};
+use uringmq_proto::message::{NAME_END, VALUE_END, prop, push_property};
 use uringmq_proto::names::{TOOLS_CONSUMER, TRACE_TOPIC};
 
 const ID: Flag = must('i', "msgId", "The producer's id of the message, or its offset id");
@@ -153,8 +153,7 @@ fn show_or_deliver(cluster: &Cluster, given: &Given<'_>, message: &Message) -> O
         _ => return Err("-g and -d need each other".into()),
     };
     let broker = holder(cluster, &message.topic, None, &message.broker)?;
-    groups::online(cluster, group, Some(&broker.address))?
-        .ok_or_else(|| format!("no consumer of group {group} is connected"))?;
+    groups::members(cluster, group, Some(&broker.address))?;
     let ext = [
         ("consumerGroup", group.into()),
         ("clientId", client.into()),
@@ -283,7 +282,7 @@ fn consume(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
 pub(super) fn properties(pairs: &[(&str, Option<&str>)]) -> Outcome<String> {
     let mut text = String::new();
     for (name, value) in pairs.iter().filter_map(|(name, value)| Some((name, (*value)?))) {
-        if [*name, value].iter().any(|part| part.is_empty() || part.contains(['\u{1}', '\u{2}'])) {
+        if [*name, value].iter().any(|part| part.is_empty() || part.contains([NAME_END, VALUE_END])) {
             return Err(
                 format!("property '{name}': a name or a value cannot be empty, or hold the bytes 1 and 2").into()
             );

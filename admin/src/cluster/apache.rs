@@ -1,7 +1,9 @@
 //! Puts a report together from standard requests, for a broker that lacks `GET_BROKER_REPORT`. It has no locks, pull times or ages.
 use super::{Broker, Cluster, Outcome, unless};
 use std::collections::BTreeMap;
-use uringmq_monitor::report::{Disk, Group, Member, Node, Queue, Report, Scope, Subscription, Topic, Traffic};
+use uringmq_monitor::report::{
+    Disk, Group, Member, Node, Queue, Report, Scope, Subscription, Topic, Traffic, is_system_topic,
+};
 use uringmq_proto::body::stats::{BrokerConsumeStats, BrokerStatsData, ConsumeStats, ConsumerConnection, KvTable};
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::codes::{request, response};
@@ -42,8 +44,7 @@ pub(super) fn report(cluster: &Cluster, broker: &Broker, scope: &Scope) -> Outco
         if !matches!(scope, Scope::Group(_)) || report.subscriptions.iter().any(|row| *row.topic == **name) {
             report.topics.push(Topic {
                 name: name.as_str().into(),
-                is_system: names::is_system_topic(name)
-                    || [&broker.cluster, &broker.name, &names::reply_topic(&broker.cluster)].contains(&name),
+                is_system: is_system_topic(name, &broker.cluster, &broker.name),
                 read_queues: config.read_queue_nums,
                 perm: config.perm,
                 put: traffic(cluster, broker, "TOPIC_PUT_NUMS", name)?,
@@ -101,7 +102,7 @@ fn group(cluster: &Cluster, broker: &Broker, name: &str) -> Outcome<Group> {
         version: client.version,
         ..Member::default()
     }));
-    let is_system = names::is_system_group(name) || names::BOOT_GROUPS.iter().any(|boot| boot.0 == name);
+    let is_system = names::is_system_group(name);
     Ok(Group { name: name.into(), is_system, member_count: members.len(), members, ..Group::default() })
 }
 

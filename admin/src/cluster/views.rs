@@ -4,7 +4,7 @@ use super::{Cluster, Outcome, findings};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_monitor::report::{Group, Node, Report, Scope, Subscription, Topic, Traffic};
-use uringmq_proto::names::DLQ_PREFIX;
+use uringmq_proto::names::dlq_topic;
 
 fn add(sum: &mut Traffic, more: Traffic) {
     *sum = Traffic {
@@ -73,7 +73,7 @@ pub fn groups(reports: &[Report]) -> Vec<Value> {
         let sum = sums.remove(name).unwrap_or_default();
         json!({
             "group": name, "members": group.member_count, "mode": group.mode, "lag": sum.lag, "oldestMs": sum.age_ms, "outTotal": sum.got.messages,
-            "outRate": sum.got.rate, "deadLetters": topics.get(&*format!("{DLQ_PREFIX}{name}")).map_or(0, |topic| topic.stored), "system": group.is_system,
+            "outRate": sum.got.rate, "deadLetters": topics.get(&*dlq_topic(name)).map_or(0, |topic| topic.stored), "system": group.is_system,
         })
     };
     merged_groups(reports).into_iter().map(row).collect()

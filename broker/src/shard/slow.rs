@@ -1,6 +1,7 @@
 //! Logs requests that take longer than `slowRequestMillis`. The writer's shard remembers its long waits, so that a slow send can be
 //! explained afterwards, and a fast one costs nothing.
 use crate::shard::Shard;
+use crate::shard::stages::Stage;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -53,6 +54,13 @@ impl Slow {
 }
 
 impl Shard {
+    /// On the writer's shard, when a write or a sync ends.
+    pub(crate) fn waited_for_disk(&self, stage: Stage, since: Instant) {
+        let now = Instant::now();
+        self.stages.took(stage, now - since);
+        self.slow.waited(if stage == Stage::Sync { Wait::Sync } else { Wait::Write }, since, now);
+    }
+
     /// Requests that take this long are logged.
     pub(crate) fn slow_limit(&self) -> Duration {
         let limit_ms = self.config.borrow().slow_request_ms;

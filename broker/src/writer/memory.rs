@@ -6,7 +6,6 @@ use crate::Log;
 use crate::base::event::Event;
 use crate::base::progress::Progress;
 use crate::shard::Shard;
-use crate::shard::slow::Wait;
 use crate::shard::stages::Stage;
 use futures_lite::future;
 use glommio::timer::sleep;
@@ -110,8 +109,7 @@ impl WriteBehind {
         let begun = Instant::now();
         let landed = self.with_log(|log| log.start(None, false)).run().await;
         let Written { from, to, .. } = self.with_log(|log| log.land(landed))?;
-        shard.stages.since(Stage::Write, begun);
-        shard.slow.waited(Wait::Write, begun, Instant::now());
+        shard.waited_for_disk(Stage::Write, begun);
         shard.on_disk.to.store(to.0, Ordering::Release);
         writer.grown(shard, from, to);
         Ok(())

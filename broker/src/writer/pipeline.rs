@@ -8,7 +8,6 @@ use super::commit::{Unsynced, announce};
 use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
-use crate::shard::slow::Wait;
 use crate::shard::stages::Stage;
 use futures_lite::future;
 use std::collections::VecDeque;
@@ -226,9 +225,7 @@ impl Pipeline {
     /// A batch is in the log.
     fn written(&mut self, waiting: Waiting, written: Written, (begun, stage): (Instant, Stage)) {
         let shard = &self.shard;
-        let now = Instant::now();
-        shard.stages.took(stage, now - begun);
-        shard.slow.waited(if stage == Stage::Sync { Wait::Sync } else { Wait::Write }, begun, now);
+        shard.waited_for_disk(stage, begun);
         shard.get::<Writer>().grown(shard, written.from, written.to);
         if !self.sync_flush {
             return announce(shard, waiting, written);
@@ -266,9 +263,7 @@ impl Pipeline {
         };
         while self.unsynced.front().is_some_and(|unsynced| unsynced.written.to <= durable) {
             let unsynced = self.unsynced.pop_front().expect("looked at just now");
-            let now = Instant::now();
-            shard.stages.took(Stage::Sync, now - unsynced.since);
-            shard.slow.waited(Wait::Sync, unsynced.since, now);
+            shard.waited_for_disk(Stage::Sync, unsynced.since);
             unsynced.commit(&shard, OpKind::AckedDurable);
         }
     }

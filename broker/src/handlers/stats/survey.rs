@@ -30,13 +30,9 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
         pace(index).await;
         let Some(topic) = topic_at(shard, index, scope) else { break };
         let Some(topic) = topic else { continue };
-        let name = &*topic.name;
-        let is_own = [&config.cluster_name, &config.broker_name].iter().any(|own| *own == name);
         let mut row = report::Topic {
             name: topic.name.clone(),
-            is_system: is_own
-                || names::is_system_topic(name)
-                || name.strip_suffix("_REPLY_TOPIC") == Some(&config.cluster_name),
+            is_system: report::is_system_topic(&topic.name, &config.cluster_name, &config.broker_name),
             message_type: topic
                 .config
                 .attributes
@@ -87,7 +83,7 @@ fn topic_at(shard: &Shard, index: usize, scope: &Scope) -> Option<Option<Arc<Top
 fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
     let mut row = report::Group {
         name: group.name.clone(),
-        is_system: names::is_system_group(&group.name) || names::BOOT_GROUPS.iter().any(|boot| boot.0 == &*group.name),
+        is_system: names::is_system_group(&group.name),
         is_disabled: !group.config.consume_enable,
         forbidden_topics: group.forbidden.clone(),
         ..report::Group::default()
