@@ -1,13 +1,14 @@
 //! The broker's configuration. It uses Apache's properties file format, key names and defaults, and adds a few UringMQ keys. All values
 //! are read at startup, validated together and passed down by value. A run-time update is applied to a copy, completely or not at all.
 //!
-//! - `keys.rs` lists the supported keys.
+//! - `keys.rs` lists the supported keys, and `grpc.rs` those of the gateway.
 //! - `accepted.rs` lists the ignored keys and the rejected values.
 //! - `values.rs` parses and formats values.
 //! - `machine.rs` provides the machine information that defaults depend on.
 //! - `memory.rs` divides the memory ceiling, and `rates.rs` parses rate limits.
 //! - `rules.rs` checks constraints between values.
 mod accepted;
+mod grpc;
 mod keys;
 mod machine;
 pub(crate) mod memory;
@@ -21,6 +22,7 @@ pub const QUEUES_MAX: i64 = 65_536;
 mod tests;
 mod values;
 
+pub use grpc::GrpcConfig;
 pub use keys::BrokerConfig;
 pub use machine::{Address, Machine};
 pub use rates::Rates;

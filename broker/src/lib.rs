@@ -27,7 +27,7 @@ mod compat;
 
 #[doc(hidden)]
 pub use compat::*;
-pub use server::startup::{BrokerRun, Ended, run};
+pub use server::startup::{BrokerRun, Ended, run, run_with};
 
 /// The io below the broker; the seam ends here.
 pub type Io = uringmq_store::io::glommio::GlommioIo;

@@ -20,7 +20,7 @@ pub const LANGUAGE_NAMES: [&str; 14] = [
 pub const LANGUAGE_OTHER: u8 = 7;
 
 /// The code of a language's name or number; OTHER for a stranger.
-pub(crate) fn language_code(text: &str) -> u8 {
+pub fn language_code(text: &str) -> u8 {
     let named = LANGUAGE_NAMES.iter().position(|name| *name == text);
     let known = |code: &usize| *code < LANGUAGE_NAMES.len();
     named.or_else(|| text.parse().ok().filter(known)).map_or(LANGUAGE_OTHER, |code| code as u8)
@@ -223,6 +223,17 @@ pub fn write_request(out: &mut Vec<u8>, code: i32, opaque: i32, oneway: bool, ex
         &[body],
     );
     out.extend_from_slice(body);
+}
+
+/// Gives a frame of [`write_request`] another language, for a server that speaks for a client.
+pub fn set_language(frame: &mut Vec<u8>, language: u8) {
+    const FIELD: &[u8] = b"\"language\":\"";
+    let header = u32::from_be_bytes([0, frame[5], frame[6], frame[7]]) as usize;
+    let at = memchr::memmem::rfind(&frame[..PREFIX_BYTES + header], FIELD).expect("it has a language") + FIELD.len();
+    let (old, new) = (LANGUAGE_NAMES[0], language_name(language));
+    frame.splice(at..at + old.len(), new.bytes());
+    let prefix = ((frame.len() - 4) as u64) << 32 | (header + new.len() - old.len()) as u64;
+    frame[..PREFIX_BYTES].copy_from_slice(&prefix.to_be_bytes());
 }
 
 fn write_before_body(

@@ -3,6 +3,7 @@
 pub mod body;
 pub mod codes;
 pub mod command;
+pub mod compressed;
 pub mod epochs;
 pub mod fastjson;
 pub mod frame;
@@ -23,4 +24,5 @@ pub mod record;
 pub mod refusal_log;
 mod relaxed_json;
 pub mod settings;
+pub mod sharding;
 pub mod types;

@@ -35,52 +35,67 @@ pub mod sys_flag {
 
 /// Property names. Every name that the broker reads or writes is defined here once.
 pub mod prop {
-    pub const KEYS: &str = "KEYS";
-    pub const TAGS: &str = "TAGS";
-    pub const WAIT: &str = "WAIT";
-    pub const DELAY: &str = "DELAY";
-    pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
-    pub const REAL_TOPIC: &str = "REAL_TOPIC";
-    pub const REAL_QID: &str = "REAL_QID";
-    pub const TRAN_MSG: &str = "TRAN_MSG";
-    pub const PGROUP: &str = "PGROUP";
-    pub const UNIQ_KEY: &str = "UNIQ_KEY";
-    pub const TRANSACTION_ID: &str = "__transactionId__";
-    pub const TRANSACTION_CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
-    pub const CHECK_IMMUNITY_TIME_IN_SECONDS: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
-    pub const TRAN_PREPARED_QUEUE_OFFSET: &str = "TRAN_PREPARED_QUEUE_OFFSET";
-    pub const MSG_REGION: &str = "MSG_REGION";
-    pub const TRACE_ON: &str = "TRACE_ON";
-    pub const CLUSTER: &str = "CLUSTER";
-    pub const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
-    pub const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
-    pub const RECONSUME_TIME: &str = "RECONSUME_TIME";
-    pub const MAX_RECONSUME_TIMES: &str = "MAX_RECONSUME_TIMES";
-    pub const CORRELATION_ID: &str = "CORRELATION_ID";
-    pub const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
-    pub const PUSH_REPLY_TIME: &str = "PUSH_REPLY_TIME";
-    pub const MSG_TYPE: &str = "MSG_TYPE";
-    pub const POP_CK: &str = "POP_CK";
-    pub const FIRST_POP_TIME: &str = "1ST_POP_TIME";
-    pub const INNER_NUM: &str = "INNER_NUM";
-    pub const INNER_BASE: &str = "INNER_BASE";
-    pub const INNER_MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
-    pub const INNER_MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
-    pub const LITE_TOPIC: &str = "__LITE_TOPIC";
-    /// From 0: the queue of a message that is nothing else but a plain one.
-    pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
-    /// Which messages of a topic are to stay in order.
-    pub const SHARDING_KEY: &str = "__SHARDINGKEY";
-    pub const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
-    pub const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
-    pub const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
-    pub const TIMER_OUT_MS: &str = "TIMER_OUT_MS";
-    pub const TIMER_ENQUEUE_MS: &str = "TIMER_ENQUEUE_MS";
-    pub const TIMER_DEQUEUE_MS: &str = "TIMER_DEQUEUE_MS";
-    pub const TIMER_ROLL_TIMES: &str = "TIMER_ROLL_TIMES";
-    pub const TIMER_DEL_UNIQKEY: &str = "TIMER_DEL_UNIQKEY";
-    pub const TIMER_DELAY_LEVEL: &str = "TIMER_DELAY_LEVEL";
-    pub const CRC32: &str = "__CRC32#";
+    macro_rules! names {
+        ($($(#[$note:meta])* $id:ident = $name:literal;)*) => {
+            $($(#[$note])* pub const $id: &str = $name;)*
+
+            pub const ALL: &[&str] = &[$($id),*];
+        };
+    }
+
+    names! {
+        KEYS = "KEYS";
+        TAGS = "TAGS";
+        WAIT = "WAIT";
+        DELAY = "DELAY";
+        RETRY_TOPIC = "RETRY_TOPIC";
+        REAL_TOPIC = "REAL_TOPIC";
+        REAL_QID = "REAL_QID";
+        TRAN_MSG = "TRAN_MSG";
+        PGROUP = "PGROUP";
+        UNIQ_KEY = "UNIQ_KEY";
+        TRANSACTION_ID = "__transactionId__";
+        TRANSACTION_CHECK_TIMES = "TRANSACTION_CHECK_TIMES";
+        CHECK_IMMUNITY_TIME_IN_SECONDS = "CHECK_IMMUNITY_TIME_IN_SECONDS";
+        TRAN_PREPARED_QUEUE_OFFSET = "TRAN_PREPARED_QUEUE_OFFSET";
+        MSG_REGION = "MSG_REGION";
+        TRACE_ON = "TRACE_ON";
+        CLUSTER = "CLUSTER";
+        ORIGIN_MESSAGE_ID = "ORIGIN_MESSAGE_ID";
+        ORIGIN_GROUP = "ORIGIN_GROUP";
+        RECONSUME_TIME = "RECONSUME_TIME";
+        MAX_RECONSUME_TIMES = "MAX_RECONSUME_TIMES";
+        CORRELATION_ID = "CORRELATION_ID";
+        REPLY_TO_CLIENT = "REPLY_TO_CLIENT";
+        PUSH_REPLY_TIME = "PUSH_REPLY_TIME";
+        MSG_TYPE = "MSG_TYPE";
+        POP_CK = "POP_CK";
+        FIRST_POP_TIME = "1ST_POP_TIME";
+        INNER_NUM = "INNER_NUM";
+        INNER_BASE = "INNER_BASE";
+        INNER_MULTI_DISPATCH = "INNER_MULTI_DISPATCH";
+        INNER_MULTI_QUEUE_OFFSET = "INNER_MULTI_QUEUE_OFFSET";
+        LITE_TOPIC = "__LITE_TOPIC";
+        /// From 0: the queue of a message that is nothing else but a plain one.
+        PRIORITY = "_SYS_MSG_PRIORITY_";
+        /// Which messages of a topic are to stay in order.
+        SHARDING_KEY = "__SHARDINGKEY";
+        TIMER_DELAY_SEC = "TIMER_DELAY_SEC";
+        TIMER_DELAY_MS = "TIMER_DELAY_MS";
+        TIMER_DELIVER_MS = "TIMER_DELIVER_MS";
+        TIMER_OUT_MS = "TIMER_OUT_MS";
+        TIMER_ENQUEUE_MS = "TIMER_ENQUEUE_MS";
+        TIMER_DEQUEUE_MS = "TIMER_DEQUEUE_MS";
+        TIMER_ROLL_TIMES = "TIMER_ROLL_TIMES";
+        TIMER_DEL_UNIQKEY = "TIMER_DEL_UNIQKEY";
+        TIMER_DELAY_LEVEL = "TIMER_DELAY_LEVEL";
+        CRC32 = "__CRC32#";
+        BORN_HOST = "__BORNHOST";
+        BORN_TIMESTAMP = "BORN_TIMESTAMP";
+        TRACE_CONTEXT = "TRACE_CONTEXT";
+        DLQ_ORIGIN_TOPIC = "DLQ_ORIGIN_TOPIC";
+        DLQ_ORIGIN_MESSAGE_ID = "DLQ_ORIGIN_MESSAGE_ID";
+    }
 }
 
 /// Between a property's name and its value.

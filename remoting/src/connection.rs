@@ -2,6 +2,7 @@
 //! requests, as a client or from server to client, and matches their responses by `opaque`.
 use crate::backlog::{Backlog, SOCKET_BYTES};
 use crate::calls::Calls;
+use crate::local::Party;
 use crate::pressure::{Holding, ROUND};
 use crate::reader::{self, End, Reader};
 use crate::shared::Shared;
@@ -14,7 +15,7 @@ use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::net::{Shutdown, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -35,6 +36,8 @@ pub use crate::conns::Conns;
 const PRESSED_OUT_BYTES: usize = 64 * 1024;
 /// A smaller body is copied, so that it shares one write with the other output of its turn.
 const VECTORED_BYTES_MIN: usize = 16 * 1024;
+/// The address of an end of a local connection.
+const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 #[derive(Debug, Error)]
 pub enum CallError {
@@ -64,6 +67,7 @@ pub struct Conn {
     id: ConnId,
     peer: Cell<SocketAddr>,
     local: SocketAddr,
+    is_servers_own: Cell<bool>,
     limits: Limits,
     shared: Rc<Shared>,
     calls: Calls,
@@ -108,6 +112,11 @@ impl Conn {
 
     pub fn local(&self) -> SocketAddr {
         self.local
+    }
+
+    /// Whether it is a local connection of [`Party::Server`].
+    pub fn is_servers_own(&self) -> bool {
+        self.is_servers_own.get()
     }
 
     pub fn is_open(&self) -> bool {
@@ -487,8 +496,29 @@ impl std::fmt::Debug for Conn {
 
 /// Runs one accepted or connected socket to its end: reads, hands requests to `service`, routes answers to their callers.
 pub async fn run<S: Service>(stream: TcpStream, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
+    run_for(None, stream, shard, conns, service, limits).await;
+}
+
+/// As [`run`]. A local connection has a party, and neither TCP options nor a greeting.
+pub(crate) async fn run_for<S: Service>(
+    party: Option<Party>,
+    stream: TcpStream,
+    shard: u16,
+    conns: Rc<Conns>,
+    service: Rc<S>,
+    limits: Limits,
+) {
     conns.shard.set(shard);
-    match open(stream, &conns, &limits, None) {
+    let opened = match party {
+        None => open(stream, &conns, &limits, None),
+        Some(Party::Client(peer)) => Ok(register(stream, (peer, NOWHERE), &conns, &limits, None)),
+        Some(Party::Server) => Ok(register(stream, (NOWHERE, NOWHERE), &conns, &limits, None)),
+    };
+    match opened {
+        Ok(conn) if party.is_some() => {
+            conn.is_servers_own.set(party == Some(Party::Server));
+            drive(conn, conns, service, None).await
+        }
         Ok(conn) => {
             if let Err(error) = conn.with_socket(|socket| socket.set_tcp_notsent_lowat(SOCKET_BYTES as u32)) {
                 debug!(%error, "cannot limit the socket's unsent bytes");
@@ -507,14 +537,25 @@ pub(crate) fn open(
     limits: &Limits,
     signer: Option<Arc<Transport>>,
 ) -> io::Result<Rc<Conn>> {
-    static SERIAL: AtomicU64 = AtomicU64::new(1);
     stream.set_nodelay(true)?;
-    let (peer, local) = (canonical(stream.peer_addr()?), canonical(stream.local_addr()?));
+    let ends = (canonical(stream.peer_addr()?), canonical(stream.local_addr()?));
+    Ok(register(stream, ends, conns, limits, signer))
+}
+
+fn register(
+    stream: TcpStream,
+    (peer, local): (SocketAddr, SocketAddr),
+    conns: &Rc<Conns>,
+    limits: &Limits,
+    signer: Option<Arc<Transport>>,
+) -> Rc<Conn> {
+    static SERIAL: AtomicU64 = AtomicU64::new(1);
     let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
     let conn = Rc::new(Conn {
         id: ConnId { shard: conns.shard.get(), serial },
         peer: Cell::new(peer),
         local,
+        is_servers_own: Cell::new(false),
         limits: limits.clone(),
         shared: conns.shared().clone(),
         calls: Calls::default(),
@@ -541,7 +582,7 @@ pub(crate) fn open(
         frame_since: Cell::new(None),
     });
     conns.insert(conn.clone());
-    Ok(conn)
+    conn
 }
 
 /// Runs an open connection to its end. `greeter` judges how an accepted one begins.

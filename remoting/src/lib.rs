@@ -10,6 +10,7 @@ pub mod connection;
 mod conns;
 pub mod greeting;
 pub mod listener;
+pub mod local;
 pub mod memory;
 mod pressure;
 mod reader;

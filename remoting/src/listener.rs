@@ -3,15 +3,17 @@
 //! Listening on every shard with SO_REUSEPORT could put two or three connections on the same core. This module balances by connection
 //! count instead.
 use crate::connection::{self, Conns};
+use crate::local::Party;
 use crate::stop::Gate;
 use crate::{Limits, Service};
 use futures_lite::future::or;
-use glommio::net::{AcceptedTcpStream, TcpListener};
+use glommio::net::{AcceptedTcpStream, TcpListener, TcpStream};
 use glommio::timer::Timer;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::os::fd::{FromRawFd, IntoRawFd};
+use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,6 +48,29 @@ pub fn configure_connections(most: usize) {
     CONFIGURED_MAX.store(most, Ordering::Relaxed);
 }
 
+/// One of the connections that the process may have, until it is dropped.
+pub struct Seat(());
+
+impl Seat {
+    /// The error names the limit.
+    pub fn take() -> Result<Self, String> {
+        let by_files = CONNECTIONS_MAX.load(Ordering::Relaxed);
+        let most = by_files.min(CONFIGURED_MAX.load(Ordering::Relaxed));
+        let (before, seat) = (CONNECTIONS.fetch_add(1, Ordering::Relaxed), Seat(()));
+        match before < most {
+            true => Ok(seat),
+            false if most < by_files => Err(format!("maxConnections allows {most} connections")),
+            false => Err(format!("the open-file limit allows {most} connections; raise it (ulimit -n)")),
+        }
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        CONNECTIONS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 /// Sockets handed to one shard, and how many it has. Made once per server before the shards start; cloned into each.
 #[derive(Clone)]
 pub struct Spread {
@@ -57,10 +82,10 @@ pub struct Spread {
 }
 
 struct Lane {
-    sender: flume::Sender<AcceptedTcpStream>,
-    receiver: flume::Receiver<AcceptedTcpStream>,
+    sender: flume::Sender<(Handed, Counted)>,
+    receiver: flume::Receiver<(Handed, Counted)>,
     /// Connections handed over and not ended.
-    count: AtomicUsize,
+    count: Arc<AtomicUsize>,
 }
 
 impl Spread {
@@ -73,7 +98,7 @@ impl Spread {
         assert!(first < shards, "a server without shards, or a preference for none of them");
         let lane = |_| {
             let (sender, receiver) = flume::bounded(HANDED_MAX);
-            Lane { sender, receiver, count: AtomicUsize::new(0) }
+            Lane { sender, receiver, count: Arc::default() }
         };
         Spread { lanes: (0..shards).map(lane).collect(), first, spared: None }
     }
@@ -92,6 +117,13 @@ impl Spread {
         open.min_by_key(|shard| self.lanes[*shard].count.load(Ordering::Relaxed)).expect("there are shards")
     }
 
+    /// The way to the shard that gets the next connection.
+    pub(crate) fn assign(&self, seat: Seat) -> (&flume::Sender<(Handed, Counted)>, Counted) {
+        let lane = &self.lanes[self.least()];
+        lane.count.fetch_add(1, Ordering::Relaxed);
+        (&lane.sender, Counted { count: lane.count.clone(), _seat: seat })
+    }
+
     /// Connections of each shard, for logs and metrics.
     pub fn counts(&self) -> Vec<usize> {
         self.lanes.iter().map(|lane| lane.count.load(Ordering::Relaxed)).collect()
@@ -102,6 +134,13 @@ impl Spread {
 pub struct Bound {
     pub addr: SocketAddr,
     socket: std::net::TcpListener,
+}
+
+impl Bound {
+    /// For a server on another runtime.
+    pub fn into_socket(self) -> std::net::TcpListener {
+        self.socket
+    }
 }
 
 /// SO_REUSEADDR, backlog 1024; port 0 picks a free one (see `addr`). Blocking, for the start of a server: a port in use is asked for
@@ -139,27 +178,23 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
     let mut accepting = Accepting::new(bound, gate);
     let mut refusals = RefusalLog::default();
     while let Some(stream) = accepting.next().await {
-        let by_files = CONNECTIONS_MAX.load(Ordering::Relaxed);
-        let most = by_files.min(CONFIGURED_MAX.load(Ordering::Relaxed));
-        if CONNECTIONS.load(Ordering::Relaxed) >= most {
-            let stream = stream.bind_to_executor();
-            let line = || {
-                let peer = stream.peer_addr().map_or("a client".to_owned(), |peer| peer.to_string());
-                let (limit, cure) = match most < by_files {
-                    true => ("maxConnections", ""),
-                    false => ("the open-file limit", "; raise it (ulimit -n)"),
-                };
-                format!("closed the connection of {peer}: {limit} allows {most} connections{cure}")
-            };
-            if let Some(line) = refusals.paced(Instant::now(), line) {
-                warn!("{line}");
+        match Seat::take() {
+            Ok(seat) => {
+                let (lane, counted) = spread.assign(seat);
+                let handed = lane.send_async((Handed::Accepted(stream), counted)).await;
+                assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
             }
-            continue;
+            Err(why) => {
+                let stream = stream.bind_to_executor();
+                let line = || {
+                    let peer = stream.peer_addr().map_or("a client".to_owned(), |peer| peer.to_string());
+                    format!("closed the connection of {peer}: {why}")
+                };
+                if let Some(line) = refusals.paced(Instant::now(), line) {
+                    warn!("{line}");
+                }
+            }
         }
-        CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-        let lane = &spread.lanes[spread.least()];
-        lane.count.fetch_add(1, Ordering::Relaxed);
-        lane.sender.send_async(stream).await.expect("the spread keeps a receiver of each lane");
     }
 }
 
@@ -230,32 +265,44 @@ pub async fn serve<S: Service>(
             gate.closed().await;
             None
         });
-        let Some(stream) = handed.await else { break };
-        let counted = Counted { spread: spread.clone(), shard: shard as usize };
+        let Some((handed, counted)) = handed.await else { break };
         let (conns, service, limits) = (conns.clone(), service.clone(), limits.clone());
         glommio::spawn_local(async move {
-            connection::run(stream.bind_to_executor(), shard, conns, service, limits).await;
+            let (stream, party) = handed.bind();
+            connection::run_for(party, stream, shard, conns, service, limits).await;
             drop(counted);
         })
         .detach();
     }
     // What was handed over and not taken is closed, since nothing else owns those descriptors.
-    for stream in receiver.try_iter() {
-        drop(stream.bind_to_executor());
-        drop(Counted { spread: spread.clone(), shard: shard as usize });
+    receiver.try_iter().for_each(|(handed, _)| drop(handed.bind()));
+}
+
+/// A socket on its way to a shard.
+pub(crate) enum Handed {
+    Accepted(AcceptedTcpStream),
+    Local(UnixStream, Party),
+}
+
+impl Handed {
+    fn bind(self) -> (TcpStream, Option<Party>) {
+        match self {
+            Handed::Accepted(stream) => (stream.bind_to_executor(), None),
+            // SAFETY: `into_raw_fd` gives up the only ownership of a connected stream socket; the glommio stream takes it over.
+            Handed::Local(stream, party) => (unsafe { TcpStream::from_raw_fd(stream.into_raw_fd()) }, Some(party)),
+        }
     }
 }
 
 /// Counts one connection of a shard until it ends.
-struct Counted {
-    spread: Spread,
-    shard: usize,
+pub(crate) struct Counted {
+    count: Arc<AtomicUsize>,
+    _seat: Seat,
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.spread.lanes[self.shard].count.fetch_sub(1, Ordering::Relaxed);
-        CONNECTIONS.fetch_sub(1, Ordering::Relaxed);
+        self.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -274,7 +321,7 @@ mod tests {
         assert_eq!([handed(), handed(), handed()], [1, 2, 0]);
         assert_eq!(handed(), 1);
         assert_eq!(handed(), 2, "shard 1 has one more by now");
-        drop(Counted { spread: spread.clone(), shard: 2 });
+        drop(Counted { count: spread.lanes[2].count.clone(), _seat: Seat::take().unwrap() });
         assert_eq!(spread.counts(), [1, 2, 1]);
     }
 

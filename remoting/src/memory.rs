@@ -35,6 +35,10 @@ impl Pool {
         Charge { pool: self.clone(), bytes }
     }
 
+    pub fn limit(&self) -> usize {
+        self.limit.load(Relaxed)
+    }
+
     pub(crate) fn set_limit(&self, bytes: usize) {
         self.limit.store(bytes, Relaxed);
     }
@@ -103,7 +107,7 @@ impl Account {
     }
 
     pub fn limit(&self) -> usize {
-        self.pool.limit.load(Relaxed)
+        self.pool.limit()
     }
 
     /// Whether the process holds less than so many quarters of the limit.

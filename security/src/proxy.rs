@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 const V1_BYTES_MAX: usize = 107;
 const V2_BYTES_MAX: usize = 4096;
+const HTTP2_PREFACE: &[u8] = b"PRI";
 
 /// The header's length, 0 if there is none, and the client that it names. `None` until enough has arrived.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Option<(usize, Option<SocketAddr>)>, &'static str> {
@@ -11,6 +12,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<(usize, Option<SocketAddr>)>,
     // No frame and no TLS record starts with one of these two bytes.
     match bytes.first() {
         None => Ok(None),
+        Some(b'P') if bytes.starts_with(HTTP2_PREFACE) => Ok(Some((0, None))),
         Some(b'P') => {
             let Some(end) = bytes.iter().take(V1_BYTES_MAX).position(|byte| *byte == b'\n') else {
                 return if bytes.len() < V1_BYTES_MAX { Ok(None) } else { Err(BAD) };

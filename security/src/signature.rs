@@ -79,6 +79,15 @@ impl Credentials {
         matches(true) || (cmd.ext.get(SOMETIMES_UNSIGNED).is_some() && matches(false))
     }
 
+    /// Whether `signature` is this user's for `text`. Compares in constant time.
+    pub fn signed_text(&self, text: &[u8], signature: &[u8]) -> bool {
+        self.keyed.clone().chain_update(text).verify_slice(signature).is_ok()
+    }
+
+    pub fn sign_text(&self, text: &[u8]) -> [u8; 20] {
+        self.keyed.clone().chain_update(text).finalize().into_bytes().into()
+    }
+
     /// `ext` with this user's name and signature in place of any other's. Of a field that is given twice, the later value counts.
     pub fn sign<'a>(&'a self, ext: &'a [(&'a str, Value<'_>)], body: &[u8]) -> Vec<(&'a str, Value<'a>)> {
         let name_of = |index: usize| ext.get(index).map_or(ACCESS_KEY, |field| field.0);

@@ -55,6 +55,9 @@ pub struct StandaloneArgs {
     /// The port of the console and the metrics [default: 5557]
     #[arg(long, value_name = "PORT")]
     pub console_port: Option<u16>,
+    /// The port for gRPC clients [default: 8081]
+    #[arg(long, value_name = "PORT")]
+    pub grpc_port: Option<u16>,
 }
 
 #[derive(Args, Debug)]

@@ -42,8 +42,15 @@ fn code_of(path: &Path) -> String {
 /// The keys whose field is not read in the crate or in the binary, although they are honoured.
 fn unread<C: Settings>(directory: &str) -> Vec<&'static str> {
     let own = format!("{directory}/src");
-    let places =
-        [&own, "uringmq/src/servers.rs", "uringmq/src/watching.rs", "security/src", "monitor/src", "console/src"];
+    let places = [
+        &own,
+        "uringmq/src/servers.rs",
+        "uringmq/src/watching.rs",
+        "uringmq/src/gateway.rs",
+        "security/src",
+        "monitor/src",
+        "console/src",
+    ];
     let code = String::from_iter(places.map(|place| code_of(&Path::new(ROOT).join(place))));
     let is_read = |field: &str| {
         code.split(&format!(".{field}")).skip(1).any(|rest| {

@@ -2,6 +2,7 @@
 //! logic.
 mod cli;
 mod doctor;
+mod gateway;
 #[cfg(test)]
 mod key_tables;
 mod reference;

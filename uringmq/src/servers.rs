@@ -1,6 +1,7 @@
 //! The server subcommands. Each one loads its configuration, runs the startup checks, reports readiness on standard output, and serves
 //! until it receives a signal.
 use crate::cli::{BrokerArgs, ControllerArgs, NamesrvArgs, StandaloneArgs};
+use crate::gateway::Gateway;
 use crate::watching;
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -60,7 +61,8 @@ pub fn broker(args: BrokerArgs) -> i32 {
     if config.namesrv_addr.0.is_empty() {
         tracing::warn!("no NameServer is set, so clients cannot find this broker; set namesrvAddr, -n or NAMESRV_ADDR");
     }
-    let stop = match watching::start(watching::http_of_broker(&config, None)) {
+    let gateway = Gateway::of(&config, true);
+    let stop = match watching::start(watching::http_of_broker(&config, gateway.iter().map(|it| &it.watch))) {
         Ok((stop, _)) => stop,
         Err(error) => return refuse("broker", &error),
     };
@@ -73,7 +75,8 @@ pub fn broker(args: BrokerArgs) -> i32 {
             "The broker[{name}, {listens}] boot success. serializeType=JSON{with}\nuringmq ready: broker {name} at {listens}\n"
         ));
     };
-    end("broker", uringmq_broker::run(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }))
+    let guest = gateway.map(|gateway| gateway.into_guest(stop.clone()));
+    end("broker", uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, guest))
 }
 
 /// The exit status, or the same program once more in this process, with nothing of this run in it: same id, arguments and environment.
@@ -177,7 +180,8 @@ pub fn controller(args: ControllerArgs) -> i32 {
     })
 }
 
-/// The broker's configuration, with the flags over it. Unless the file says otherwise, the console is served on loopback.
+/// The broker's configuration, with the flags over it. Unless the file says otherwise, the console is served on loopback, and gRPC on
+/// its usual port.
 fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, ConfigError> {
     let text = args.config_file.as_deref().map_or(Ok(STANDALONE.to_owned()), file::read)?;
     let more = |reader: &mut Reader<BrokerConfig>| {
@@ -188,6 +192,9 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
             if !reader.is_given("metricsPromExporterHost") {
                 reader.set("metricsPromExporterHost", "127.0.0.1", Place::Default)?;
             }
+        }
+        if !reader.is_given("grpcPort") {
+            reader.set("grpcPort", "8081", Place::Default)?;
         }
         let mut namesrv = reader.config().namesrv_addr.0.clone();
         if namesrv.is_empty() {
@@ -202,6 +209,7 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
             ("namesrvAddr", "--namesrv-port", namesrv),
             ("listenPort", "--broker-port", args.broker_port.map(|port| port.to_string())),
             ("metricsPromExporterPort", "--console-port", args.console_port.map(|port| port.to_string())),
+            ("grpcPort", "--grpc-port", args.grpc_port.map(|port| port.to_string())),
         ] {
             value.map_or(Ok(()), |value| reader.set(key, &value, Place::Flag(flag)))?;
         }
@@ -221,29 +229,41 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
         return 0;
     }
     let config = loaded.config;
-    let namesrv = beside(&config);
-    let (stop, console) = match watching::start(watching::http_of_broker(&config, Some(&namesrv.monitor.watch))) {
+    let (namesrv, gateway) = (beside(&config), Gateway::of(&config, false));
+    let inside = [&namesrv.monitor.watch].into_iter().chain(gateway.iter().map(|it| &it.watch));
+    let (stop, console) = match watching::start(watching::http_of_broker(&config, inside)) {
         Ok((stop, http)) => (stop, http.filter(|_| config.console.is_enabled)),
         Err(error) => return refuse("standalone", &error),
     };
     let clients_use = config.namesrv_addr.0[0].to_string();
     let store = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let addrs = config.clone();
-    let ready =
-        move |addr: SocketAddr| announce(&greeting(&clients_use, &addrs.broker_addr(addr.port()), &store, console));
-    let ended =
-        uringmq_broker::run(BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) });
-    end("standalone", ended)
+    let guest = gateway.clone().map(|gateway| gateway.into_guest(stop.clone()));
+    let ready = move |addr: SocketAddr| {
+        let grpc = gateway.and_then(|gateway| gateway.address());
+        announce(&greeting(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc));
+    };
+    let run = BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) };
+    end("standalone", uringmq_broker::run_with(run, guest))
 }
 
 /// Where it listens, where it stores, what to do next; and the line that scripts wait for.
-fn greeting(namesrv: &str, broker: &str, store: &Path, console: Option<SocketAddr>) -> String {
+fn greeting(
+    namesrv: &str,
+    broker: &str,
+    store: &Path,
+    console: Option<SocketAddr>,
+    grpc: Option<SocketAddr>,
+) -> String {
     let flag = if namesrv == NAMESRV_DEFAULT { String::new() } else { format!(" -n {namesrv}") };
     let reachable =
         |addr: SocketAddr| if addr.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, addr.port()).into() } else { addr };
     let console = console.map(|addr| format!("console  http://{}/\n", reachable(addr))).unwrap_or_default();
+    let grpc =
+        grpc.map(|addr| format!("gRPC     {} (the endpoints of 5.x clients)\n", reachable(addr))).unwrap_or_default();
     format!(
         "listens  name server {namesrv} (the namesrvAddr of clients), broker {broker}\n\
+         {grpc}\
          stores   {}\n\
          {console}\
          try      uringmq admin produce{flag} -t Hello 'Hello UringMQ'\n\
@@ -318,8 +338,13 @@ mod tests {
         assert_eq!(config.commit_log_dir, Path::new("uringmq-data/commitlog"));
         let namesrv = super::beside(&config);
         assert_eq!(namesrv.kv_path, Path::new("uringmq-data/namesrv/kvConfig.json"));
-        let text =
-            greeting("127.0.0.1:9876", "10.0.0.5:10911", Path::new("/x/uringmq-data"), "0.0.0.0:5557".parse().ok());
+        let text = greeting(
+            "127.0.0.1:9876",
+            "10.0.0.5:10911",
+            Path::new("/x/uringmq-data"),
+            "0.0.0.0:5557".parse().ok(),
+            None,
+        );
         assert!(text.lines().count() == 5 && text.contains("\nconsole  http://127.0.0.1:5557/\n"), "{text}");
         assert!(text.lines().last().unwrap().starts_with("uringmq ready"));
     }

@@ -15,12 +15,16 @@ pub fn start_log(config: &MonitorConfig, warnings: &[String]) {
 }
 
 /// For the first server of a process, and those that run inside it.
-pub fn http(monitor: &MonitorConfig, bind_address: &str, inside: Option<&Watch>) -> Settings {
+pub fn http<'a>(
+    monitor: &'a MonitorConfig,
+    bind_address: &str,
+    inside: impl IntoIterator<Item = &'a Watch>,
+) -> Settings {
     let servers = [&monitor.watch].into_iter().chain(inside).cloned().collect();
     Settings { monitor: monitor.clone(), bind_address: bind_address.to_owned(), servers, console: None }
 }
 
-pub fn http_of_broker(config: &BrokerConfig, inside: Option<&Watch>) -> Settings {
+pub fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Settings {
     let password = Password {
         configured: config.console.password.clone(),
         file: config.store_root.join("config/consolePassword"),

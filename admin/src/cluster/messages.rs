@@ -4,17 +4,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
-use std::io::{self, Read};
 use std::net::SocketAddr;
 use uringmq_proto::codes::{request, response};
+use uringmq_proto::compressed;
 use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::record::{self, Found};
 
 /// The most that a compressed body may grow to.
 const INFLATED_BYTES_MAX: usize = 128 << 20;
-/// The bits of `sys_flag` that name the compression.
-const METHOD: i32 = 0x700;
 
 #[derive(Clone)]
 pub struct Message {
@@ -111,17 +109,8 @@ impl Message {
     /// As its producer gave it; as stored if it cannot be decompressed.
     pub fn body(&self) -> Cow<'_, [u8]> {
         let stored = self.stored_body.as_slice();
-        let inflate = || -> io::Result<Vec<u8>> {
-            let decoder: Box<dyn Read> = match self.sys_flag & METHOD {
-                0x100 => Box::new(lz4_flex::frame::FrameDecoder::new(stored)),
-                0x200 => Box::new(ruzstd::decoding::StreamingDecoder::new(stored).map_err(io::Error::other)?),
-                _ => Box::new(flate2::read::ZlibDecoder::new(stored)),
-            };
-            let mut body = Vec::new();
-            decoder.take(INFLATED_BYTES_MAX as u64 + 1).read_to_end(&mut body).map(|_| body)
-        };
-        let inflated = (self.sys_flag & sys_flag::COMPRESSED != 0).then(inflate).and_then(Result::ok);
-        inflated.filter(|body| body.len() <= INFLATED_BYTES_MAX).map_or(Cow::Borrowed(stored), Cow::Owned)
+        let inflate = || compressed::inflate(self.sys_flag, stored, INFLATED_BYTES_MAX).ok();
+        (self.sys_flag & sys_flag::COMPRESSED != 0).then(inflate).flatten().map_or(Cow::Borrowed(stored), Cow::Owned)
     }
 
     /// With at most so much of its body: as `body` if that is UTF-8, else as `bodyBase64`.

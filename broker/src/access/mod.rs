@@ -175,6 +175,9 @@ fn admit_checked(
     cmd: &Command<'_>,
     rule: &Rule,
 ) -> Result<(), BrokerError> {
+    if conn.is_servers_own() {
+        return Ok(());
+    }
     let (keeper, table, peer) = (&access.keeper, access.keeper.table(), conn.peer().ip());
     let caller = table.authenticate(cmd, peer).map_err(|why| access.refusal(why))?;
     if matches!(caller, Caller::Anonymous) && keeper.needs_signature(cmd.code) {

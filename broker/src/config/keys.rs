@@ -32,7 +32,7 @@ listed_config! {
         /// Made from `security` when the broker starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
-    shared { monitor: MonitorConfig; }
+    shared { monitor: MonitorConfig; grpc: super::GrpcConfig; }
     guarded { console: ConsoleConfig; security: SecurityConfig; acl: AclConfig; }
 
     ["Identity and addresses"]

@@ -1,6 +1,7 @@
 //! Startup, shutdown, message routing between shards, and request intake.
 pub(crate) mod cores;
 mod doors;
+pub mod guest;
 mod inbox;
 pub mod intake;
 pub(crate) mod locked_memory;

@@ -18,6 +18,7 @@ use crate::replication::controller::{Agent, Kept, Replicas, Role, Told, Who};
 use crate::replication::sync_set::{self, Switch};
 use crate::replication::{self, Replication, epoch_file};
 use crate::server::cores::Cores;
+use crate::server::guest::{self, Guest, Host};
 use crate::server::inbox::{self, watch_flushes};
 use crate::server::intake::BrokerService;
 use crate::server::locked_memory::Reserve;
@@ -34,6 +35,7 @@ use crate::writer::checkpoint::checkpoint_periodically;
 use crate::writer::copy::Copier;
 use crate::writer::{self, Writer, held, upkeep};
 use crate::{Index, Io, Log, LogReader};
+use arc_swap::ArcSwap;
 use glommio::{Latency, LocalExecutorBuilder, Placement, Shares};
 use std::cell::RefCell;
 use std::future::Future;
@@ -48,6 +50,7 @@ use tracing::{info, warn};
 use uringmq_proto::epochs::Epochs;
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound, Spread};
+use uringmq_remoting::local::Entrance;
 use uringmq_remoting::stop::Gate;
 use uringmq_security::acl::Keeper;
 use uringmq_store::commit_log::replay::replay;
@@ -111,8 +114,13 @@ pub enum Ended {
 
 /// Runs the broker until it is stopped.
 pub fn run(run: BrokerRun) -> Ended {
+    run_with(run, None)
+}
+
+/// As [`run`], with a guest in the process.
+pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
     let stop = run.stop.clone();
-    match try_run(run) {
+    match try_run(run, guest) {
         Ok(kept) if stop.again() => Ended::Again { variable: Kept::VARIABLE, value: kept.hand_on() },
         Ok(_) => Ended::Status(0),
         Err(text) => {
@@ -122,7 +130,7 @@ pub fn run(run: BrokerRun) -> Ended {
     }
 }
 
-fn try_run(run: BrokerRun) -> Result<Kept, String> {
+fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, String> {
     let started = Instant::now();
     machine::small_pages();
     let BrokerRun { mut config, beside, stop, ready } = run;
@@ -233,7 +241,19 @@ fn try_run(run: BrokerRun) -> Result<Kept, String> {
         stop,
         outcome,
     };
-    let (mut first, mut ha) = (Some((bound, fast, beside, ready, started)), ha);
+    let guest = guest.map(|guest| {
+        let host = Host {
+            entrance: Entrance::new(parts.spread.clone()),
+            address: parts.config.broker_addr(bound.addr.port()),
+            config: Arc::new(ArcSwap::new(parts.config.clone())),
+            transport: parts.config.transport.clone(),
+            users: parts.users.clone(),
+            cpus: guest::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus),
+            pools: [&parts.pools.requests, &parts.pools.responses, &parts.pools.held].map(Arc::clone),
+        };
+        (guest, host)
+    });
+    let (mut first, mut ha) = (Some(First { bound, fast, beside, guest, ready, started }), ha);
     let mut threads = Vec::with_capacity(shards);
     for id in 0..shards as u16 {
         let parts = parts.clone();
@@ -409,7 +429,15 @@ async fn withdraw_cut(io: &Io, store: &StoreConfig) -> Result<(), StoreError> {
 /// Up to so many shards the writer's core serves connections too (`writerConnections=-1`).
 const WRITER_SERVES_MAX_SHARDS: usize = 3;
 
-type First = (Bound, Option<Bound>, Option<Beside>, Box<dyn FnOnce(SocketAddr) + Send>, Instant);
+/// What only shard 0 is given.
+struct First {
+    bound: Bound,
+    fast: Option<Bound>,
+    beside: Option<Beside>,
+    guest: Option<(Guest, Host)>,
+    ready: Box<dyn FnOnce(SocketAddr) + Send>,
+    started: Instant,
+}
 
 async fn run_shard(id: ShardId, parts: Parts, first: Option<First>, ha: Option<Bound>) {
     let outcome = parts.outcome.clone();
@@ -595,12 +623,16 @@ async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
         ))
         .detach();
     }
-    let Some((bound, fast, beside, ready, started)) = first else {
+    let Some(First { bound, fast, beside, guest, ready, started }) = first else {
         // The other shards stop when shard 0 has closed what depends on them.
         shard.gate.closed().await;
         return;
     };
-    match open_doors(&shard, &parts, bound, fast, beside).await {
+    let opened = match (open_doors(&shard, &parts, bound, fast, beside).await, guest) {
+        (Ok(addr), Some((guest, host))) => guest::welcome(&shard, guest, host).await.map(|()| addr),
+        (opened, _) => opened,
+    };
+    match opened {
         Ok(addr) => {
             info!(%addr, ms = started.elapsed().as_millis() as u64, "broker is accepting requests");
             ready(addr);

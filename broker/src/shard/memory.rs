@@ -26,11 +26,11 @@ const ROOM_POLL: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub(crate) struct Pools {
     pub(crate) plan: MemoryPlan,
-    requests: Arc<Pool>,
-    responses: Arc<Pool>,
+    pub(crate) requests: Arc<Pool>,
+    pub(crate) responses: Arc<Pool>,
     pub(crate) sends: Arc<Pool>,
     pub(crate) work: Arc<Pool>,
-    held: Arc<Pool>,
+    pub(crate) held: Arc<Pool>,
 }
 
 impl Pools {

@@ -54,6 +54,12 @@ metrics! {
     SLAVE_LAG = Gauge "uringmq_replication_lag_bytes" [] "On a master, what its slowest slave has not confirmed";
     CORE_CPU = Counter "uringmq_core_cpu_seconds_total" [core] "Processor time of each shard";
     CORE_CONNECTIONS = Gauge "uringmq_core_connections" [core] "Connections of each shard";
+    PROXY_UP = Gauge "rocketmq_proxy_up" [] "1 while the gRPC port is open";
+    GRPC_CALLS = Counter "uringmq_grpc_calls_total" [method code] "gRPC calls, by the status code of their response";
+    GRPC_CONNECTIONS = Gauge "uringmq_grpc_connections" [] "Connections to the gRPC port";
+    GRPC_CLIENTS = Gauge "uringmq_grpc_clients" [client_type] "gRPC clients";
+    GRPC_RENEWED = Gauge "uringmq_grpc_renewed_messages" [] "Messages of push consumers whose invisible time the gateway renews";
+    GRPC_MEMORY = Gauge "uringmq_grpc_memory_bytes" [pool] "The gateway's part of uringmq_memory_used_bytes";
     NAMESRV_BROKERS = Gauge "uringmq_namesrv_brokers" [] "Brokers registered with a NameServer";
     NAMESRV_TOPICS = Gauge "uringmq_namesrv_topics" [] "Topics that have a route";
     NAMESRV_CONNECTIONS = Gauge "uringmq_namesrv_connections" [] "Connections of a NameServer";

@@ -37,6 +37,11 @@ impl User {
         self.is_super
     }
 
+    /// For a server that passes this user's requests on.
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
     /// The entry that decides, if any applies.
     pub fn decide(&self, kind: Kind, name: &str, actions: Actions, peer: IpAddr) -> Option<&Entry> {
         self.policies.iter().find_map(|policy| policy.decide(kind, name, actions, peer))
@@ -197,14 +202,24 @@ impl Table {
 
     /// A request that names a user must be signed by that user.
     pub fn authenticate(&self, cmd: &Command<'_>, peer: IpAddr) -> Result<Caller<'_>, String> {
+        self.authenticate_by(cmd.ext.get(ACCESS_KEY), peer, |credentials| credentials.signed(cmd))
+    }
+
+    /// As [`Table::authenticate`], for any form of signature.
+    #[inline]
+    pub fn authenticate_by(
+        &self,
+        name: Option<&str>,
+        peer: IpAddr,
+        signed: impl Fn(&Credentials) -> bool,
+    ) -> Result<Caller<'_>, String> {
         if self.white.contains(peer) {
             return Ok(Caller::WhiteAddress);
         }
-        let Some(name) = cmd.ext.get(ACCESS_KEY).filter(|name| !name.is_empty()) else { return Ok(Caller::Anonymous) };
+        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(Caller::Anonymous) };
         let user = self.user(name);
         // An unknown name takes the same work and gets the same words, so that names cannot be probed.
-        let is_signed =
-            user.map_or_else(|| Credentials::new(name, "").signed(cmd), |user| user.credentials.signed(cmd));
+        let is_signed = user.map_or_else(|| signed(&Credentials::new(name, "")), |user| signed(&user.credentials));
         let Some(user) = user.filter(|user| is_signed || user.white.contains(peer)) else {
             return Err(format!("check signature failed. User:{} is not found, or has another password.", echo(name)));
         };

@@ -28,7 +28,7 @@ use uringmq_proto::headers::lite::{GetLiteClientInfo, GetLiteGroupInfo, GetLiteT
 use uringmq_proto::headers::topic::TopicOnly;
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::types::QueueKey;
-use uringmq_proto::{fastjson, message};
+use uringmq_proto::{fastjson, sharding};
 
 /// Lite topics in one list of an answer.
 const LISTED_MAX: usize = 10_000;
@@ -115,7 +115,7 @@ pub async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
     let facts = facts(shard, &queue, None, Wanted { last: true, ..Wanted::default() }).await?;
     let route = shard.get::<Control>().registration.route(h.parent_topic).await;
     let writable = route.map(|route| queues_of_route(h.parent_topic, &route, perm::WRITE)).unwrap_or_default();
-    let home = writable.get(jump_hash(message::java_hash(h.lite_topic, 0), writable.len()));
+    let home = writable.get(sharding::queue_of(h.lite_topic, writable.len()));
     Ok(Response::ok().body(fastjson::to_vec(&LiteTopicInfo {
         lite_topic: h.lite_topic.to_owned(),
         parent_topic: h.parent_topic.to_owned(),
@@ -123,17 +123,6 @@ pub async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
         subscriber: shard.get::<Lite>().registry.borrow().subscribers(&queue),
         topic_offset: facts.topic_offset(),
     })))
-}
-
-/// Lamping and Veach's consistent hash, by which proxies choose a lite topic's queue in gRPC `SendMessage`.
-fn jump_hash(key: i32, buckets: usize) -> usize {
-    let (mut key, mut bucket, mut next) = (i64::from(key) as u64, 0, 0);
-    while next < buckets as u64 {
-        bucket = next;
-        key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
-        next = ((bucket + 1) << 31) / ((key >> 33) + 1);
-    }
-    bucket as usize
 }
 
 /// 200077.
@@ -216,14 +205,4 @@ pub fn trigger_dispatch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
     let h = TriggerLiteDispatch::decode(req.cmd)?;
     look_again(shard, &parent_of(shard, h.group)?, h.group, h.client_id);
     Ok(Response::ok().into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_hash_is_guavas() {
-        assert_eq!([0, 1, 2, 3, 4, 5].map(|key| jump_hash(key, 100)), [0, 55, 62, 8, 45, 59]);
-    }
 }

@@ -159,7 +159,7 @@ impl Server {
         let conf = format!(
             "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={broker}\nnamesrvAddr=127.0.0.1:{namesrv}\nstorePathRootDir={}\n\
              mappedFileSizeCommitLog=8388608\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\n\
-             cleanFileForciblyEnable=false\nmetricsPromExporterPort=0\n{}\n",
+             cleanFileForciblyEnable=false\nmetricsPromExporterPort=0\ngrpcPort=-1\n{}\n",
             self.store().display(),
             self.settings
         );

@@ -1,0 +1,53 @@
+//! Lets a service on other threads of the process, the gRPC gateway, be a client of the shards.
+use crate::base::aside::aside_at;
+use crate::config::BrokerConfig;
+use crate::shard::Shard;
+use arc_swap::ArcSwap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use uringmq_remoting::local::Entrance;
+use uringmq_remoting::memory::Pool;
+use uringmq_security::Transport;
+use uringmq_security::acl::Keeper;
+
+const CONFIG_PERIOD: Duration = Duration::from_secs(1);
+
+/// Called once the shards serve, before the broker says that it is ready. It may block. An error ends the start.
+pub type Guest = Box<dyn FnOnce(Host) -> Result<(), String> + Send>;
+
+/// What a broker shares with its guest.
+#[non_exhaustive]
+pub struct Host {
+    pub entrance: Entrance,
+    /// As routes have it.
+    pub address: String,
+    /// Follows changes at run time within a second.
+    pub config: Arc<ArcSwap<BrokerConfig>>,
+    pub transport: Arc<Transport>,
+    pub users: Arc<Keeper>,
+    /// The cores for the guest's threads: all but the writer's, unless there is no other.
+    pub cpus: Vec<usize>,
+    /// The parts of the memory ceiling for requests that arrive, responses that leave, and consumers that wait.
+    pub pools: [Arc<Pool>; 3],
+}
+
+pub(super) fn cpus_beside(writer: usize, allowed: &[usize]) -> Vec<usize> {
+    let others = Vec::from_iter(allowed.iter().copied().filter(|cpu| *cpu != writer));
+    if others.is_empty() { allowed.to_vec() } else { others }
+}
+
+/// On shard 0.
+pub(super) async fn welcome(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), String> {
+    let (watched, config) = (shard.clone(), Arc::downgrade(&host.config));
+    // The guest's threads inherit the priority.
+    aside_at(|| (), usize::MAX, move || guest(host)).await?;
+    glommio::spawn_local(async move {
+        while let Some(config) = config.upgrade() {
+            config.store(watched.config());
+            glommio::timer::sleep(CONFIG_PERIOD).await;
+        }
+    })
+    .detach();
+    Ok(())
+}

@@ -1,0 +1,251 @@
+//! The requests and responses of the calls.
+use super::*;
+
+/// The response of every call that returns only a status. Any other response can be read as one too.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct StatusResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct QueryRouteRequest {
+    #[prost(message, optional, tag = "1")]
+    pub topic: Option<Resource>,
+    #[prost(message, optional, tag = "2")]
+    pub endpoints: Option<Endpoints>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct QueryRouteResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+    #[prost(message, repeated, tag = "2")]
+    pub message_queues: Vec<MessageQueue>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SendMessageRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub messages: Vec<Message>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SendResultEntry {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+    #[prost(string, tag = "2")]
+    pub message_id: String,
+    #[prost(string, tag = "3")]
+    pub transaction_id: String,
+    #[prost(int64, tag = "4")]
+    pub offset: i64,
+    #[prost(string, tag = "5")]
+    pub recall_handle: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SendMessageResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+    #[prost(message, repeated, tag = "2")]
+    pub entries: Vec<SendResultEntry>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct QueryAssignmentRequest {
+    #[prost(message, optional, tag = "1")]
+    pub topic: Option<Resource>,
+    #[prost(message, optional, tag = "2")]
+    pub group: Option<Resource>,
+    #[prost(message, optional, tag = "3")]
+    pub endpoints: Option<Endpoints>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct QueryAssignmentResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+    #[prost(message, repeated, tag = "2")]
+    pub assignments: Vec<Assignment>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ReceiveMessageRequest {
+    #[prost(message, optional, tag = "1")]
+    pub group: Option<Resource>,
+    #[prost(message, optional, tag = "2")]
+    pub message_queue: Option<MessageQueue>,
+    #[prost(message, optional, tag = "3")]
+    pub filter_expression: Option<FilterExpression>,
+    #[prost(int32, tag = "4")]
+    pub batch_size: i32,
+    #[prost(message, optional, tag = "5")]
+    pub invisible_duration: Option<Duration>,
+    #[prost(bool, tag = "6")]
+    pub auto_renew: bool,
+    #[prost(message, optional, tag = "7")]
+    pub long_polling_timeout: Option<Duration>,
+    #[prost(string, optional, tag = "8")]
+    pub attempt_id: Option<String>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ReceiveMessageResponse {
+    #[prost(oneof = "Content", tags = "1, 2, 3")]
+    pub content: Option<Content>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Content {
+    #[prost(message, tag = "1")]
+    Status(Status),
+    #[prost(message, boxed, tag = "2")]
+    Message(Box<Message>),
+    #[prost(message, tag = "3")]
+    DeliveryTimestamp(Timestamp),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AckMessageEntry {
+    #[prost(string, tag = "1")]
+    pub message_id: String,
+    #[prost(string, tag = "2")]
+    pub receipt_handle: String,
+    #[prost(string, optional, tag = "3")]
+    pub lite_topic: Option<String>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AckMessageRequest {
+    #[prost(message, optional, tag = "1")]
+    pub group: Option<Resource>,
+    #[prost(message, optional, tag = "2")]
+    pub topic: Option<Resource>,
+    #[prost(message, repeated, tag = "3")]
+    pub entries: Vec<AckMessageEntry>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AckMessageResultEntry {
+    #[prost(string, tag = "1")]
+    pub message_id: String,
+    #[prost(string, tag = "2")]
+    pub receipt_handle: String,
+    #[prost(message, optional, tag = "3")]
+    pub status: Option<Status>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AckMessageResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+    #[prost(message, repeated, tag = "2")]
+    pub entries: Vec<AckMessageResultEntry>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ForwardMessageToDeadLetterQueueRequest {
+    #[prost(message, optional, tag = "1")]
+    pub group: Option<Resource>,
+    #[prost(message, optional, tag = "2")]
+    pub topic: Option<Resource>,
+    #[prost(string, tag = "3")]
+    pub receipt_handle: String,
+    #[prost(string, tag = "4")]
+    pub message_id: String,
+    #[prost(int32, tag = "5")]
+    pub delivery_attempt: i32,
+    #[prost(int32, tag = "6")]
+    pub max_delivery_attempts: i32,
+    #[prost(string, optional, tag = "7")]
+    pub lite_topic: Option<String>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct HeartbeatRequest {
+    #[prost(message, optional, tag = "1")]
+    pub group: Option<Resource>,
+    #[prost(enumeration = "ClientType", tag = "2")]
+    pub client_type: i32,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct EndTransactionRequest {
+    #[prost(message, optional, tag = "1")]
+    pub topic: Option<Resource>,
+    #[prost(string, tag = "2")]
+    pub message_id: String,
+    #[prost(string, tag = "3")]
+    pub transaction_id: String,
+    #[prost(enumeration = "TransactionResolution", tag = "4")]
+    pub resolution: i32,
+    #[prost(enumeration = "TransactionSource", tag = "5")]
+    pub source: i32,
+    #[prost(string, tag = "6")]
+    pub trace_context: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct NotifyClientTerminationRequest {
+    #[prost(message, optional, tag = "1")]
+    pub group: Option<Resource>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ChangeInvisibleDurationRequest {
+    #[prost(message, optional, tag = "1")]
+    pub group: Option<Resource>,
+    #[prost(message, optional, tag = "2")]
+    pub topic: Option<Resource>,
+    #[prost(string, tag = "3")]
+    pub receipt_handle: String,
+    #[prost(message, optional, tag = "4")]
+    pub invisible_duration: Option<Duration>,
+    #[prost(string, tag = "5")]
+    pub message_id: String,
+    #[prost(string, optional, tag = "6")]
+    pub lite_topic: Option<String>,
+    #[prost(bool, optional, tag = "7")]
+    pub suspend: Option<bool>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ChangeInvisibleDurationResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+    #[prost(string, tag = "2")]
+    pub receipt_handle: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RecallMessageRequest {
+    #[prost(message, optional, tag = "1")]
+    pub topic: Option<Resource>,
+    #[prost(string, tag = "2")]
+    pub recall_handle: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RecallMessageResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: Option<Status>,
+    #[prost(string, tag = "2")]
+    pub message_id: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SyncLiteSubscriptionRequest {
+    #[prost(enumeration = "LiteSubscriptionAction", tag = "1")]
+    pub action: i32,
+    #[prost(message, optional, tag = "2")]
+    pub topic: Option<Resource>,
+    #[prost(message, optional, tag = "3")]
+    pub group: Option<Resource>,
+    #[prost(string, repeated, tag = "4")]
+    pub lite_topic_set: Vec<String>,
+    #[prost(int64, optional, tag = "5")]
+    pub version: Option<i64>,
+    #[prost(message, optional, tag = "6")]
+    pub offset_option: Option<OffsetOption>,
+}

@@ -1,0 +1,65 @@
+//! The messages of the protobuf package `apache.rocketmq.v2`, declared for prost, so that a build needs no `protoc`. Fields that nobody
+//! reads here are left out, and skipped on the wire.
+mod calls;
+mod commands;
+mod enums;
+mod types;
+
+pub use calls::*;
+pub use commands::*;
+pub use enums::*;
+pub use types::*;
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// A method's path is this and its name.
+pub const SERVICE_PATH: &str = "/apache.rocketmq.v2.MessagingService/";
+
+/// The metadata of a call.
+pub mod header {
+    pub const CLIENT_ID: &str = "x-mq-client-id";
+    pub const LANGUAGE: &str = "x-mq-language";
+    pub const DATE_TIME: &str = "x-mq-date-time";
+    pub const AUTHORIZATION: &str = "authorization";
+    pub const TIMEOUT: &str = "grpc-timeout";
+}
+
+pub fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
+}
+
+macro_rules! in_milliseconds {
+    ($($name:ident)*) => {$(
+        impl $name {
+            pub fn of_ms(ms: i64) -> Self {
+                $name { seconds: ms / 1000, nanos: (ms % 1000) as i32 * 1_000_000 }
+            }
+
+            pub fn ms(&self) -> i64 {
+                self.seconds.saturating_mul(1000).saturating_add(i64::from(self.nanos) / 1_000_000)
+            }
+        }
+    )*};
+}
+
+in_milliseconds!(Duration Timestamp);
+
+impl Resource {
+    pub fn named(name: &str) -> Option<Self> {
+        Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
+    }
+}
+
+impl Status {
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Status { code: code.into(), message: message.into() }
+    }
+
+    pub fn ok() -> Self {
+        Status::new(Code::Ok, "OK")
+    }
+
+    pub fn is_ok(&self) -> bool {
+        self.code() == Code::Ok
+    }
+}

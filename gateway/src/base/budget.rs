@@ -1,0 +1,94 @@
+//! The gateway's share of the broker's memory ceiling.
+use super::fault::{Outcome, refuse};
+use crate::api::Code;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use uringmq_remoting::memory::Pool;
+
+/// Half of one of the broker's pools, so that gRPC clients cannot take the memory that remoting clients need.
+pub struct Budget {
+    what: &'static str,
+    pool: Arc<Pool>,
+    used: AtomicUsize,
+}
+
+pub struct Budgets {
+    pub requests: Arc<Budget>,
+    pub responses: Arc<Budget>,
+    /// Clients, their waiting calls and their receipt handles.
+    pub held: Arc<Budget>,
+}
+
+impl Budgets {
+    pub fn new([requests, responses, held]: [Arc<Pool>; 3]) -> Self {
+        let of = |what, pool| Arc::new(Budget { what, pool, used: AtomicUsize::new(0) });
+        Budgets { requests: of("requests", requests), responses: of("responses", responses), held: of("clients", held) }
+    }
+}
+
+impl Budget {
+    pub fn used(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+
+    fn limit(&self) -> usize {
+        self.pool.limit() / 2
+    }
+
+    pub fn is_pressed(&self) -> bool {
+        self.used() > self.limit() / 2
+    }
+
+    /// Refuses once the budget is used up by others than the asker, who has `own` bytes. So a largest message passes under any ceiling.
+    pub fn check(&self, own: usize) -> Outcome<()> {
+        let (used, limit) = (self.used(), self.limit());
+        if used < limit || used.saturating_sub(own) < limit / 4 {
+            return Ok(());
+        }
+        let (what, used, limit) = (self.what, used >> 10, limit >> 10);
+        refuse(Code::TooManyRequests, format!("gRPC {what} take {used} KiB of {limit} (memoryLimitBytes)"))
+    }
+
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        let charge = Charge { budget: self.clone(), bytes: AtomicUsize::new(0) };
+        charge.add(bytes);
+        charge
+    }
+
+    /// As `charge`, if there is room.
+    pub fn take(self: &Arc<Self>, bytes: usize) -> Outcome<Charge> {
+        self.check(0).map(|()| self.charge(bytes))
+    }
+}
+
+/// Counts bytes until it is dropped.
+pub struct Charge {
+    budget: Arc<Budget>,
+    bytes: AtomicUsize,
+}
+
+impl Charge {
+    pub fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes, Relaxed);
+        self.budget.used.fetch_add(bytes, Relaxed);
+        self.budget.pool.add(bytes);
+    }
+
+    /// As `add`, and refuses if that was too much.
+    pub fn grow(&self, bytes: usize) -> Outcome<()> {
+        self.add(bytes);
+        self.budget.check(self.bytes.load(Relaxed))
+    }
+
+    pub fn clear(&self) {
+        let bytes = self.bytes.swap(0, Relaxed);
+        self.budget.used.fetch_sub(bytes, Relaxed);
+        self.budget.pool.sub(bytes);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}

@@ -1,0 +1,235 @@
+//! Checks a producer's message, and gives it the form that the broker stores.
+use super::check;
+use super::fault::{Fault, Outcome, refuse};
+use super::settings::Broker;
+use crate::api::{Code, Encoding, Message, MessageType, SystemProperties, Timestamp, now_ms};
+use bytes::Bytes;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use uringmq_proto::compressed;
+use uringmq_proto::message::{self, prop, push_property, sys_flag};
+
+const PROPERTIES_MAX: usize = 128;
+const PROPERTIES_BYTES_MAX: usize = 16 * 1024;
+const GROUP_BYTES_MAX: usize = 63;
+/// Of the message id, the born host and the trace context.
+const FIELD_BYTES_MAX: usize = 1024;
+const RECOVERY_MS_MAX: i64 = 3_600_000;
+
+/// The reserved properties that Apache's proxy lets a producer set.
+const SETTABLE: [&str; 6] = [
+    prop::SHARDING_KEY,
+    prop::TRACE_CONTEXT,
+    prop::CHECK_IMMUNITY_TIME_IN_SECONDS,
+    prop::TRANSACTION_ID,
+    prop::TRANSACTION_CHECK_TIMES,
+    prop::INNER_MULTI_DISPATCH,
+];
+
+/// Properties of brokers and clients, which are not user properties.
+pub fn is_reserved(key: &str) -> bool {
+    const OF_CLIENTS: &[&str] = &[
+        "BUYER_ID",
+        "TRANSFER_FLAG",
+        "CORRECTION_FLAG",
+        "MQ2_FLAG",
+        "CONSUME_START_TIME",
+        "MIN_OFFSET",
+        "MAX_OFFSET",
+        "POP_CK_OFFSET",
+        "DUP_INFO",
+        "EXTEND_UNIQ_INFO",
+        "INSTANCE_ID",
+        "TTL",
+        "ARRIVE_TIME",
+    ];
+    // Most user properties have lower-case names.
+    key.starts_with(|first: char| !first.is_ascii_lowercase())
+        && (prop::ALL.contains(&key) || OF_CLIENTS.contains(&key))
+}
+
+/// The type that these encoded properties give a message.
+pub fn type_of(properties: &str) -> MessageType {
+    const BY_RANK: [MessageType; 6] = [
+        MessageType::Transaction,
+        MessageType::Delay,
+        MessageType::Fifo,
+        MessageType::Priority,
+        MessageType::Lite,
+        MessageType::Normal,
+    ];
+    let rank = |(name, _)| match name {
+        prop::TRAN_MSG => 0,
+        prop::DELAY | prop::TIMER_DELIVER_MS | prop::TIMER_DELAY_SEC | prop::TIMER_DELAY_MS => 1,
+        prop::SHARDING_KEY => 2,
+        prop::PRIORITY => 3,
+        prop::LITE_TOPIC => 4,
+        _ => 5,
+    };
+    BY_RANK[message::properties(properties).map(rank).min().unwrap_or(5)]
+}
+
+pub struct Incoming<'a> {
+    pub id: &'a str,
+    pub kind: MessageType,
+    /// Messages with the same one go to the same queue.
+    pub sharding_key: Option<&'a str>,
+    pub born_ms: i64,
+    pub properties: String,
+    pub body: Bytes,
+}
+
+impl<'a> Incoming<'a> {
+    pub fn read(message: &'a Message, topic: &str, peer: SocketAddr, broker: &dyn Broker) -> Outcome<Self> {
+        let Some(system) = message.system_properties.as_ref().filter(|system| !system.message_id.is_empty()) else {
+            return refuse(Code::IllegalMessageId, "message_id is empty");
+        };
+        let mut properties = String::with_capacity(256);
+        let to = &mut properties;
+        push_users(message, system, to)?;
+        push_property(
+            to,
+            prop::UNIQ_KEY,
+            text("message_id", &system.message_id, FIELD_BYTES_MAX, Code::IllegalMessageId)?,
+        );
+        push_property(to, prop::PGROUP, topic);
+        let born_ms = system.born_timestamp.as_ref().map_or_else(now_ms, Timestamp::ms);
+        push_property(to, prop::BORN_TIMESTAMP, &born_ms.to_string());
+        match system.born_host.trim() {
+            "" => push_property(to, prop::BORN_HOST, &peer.to_string()),
+            host => push_property(to, prop::BORN_HOST, text("born_host", host, FIELD_BYTES_MAX, Code::BadRequest)?),
+        }
+        if let Some(context) = given(&system.trace_context) {
+            push_property(to, prop::TRACE_CONTEXT, text("trace_context", context, FIELD_BYTES_MAX, Code::BadRequest)?);
+        }
+        let sharding_key = push_order(system, to)?;
+        push_times(system, broker.delay_max_ms(), to)?;
+        let body = plain_body(message, system, broker.message_bytes_max())?;
+        Ok(Incoming { id: &system.message_id, kind: type_of(&properties), sharding_key, born_ms, properties, body })
+    }
+
+    pub fn sys_flag(&self) -> i32 {
+        if self.kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 }
+    }
+}
+
+fn given(field: &Option<String>) -> Option<&str> {
+    field.as_deref().filter(|text| !text.is_empty())
+}
+
+/// Control characters would end a property, and let the rest of the text pass for another.
+fn text<'a>(field: &str, text: &'a str, bytes_max: usize, code: Code) -> Outcome<&'a str> {
+    match text {
+        _ if text.len() > bytes_max => refuse(code, format!("{field} has {} bytes, limit {bytes_max}", text.len())),
+        _ if text.trim().is_empty() => refuse(code, format!("{field} is blank")),
+        _ if text.contains(char::is_control) => refuse(code, format!("{field} has a control character")),
+        _ => Ok(text),
+    }
+}
+
+/// The user properties, the tag and the keys.
+fn push_users(message: &Message, system: &SystemProperties, to: &mut String) -> Outcome<()> {
+    let (users, tag) = (&message.user_properties, given(&system.tag));
+    if users.len() > PROPERTIES_MAX {
+        let why = format!("the message has {} user properties, limit {PROPERTIES_MAX}", users.len());
+        return refuse(Code::MessagePropertiesTooLarge, why);
+    }
+    let texts = users.keys().chain(users.values()).chain(&system.keys).chain(&system.tag);
+    let bytes: usize = texts.map(String::len).sum();
+    if bytes > PROPERTIES_BYTES_MAX {
+        let why = format!("user properties, tag and keys have {bytes} bytes, limit {PROPERTIES_BYTES_MAX}");
+        return refuse(Code::MessagePropertiesTooLarge, why);
+    }
+    for (key, value) in users {
+        let code = Code::IllegalMessagePropertyKey;
+        if is_reserved(text("the key of a user property", key, usize::MAX, code)?) && !SETTABLE.contains(&&**key) {
+            return refuse(code, format!("property is used by system: {key}"));
+        }
+        if value.contains(char::is_control) {
+            return refuse(code, format!("the user property {key} has a control character"));
+        }
+        if !value.is_empty() {
+            push_property(to, key, value);
+        }
+    }
+    if let Some(tag) = tag {
+        if text("tag", tag, usize::MAX, Code::IllegalMessageTag)?.contains('|') {
+            return refuse(Code::IllegalMessageTag, "tag has the character '|'");
+        }
+        push_property(to, prop::TAGS, tag);
+    }
+    system.keys.iter().try_for_each(|key| text("a key", key, usize::MAX, Code::IllegalMessageKey).map(drop))?;
+    if !system.keys.is_empty() {
+        push_property(to, prop::KEYS, &system.keys.join(" "));
+    }
+    Ok(())
+}
+
+/// What decides the queue. Returns the sharding key.
+fn push_order<'a>(system: &'a SystemProperties, to: &mut String) -> Outcome<Option<&'a str>> {
+    let (group, lite) = (given(&system.message_group), check::optional_lite_topic(&system.lite_topic)?);
+    if let Some(group) = group {
+        push_property(
+            to,
+            prop::SHARDING_KEY,
+            text("message_group", group, GROUP_BYTES_MAX, Code::IllegalMessageGroup)?,
+        );
+    }
+    if let Some(lite) = lite {
+        push_property(to, prop::LITE_TOPIC, lite);
+    }
+    match system.priority {
+        Some(priority @ ..0) => return refuse(Code::BadRequest, format!("priority is {priority}, not 0 or more")),
+        Some(priority) => push_property(to, prop::PRIORITY, &priority.to_string()),
+        None => {}
+    }
+    Ok(group.or(lite))
+}
+
+/// The delivery time, and what a transaction has.
+fn push_times(system: &SystemProperties, delay_max_ms: i64, to: &mut String) -> Outcome<()> {
+    if let Some(at_ms) = system.delivery_timestamp.as_ref().map(Timestamp::ms) {
+        let delay_ms = at_ms.saturating_sub(now_ms());
+        if delay_ms > delay_max_ms {
+            let why = format!("delivery_timestamp is {delay_ms} ms ahead, limit {delay_max_ms} (timerMaxDelaySec)");
+            return refuse(Code::IllegalDeliveryTime, why);
+        }
+        push_property(to, prop::TIMER_DELIVER_MS, &at_ms.to_string());
+    }
+    if system.message_type() != MessageType::Transaction {
+        return Ok(());
+    }
+    push_property(to, prop::TRAN_MSG, "true");
+    match system.orphaned_transaction_recovery_duration.as_ref().map(|duration| duration.ms()) {
+        None => {}
+        Some(ms @ 0..=RECOVERY_MS_MAX) => {
+            push_property(to, prop::CHECK_IMMUNITY_TIME_IN_SECONDS, &(ms / 1000).to_string());
+        }
+        Some(ms) => {
+            let why = format!("orphaned_transaction_recovery_duration is {ms} ms, not 0 to {RECOVERY_MS_MAX}");
+            return refuse(Code::BadRequest, why);
+        }
+    }
+    Ok(())
+}
+
+/// Remoting consumers cannot read gzip, so such a body is stored decompressed.
+fn plain_body(message: &Message, system: &SystemProperties, bytes_max: usize) -> Outcome<Bytes> {
+    let body = match system.body_encoding() {
+        Encoding::Gzip => match compressed::inflate(0, &message.body, bytes_max) {
+            Ok(body) => body.into(),
+            Err(error) if error.kind() == ErrorKind::FileTooLarge => return Err(too_large(bytes_max)),
+            Err(error) => return refuse(Code::MessageCorrupted, format!("the body is not valid gzip: {error}")),
+        },
+        Encoding::Identity | Encoding::Unspecified => message.body.clone(),
+    };
+    match body.len() {
+        0 => refuse(Code::MessageBodyEmpty, "the body is empty"),
+        bytes if bytes > bytes_max => Err(too_large(bytes_max)),
+        _ => Ok(body),
+    }
+}
+
+pub fn too_large(bytes_max: usize) -> Fault {
+    Fault::new(Code::MessageBodyTooLarge, format!("the body has more than {bytes_max} bytes (maxMessageSize)"))
+}

@@ -1,0 +1,83 @@
+//! Gives a stored message the form that gRPC clients get.
+use super::incoming::{is_reserved, type_of};
+use crate::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, Resource, SystemProperties, Timestamp};
+use bytes::Bytes;
+use md5::{Digest as _, Md5};
+use uringmq_proto::message::{self, prop, sys_flag};
+use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::{compressed, names};
+
+/// A compressed body that would grow beyond this is left to the client.
+const INFLATED_BYTES_MAX: usize = 16 << 20;
+
+/// The record at the start of `bytes`.
+pub fn record_in(bytes: &[u8]) -> Option<Record<'_>> {
+    match record::parse(bytes, false) {
+        Ok(Found::Record(record)) => Some(record),
+        _ => None,
+    }
+}
+
+/// `stored` holds the bytes of `record`. A retried message is given under its first `topic`.
+pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str) -> Message {
+    let mut message = Message { topic: Resource::named(topic), ..Message::default() };
+    let mut system = SystemProperties {
+        message_type: type_of(record.properties).into(),
+        born_timestamp: Some(Timestamp::of_ms(record.born_timestamp_ms)),
+        store_timestamp: Some(Timestamp::of_ms(record.store_timestamp_ms)),
+        store_host: record.store_host.to_string(),
+        queue_id: record.queue_id,
+        queue_offset: Some(record.queue_offset),
+        delivery_attempt: Some(record.reconsume_times.saturating_add(1)),
+        ..SystemProperties::default()
+    };
+    for (name, value) in message::properties(record.properties) {
+        match name {
+            prop::TAGS => system.tag = Some(value.to_owned()),
+            prop::KEYS => system.keys = value.split(' ').filter(|key| !key.is_empty()).map(String::from).collect(),
+            prop::UNIQ_KEY => system.message_id = value.to_owned(),
+            prop::BORN_HOST => system.born_host = value.to_owned(),
+            prop::SHARDING_KEY => system.message_group = Some(value.to_owned()),
+            prop::LITE_TOPIC => system.lite_topic = Some(value.to_owned()),
+            prop::TRACE_CONTEXT => system.trace_context = Some(value.to_owned()),
+            prop::PRIORITY => system.priority = value.parse().ok(),
+            prop::TIMER_DELIVER_MS => system.delivery_timestamp = value.parse().ok().map(Timestamp::of_ms),
+            prop::TIMER_OUT_MS if system.delivery_timestamp.is_none() => {
+                system.delivery_timestamp = value.parse().ok().map(Timestamp::of_ms);
+            }
+            _ if is_reserved(name) => {}
+            _ => _ = message.user_properties.insert(name.to_owned(), value.to_owned()),
+        }
+    }
+    if system.message_id.is_empty() {
+        message::write_offset_id(&mut system.message_id, record.store_host, record.phy_offset as u64);
+    }
+    if system.born_host.is_empty() {
+        system.born_host = record.born_host.ip().to_string();
+    }
+    if topic.starts_with(names::DLQ_PREFIX) {
+        system.dead_letter_queue = origin(record, &system.message_id);
+    }
+    let (body, encoding) = body_of(stored, record);
+    // The only digest that all clients write alike.
+    system.body_digest = Some(Digest { kind: DigestType::Md5.into(), checksum: hex::encode_upper(Md5::digest(&body)) });
+    system.body_encoding = encoding.into();
+    Message { body, system_properties: Some(system), ..message }
+}
+
+fn origin(record: &Record<'_>, id: &str) -> Option<DeadLetterQueue> {
+    let property = |name| message::property(record.properties, name);
+    let topic = property(prop::DLQ_ORIGIN_TOPIC).or_else(|| property(prop::RETRY_TOPIC))?.to_owned();
+    Some(DeadLetterQueue { topic, message_id: property(prop::DLQ_ORIGIN_MESSAGE_ID).unwrap_or(id).to_owned() })
+}
+
+/// The protocol has no name for the compressions of remoting producers, and some clients read none of them.
+fn body_of(stored: &Bytes, record: &Record<'_>) -> (Bytes, Encoding) {
+    if record.sys_flag & sys_flag::COMPRESSED == 0 {
+        return (stored.slice_ref(record.body), Encoding::Identity);
+    }
+    match compressed::inflate(record.sys_flag, record.body, INFLATED_BYTES_MAX) {
+        Ok(body) => (body.into(), Encoding::Identity),
+        Err(_) => (stored.slice_ref(record.body), Encoding::Gzip),
+    }
+}

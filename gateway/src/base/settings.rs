@@ -1,0 +1,35 @@
+//! What the gateway is given at its start.
+use std::sync::Arc;
+use uringmq_remoting::local::Entrance;
+use uringmq_remoting::memory::Pool;
+use uringmq_security::Transport;
+use uringmq_security::acl::Keeper;
+
+/// The broker's settings that can change at run time.
+pub trait Broker: Send + Sync {
+    fn name_servers(&self) -> Vec<String>;
+    fn message_bytes_max(&self) -> usize;
+    fn delay_max_ms(&self) -> i64;
+}
+
+pub struct Settings {
+    pub broker: Box<dyn Broker>,
+    pub cluster_name: String,
+    pub broker_name: String,
+    /// The broker's, as routes have it. Requests for it go through `entrance`.
+    pub address: String,
+    pub entrance: Entrance,
+    pub transport: Arc<Transport>,
+    pub users: Arc<Keeper>,
+    /// The broker's memory for requests, for responses and for waiting consumers. The gateway takes at most half of each.
+    pub pools: [Arc<Pool>; 3],
+    pub threads: usize,
+    /// The cores that those may run on.
+    pub cpus: Vec<usize>,
+    pub checks_message_type: bool,
+    /// The invisible time of a push consumer's messages.
+    pub renewed_invisible_ms: i64,
+    pub renew_max_ms: i64,
+    /// The least invisible time of a simple consumer's.
+    pub invisible_min_ms: i64,
+}

@@ -1,0 +1,61 @@
+//! `SyncLiteSubscription`.
+use super::{Call, Reply};
+use crate::api::{Code, LiteSubscriptionAction, OffsetType, SyncLiteSubscriptionRequest};
+use crate::base::check;
+use crate::base::fault::{Outcome, refuse};
+use crate::clients::client::Client;
+use crate::cluster::link::Request;
+use futures_util::future::join_all;
+use std::time::Duration;
+use uringmq_proto::body::lite::{Action, OffsetOption, SubscriptionChange, SubscriptionChanges};
+use uringmq_proto::codes::request;
+use uringmq_proto::fastjson;
+
+/// Clients keep to the quota themselves, and may be somewhat over one that has just been lowered.
+const QUOTA_SLACK: usize = 300;
+
+pub async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest) -> Outcome<Reply> {
+    let (topic, name) = (check::topic(&request.topic)?, check::group(&request.group)?);
+    call.caller.may_consume(name, topic)?;
+    request.lite_topic_set.iter().try_for_each(|lite| check::lite_topic(lite).map(drop))?;
+    let route = call.cluster.route(topic).await?;
+    let group = call.cluster.group(route.readable("")?.address, name, false).await?;
+    if group.lite_parent.as_deref() != Some(topic) {
+        return refuse(Code::IllegalTopic, format!("the group {name} does not have lite.bind.topic={topic}"));
+    }
+    let (count, quota) = (request.lite_topic_set.len(), group.lite_quota);
+    if count > quota as usize + QUOTA_SLACK {
+        let why = format!("lite_topic_set has {count} names, limit {quota} (lite.sub.client.quota)");
+        return refuse(Code::LiteSubscriptionQuotaExceeded, why);
+    }
+    let action = match request.action() {
+        LiteSubscriptionAction::PartialAdd => Action::PartialAdd,
+        LiteSubscriptionAction::PartialRemove => Action::PartialRemove,
+        LiteSubscriptionAction::CompleteAdd => Action::CompleteAdd,
+        LiteSubscriptionAction::CompleteRemove => Action::CompleteRemove,
+    };
+    let offset_option = request.offset_option.and_then(|option| option.offset_type).map(|given| match given {
+        OffsetType::Policy(policy) => OffsetOption::Policy(policy.into()),
+        OffsetType::Offset(offset) => OffsetOption::Offset(offset),
+        OffsetType::TailN(count) => OffsetOption::TailN(count),
+        OffsetType::Timestamp(ms) => OffsetOption::Timestamp(ms),
+    });
+    let change =
+        SubscriptionChange { lite_topic_set: request.lite_topic_set, offset_option, ..change_of(action, name, topic) };
+    tell_brokers(&*call.client()?, change, call.patience()).await.map(|()| Reply::ok())
+}
+
+pub fn change_of(action: Action, group: &str, topic: &str) -> SubscriptionChange {
+    SubscriptionChange { action: Some(action), group: group.to_owned(), topic: topic.to_owned(), ..Default::default() }
+}
+
+pub async fn tell_brokers(client: &Client, change: SubscriptionChange, patience: Duration) -> Outcome<()> {
+    let (topic, change) = (change.topic.clone(), SubscriptionChange { client_id: client.id.clone(), ..change });
+    let (route, body) = (
+        client.cluster.route(&topic).await?,
+        fastjson::to_vec(&SubscriptionChanges { subscription_set: vec![change] }),
+    );
+    let request = || Request { body: &body, ..Request::new(request::LITE_SUBSCRIPTION_CTL, &[], patience) };
+    let told = Vec::from_iter(route.masters().map(|(_, address)| client.ask_ok(&topic, address, request())));
+    join_all(told).await.into_iter().try_for_each(|outcome| outcome.map(drop))
+}

@@ -1,0 +1,93 @@
+//! Reads the response to a pop.
+use crate::base::fault::{Fault, Outcome};
+use crate::base::outgoing::record_in;
+use crate::clients::handle::{self, Handle, Subject};
+use crate::cluster::link::Frame;
+use bytes::Bytes;
+use std::sync::Arc;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
+use uringmq_proto::receipt::{Receipt, Source};
+use uringmq_proto::record::Record;
+
+pub struct Popped {
+    /// Begins with its record.
+    pub stored: Bytes,
+    pub handle: Handle,
+    pub queue_offset: i64,
+    /// How often it was delivered before.
+    pub failures: i32,
+}
+
+/// The value for one queue in `startOffsetInfo` or `orderCountInfo`, whose entries are `MARK QUEUE VALUE`.
+fn info<T: std::str::FromStr>(frame: &Frame, field: &str, source: Source, queue: &str) -> Option<T> {
+    let of_queue = |entry: &str| {
+        entry.strip_prefix(source.mark())?.strip_prefix(' ')?.strip_prefix(queue)?.strip_prefix(' ')?.parse().ok()
+    };
+    frame.head.get(field)?.split(';').find_map(of_queue)
+}
+
+/// The offset of a record in the queue of its lite topic.
+fn lite_offset(record: &Record<'_>, queue: &str) -> Option<i64> {
+    let list = |name| message::property(record.properties, name).unwrap_or_default().split(',');
+    let mut places = list(prop::INNER_MULTI_DISPATCH).zip(list(prop::INNER_MULTI_QUEUE_OFFSET));
+    places.find(|(name, _)| *name == queue)?.1.parse().ok()
+}
+
+pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) -> Outcome<Vec<Popped>> {
+    let damaged = || Fault::internal("the broker's response has a damaged message");
+    let of_pop = Receipt {
+        start_offset: 0,
+        pop_ms: frame.number("popTime")?,
+        invisible_ms: frame.number("invisibleTime")?,
+        revive_queue: frame.number("reviveQid")?,
+        source: Source::Topic,
+        broker_name: broker,
+        queue_id: 0,
+        queue_offset: 0,
+    };
+    let (mut all, mut at) = (Vec::new(), 0);
+    while at < frame.body.len() {
+        let record = record_in(&frame.body[at..]).ok_or_else(damaged)?;
+        let lite_topic = message::property(record.properties, prop::LITE_TOPIC).filter(|_| is_lite);
+        let (receipt, ordered_failures) = match lite_topic {
+            Some(lite) => {
+                let offset = lite_offset(&record, &names::lite_queue(&subject.topic, lite)).ok_or_else(damaged)?;
+                // Here each message has an entry.
+                let entry = frame.head.get("orderCountInfo").and_then(|counts| counts.split(';').nth(all.len()));
+                let count = entry.and_then(|entry| entry.rsplit(' ').next()?.parse().ok());
+                (Receipt { start_offset: offset, queue_offset: offset, ..of_pop }, count)
+            }
+            None => of_queue(frame, &record, &subject.topic, &of_pop),
+        };
+        let text = handle::text_of(&receipt, record.phy_offset);
+        all.push(Popped {
+            stored: frame.body.slice(at..at + record.bytes),
+            handle: Handle { subject: subject.clone(), lite_topic: lite_topic.map(str::to_owned), text },
+            queue_offset: receipt.queue_offset,
+            failures: ordered_failures.filter(|count| *count > 0).unwrap_or(record.reconsume_times),
+        });
+        at += record.bytes;
+    }
+    Ok(all)
+}
+
+/// The receipt of a message of an ordinary queue, and the count of an ordered pop.
+fn of_queue<'a>(frame: &Frame, record: &Record<'a>, topic: &str, of_pop: &Receipt<'a>) -> (Receipt<'a>, Option<i32>) {
+    // A broker that renames a retried message gives it its receipt.
+    let given = message::property(record.properties, prop::POP_CK).and_then(|text| Receipt::parse(text).ok());
+    if let Some(receipt) = given.filter(|receipt| receipt.pop_ms == of_pop.pop_ms) {
+        return (receipt, None);
+    }
+    let source = match record.topic {
+        stored_in if stored_in == topic => Source::Topic,
+        stored_in if stored_in.contains('+') => Source::RetryV2,
+        _ => Source::RetryV1,
+    };
+    let (queue_id, queue_offset, queue) = (record.queue_id, record.queue_offset, record.queue_id.to_string());
+    let start_offset = info(frame, "startOffsetInfo", source, &queue).unwrap_or(queue_offset);
+    let count = info(frame, "orderCountInfo", source, &queue).map(|of_queue| {
+        info(frame, "orderCountInfo", source, &format!("qo{queue}%{queue_offset}")).unwrap_or(of_queue)
+    });
+    (Receipt { start_offset, source, queue_id, queue_offset, ..*of_pop }, count)
+}

@@ -1,0 +1,200 @@
+//! `ReceiveMessage`: one pop, with long polling.
+use super::popped::{self, Popped};
+use super::{Call, Reply};
+use crate::api::{Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Status, Timestamp, now_ms};
+use crate::base::fault::{Fault, Outcome, refuse};
+use crate::base::{check, outgoing};
+use crate::clients::client::Client;
+use crate::clients::handle::Subject;
+use crate::clients::renewal;
+use crate::cluster::link::{Frame, Request};
+use futures_util::future::join_all;
+use prost::Message as _;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
+use uringmq_proto::body::heartbeat::SubscriptionData;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::lite::PopLiteMessage;
+use uringmq_proto::headers::pop::PopMessage;
+use uringmq_proto::message::{self, prop};
+
+/// A check point has a bit for each message.
+pub const BATCH_MAX: i32 = 32;
+pub const POLL_MS_MAX: i64 = 20_000;
+/// A poll ends so long before the call's deadline, or after half of the time.
+const POLL_MARGIN_MS: i64 = 1000;
+/// How much longer than the poll a broker may take.
+const LATE_MAX: Duration = Duration::from_secs(10);
+const ATTEMPT_ID_BYTES_MAX: usize = 255;
+/// A waiting call, without its filter.
+const WAITING_BYTES: usize = 4096;
+/// The most messages that are renewed for one client.
+const RENEWED_MAX: usize = 32_768;
+
+/// The responses of one call: a status, the messages, and the time. A message is converted only when the connection can take it.
+pub struct Delivery {
+    status: Status,
+    batch: Option<Batch>,
+    given: usize,
+}
+
+/// Messages that are invisible to others. Unless all of them go out, they are given back.
+struct Batch {
+    client: Arc<Client>,
+    messages: Vec<Popped>,
+    _frame: Frame,
+}
+
+impl Drop for Batch {
+    fn drop(&mut self) {
+        if !self.messages.is_empty() {
+            let (client, handles) =
+                (self.client.clone(), self.messages.drain(..).map(|popped| popped.handle).collect());
+            tokio::spawn(async move { renewal::give_back(&client, handles, false).await });
+        }
+    }
+}
+
+impl From<Fault> for Delivery {
+    fn from(fault: Fault) -> Self {
+        Delivery { status: fault.into(), batch: None, given: 0 }
+    }
+}
+
+impl Iterator for Delivery {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        let messages = self.batch.as_ref().map_or(&[][..], |batch| &batch.messages);
+        self.given += 1;
+        let content = match self.given - 1 {
+            0 => return Some(Reply { status: self.status.clone(), ..Reply::ok() }.encode()),
+            nth if nth <= messages.len() => message_of(&messages[nth - 1]),
+            nth if nth == messages.len() + 1 => {
+                self.batch.take().into_iter().for_each(|mut batch| batch.messages.clear());
+                self.given = 2;
+                Content::DeliveryTimestamp(Timestamp::of_ms(now_ms()))
+            }
+            _ => return None,
+        };
+        Some(ReceiveMessageResponse { content: Some(content) }.encode_to_vec())
+    }
+}
+
+fn message_of(popped: &Popped) -> Content {
+    let record = outgoing::record_in(&popped.stored).expect("it was parsed before");
+    let mut message = outgoing::message_of(&popped.stored, &record, &popped.handle.subject.topic);
+    let system = message.system_properties.get_or_insert_default();
+    system.receipt_handle = Some(popped.handle.text.clone());
+    system.queue_offset = Some(popped.queue_offset);
+    system.delivery_attempt = Some(popped.failures.saturating_add(1));
+    Content::Message(Box::new(message))
+}
+
+fn poll_ms(call: &Call, request: &ReceiveMessageRequest) -> Outcome<i64> {
+    let left_ms = call.caller.remaining().map_or(i64::MAX, |left| left.as_millis() as i64);
+    match request.long_polling_timeout.as_ref().map_or(POLL_MS_MAX, |asked| asked.ms()) {
+        ms @ ..0 => refuse(Code::IllegalPollingTime, format!("long_polling_timeout is {ms} ms, not 0 or more")),
+        ms => Ok(ms.min(POLL_MS_MAX).min(left_ms - POLL_MARGIN_MS.min(left_ms / 2))),
+    }
+}
+
+/// The pop runs as a task of its own. A client that gives up cannot cancel it at the broker, and what it takes must be given back.
+pub async fn receive_message(call: Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
+    let batch = tokio::spawn(receive(call, request)).await.expect("a panic ends the process")?;
+    Ok(Delivery { status: Status::ok(), batch: Some(batch), given: 0 })
+}
+
+async fn receive(call: Call, request: ReceiveMessageRequest) -> Outcome<Batch> {
+    let (queue, settings) = (request.message_queue.clone().unwrap_or_default(), &call.cluster.settings);
+    let (topic, group_name) = (check::topic(&queue.topic)?, check::group(&request.group)?);
+    call.caller.may_consume(group_name, topic)?;
+    let invisible_ms = match request.auto_renew {
+        true => settings.renewed_invisible_ms,
+        false => check::invisible_ms(&request.invisible_duration, settings.invisible_min_ms)?,
+    };
+    let (filter, attempt_id) = (check::subscription(topic, &request.filter_expression)?, request.attempt_id.as_deref());
+    if request.batch_size <= 0 {
+        return refuse(Code::BadRequest, format!("batch_size is {}, not 1 or more", request.batch_size));
+    }
+    if attempt_id.is_some_and(|id| id.len() > ATTEMPT_ID_BYTES_MAX) {
+        return refuse(Code::BadRequest, format!("attempt_id has more than {ATTEMPT_ID_BYTES_MAX} bytes"));
+    }
+    let client = call.client()?;
+    if request.auto_renew && client.renewals.count() >= RENEWED_MAX {
+        return refuse(Code::TooManyRequests, format!("the client has {RENEWED_MAX} messages that it has not settled"));
+    }
+    let _waiting = call.cluster.budgets.held.take(WAITING_BYTES + 16 * filter.sub_string.len())?;
+    call.cluster.budgets.responses.check(0)?;
+    let route = call.cluster.route(topic).await?;
+    let target = route.readable(queue.broker.as_ref().map_or("", |broker| &broker.name));
+    let target = target.inspect_err(|_| call.cluster.doubt_route(topic))?;
+    let group = call.cluster.group(target.address, group_name, false).await?;
+    let (poll_ms, max_msg_nums) = (poll_ms(&call, &request)?, request.batch_size.min(BATCH_MAX));
+    let born_ms = now_ms();
+    let lite = PopLiteMessage {
+        client_id: &client.id,
+        consumer_group: group_name,
+        topic,
+        max_msg_num: max_msg_nums,
+        invisible_ms,
+        poll_ms,
+        born_ms,
+        attempt_id,
+    };
+    let plain = PopMessage {
+        consumer_group: group_name,
+        topic,
+        queue_id: target.queue,
+        max_msg_nums,
+        invisible_ms,
+        poll_ms,
+        born_ms,
+        init_mode: 1,
+        exp_type: Some(&filter.expression_type),
+        exp: Some(&filter.sub_string),
+        order: group.is_ordered,
+        attempt_id,
+    };
+    let is_lite = group.lite_parent.is_some();
+    let (code, ext) =
+        if is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
+    let patience = Duration::from_millis(poll_ms as u64) + LATE_MAX;
+    let frame = client.ask(topic, target.address, Request::new(code, &ext, patience)).await?;
+    if matches!(frame.head.code, response::POLLING_TIMEOUT | response::PULL_NOT_FOUND) {
+        return refuse(Code::MessageNotFound, "no new message");
+    }
+    let frame = frame.ok().inspect_err(|fault| call.cluster.note_fault(topic, target.address, fault))?;
+    let subject = Arc::new(Subject { group: group_name.to_owned(), topic: topic.to_owned() });
+    let messages =
+        sift(&client, popped::read(&frame, &subject, target.broker, is_lite)?, &filter, group.attempts_max).await;
+    if messages.is_empty() {
+        return refuse(Code::MessageNotFound, "no match message");
+    }
+    if request.auto_renew {
+        messages.iter().for_each(|popped| renewal::begin(&client, popped.handle.clone(), &call.caller.peer));
+    }
+    Ok(Batch { client, messages, _frame: frame })
+}
+
+/// Settles the messages that the client is not to get: those that have used up their attempts, and those whose tag only has the hash of a
+/// wanted one.
+async fn sift(client: &Client, all: Vec<Popped>, filter: &SubscriptionData, attempts_max: i32) -> Vec<Popped> {
+    let matches = |popped: &Popped| {
+        let tag = || message::property(outgoing::record_in(&popped.stored)?.properties, prop::TAGS);
+        filter.tags_set.is_empty() || tag().is_some_and(|tag| filter.tags_set.iter().any(|wanted| wanted == tag))
+    };
+    let (kept, others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|popped| matches(popped) && popped.failures < attempts_max);
+    let settle = async |popped: &Popped| match matches(popped) {
+        true => popped.handle.dead_letter(client).await,
+        false => popped.handle.acknowledge(client).await,
+    };
+    for fault in
+        join_all(others.iter().map(|popped| Box::pin(settle(popped)))).await.into_iter().filter_map(Result::err)
+    {
+        warn!(client = ?client.id, fault.message, "failed to settle a message; it will be popped again");
+    }
+    kept
+}

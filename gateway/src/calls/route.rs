@@ -1,0 +1,100 @@
+//! `QueryRoute` and `QueryAssignment`. Every broker is given under the endpoints that the client has asked with, since this gateway serves
+//! them all. So a client needs to reach nothing else, whatever translates addresses on the way.
+use super::{Call, Reply};
+use crate::api::{
+    Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType, Permission,
+    QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse, Resource, Status,
+};
+use crate::base::check;
+use crate::base::fault::{Outcome, refuse};
+use crate::cluster::route::BrokerGroup;
+use prost::Message;
+use uringmq_security::acl::Actions;
+
+/// They are repeated for every queue.
+const ENDPOINTS_BYTES_MAX: usize = 2048;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// Older clients fail on a type that they do not know.
+const KNOWN_TO_ALL: [MessageType; 4] =
+    [MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];
+
+fn endpoints_of(call: &Call, given: Option<Endpoints>) -> Outcome<Endpoints> {
+    let local = call.caller.peer.local;
+    match given.filter(|given| !given.addresses.is_empty()) {
+        Some(given) if given.encoded_len() > ENDPOINTS_BYTES_MAX => {
+            refuse(Code::IllegalAccessPoint, format!("endpoints has more than {ENDPOINTS_BYTES_MAX} bytes"))
+        }
+        Some(given) => Ok(given),
+        None => Ok(Endpoints {
+            scheme: if local.is_ipv4() { AddressScheme::Ipv4 } else { AddressScheme::Ipv6 }.into(),
+            addresses: vec![Address { host: local.ip().to_string(), port: local.port().into() }],
+        }),
+    }
+}
+
+/// Appends `count` queues like `first`, with ids that count up.
+fn extend(all: &mut Vec<MessageQueue>, first: MessageQueue, count: usize) -> Outcome<()> {
+    if (all.len() + count) * first.encoded_len() > RESPONSE_BYTES_MAX {
+        return refuse(Code::PayloadTooLarge, format!("the topic's queues take more than {RESPONSE_BYTES_MAX} bytes"));
+    }
+    all.extend((0..count as i32).map(|nth| MessageQueue { id: first.id + nth, ..first.clone() }));
+    Ok(())
+}
+
+fn queue_of(topic: &Option<Resource>, group: &BrokerGroup, broker_id: i64, endpoints: &Endpoints) -> MessageQueue {
+    let broker = Broker { name: group.name.clone(), id: broker_id as i32, endpoints: Some(endpoints.clone()) };
+    MessageQueue { topic: topic.clone(), broker: Some(broker), ..MessageQueue::default() }
+}
+
+pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Reply> {
+    let topic = check::topic(&request.topic)?;
+    call.caller.may_use(topic, Actions::PUB | Actions::SUB)?;
+    let endpoints = endpoints_of(call, request.endpoints)?;
+    call.cluster.doubt_route(topic);
+    let route = call.cluster.route(topic).await?;
+    let takes_all = route.kind.is_none() || !call.cluster.settings.checks_message_type;
+    let others = KNOWN_TO_ALL.into_iter().filter(|kind| takes_all && Some(*kind) != route.kind);
+    let types = Vec::from_iter(others.chain(route.kind).map(i32::from));
+    let mut message_queues = Vec::new();
+    for group in &route.groups {
+        let (read, write) = (group.read_queues, group.write_queues);
+        let (both, any) = (read.min(write), read.max(write));
+        let one_way = if read > write { Permission::Read } else { Permission::Write };
+        // Only masters are used. A group without one is listed by a slave, so that the route is not empty during a failover.
+        let Some(broker_id) = group.addresses.keys().next() else { continue };
+        for (permission, id, count) in [
+            (Permission::ReadWrite, 0, both),
+            (one_way, both, any - both),
+            (Permission::None, 0, usize::from(any == 0)),
+        ] {
+            let first = MessageQueue {
+                id: id as i32,
+                permission: permission.into(),
+                accept_message_types: types.clone(),
+                ..queue_of(&request.topic, group, *broker_id, &endpoints)
+            };
+            extend(&mut message_queues, first, count)?;
+        }
+    }
+    Ok(Reply::of(Status::ok(), &QueryRouteResponse { status: None, message_queues }))
+}
+
+/// All members of a group get the same queues. A pop takes from any queue of its broker, whichever one the client names.
+pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> Outcome<Reply> {
+    let (topic, group) = (check::topic(&request.topic)?, check::group(&request.group)?);
+    call.caller.may_consume(group, topic)?;
+    let endpoints = endpoints_of(call, request.endpoints)?;
+    let route = call.cluster.route(topic).await?;
+    let first = route.readable("").inspect_err(|_| call.cluster.doubt_route(topic))?;
+    let group = call.cluster.group(first.address, group, false).await?;
+    let mut queues = Vec::new();
+    for (brokers, _) in route.masters().filter(|(brokers, _)| brokers.read_queues > 0) {
+        // A client works through the ordered messages of one assignment one by one.
+        let (id, count) =
+            if group.is_ordered && group.lite_parent.is_none() { (0, brokers.read_queues) } else { (-1, 1) };
+        let any = queue_of(&request.topic, brokers, 0, &endpoints);
+        extend(&mut queues, MessageQueue { id, permission: Permission::Read.into(), ..any }, count)?;
+    }
+    let assignments = queues.into_iter().map(|queue| Assignment { message_queue: Some(queue) }).collect();
+    Ok(Reply::of(Status::ok(), &QueryAssignmentResponse { status: None, assignments }))
+}

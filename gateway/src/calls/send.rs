@@ -1,0 +1,178 @@
+//! `SendMessage`, `EndTransaction` and `RecallMessage`.
+use super::{Call, Reply, overall, session};
+use crate::api::{
+    Code, EndTransactionRequest, MessageType, RecallMessageRequest, RecallMessageResponse, SendMessageRequest,
+    SendMessageResponse, SendResultEntry, Status, TransactionResolution, TransactionSource,
+};
+use crate::base::check;
+use crate::base::fault::{Fault, Outcome, refuse};
+use crate::base::incoming::Incoming;
+use crate::clients::client::Client;
+use crate::clients::transaction_id::TransactionId;
+use crate::cluster::link::Request;
+use crate::cluster::route::{Route, Target, type_name};
+use futures_util::future::join_all;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use uringmq_proto::codes::request;
+use uringmq_proto::headers::pop::RecallMessage;
+use uringmq_proto::headers::send::SendMessage;
+use uringmq_proto::headers::transaction::EndTransaction;
+use uringmq_proto::message::{self, sys_flag};
+use uringmq_proto::{names, recall};
+use uringmq_security::acl::Actions;
+
+const MESSAGES_MAX: usize = 1024;
+
+/// Called before a request is decoded: an empty message takes 2 bytes on the wire, and hundreds in memory.
+pub fn check_count(mut encoded: &[u8]) -> Outcome<()> {
+    for _ in 0..=MESSAGES_MAX {
+        // The decoder has the words for a damaged request.
+        let Ok((tag, wire_type)) = decode_key(&mut encoded) else { return Ok(()) };
+        if skip_field(wire_type, tag, &mut encoded, DecodeContext::default()).is_err() {
+            return Ok(());
+        }
+    }
+    refuse(Code::PayloadTooLarge, format!("the request has more than {MESSAGES_MAX} messages"))
+}
+
+fn check_type(call: &Call, topic: &str, route: &Route, kind: MessageType) -> Outcome<()> {
+    let is_exempt = topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX);
+    match route.kind {
+        Some(wanted) if wanted != kind && call.cluster.settings.checks_message_type && !is_exempt => {
+            let (wanted, kind) = (type_name(wanted), type_name(kind));
+            let why = format!("the topic {topic} has message.type={wanted}, and takes no {kind} message");
+            refuse(Code::MessagePropertyConflictWithType, why)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Nothing is stored unless all messages are valid. Each is then stored by itself, and has an entry of its own.
+pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<Reply> {
+    let Some(first) = request.messages.first() else { return refuse(Code::MessageCorrupted, "no message to send") };
+    let topic = check::topic(&first.topic)?;
+    call.caller.may_use(topic, Actions::PUB)?;
+    let (route, mut all) = (call.cluster.route(topic).await?, Vec::with_capacity(request.messages.len()));
+    for message in &request.messages {
+        if message.topic != first.topic {
+            return refuse(Code::MessageCorrupted, "the messages of one request must have the same topic");
+        }
+        let message = Incoming::read(message, topic, call.caller.peer.address, &*call.cluster.settings.broker)?;
+        check_type(call, topic, &route, message.kind)?;
+        all.push(message);
+    }
+    let client = call.client()?;
+    if all.iter().any(|message| message.kind == MessageType::Transaction) {
+        Box::pin(session::publish(&client, topic)).await;
+    }
+    let entries = join_all(all.iter().map(|message| send_one(call, &client, topic, &route, message))).await;
+    Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), &SendMessageResponse { status: None, entries }))
+}
+
+/// A message without a sharding key goes to another broker if the first cannot be reached.
+async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, message: &Incoming<'_>) -> SendResultEntry {
+    let mut tries = if message.sharding_key.is_some() { 1 } else { route.groups.len() };
+    let fault = loop {
+        let target = match message.sharding_key {
+            Some(key) => route.queue_of(key),
+            None => {
+                route.next_queue(|address| !call.cluster.is_avoided(address)).or_else(|_| route.next_queue(|_| true))
+            }
+        };
+        let stored = match target.inspect_err(|_| call.cluster.doubt_route(topic)) {
+            Ok(target) => store(call, client, topic, &target, message).await,
+            Err(fault) => Err(fault),
+        };
+        match stored {
+            Ok(entry) => return entry,
+            Err(fault) if fault.is_unsent && tries > 1 => tries -= 1,
+            Err(fault) => break fault,
+        }
+    };
+    SendResultEntry { status: Some(fault.into()), message_id: message.id.to_owned(), ..SendResultEntry::default() }
+}
+
+async fn store(
+    call: &Call,
+    client: &Client,
+    topic: &str,
+    target: &Target<'_>,
+    message: &Incoming<'_>,
+) -> Outcome<SendResultEntry> {
+    let header = SendMessage {
+        producer_group: topic,
+        topic,
+        default_topic: names::AUTO_CREATE_TOPIC,
+        default_topic_queue_nums: 4,
+        queue_id: target.queue,
+        sys_flag: message.sys_flag(),
+        born_timestamp_ms: message.born_ms,
+        flag: 0,
+        properties: &message.properties,
+        reconsume_times: 0,
+        unit_mode: false,
+        max_reconsume_times: None,
+        batch: false,
+        broker_name: Some(target.broker),
+    };
+    let ext = header.ext(request::SEND_MESSAGE_V2);
+    let request = Request { body: &message.body, ..Request::new(request::SEND_MESSAGE_V2, &ext, call.patience()) };
+    let stored = client.ask_ok(topic, target.address, request).await?;
+    let offset = stored.number("queueOffset")?;
+    let transaction_id = match message.kind {
+        MessageType::Transaction => {
+            let place = stored.head.get("msgId").and_then(message::parse_offset_id);
+            let (_, log_offset) = place.ok_or_else(|| Fault::internal("the broker's response has no msgId"))?;
+            TransactionId { half_offset: offset, log_offset: log_offset as i64, broker: target.broker }.to_string()
+        }
+        _ => message.id.to_owned(),
+    };
+    let recall_handle = stored.head.get("recallHandle").unwrap_or_default().to_owned();
+    Ok(SendResultEntry {
+        status: Some(Status::ok()),
+        message_id: message.id.to_owned(),
+        transaction_id,
+        offset,
+        recall_handle,
+    })
+}
+
+/// Responds once the broker has stored the outcome.
+pub async fn end_transaction(call: &Call, request: EndTransactionRequest) -> Outcome<Reply> {
+    let topic = check::topic(&request.topic)?;
+    call.caller.may_use(topic, Actions::PUB)?;
+    let Some(id) = TransactionId::parse(&request.transaction_id) else {
+        return refuse(Code::InvalidTransactionId, "transaction_id is not one that a send or a check has given");
+    };
+    let commit_or_rollback = match request.resolution() {
+        TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
+        TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
+        // The broker will ask again.
+        TransactionResolution::Unspecified => return Ok(Reply::ok()),
+    };
+    let header = EndTransaction {
+        producer_group: topic,
+        tran_state_table_offset: id.half_offset,
+        commit_log_offset: id.log_offset,
+        commit_or_rollback,
+        from_transaction_check: request.source() == TransactionSource::ServerCheck,
+        msg_id: &request.message_id,
+        transaction_id: Some(&request.message_id),
+        topic: Some(topic),
+    };
+    let ext = header.ext();
+    call.client()?.ask_master(topic, id.broker, Request::new(request::END_TRANSACTION, &ext, call.patience())).await?;
+    Ok(Reply::ok())
+}
+
+pub async fn recall_message(call: &Call, request: RecallMessageRequest) -> Outcome<Reply> {
+    let topic = check::topic(&request.topic)?;
+    call.caller.may_use(topic, Actions::PUB)?;
+    check_type(call, topic, &*call.cluster.route(topic).await?, MessageType::Delay)?;
+    let named = recall::parse(&request.recall_handle).ok_or_else(|| Fault::internal("recall_handle is invalid"))?;
+    let header = RecallMessage { producer_group: Some(topic), topic, recall_handle: &request.recall_handle };
+    let ext = header.ext();
+    let request = Request::new(request::RECALL_MESSAGE, &ext, call.patience());
+    call.client()?.ask_master(topic, &named.broker_name, request).await?;
+    Ok(Reply::of(Status::ok(), &RecallMessageResponse { status: None, message_id: named.uniq_key }))
+}

@@ -1,0 +1,117 @@
+//! `Heartbeat` and `NotifyClientTermination`: a client's membership at the brokers of its topics.
+use super::{Call, Reply, lite};
+use crate::api::{ClientType, Code, HeartbeatRequest, NotifyClientTerminationRequest};
+use crate::base::fault::{Outcome, refuse};
+use crate::clients::client::{Client, Role};
+use crate::clients::renewal;
+use crate::cluster::link::Request;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::debug;
+use uringmq_proto::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, ProducerData};
+use uringmq_proto::body::lite::Action;
+use uringmq_proto::codes::request;
+use uringmq_proto::fastjson;
+
+/// Below the 3 s that clients wait: one silent broker must not fail a heartbeat, or the client avoids this gateway.
+const BROKER_MAX: Duration = Duration::from_millis(1500);
+/// Of one client.
+pub const TOPICS_MAX: usize = 4096;
+/// What a topic of a role takes beyond its text.
+const TOPIC_BYTES: usize = 512;
+
+pub fn role_bytes(role: &Role) -> usize {
+    let filters: usize = role.subscriptions.iter().map(|data| 16 * data.sub_string.len()).sum();
+    (role.published.len() + role.subscriptions.len()) * TOPIC_BYTES + filters
+}
+
+pub async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Outcome<Reply> {
+    let client = call.client()?;
+    let Some(role) = client.role() else {
+        return refuse(Code::UnrecognizedClientType, "cannot find client settings for this client");
+    };
+    role.group.iter().try_for_each(|group| call.caller.may_join(group))?;
+    register(&client, &role).await.map(|()| Reply::ok())
+}
+
+/// Sends a heartbeat to the masters of the client's topics. One that is away gets the next, so only a refusal of the user is an error.
+pub async fn register(client: &Client, role: &Role) -> Outcome<()> {
+    let topics = Vec::from_iter(role.published.iter().chain(role.subscriptions.iter().map(|data| &data.topic)));
+    let routes = join_all(topics.iter().map(|topic| Box::pin(client.cluster.route(topic)))).await;
+    let mut masters = BTreeMap::new();
+    for (topic, route) in topics.into_iter().zip(&routes) {
+        masters.extend(route.iter().flat_map(|route| route.masters()).map(|(_, address)| (address, topic)));
+    }
+    let consumer = |group: &String| ConsumerData {
+        consume_type: if role.kind == ClientType::SimpleConsumer {
+            ConsumeType::Actively
+        } else {
+            ConsumeType::Passively
+        },
+        group_name: group.clone(),
+        subscription_data_set: role.subscriptions.clone(),
+        ..ConsumerData::default()
+    };
+    let body = fastjson::to_vec(&HeartbeatData {
+        client_id: client.id.clone(),
+        consumer_data_set: role.group.iter().map(consumer).collect(),
+        producer_data_set: role.published.iter().map(|topic| ProducerData { group_name: topic.clone() }).collect(),
+        heartbeat_fingerprint: 0,
+        without_sub: false,
+    });
+    let request = || Request {
+        body: &body,
+        language: Some(client.language),
+        ..Request::new(request::HEART_BEAT, &[], BROKER_MAX)
+    };
+    let beats = Vec::from_iter(masters.into_iter().map(|(address, topic)| client.ask_ok(topic, address, request())));
+    for fault in join_all(beats).await.into_iter().filter_map(Result::err) {
+        if fault.code == Code::Unauthorized {
+            return Err(fault);
+        }
+        debug!(client = ?client.id, fault.message, "failed to pass a heartbeat on");
+    }
+    Ok(())
+}
+
+/// Makes a producer one that is asked about the transactions of this topic, even if its settings do not name that.
+pub async fn publish(client: &Client, topic: &str) {
+    let is_new =
+        |role: &Arc<Role>| role.group.is_none() && !role.published.contains(topic) && role.published.len() < TOPICS_MAX;
+    let Some(old) = client.role().filter(is_new) else { return };
+    let published = old.published.iter().cloned().chain([topic.to_owned()]).collect();
+    let role = Role {
+        kind: old.kind,
+        published,
+        group: None,
+        subscriptions: Vec::new(),
+        charge: client.cluster.budgets.held.charge(0),
+    };
+    role.charge.add(role_bytes(&role));
+    let role = Arc::new(role);
+    client.set_role(role.clone());
+    let _ = register(client, &role).await; // the send meets the same refusal
+}
+
+pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) -> Outcome<Reply> {
+    if let Some(client) = call.clients.remove(&call.caller) {
+        // A task, so that it ends even if the client does not wait.
+        tokio::spawn(end(client)).await.expect("a panic ends the process");
+    }
+    Ok(Reply::ok())
+}
+
+/// For a client that is no longer in the table. Closing its links ends its memberships and its waiting pops.
+pub async fn end(client: Arc<Client>) {
+    client.links.close();
+    renewal::give_all_back(&client).await;
+    if let Some(role) = client.role().filter(|role| role.is_lite()) {
+        for (group, data) in role.group.iter().zip(&role.subscriptions) {
+            let change = lite::change_of(Action::CompleteRemove, group, &data.topic);
+            let _ = lite::tell_brokers(&client, change, BROKER_MAX).await; // else the subscriptions expire
+        }
+    }
+    client.links.close();
+}

@@ -1,0 +1,152 @@
+//! `Telemetry`: the stream on which a client sends its settings, and gets the server's and the commands of brokers.
+use super::{Call, receive, session};
+use crate::api::{
+    ClientType, Code, Command, Duration, ExponentialBackoff, Metric, PubSub, Publishing, RetryPolicy, Settings, Status,
+    Strategy, Subscription, TelemetryCommand,
+};
+use crate::base::check;
+use crate::base::fault::{Outcome, refuse};
+use crate::clients::client::{Client, Role};
+use crate::clients::commands::{self, Stream};
+use crate::cluster::group::Group;
+use std::sync::{Arc, Weak};
+use uringmq_security::acl::Actions;
+
+/// One open stream.
+pub struct Telemetry {
+    call: Call,
+    stream: Stream,
+    client: Weak<Client>,
+}
+
+impl Drop for Telemetry {
+    fn drop(&mut self) {
+        self.client.upgrade().into_iter().for_each(|client| client.commands.detach(&self.stream));
+    }
+}
+
+impl Telemetry {
+    pub fn new(call: Call, stream: Stream) -> Self {
+        Telemetry { call, stream, client: Weak::new() }
+    }
+
+    pub async fn hear(&mut self, said: TelemetryCommand) -> Outcome<()> {
+        let nonce = match said.command {
+            Some(Command::Settings(settings)) => return Box::pin(self.hear_settings(*settings)).await,
+            Some(Command::ThreadStackTrace(ref trace)) => trace.nonce.clone(),
+            Some(Command::VerifyMessageResult(ref result)) => result.nonce.clone(),
+            _ => return Ok(()),
+        };
+        if let Some(client) = self.client.upgrade() {
+            client.commands.hear_reply(&nonce, said);
+        }
+        Ok(())
+    }
+
+    async fn hear_settings(&mut self, mut settings: Settings) -> Outcome<()> {
+        let call = &self.call;
+        call.caller.check_unchanged(&call.cluster.settings.users)?;
+        let role = Arc::new(role_of(call, &settings)?);
+        match &mut settings.pub_sub {
+            Some(PubSub::Subscription(subscription)) => {
+                let group = group_of(call, &role).await?;
+                settings.backoff_policy = Some(group.retry_policy());
+                complete_consumer(subscription, &group);
+            }
+            Some(PubSub::Publishing(publishing)) => settings.backoff_policy = Some(complete_producer(call, publishing)),
+            None => return refuse(Code::BadRequest, "the settings have neither publishing nor subscription"),
+        }
+        settings.metric = Some(Metric::default());
+        let client = call.client()?;
+        // Some clients fail on a command that comes before the settings, so the stream is attached after them.
+        session::register(&client, &role).await?;
+        client.set_role(role);
+        let budget = &call.cluster.budgets.responses;
+        budget.check(0)?;
+        commands::send(&self.stream, budget, Status::ok(), Some(Command::Settings(Box::new(settings))))?;
+        client.commands.attach(self.stream.clone());
+        self.client = Arc::downgrade(&client);
+        Ok(())
+    }
+}
+
+fn role_of(call: &Call, settings: &Settings) -> Outcome<Role> {
+    let (kind, charge) = (settings.client_type(), call.cluster.budgets.held.take(0)?);
+    let mut role = Role { kind, published: Default::default(), group: None, subscriptions: Vec::new(), charge };
+    match &settings.pub_sub {
+        Some(PubSub::Publishing(publishing)) => {
+            role.kind = ClientType::Producer;
+            for topic in &publishing.topics {
+                let topic = check::topic(&Some(topic.clone()))?.to_owned();
+                call.caller.may_use(&topic, Actions::PUB)?;
+                role.published.insert(topic);
+            }
+        }
+        Some(PubSub::Subscription(subscription)) => {
+            if matches!(kind, ClientType::Unspecified | ClientType::Producer | ClientType::PullConsumer) {
+                return refuse(
+                    Code::UnrecognizedClientType,
+                    format!("client_type {kind:?} cannot have a subscription"),
+                );
+            }
+            let group = check::group(&subscription.group)?;
+            call.caller.may_join(group)?;
+            for entry in &subscription.subscriptions {
+                let topic = check::topic(&entry.topic)?;
+                call.caller.may_use(topic, Actions::SUB)?;
+                role.subscriptions.push(check::subscription(topic, &entry.expression)?);
+            }
+            role.group = Some(group.to_owned());
+        }
+        None => {}
+    }
+    if role.published.len() + role.subscriptions.len() > session::TOPICS_MAX {
+        return refuse(Code::BadRequest, format!("the settings have more than {} topics", session::TOPICS_MAX));
+    }
+    role.charge.add(session::role_bytes(&role));
+    Ok(role)
+}
+
+/// As a broker of the first topic has it, or this one.
+async fn group_of(call: &Call, role: &Role) -> Outcome<Arc<Group>> {
+    let (name, first) = (role.group.as_deref().unwrap_or_default(), role.subscriptions.first());
+    let route = match first {
+        Some(first) => call.cluster.route(&first.topic).await.ok(),
+        None => None,
+    };
+    let masters = route.iter().flat_map(|route| route.masters()).map(|(_, address)| address);
+    let own = &call.cluster.settings.address;
+    let address = masters.min_by_key(|address| (address != own, call.cluster.is_avoided(address))).unwrap_or(own);
+    let group = call.cluster.group(address, name, true).await?;
+    match (&group.lite_parent, role.is_lite()) {
+        (None, true) => {
+            refuse(Code::IllegalConsumerGroup, format!("a lite consumer's group needs lite.bind.topic: {name}"))
+        }
+        (Some(_), false) => refuse(
+            Code::IllegalConsumerGroup,
+            format!("the group {name} has lite.bind.topic, and needs a lite consumer"),
+        ),
+        (Some(parent), true) if first.is_some_and(|first| first.topic != *parent) => {
+            refuse(Code::IllegalTopic, format!("the group {name} is bound to the topic {parent}"))
+        }
+        _ => Ok(group),
+    }
+}
+
+fn complete_consumer(subscription: &mut Subscription, group: &Group) {
+    subscription.fifo = Some(group.is_ordered);
+    subscription.receive_batch_size = Some(receive::BATCH_MAX);
+    subscription.long_polling_timeout = Some(Duration::of_ms(receive::POLL_MS_MAX));
+    subscription.lite_subscription_quota = Some(group.lite_quota);
+    subscription.max_lite_topic_size = Some(check::LITE_TOPIC_BYTES_MAX as i32);
+}
+
+/// Returns how a producer retries a send.
+fn complete_producer(call: &Call, publishing: &mut Publishing) -> RetryPolicy {
+    let settings = &call.cluster.settings;
+    publishing.max_body_size = settings.broker.message_bytes_max() as i32;
+    publishing.validate_message_type = settings.checks_message_type;
+    let backoff =
+        ExponentialBackoff { initial: Some(Duration::of_ms(10)), max: Some(Duration::of_ms(1000)), multiplier: 2.0 };
+    RetryPolicy { max_attempts: 3, strategy: Some(Strategy::ExponentialBackoff(backoff)) }
+}

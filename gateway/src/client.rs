@@ -1,0 +1,163 @@
+//! A plain client of the protocol, for the load generator and the tests. It has no retries, routes or heartbeats of its own.
+use crate::api::{self, header};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use hyper::header::{CONTENT_TYPE, HeaderValue, TE};
+use hyper::{HeaderMap, Request};
+use prost::Message;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
+use uringmq_security::Transport;
+use uringmq_security::signature::Credentials;
+use uringmq_security::tls::Purpose;
+
+const PREFIX_BYTES: usize = 5;
+const WINDOW_BYTES: u32 = 4 << 20;
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// Clones share the connection, which closes with the last of them and of their calls.
+#[derive(Clone)]
+pub struct Client {
+    sender: SendRequest<Bytes>,
+    /// The start of every method's URI.
+    base: Arc<str>,
+    /// Of every call.
+    pub metadata: HeaderMap,
+}
+
+/// A call in progress. Dropping it cancels the call.
+pub struct Stream {
+    requests: SendStream<Bytes>,
+    head: Option<ResponseFuture>,
+    responses: Option<RecvStream>,
+    buffer: BytesMut,
+}
+
+impl Client {
+    /// With the TLS settings and the credentials of `transport`.
+    pub async fn connect(address: SocketAddr, client_id: &str, transport: &Transport) -> io::Result<Self> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let (socket, scheme): (Box<dyn Socket>, _) = match transport.client_tls(Purpose::Remoting) {
+            Some(config) => {
+                let mut config = ClientConfig::clone(&config);
+                config.alpn_protocols = vec![b"h2".to_vec()];
+                (Box::new(TlsConnector::from(Arc::new(config)).connect(address.ip().into(), socket).await?), "https")
+            }
+            None => (Box::new(socket), "http"),
+        };
+        let mut http = h2::client::Builder::new();
+        let handshake =
+            http.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES).handshake(socket);
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        tokio::spawn(connection);
+        let base = format!("{scheme}://{address}{}", api::SERVICE_PATH).into();
+        let mut client = Client { sender, base, metadata: HeaderMap::new() };
+        client.metadata.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        client.metadata.insert(TE, HeaderValue::from_static("trailers"));
+        for (name, value) in
+            [(header::CLIENT_ID, client_id), (header::LANGUAGE, "RUST"), ("x-mq-client-version", "5.1.0")]
+        {
+            client.set(name, value)?;
+        }
+        if let Some(credentials) = transport.credentials() {
+            client.sign(credentials, &chrono::Utc::now().format("%Y%m%dT%H%M%SZ").to_string())?;
+        }
+        Ok(client)
+    }
+
+    pub fn set(&mut self, name: &'static str, value: &str) -> io::Result<()> {
+        self.metadata.insert(name, value.parse().map_err(io::Error::other)?);
+        Ok(())
+    }
+
+    pub fn sign(&mut self, credentials: &Credentials, date: &str) -> io::Result<()> {
+        let (name, signature) = (credentials.name(), hex::encode(credentials.sign_text(date.as_bytes())));
+        let signed = header::DATE_TIME;
+        self.set(signed, date)?;
+        self.set(
+            header::AUTHORIZATION,
+            &format!("MQv2-HMAC-SHA1 Credential={name}, SignedHeaders={signed}, Signature={signature}"),
+        )
+    }
+
+    pub async fn open(&self, method: &str) -> io::Result<Stream> {
+        let mut request = Request::post([&self.base, method].concat()).body(()).map_err(io::Error::other)?;
+        *request.headers_mut() = self.metadata.clone();
+        let mut sender = self.sender.clone().ready().await.map_err(io::Error::other)?;
+        let (head, requests) = sender.send_request(request, false).map_err(io::Error::other)?;
+        Ok(Stream { requests, head: Some(head), responses: None, buffer: BytesMut::new() })
+    }
+
+    /// A call with one request.
+    pub async fn start(&self, method: &str, request: &impl Message) -> io::Result<Stream> {
+        let mut stream = self.open(method).await?;
+        stream.send(request, true).map(|()| stream)
+    }
+
+    /// A call with one request and one response.
+    pub async fn call<R: Message + Default>(&self, method: &str, request: &impl Message) -> io::Result<R> {
+        let mut stream = self.start(method, request).await?;
+        let response = stream.next().await?.ok_or_else(|| io::Error::other("the call has no response"))?;
+        stream.next_bytes().await.map(|_| response)
+    }
+}
+
+impl Stream {
+    pub fn send(&mut self, request: &impl Message, is_last: bool) -> io::Result<()> {
+        let bytes = request.encoded_len();
+        let mut frame = Vec::with_capacity(PREFIX_BYTES + bytes);
+        frame.put_u8(0);
+        frame.put_u32(bytes as u32);
+        request.encode(&mut frame)?;
+        self.send_bytes(frame.into(), is_last)
+    }
+
+    /// Without gRPC's framing.
+    pub fn send_bytes(&mut self, bytes: Bytes, is_last: bool) -> io::Result<()> {
+        self.requests.send_data(bytes, is_last).map_err(io::Error::other)
+    }
+
+    /// `None` after the last response. A gRPC status other than OK is an error.
+    pub async fn next<R: Message + Default>(&mut self) -> io::Result<Option<R>> {
+        Ok(self.next_bytes().await?.map(R::decode).transpose()?)
+    }
+
+    async fn next_bytes(&mut self) -> io::Result<Option<Bytes>> {
+        if let Some(head) = &mut self.head {
+            let response = head.await.map_err(io::Error::other)?;
+            self.head = None;
+            check_status(response.headers())?;
+            self.responses = Some(response.into_body());
+        }
+        while let Some(responses) = &mut self.responses {
+            let length = self.buffer.get(1..PREFIX_BYTES).map(|mut prefix| prefix.get_u32() as usize);
+            if let Some(length) = length.filter(|length| self.buffer.len() >= PREFIX_BYTES + length) {
+                return Ok(Some(self.buffer.split_to(PREFIX_BYTES + length).freeze().slice(PREFIX_BYTES..)));
+            }
+            let Some(data) = responses.data().await.transpose().map_err(io::Error::other)? else {
+                let trailers = responses.trailers().await.map_err(io::Error::other)?;
+                self.responses = None;
+                return trailers.iter().try_for_each(check_status).map(|()| None);
+            };
+            responses.flow_control().release_capacity(data.len()).map_err(io::Error::other)?;
+            self.buffer.extend_from_slice(&data);
+        }
+        Ok(None)
+    }
+}
+
+fn check_status(headers: &HeaderMap) -> io::Result<()> {
+    match headers.get("grpc-status").filter(|code| *code != "0").and_then(|_| tonic::Status::from_header_map(headers)) {
+        Some(status) => Err(io::Error::other(format!("{:?}: {}", status.code(), status.message()))),
+        None => Ok(()),
+    }
+}

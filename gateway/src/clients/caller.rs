@@ -1,0 +1,160 @@
+//! Who makes a call, by its metadata. Brokers judge each request again, by the data that it reaches. The gateway judges the names in a
+//! call as well, because some calls reach no broker, and because another broker sees the gateway's address instead of the client's.
+use crate::api::{Code, header};
+use crate::base::fault::{Fault, Outcome, refuse};
+use crate::base::peer::Peer;
+use hyper::HeaderMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use uringmq_proto::command::language_code;
+use uringmq_proto::names;
+use uringmq_security::acl::{self, Actions, Entry, Keeper, Kind, User};
+
+const CLIENT_ID_BYTES_MAX: usize = 255;
+
+pub struct Caller {
+    pub peer: Arc<Peer>,
+    pub client_id: String,
+    pub language: u8,
+    /// `None` without authentication.
+    pub user: Option<Arc<User>>,
+    needs_policy: bool,
+    deadline: Option<Instant>,
+}
+
+impl Caller {
+    pub fn of(headers: &HeaderMap, peer: Arc<Peer>, users: &Keeper) -> Outcome<Self> {
+        let text = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
+        let user = match users.authenticates() {
+            true => authenticate(users, &peer, text(header::AUTHORIZATION), text(header::DATE_TIME))
+                .map_err(|why| Fault::new(Code::Unauthorized, why))?,
+            false => None,
+        };
+        let client_id = text(header::CLIENT_ID).unwrap_or_default().trim();
+        if !(1..=CLIENT_ID_BYTES_MAX).contains(&client_id.len()) {
+            let why = format!("{} must have 1 to {CLIENT_ID_BYTES_MAX} bytes", header::CLIENT_ID);
+            return refuse(Code::ClientIdRequired, why);
+        }
+        Ok(Caller {
+            peer,
+            client_id: client_id.to_owned(),
+            language: language_code(text(header::LANGUAGE).unwrap_or_default()),
+            needs_policy: users.authorizes() && user.as_ref().is_some_and(|user| !user.is_super()),
+            user,
+            deadline: text(header::TIMEOUT).and_then(timeout).and_then(|left| Instant::now().checked_add(left)),
+        })
+    }
+
+    /// Until the client gives up.
+    pub fn remaining(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// For a stream, which may outlive its user's password or rights. Its client opens a new one.
+    pub fn check_unchanged(&self, users: &Keeper) -> Outcome<()> {
+        match &self.user {
+            Some(user) if users.table().user(user.name()) != Some(user) => {
+                refuse(Code::Unauthorized, format!("User:{} has changed since this stream began.", user.name()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn may_consume(&self, group: &str, topic: &str) -> Outcome<()> {
+        self.may_join(group)?;
+        self.may_use(topic, Actions::SUB)
+    }
+
+    pub fn may_join(&self, group: &str) -> Outcome<()> {
+        self.check(Kind::Group, group, Actions::SUB)
+    }
+
+    /// A group's consumers may use its dead-letter and retry topics.
+    pub fn may_use(&self, topic: &str, actions: Actions) -> Outcome<()> {
+        let owner = topic.strip_prefix(names::DLQ_PREFIX).or_else(|| topic.strip_prefix(names::RETRY_PREFIX));
+        self.check(Kind::Topic, topic, actions)
+            .or_else(|refusal| owner.map_or(Err(refusal), |group| self.may_join(group)))
+    }
+
+    fn check(&self, kind: Kind, name: &str, actions: Actions) -> Outcome<()> {
+        let ip = self.peer.address.ip();
+        match self.user.as_ref().filter(|_| self.needs_policy) {
+            Some(user) if !user.decide(kind, name, actions, ip).is_some_and(Entry::allows) => {
+                let (user, needs) = (user.name(), actions.names().join(" or "));
+                let why =
+                    format!("User:{user} has no permission to access {kind:?}:{name} from {ip}. It needs {needs}.");
+                refuse(Code::Unauthorized, why)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// `authorization` is `MQv2-HMAC-SHA1 Credential=NAME, SignedHeaders=x-mq-date-time, Signature=HEX`. `None`: an address on the
+/// whitelist of ACL 1.0.
+fn authenticate(
+    users: &Keeper,
+    peer: &Peer,
+    authorization: Option<&str>,
+    date: Option<&str>,
+) -> Result<Option<Arc<User>>, String> {
+    let parts = authorization.and_then(|text| text.split_once(' ')).map_or("", |(_, parts)| parts);
+    let part = |key: &str| parts.split(',').find_map(|part| part.trim().strip_prefix(key));
+    let name = part("Credential=").and_then(|credential| credential.split('/').next());
+    let signature = part("Signature=").and_then(|text| hex::decode(text).ok()).unwrap_or_default();
+    let date = date.filter(|text| is_date(text));
+    let table = users.table();
+    let signed = |user: &uringmq_security::signature::Credentials| {
+        date.is_some_and(|date| user.signed_text(date.as_bytes(), &signature))
+    };
+    match table.authenticate_by(name, peer.address.ip(), signed) {
+        Ok(acl::Caller::User(user)) => Ok(Some(user.clone())),
+        Ok(acl::Caller::WhiteAddress) => Ok(None),
+        Ok(acl::Caller::Anonymous) => {
+            Err("username cannot be null. The call is not signed: give the client credentials.".into())
+        }
+        Err(_) if date.is_none() => Err(format!("{} is missing, or is not a date", header::DATE_TIME)),
+        Err(why) => Err(why),
+    }
+}
+
+/// Remoting signs other text with the same key and hash. Without this check, one recorded remoting request would sign any call. The age of
+/// the date is not checked: clients write their local time and call it UTC.
+fn is_date(text: &str) -> bool {
+    text.len() <= 40
+        && text.contains('T')
+        && text.bytes().all(|byte| byte.is_ascii_digit() || b"TZ:+-.".contains(&byte))
+}
+
+/// The value of `grpc-timeout`: up to 8 digits, and a unit.
+fn timeout(text: &str) -> Option<Duration> {
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let count = u64::from(digits.parse::<u32>().ok()?);
+    match unit {
+        "H" => Some(Duration::from_secs(count * 3600)),
+        "M" => Some(Duration::from_secs(count * 60)),
+        "S" => Some(Duration::from_secs(count)),
+        "m" => Some(Duration::from_millis(count)),
+        "u" => Some(Duration::from_micros(count)),
+        "n" => Some(Duration::from_nanos(count)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_are_read_in_every_unit() {
+        let read = ["1H", "2M", "3S", "4m", "5000u", "6000000n", "", "S", "1x", "-1S", "1é"].map(timeout);
+        let wanted = [3_600_000, 120_000, 3000, 4, 5, 6].map(|ms| Some(Duration::from_millis(ms)));
+        assert_eq!((&read[..6], &read[6..]), (&wanted[..], &[None; 5][..]));
+    }
+
+    #[test]
+    fn only_a_date_can_be_the_signed_text() {
+        assert!(is_date("20261227T001500Z") && is_date("2026-12-27T00:15:00.123456789+00:00"));
+        assert!(!is_date("aliceOrders0true") && !is_date("100234") && !is_date(""));
+    }
+}

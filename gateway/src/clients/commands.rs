@@ -1,0 +1,159 @@
+//! Passes the requests of brokers on to a client's telemetry stream, and its replies back.
+use super::client::Client;
+use super::transaction_id::TransactionId;
+use crate::api::{
+    Code, Command, Message, NotifyUnsubscribeLiteCommand, PrintThreadStackTraceCommand,
+    RecoverOrphanedTransactionCommand, Status, TelemetryCommand, VerifyMessageCommand,
+};
+use crate::base::budget::{Budget, Charge};
+use crate::base::fault::{Fault, Outcome};
+use crate::base::{lock, outgoing};
+use crate::cluster::link::{Frame, Link};
+use prost::Message as _;
+use serde_json::json;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tracing::debug;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::{FLAG_ONEWAY, Response};
+
+/// A broker asks about many open transactions at once.
+pub const QUEUED_MAX: usize = 4096;
+const QUESTIONS_MAX: usize = 16;
+const REPLY_MAX: Duration = Duration::from_secs(5);
+
+/// Encoded commands.
+pub type Stream = mpsc::Sender<(Vec<u8>, Charge)>;
+
+#[derive(Default)]
+pub struct Commands {
+    /// The newest of the client's streams.
+    stream: Mutex<Option<Stream>>,
+    nonce: AtomicU64,
+    /// By nonce.
+    questions: Mutex<VecDeque<(String, oneshot::Sender<TelemetryCommand>)>>,
+}
+
+pub fn send(stream: &Stream, budget: &Arc<Budget>, status: Status, command: Option<Command>) -> Outcome<()> {
+    let encoded = TelemetryCommand { status: Some(status), command }.encode_to_vec();
+    let charge = budget.charge(encoded.len());
+    stream.try_send((encoded, charge)).map_err(|_| Fault::internal("the client does not read its telemetry stream"))
+}
+
+impl Commands {
+    pub fn attach(&self, stream: Stream) {
+        *lock(&self.stream) = Some(stream);
+    }
+
+    /// Unless a newer one has taken its place.
+    pub fn detach(&self, stream: &Stream) {
+        lock(&self.stream).take_if(|attached| attached.same_channel(stream));
+    }
+
+    pub fn hear_reply(&self, nonce: &str, reply: TelemetryCommand) {
+        let mut questions = lock(&self.questions);
+        if let Some((_, asker)) =
+            questions.iter().position(|(known, _)| known == nonce).and_then(|at| questions.remove(at))
+        {
+            let _ = asker.send(reply); // it may have given up
+        }
+    }
+}
+
+fn tell(client: &Client, command: Command) -> Outcome<()> {
+    let budget = &client.cluster.budgets.responses;
+    budget.check(0)?;
+    let stream = lock(&client.commands.stream).clone();
+    send(
+        &stream.ok_or_else(|| Fault::internal("the client has no telemetry stream"))?,
+        budget,
+        Status::ok(),
+        Some(command),
+    )
+}
+
+async fn ask(client: &Client, command: impl FnOnce(String) -> Command) -> Outcome<TelemetryCommand> {
+    let (nonce, (sender, receiver)) = (client.commands.nonce.fetch_add(1, Relaxed).to_string(), oneshot::channel());
+    {
+        let mut questions = lock(&client.commands.questions);
+        questions.truncate(QUESTIONS_MAX - 1);
+        questions.push_front((nonce.clone(), sender));
+    }
+    tell(client, command(nonce))?;
+    let reply = timeout(REPLY_MAX, receiver).await.ok().and_then(Result::ok);
+    reply.ok_or_else(|| Fault::internal(format!("the gRPC client has not replied in {} s", REPLY_MAX.as_secs())))
+}
+
+pub fn pass_on(client: &Arc<Client>, link: &Arc<Link>, frame: Frame) {
+    let told = match frame.head.code {
+        request::CHECK_TRANSACTION_STATE => check_transaction(client, &frame),
+        request::NOTIFY_UNSUBSCRIBE_LITE => {
+            let lite_topic = frame.head.get("liteTopic").unwrap_or_default().to_owned();
+            tell(client, Command::NotifyUnsubscribeLite(NotifyUnsubscribeLiteCommand { lite_topic }))
+        }
+        // Such as a change of a group's members, which share all queues here.
+        _ if frame.head.flag & FLAG_ONEWAY != 0 => Ok(()),
+        _ => return drop(tokio::spawn(answer(client.clone(), link.clone(), frame))),
+    };
+    if let Err(fault) = told {
+        debug!(client = ?client.id, code = frame.head.code, fault.message, "dropped a broker's request");
+    }
+}
+
+async fn answer(client: Arc<Client>, link: Arc<Link>, frame: Frame) {
+    let answered = match frame.head.code {
+        request::GET_CONSUMER_RUNNING_INFO => running_info(&client, &frame).await,
+        request::CONSUME_MESSAGE_DIRECTLY => verify(&client, &frame).await,
+        code => Ok(Response::err(response::REQUEST_CODE_NOT_SUPPORTED, format!("a gRPC client has no request {code}"))),
+    };
+    link.respond(
+        frame.head.opaque,
+        &answered.unwrap_or_else(|fault| Response::err(response::SYSTEM_ERROR, fault.message)),
+    );
+}
+
+fn message_in(frame: &Frame) -> Outcome<Option<Message>> {
+    let record = outgoing::record_in(&frame.body).ok_or_else(|| Fault::internal("the request has no message"))?;
+    Ok(Some(outgoing::message_of(&frame.body, &record, record.topic)))
+}
+
+fn check_transaction(client: &Client, frame: &Frame) -> Outcome<()> {
+    let id = TransactionId {
+        half_offset: frame.number("tranStateTableOffset")?,
+        log_offset: frame.number("commitLogOffset")?,
+        broker: frame.head.get("bname").unwrap_or_default(),
+    };
+    let command = RecoverOrphanedTransactionCommand { message: message_in(frame)?, transaction_id: id.to_string() };
+    tell(client, Command::RecoverOrphanedTransaction(Box::new(command)))
+}
+
+async fn running_info(client: &Client, frame: &Frame) -> Outcome<Response> {
+    let subscriptions = client.role().map(|role| role.subscriptions.clone()).unwrap_or_default();
+    let mut info = json!({ "properties": { "protocol": "grpc" }, "subscriptionSet": subscriptions });
+    if frame.head.get("jstackEnable") == Some("true") {
+        let reply = ask(client, |nonce| Command::PrintThreadStackTrace(PrintThreadStackTraceCommand { nonce })).await?;
+        if let Some(Command::ThreadStackTrace(trace)) = reply.command {
+            info["jstack"] = trace.thread_stack_trace.into();
+        }
+    }
+    Ok(Response::ok().body(info.to_string().into_bytes()))
+}
+
+async fn verify(client: &Client, frame: &Frame) -> Outcome<Response> {
+    let (message, begun) = (message_in(frame)?, Instant::now());
+    let reply = ask(client, |nonce| Command::VerifyMessage(Box::new(VerifyMessageCommand { nonce, message }))).await?;
+    let status = reply.status.unwrap_or_default();
+    let result = match status.code() {
+        Code::Ok => "CR_SUCCESS",
+        Code::FailedToConsumeMessage => "CR_LATER",
+        Code::MessageCorrupted => "CR_RETURN_NULL",
+        code => return Err(Fault::internal(format!("the gRPC client replied {code:?} {:.300}", status.message))),
+    };
+    let spent_ms = begun.elapsed().as_millis() as u64;
+    let body = json!({ "consumeResult": result, "remark": "from gRPC client", "spentTimeMills": spent_ms });
+    Ok(Response::ok().body(body.to_string().into_bytes()))
+}

@@ -1,0 +1,137 @@
+//! Keeps the messages of a push consumer invisible while it works on them. The consumer goes on using the handle that it was given, so
+//! each of those is mapped to the current one.
+use super::client::Client;
+use super::handle::Handle;
+use crate::api::{Code, now_ms};
+use crate::base::budget::Charge;
+use crate::base::fault::Outcome;
+use crate::base::lock;
+use crate::base::peer::Peer;
+use futures_util::StreamExt;
+use hashbrown::HashMap;
+use std::sync::{Arc, Mutex};
+use tokio::sync::OwnedMutexGuard;
+use tracing::debug;
+
+const BYTES_EACH: usize = 512;
+/// A handle is renewed so long before it expires, or after a third of its time.
+const AHEAD_MS: i64 = 10_000;
+/// The invisible time of a message that is given back.
+const GIVEN_BACK_MS: i64 = 1000;
+/// A broker gets so many of one client's changes at a time.
+const AT_ONCE: usize = 64;
+
+struct Renewed {
+    handle: Handle,
+    visible_ms: i64,
+    since_ms: i64,
+    /// If this closes, the consumer may never have got the message, so it is left to expire.
+    delivered_on: Arc<Peer>,
+    _charge: Charge,
+}
+
+/// Locked during a request about the message; `None` once it is settled.
+type Slot = Arc<tokio::sync::Mutex<Option<Renewed>>>;
+
+#[derive(Default)]
+pub struct Renewals {
+    by_first_handle: Mutex<HashMap<String, Slot>>,
+}
+
+/// The current handle of a message. Nothing renews it while this exists.
+pub struct Claim<'a> {
+    renewals: &'a Renewals,
+    given: Handle,
+    slot: Option<OwnedMutexGuard<Option<Renewed>>>,
+}
+
+impl Claim<'_> {
+    pub fn handle(&self) -> &Handle {
+        self.slot.as_deref().and_then(Option::as_ref).map_or(&self.given, |renewed| &renewed.handle)
+    }
+
+    /// Ends the renewal, unless the client may try again.
+    pub fn settle<T>(mut self, outcome: Outcome<T>) -> Outcome<T> {
+        let is_final = outcome.as_ref().err().is_none_or(|fault| fault.code == Code::InvalidReceiptHandle);
+        if let Some(slot) = self.slot.as_mut().filter(|_| is_final) {
+            **slot = None;
+            lock(&self.renewals.by_first_handle).remove(&self.given.text);
+        }
+        outcome
+    }
+}
+
+impl Renewals {
+    pub fn count(&self) -> usize {
+        lock(&self.by_first_handle).len()
+    }
+
+    pub async fn claim(&self, given: Handle) -> Claim<'_> {
+        let slot = lock(&self.by_first_handle).get(&given.text).cloned();
+        let slot = match slot {
+            Some(slot) => Some(slot.lock_owned().await),
+            None => None,
+        };
+        Claim { renewals: self, given, slot }
+    }
+}
+
+pub fn begin(client: &Client, handle: Handle, delivered_on: &Arc<Peer>) {
+    let (first, _charge) = (handle.text.clone(), client.cluster.budgets.held.charge(BYTES_EACH));
+    let (visible_ms, delivered_on) = (handle.visible_ms(), delivered_on.clone());
+    let renewed = Renewed { handle, visible_ms, since_ms: now_ms(), delivered_on, _charge };
+    lock(&client.renewals.by_first_handle).insert(first, Arc::new(Some(renewed).into()));
+}
+
+/// Forgets the handles that have expired, and starts a task for those that soon will.
+pub fn tick(client: &Arc<Client>) {
+    let (settings, now_ms, mut due) = (&client.cluster.settings, now_ms(), Vec::new());
+    let invisible_ms = settings.renewed_invisible_ms;
+    lock(&client.renewals.by_first_handle).retain(|_, slot| {
+        let Ok(guard) = slot.clone().try_lock_owned() else { return true };
+        let Some(renewed) = guard.as_ref().filter(|renewed| renewed.visible_ms > now_ms) else { return false };
+        let is_wanted = now_ms - renewed.since_ms < settings.renew_max_ms && !renewed.delivered_on.is_closed();
+        if is_wanted && renewed.visible_ms - now_ms <= AHEAD_MS.min(invisible_ms * 2 / 3) {
+            due.push(guard);
+        }
+        true
+    });
+    if due.is_empty() {
+        return;
+    }
+    let client = client.clone();
+    tokio::spawn(async move {
+        let renew = |mut guard: OwnedMutexGuard<Option<Renewed>>| {
+            let client = &client;
+            async move {
+                let Some(renewed) = guard.as_mut() else { return };
+                match renewed.handle.change(client, invisible_ms, false).await {
+                    Ok(handle) => (renewed.visible_ms, renewed.handle) = (handle.visible_ms(), handle),
+                    Err(fault) => debug!(client = ?client.id, fault.message, "failed to renew a receipt handle"),
+                }
+            }
+        };
+        futures_util::stream::iter(due).for_each_concurrent(AT_ONCE, renew).await;
+    });
+}
+
+/// Lets others receive these messages soon. If they `were_seen` by the client, that counts as an attempt.
+pub async fn give_back(client: &Client, handles: Vec<Handle>, were_seen: bool) {
+    let give = |handle| async move {
+        let claim = client.renewals.claim(handle).await;
+        if let Err(fault) = claim.handle().change(client, GIVEN_BACK_MS, !were_seen).await {
+            debug!(client = ?client.id, fault.message, "failed to give a message back; its invisible time will end");
+        }
+        let _ = claim.settle(Ok(())); // cannot fail
+    };
+    futures_util::stream::iter(handles).for_each_concurrent(AT_ONCE, give).await;
+}
+
+/// For a client that has ended.
+pub async fn give_all_back(client: &Client) {
+    let (slots, mut handles) = (std::mem::take(&mut *lock(&client.renewals.by_first_handle)), Vec::new());
+    for slot in slots.into_values() {
+        handles.extend(slot.lock().await.take().map(|renewed| renewed.handle));
+    }
+    give_back(client, handles, true).await;
+}

@@ -1,0 +1,25 @@
+//! The transaction id that a producer gets. It names the half message, so any gateway can end the transaction at any time, also after a
+//! restart. Clients treat it as opaque text.
+use std::fmt;
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct TransactionId<'a> {
+    /// In the queue of half messages.
+    pub half_offset: i64,
+    pub log_offset: i64,
+    pub broker: &'a str,
+}
+
+impl<'a> TransactionId<'a> {
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let mut parts = text.splitn(3, '@');
+        let (half_offset, log_offset) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        Some(TransactionId { half_offset, log_offset, broker: parts.next()? })
+    }
+}
+
+impl fmt::Display for TransactionId<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}@{}", self.half_offset, self.log_offset, self.broker)
+    }
+}

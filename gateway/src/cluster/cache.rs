@@ -1,0 +1,76 @@
+//! Keeps what other servers have said, so that a call rarely waits for them and goes on while they are away.
+use crate::base::fault::Outcome;
+use crate::base::lock;
+use futures_util::future::BoxFuture;
+use hashbrown::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// An older value is still used, and fetched again in the background.
+const FRESH: Duration = Duration::from_secs(3);
+/// A value that nobody has used for so long is dropped.
+const UNUSED_MAX: Duration = Duration::from_secs(300);
+
+pub struct Cache<T> {
+    entries: Arc<Mutex<HashMap<Box<str>, Entry<T>>>>,
+}
+
+struct Entry<T> {
+    value: Arc<T>,
+    asked: Instant,
+    is_doubted: bool,
+}
+
+impl<T> Default for Cache<T> {
+    fn default() -> Self {
+        Cache { entries: Arc::default() }
+    }
+}
+
+impl<T: Send + Sync + 'static> Cache<T> {
+    /// `fetch` is given the old value, which stays in use if the servers are in trouble.
+    pub async fn get(
+        &self,
+        key: &str,
+        fetch: impl FnOnce(Option<Arc<T>>) -> BoxFuture<'static, Outcome<T>>,
+    ) -> Outcome<Arc<T>> {
+        let (old, must_wait) = match lock(&self.entries).get_mut(key) {
+            Some(entry) if !entry.is_doubted && entry.asked.elapsed() < FRESH => return Ok(entry.value.clone()),
+            Some(entry) => {
+                entry.asked = Instant::now();
+                (Some(entry.value.clone()), std::mem::take(&mut entry.is_doubted))
+            }
+            None => (None, true),
+        };
+        let (entries, key, fetching, kept) =
+            (self.entries.clone(), Box::<str>::from(key), fetch(old.clone()), old.clone());
+        // A task of its own, so that it ends even if the caller gives up.
+        let task = tokio::spawn(async move {
+            match fetching.await.map(Arc::new) {
+                Ok(value) => {
+                    lock(&entries)
+                        .insert(key, Entry { value: value.clone(), asked: Instant::now(), is_doubted: false });
+                    Ok(value)
+                }
+                Err(fault) if fault.is_clients() => {
+                    lock(&entries).remove(&key);
+                    Err(fault)
+                }
+                Err(fault) => kept.ok_or(fault),
+            }
+        });
+        match old.filter(|_| !must_wait) {
+            Some(old) => Ok(old),
+            None => task.await.expect("a panic ends the process"),
+        }
+    }
+
+    /// The next `get` waits for a new value.
+    pub fn doubt(&self, key: &str) {
+        lock(&self.entries).get_mut(key).into_iter().for_each(|entry| entry.is_doubted = true);
+    }
+
+    pub fn sweep(&self) {
+        lock(&self.entries).retain(|_, entry| entry.asked.elapsed() < UNUSED_MAX);
+    }
+}

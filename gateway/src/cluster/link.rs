@@ -1,0 +1,230 @@
+//! A remoting connection to a broker or a NameServer. It takes requests at once, and connects in the background.
+use crate::api::Code;
+use crate::base::budget::{Budgets, Charge};
+use crate::base::fault::{Fault, Outcome};
+use crate::base::lock;
+use bytes::{BufMut, Bytes, BytesMut};
+use hashbrown::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{sleep, timeout};
+use uringmq_proto::codes::response;
+use uringmq_proto::command::{self, Command, OwnedCommand, Response, Value};
+use uringmq_proto::frame::{self, LARGE_FRAME_BYTES_MAX, Split};
+use uringmq_security::signature::{self, Credentials};
+
+const READ_BYTES: usize = 4096;
+const ROOM_POLL: Duration = Duration::from_millis(5);
+
+pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// Takes the requests that a broker sends to a client.
+pub type Listener = Arc<dyn Fn(&Arc<Link>, Frame) + Send + Sync>;
+
+pub struct Request<'a> {
+    pub code: i32,
+    pub ext: &'a [(&'a str, Value<'a>)],
+    pub body: &'a [u8],
+    pub patience: Duration,
+    /// The client's, where the broker keeps it.
+    pub language: Option<u8>,
+}
+
+impl<'a> Request<'a> {
+    pub fn new(code: i32, ext: &'a [(&'a str, Value<'a>)], patience: Duration) -> Self {
+        Request { code, ext, body: &[], patience, language: None }
+    }
+}
+
+/// What a server has sent.
+pub struct Frame {
+    /// Without the body.
+    pub head: OwnedCommand,
+    pub body: Bytes,
+    _charge: Charge,
+}
+
+impl Frame {
+    /// Refuses a response that is not a success.
+    pub fn ok(self) -> Outcome<Self> {
+        match self.head.code {
+            response::SUCCESS => Ok(self),
+            code => Err(Fault::of_response(code, self.head.remark.as_deref())),
+        }
+    }
+
+    pub fn number<T: std::str::FromStr>(&self, field: &str) -> Outcome<T> {
+        let number = self.head.get(field).and_then(|text| text.parse().ok());
+        number.ok_or_else(|| Fault::internal(format!("the broker's response has no number in {field}")))
+    }
+}
+
+pub struct Link {
+    pub address: Box<str>,
+    budgets: Arc<Budgets>,
+    state: Mutex<State>,
+    has_output: Notify,
+    closed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    out: Vec<u8>,
+    out_charge: Option<Charge>,
+    waiting: HashMap<i32, oneshot::Sender<Frame>>,
+    opaque: i32,
+    /// Why it has ended.
+    end: Option<Fault>,
+}
+
+/// Forgets a request whose caller has given up.
+struct Waiting<'a>(&'a Link, i32);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.state).waiting.remove(&self.1);
+    }
+}
+
+impl Link {
+    pub fn new(address: &str, budgets: Arc<Budgets>) -> Arc<Self> {
+        let (has_output, closed) = Default::default();
+        Arc::new(Link { address: address.into(), budgets, state: Mutex::default(), has_output, closed })
+    }
+
+    pub fn is_open(&self) -> bool {
+        lock(&self.state).end.is_none()
+    }
+
+    /// Fails the requests that wait.
+    pub fn close(&self, why: Fault) {
+        let mut state = lock(&self.state);
+        let end = Some(state.end.take().unwrap_or(why));
+        *state = State { end, ..State::default() };
+        self.closed.notify_one();
+    }
+
+    pub async fn ask(&self, request: Request<'_>, signer: Option<&Credentials>) -> Outcome<Frame> {
+        let (sender, receiver) = oneshot::channel();
+        let _waiting = {
+            let mut state = lock(&self.state);
+            if let Some(end) = &state.end {
+                return Err(Fault { is_unsent: true, ..end.clone() });
+            }
+            state.opaque = state.opaque.wrapping_add(1) & i32::MAX;
+            let (opaque, &Request { code, ext, body, .. }) = (state.opaque, &request);
+            state.waiting.insert(opaque, sender);
+            let write = |out: &mut Vec<u8>| signature::write_request(signer, out, (code, opaque, false), ext, body);
+            self.queue(&mut state, &|out| match request.language {
+                None => write(out),
+                Some(language) => {
+                    let mut frame = Vec::new();
+                    write(&mut frame);
+                    command::set_language(&mut frame, language);
+                    out.append(&mut frame);
+                }
+            });
+            Waiting(self, opaque)
+        };
+        match timeout(request.patience, receiver).await {
+            Ok(Ok(frame)) => Ok(frame),
+            Ok(Err(_)) => Err(lock(&self.state).end.clone().expect("only its end drops a sender")),
+            Err(_) => {
+                let why = format!("no response from {} in {} ms", self.address, request.patience.as_millis());
+                Err(Fault::new(Code::ProxyTimeout, why))
+            }
+        }
+    }
+
+    pub fn respond(&self, opaque: i32, response: &Response) {
+        let mut state = lock(&self.state);
+        if state.end.is_none() {
+            self.queue(&mut state, &|out| command::write_response(out, opaque, response));
+        }
+    }
+
+    fn queue(&self, state: &mut State, write: &dyn Fn(&mut Vec<u8>)) {
+        let before = state.out.len();
+        write(&mut state.out);
+        state.out_charge.get_or_insert_with(|| self.budgets.requests.charge(0)).add(state.out.len() - before);
+        if before == 0 {
+            self.has_output.notify_one();
+        }
+    }
+
+    /// Serves the socket until either end closes.
+    pub async fn run(self: &Arc<Self>, socket: Box<dyn Socket>, listener: Option<Listener>) {
+        let (mut reading, mut writing) = tokio::io::split(socket);
+        let Err(error) = tokio::select! {
+            ended = self.read(&mut reading, listener) => ended,
+            ended = self.write(&mut writing) => ended,
+            () = self.closed.notified() => return,
+        };
+        self.close(Fault::internal(format!("lost the connection to {}: {error}", self.address)));
+    }
+
+    async fn write(&self, socket: &mut (impl AsyncWrite + Unpin)) -> io::Result<std::convert::Infallible> {
+        loop {
+            self.has_output.notified().await;
+            // The other calls of the same read get their turn, so that one write serves them all.
+            tokio::task::yield_now().await;
+            let (out, _charge) = {
+                let mut state = lock(&self.state);
+                (std::mem::take(&mut state.out), state.out_charge.take())
+            };
+            socket.write_all(&out).await?;
+            socket.flush().await?;
+        }
+    }
+
+    async fn read(
+        self: &Arc<Self>,
+        socket: &mut (impl AsyncRead + Unpin),
+        listener: Option<Listener>,
+    ) -> io::Result<std::convert::Infallible> {
+        let (mut buffer, mut reserved) = (BytesMut::new(), None);
+        loop {
+            let need = match frame::split_within(&buffer, false, LARGE_FRAME_BYTES_MAX).map_err(io::Error::other)? {
+                Split::More { need } => need,
+                Split::Whole { frame, bytes } => {
+                    let command = Command::decode(frame).map_err(io::Error::other)?;
+                    let (is_response, body_bytes) = (command.is_response(), command.body.len());
+                    let head = OwnedCommand::from(&Command { body: &[], ..command });
+                    let body = buffer.split_to(bytes).freeze().slice(bytes - body_bytes..);
+                    if bytes > READ_BYTES {
+                        // Else an idle link would keep the memory of its largest frame.
+                        buffer = BytesMut::from(&buffer[..]);
+                    }
+                    let _charge = reserved.take().unwrap_or_else(|| self.budgets.responses.charge(bytes));
+                    self.hand_over(Frame { head, body, _charge }, is_response, &listener);
+                    continue;
+                }
+            };
+            if need > READ_BYTES && reserved.is_none() {
+                // The broker keeps the rest meanwhile, within its own limits.
+                while self.budgets.responses.check(0).is_err() {
+                    sleep(ROOM_POLL).await;
+                }
+                reserved = Some(self.budgets.responses.charge(need));
+            }
+            let room = if need > READ_BYTES { need - buffer.len() } else { READ_BYTES };
+            buffer.reserve(room);
+            if socket.read_buf(&mut (&mut buffer).limit(room)).await? == 0 {
+                return Err(io::Error::other("the server closed it"));
+            }
+        }
+    }
+
+    fn hand_over(self: &Arc<Self>, frame: Frame, is_response: bool, listener: &Option<Listener>) {
+        if is_response {
+            let waiting = lock(&self.state).waiting.remove(&frame.head.opaque);
+            let _ = waiting.map(|sender| sender.send(frame)); // the caller may have given up
+        } else if let Some(listener) = listener {
+            listener(self, frame);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The connections of one client, or of the gateway itself, by the server's address. Brokers know a client by its connection: they send
+//! transaction checks there, and end its memberships and waiting pops when it closes.
+use super::link::{Link, Listener, Socket};
+use crate::base::budget::Budgets;
+use crate::base::fault::Fault;
+use crate::base::lock;
+use crate::base::settings::Settings;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use uringmq_remoting::listener::Seat;
+use uringmq_remoting::local::Party;
+use uringmq_security::tls::Purpose;
+
+const CONNECT_MAX: Duration = Duration::from_millis(1500);
+
+pub struct Links {
+    settings: Arc<Settings>,
+    budgets: Arc<Budgets>,
+    party: Party,
+    listener: Option<Listener>,
+    open: Mutex<Vec<Arc<Link>>>,
+}
+
+impl Links {
+    pub fn new(settings: &Arc<Settings>, budgets: &Arc<Budgets>, party: Party, listener: Option<Listener>) -> Self {
+        Links { settings: settings.clone(), budgets: budgets.clone(), party, listener, open: Mutex::default() }
+    }
+
+    pub fn to(&self, address: &str) -> Arc<Link> {
+        let mut open = lock(&self.open);
+        if let Some(link) = open.iter().find(|link| &*link.address == address && link.is_open()) {
+            return link.clone();
+        }
+        open.retain(|link| link.is_open());
+        let link = Link::new(address, self.budgets.clone());
+        open.push(link.clone());
+        tokio::spawn(run(link.clone(), self.settings.clone(), self.party, self.listener.clone()));
+        link
+    }
+
+    pub fn close(&self) {
+        lock(&self.open).drain(..).for_each(|link| link.close(Fault::internal("the client has ended")));
+    }
+}
+
+impl Drop for Links {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+async fn run(link: Arc<Link>, settings: Arc<Settings>, party: Party, listener: Option<Listener>) {
+    let connected = Box::pin(timeout(CONNECT_MAX, connect(&link.address, &settings, party))).await;
+    match connected.unwrap_or_else(|late| Err(late.into())) {
+        Ok((socket, _seat)) => link.run(socket, listener).await,
+        Err(error) => {
+            let why = Fault::internal(format!("cannot connect to {}: {error}", link.address));
+            link.close(Fault { is_unsent: true, ..why });
+        }
+    }
+}
+
+async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result<(Box<dyn Socket>, Seat)> {
+    let seat = Seat::take().map_err(io::Error::other)?;
+    if address == settings.address {
+        return Ok((Box::new(UnixStream::from_std(settings.entrance.connect(party)?)?), seat));
+    }
+    // Routes have IPv6 addresses with brackets or without.
+    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port): (&str, u16) = parts.ok_or_else(|| io::Error::other("it is not HOST:PORT"))?;
+    let socket = TcpStream::connect((host.trim_matches(['[', ']']), port)).await?;
+    socket.set_nodelay(true)?;
+    let Some(tls) = settings.transport.client_tls(Purpose::Remoting) else { return Ok((Box::new(socket), seat)) };
+    Ok((Box::new(TlsConnector::from(tls).connect(socket.peer_addr()?.ip().into(), socket).await?), seat))
+}

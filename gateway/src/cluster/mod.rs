@@ -1,0 +1,160 @@
+//! The brokers and NameServers, and what the gateway knows of their topics and groups.
+mod cache;
+pub mod group;
+pub mod link;
+pub mod links;
+pub mod route;
+
+use crate::api::{Code, MessageType, now_ms};
+use crate::base::budget::Budgets;
+use crate::base::fault::{Fault, Outcome};
+use crate::base::lock;
+use crate::base::settings::Settings;
+use cache::Cache;
+use group::Group;
+use link::{Frame, Request};
+use links::Links;
+use route::Route;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use uringmq_proto::body::{self, topic::TopicConfig};
+use uringmq_proto::codes::request;
+use uringmq_remoting::local::Party;
+
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+/// How long sends avoid a broker that has not responded.
+const AVOIDED: Duration = Duration::from_secs(5);
+
+pub struct Cluster {
+    pub settings: Arc<Settings>,
+    pub budgets: Arc<Budgets>,
+    /// For lookups, which use the broker's own credentials.
+    links: Links,
+    routes: Cache<Route>,
+    groups: Cache<Group>,
+    /// The index of the one that responded last.
+    name_server: AtomicUsize,
+    avoided: Mutex<Vec<(Box<str>, Instant)>>,
+}
+
+impl Cluster {
+    pub fn new(settings: Settings) -> Arc<Self> {
+        let (budgets, settings) = (Arc::new(Budgets::new(settings.pools.clone())), Arc::new(settings));
+        let links = Links::new(&settings, &budgets, Party::Server, None);
+        let (routes, groups, name_server, avoided) = Default::default();
+        Arc::new(Cluster { settings, budgets, links, routes, groups, name_server, avoided })
+    }
+
+    pub async fn route(self: &Arc<Self>, topic: &str) -> Outcome<Arc<Route>> {
+        self.routes.get(topic, |old| Box::pin(self.clone().fetch_route(topic.to_owned(), old))).await
+    }
+
+    pub fn doubt_route(&self, topic: &str) {
+        self.routes.doubt(topic);
+    }
+
+    /// As the broker at this address has it. That may create the group, so the client's rights are checked before.
+    pub async fn group(self: &Arc<Self>, address: &str, name: &str, is_fresh: bool) -> Outcome<Arc<Group>> {
+        let key = format!("{address} {name}");
+        if is_fresh {
+            self.groups.doubt(&key);
+        }
+        self.groups.get(&key, |_| Box::pin(self.clone().fetch_group(address.to_owned(), name.to_owned()))).await
+    }
+
+    /// Takes note of a failed request about a topic: the master may be another by now.
+    pub fn note_fault(&self, topic: &str, address: &str, fault: &Fault) {
+        if fault.is_unsent || fault.code == Code::ProxyTimeout {
+            let mut avoided = lock(&self.avoided);
+            avoided.retain(|(known, _)| &**known != address);
+            avoided.push((address.into(), Instant::now()));
+        }
+        if !fault.is_clients() || matches!(fault.code, Code::TopicNotFound | Code::Forbidden) {
+            self.doubt_route(topic);
+        }
+    }
+
+    pub fn is_avoided(&self, address: &str) -> bool {
+        lock(&self.avoided).iter().any(|(known, since)| &**known == address && since.elapsed() < AVOIDED)
+    }
+
+    pub fn sweep(&self) {
+        self.routes.sweep();
+        self.groups.sweep();
+        lock(&self.avoided).retain(|(_, since)| since.elapsed() < AVOIDED);
+    }
+
+    async fn look_up(&self, address: &str, code: i32, field: &str, name: &str) -> Outcome<Frame> {
+        let (link, ext) = (self.links.to(address), [(field, name.into())]);
+        let asked = link.ask(Request::new(code, &ext, LOOKUP_MAX), self.settings.transport.credentials()).await;
+        // A refusal of the gateway's credentials is not the client's fault.
+        asked?.ok().map_err(|fault| match fault.code {
+            Code::Unauthorized => Fault::internal(format!("{address} refuses this gateway: {}", fault.message)),
+            _ => fault,
+        })
+    }
+
+    async fn fetch_group(self: Arc<Self>, address: String, name: String) -> Outcome<Group> {
+        match self.look_up(&address, request::GET_SUBSCRIPTIONGROUP_CONFIG, "group", &name).await {
+            Ok(found) => body::parse(&found.body).map(Group::new).map_err(Fault::internal),
+            Err(fault) if fault.code == Code::ConsumerGroupNotFound => Err(Fault::new(
+                fault.code,
+                format!("the group {name} does not exist on {address}; `uringmq admin updateSubGroup` creates it"),
+            )),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    async fn fetch_route(self: Arc<Self>, topic: String, old: Option<Arc<Route>>) -> Outcome<Route> {
+        let data = body::parse(&self.ask_name_servers(&topic).await?.body).map_err(Fault::internal)?;
+        let mut route = Route::new(&data, old.as_ref().map_or(now_ms() as usize, |old| old.next_turn()));
+        route.kind = match (self.fetch_type(&topic, &route).await, old) {
+            (Ok(kind), _) => kind,
+            (Err(_), Some(old)) => old.kind,
+            (Err(fault), None) => return Err(fault),
+        };
+        Ok(route)
+    }
+
+    /// One that has just restarted may lack a topic, so all are asked before it counts as missing.
+    async fn ask_name_servers(&self, topic: &str) -> Outcome<Frame> {
+        let (servers, first) = (self.settings.broker.name_servers(), self.name_server.load(Relaxed));
+        let mut why = Fault::internal("this broker has no NameServer (namesrvAddr)");
+        for index in (0..servers.len()).map(|step| (first + step) % servers.len()) {
+            match self.look_up(&servers[index], request::GET_ROUTEINFO_BY_TOPIC, "topic", topic).await {
+                Ok(found) => {
+                    self.name_server.store(index, Relaxed);
+                    return Ok(found);
+                }
+                Err(fault) if fault.code == Code::TopicNotFound => {
+                    let text = format!("the topic {topic} has no route; `uringmq admin updateTopic` creates it");
+                    why = Fault::new(fault.code, text);
+                }
+                Err(fault) if why.code != Code::TopicNotFound => why = fault,
+                Err(_) => {}
+            }
+        }
+        Err(why)
+    }
+
+    /// From this broker if it has the topic, else from the first that responds.
+    async fn fetch_type(&self, topic: &str, route: &Route) -> Outcome<Option<MessageType>> {
+        let mut addresses = Vec::from_iter(route.groups.iter().filter_map(|group| group.addresses.values().next()));
+        addresses.sort_by_key(|address| (**address != self.settings.address, self.is_avoided(address)));
+        let mut why = Fault::new(Code::TopicNotFound, format!("the topic {topic} has no broker"));
+        for address in addresses {
+            match self.look_up(address, request::GET_TOPIC_CONFIG, "topic", topic).await {
+                Ok(found) => {
+                    let config: TopicConfig = body::parse(&found.body).map_err(Fault::internal)?;
+                    return Ok(route::type_named(config.attributes.get("message.type").map(String::as_str)));
+                }
+                Err(fault) => {
+                    self.note_fault("", address, &fault);
+                    why = fault;
+                }
+            }
+        }
+        Err(why)
+    }
+}

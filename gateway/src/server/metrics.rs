@@ -1,0 +1,60 @@
+//! The gateway's own metrics. Messages and lags are counted by the brokers, whichever protocol brought them.
+use super::Gateway;
+use crate::api::{ClientType, Code};
+use crate::base::lock;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use uringmq_monitor::Watch;
+use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
+use uringmq_monitor::watch::Seen;
+
+#[derive(Default)]
+pub struct Figures {
+    pub connections: AtomicUsize,
+    /// By method.
+    calls: Mutex<BTreeMap<&'static str, (Buckets, BTreeMap<Code, u64>)>>,
+}
+
+impl Figures {
+    pub fn note_call(&self, method: &'static str, code: Code, took: Duration) {
+        let mut calls = lock(&self.calls);
+        let (times, codes) = calls.entry(method).or_insert((Buckets::REQUESTS, BTreeMap::new()));
+        times.record(took.as_micros() as u64, 1);
+        *codes.entry(code).or_default() += 1;
+    }
+}
+
+pub(super) async fn answer(gateway: Arc<Gateway>, watch: Watch, is_up: bool) {
+    loop {
+        let (question, settings) = (watch.next().await, &gateway.cluster.settings);
+        let mut metrics = Metrics::of_node(&settings.cluster_name, "proxy", &settings.broker_name);
+        if question.wants_metrics {
+            metrics.set(m::PROXY_UP, is_up.into());
+            add_figures(&gateway, &mut metrics);
+        }
+        question.answer(Seen { metrics, transport: settings.transport.clone(), ..Seen::default() });
+    }
+}
+
+fn add_figures(gateway: &Gateway, out: &mut Metrics) {
+    out.set(m::GRPC_CONNECTIONS, gateway.figures.connections.load(Relaxed) as f64);
+    for (method, (times, codes)) in lock(&gateway.figures.calls).iter() {
+        out.add_histogram(m::RPC_LATENCY, &[method, "grpc"], times, 1e3);
+        codes
+            .iter()
+            .for_each(|(code, count)| out.add(m::GRPC_CALLS, &[method, &(*code as i32).to_string()], *count as f64));
+    }
+    let (mut kinds, mut renewed) = (BTreeMap::<ClientType, u64>::new(), 0);
+    for client in gateway.clients.all() {
+        *kinds.entry(client.role().map_or(ClientType::Unspecified, |role| role.kind)).or_default() += 1;
+        renewed += client.renewals.count();
+    }
+    kinds.into_iter().for_each(|(kind, count)| out.add(m::GRPC_CLIENTS, &[&format!("{kind:?}")], count as f64));
+    out.set(m::GRPC_RENEWED, renewed as f64);
+    let budgets = &gateway.cluster.budgets;
+    for (pool, budget) in [("request", &budgets.requests), ("response", &budgets.responses), ("held", &budgets.held)] {
+        out.add(m::GRPC_MEMORY, &[pool], budget.used() as f64);
+    }
+}

@@ -1,0 +1,76 @@
+//! Starts the gateway's threads and its periodic work.
+mod dispatch;
+mod framing;
+mod listener;
+mod metrics;
+
+use crate::base::settings::Settings;
+use crate::calls::session;
+use crate::clients::{Clients, renewal};
+use crate::cluster::Cluster;
+use nix::sched::{CpuSet, sched_setaffinity};
+use nix::unistd::Pid;
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
+use uringmq_monitor::Watch;
+
+const TICK: Duration = Duration::from_secs(1);
+/// For lookups of host names.
+const BLOCKING_THREADS_MAX: usize = 4;
+
+struct Gateway {
+    cluster: Arc<Cluster>,
+    clients: Arc<Clients>,
+    figures: metrics::Figures,
+}
+
+/// Serves until the process ends. After `stop` it takes no new connection, and asks clients to leave theirs. Without a socket, it only
+/// tells `watch` that it is down.
+pub fn start(
+    settings: Settings,
+    socket: Option<TcpListener>,
+    watch: Watch,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<()> {
+    let mut cpus = CpuSet::new();
+    settings.cpus.iter().try_for_each(|cpu| cpus.set(*cpu))?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_name("grpc")
+        .worker_threads(if socket.is_some() { settings.threads } else { 1 })
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .on_thread_start(move || {
+            if let Err(error) = sched_setaffinity(Pid::from_raw(0), &cpus) {
+                warn!(%error, "failed to set the cores of a gRPC thread");
+            }
+        })
+        .enable_io()
+        .enable_time()
+        .build()?;
+    let runtime = Box::leak(Box::new(runtime));
+    let gateway =
+        Arc::new(Gateway { cluster: Cluster::new(settings), clients: Arc::default(), figures: Default::default() });
+    watch.start();
+    runtime.spawn(metrics::answer(gateway.clone(), watch, socket.is_some()));
+    if let Some(socket) = socket {
+        let _inside = runtime.enter();
+        socket.set_nonblocking(true)?;
+        runtime.spawn(listener::accept(tokio::net::TcpListener::from_std(socket)?, gateway.clone(), Box::pin(stop)));
+        runtime.spawn(keep_up(gateway));
+    }
+    Ok(())
+}
+
+async fn keep_up(gateway: Arc<Gateway>) {
+    loop {
+        tokio::time::sleep(TICK).await;
+        gateway.cluster.sweep();
+        gateway.clients.remove_gone().into_iter().for_each(|client| drop(tokio::spawn(session::end(client))));
+        for client in gateway.clients.all() {
+            renewal::tick(&client);
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it as any other.
+use crate::listener::{Handed, Seat, Spread};
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+
+/// Whose requests a local connection carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Party {
+    /// A client's at this address. They need that client's rights.
+    Client(SocketAddr),
+    /// The server's own.
+    Server,
+}
+
+/// Opens local connections to the shards of one listener.
+#[derive(Clone)]
+pub struct Entrance {
+    spread: Spread,
+}
+
+impl Entrance {
+    pub fn new(spread: Spread) -> Self {
+        Entrance { spread }
+    }
+
+    /// A non-blocking socket. The shard's end counts as an accepted connection.
+    pub fn connect(&self, party: Party) -> io::Result<UnixStream> {
+        let seat = Seat::take().map_err(io::Error::other)?;
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        theirs.set_nonblocking(true)?;
+        let (lane, counted) = self.spread.assign(seat);
+        let handed = lane.try_send((Handed::Local(theirs, party), counted));
+        handed.map(|()| ours).map_err(|_| io::Error::other("too many connections wait for a shard"))
+    }
+}

@@ -1,0 +1,93 @@
+//! Starts the gRPC gateway inside a broker's process.
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use tracing::{info, warn};
+use uringmq_broker::config::{BrokerConfig, HostPort};
+use uringmq_broker::server::guest::{Guest, Host};
+use uringmq_broker::stop_signal::StopHandle;
+use uringmq_gateway::{Broker, Settings};
+use uringmq_monitor::Watch;
+use uringmq_remoting::listener;
+
+/// A gateway that is to start with its broker.
+#[derive(Clone)]
+pub struct Gateway {
+    pub watch: Watch,
+    wanted: SocketAddr,
+    /// Whether the broker fails to start without the port.
+    is_required: bool,
+    bound: Arc<OnceLock<SocketAddr>>,
+}
+
+struct Hosted(Host);
+
+impl Broker for Hosted {
+    fn name_servers(&self) -> Vec<String> {
+        self.0.config.load().namesrv_addr.0.iter().map(HostPort::to_string).collect()
+    }
+
+    fn message_bytes_max(&self) -> usize {
+        self.0.config.load().message_bytes_max
+    }
+
+    fn delay_max_ms(&self) -> i64 {
+        self.0.config.load().timer_max_delay_sec * 1000
+    }
+}
+
+impl Gateway {
+    /// `None` without `grpcPort`.
+    pub fn of(config: &BrokerConfig, is_required: bool) -> Option<Self> {
+        let wanted = SocketAddr::new(config.listen_addr().ip(), config.grpc.grpc_port.try_into().ok()?);
+        Some(Gateway { watch: Watch::default(), wanted, is_required, bound: Arc::default() })
+    }
+
+    /// Once the broker is ready, and if the port was free.
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.bound.get().copied()
+    }
+
+    /// The port opens only when the broker serves, so that a client with several endpoints does not wait here during a recovery.
+    pub fn into_guest(self, stop: StopHandle) -> Guest {
+        Box::new(move |host| {
+            let socket = match listener::bind(self.wanted)
+                .map_err(|e| format!("cannot listen on {}: {e} (grpcPort)", self.wanted))
+            {
+                Ok(bound) => {
+                    info!(addr = %self.bound.get_or_init(|| bound.addr), "gRPC port is open");
+                    Some(bound.into_socket())
+                }
+                Err(why) if self.is_required => return Err(why),
+                Err(why) => {
+                    warn!("running without gRPC: {why}");
+                    None
+                }
+            };
+            uringmq_gateway::start(settings_of(host), socket, self.watch, async move { stop.wait().await })
+                .map_err(|error| format!("failed to start the gRPC gateway: {error}"))
+        })
+    }
+}
+
+fn settings_of(host: Host) -> Settings {
+    let config = host.config.load_full();
+    Settings {
+        cluster_name: config.cluster_name.clone(),
+        broker_name: config.broker_name.clone(),
+        address: host.address.clone(),
+        entrance: host.entrance.clone(),
+        transport: host.transport.clone(),
+        users: host.users.clone(),
+        pools: host.pools.clone(),
+        threads: match config.grpc.grpc_threads {
+            0 => host.cpus.len().div_ceil(2),
+            given => given,
+        },
+        cpus: host.cpus.clone(),
+        checks_message_type: config.grpc.checks_message_type,
+        renewed_invisible_ms: config.grpc.renewed_invisible_ms,
+        renew_max_ms: config.grpc.renew_max_ms,
+        invisible_min_ms: config.grpc.invisible_min_ms,
+        broker: Box::new(Hosted(host)),
+    }
+}
