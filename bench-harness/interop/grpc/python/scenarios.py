@@ -3,6 +3,8 @@
 A scenario gets the name of its own topic and group. Every group allows three attempts, a second apart.
 """
 
+import io
+import logging
 import os
 import random
 import sys
@@ -288,6 +290,9 @@ def acl(name: str) -> None:
         with consuming(name, user=user) as consumer:
             consumer.receive(1, HOUR)
 
+    # If a route query is refused, the client raises a plain Exception and gives the code only to its log.
+    log = io.StringIO()
+    logging.getLogger("rocketmq-python-client").addHandler(logging.StreamHandler(log))
     for what, attempt, user in [
         ("no credentials", send, configuration()),
         ("a wrong secret", send, configuration("app", "wrong-secret")),
@@ -295,11 +300,15 @@ def acl(name: str) -> None:
         ("a send without Pub", send, configuration("reader", "reader-secret")),
         ("a receive without Sub on the group", read, configuration("reader", "reader-secret")),
     ]:
+        logged = log.tell()
         try:
             attempt(user, what)
         except UnauthorizedException:
-            continue
-        raise AssertionError(f"{what}: not refused")
+            pass
+        except Exception:
+            assert "query topic raise exception, 40100" in log.getvalue()[logged:], f"{what}: not refused with UNAUTHORIZED"
+        else:
+            raise AssertionError(f"{what}: not refused")
     send(configuration("app", "app-secret"), "allowed")
     with consuming(name, user=configuration("app", "app-secret")) as consumer:
         got = receive(consumer, "allowed")
