@@ -23,7 +23,8 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /** More than one broker. */
 final class Cluster {
-    private static final int SENDERS = 4;
+    /** Producers, and consumers. Each picks an endpoint at random, so nearly always some use the master's port and some the slave's. */
+    private static final int CLIENTS_OF_A_KIND = 5;
     /** How many messages are acknowledged before the kill, and again after it. */
     private static final int LOAD = 1000;
 
@@ -59,12 +60,15 @@ final class Cluster {
     static void failover(String name, String controller, String master, long masterPid, String slave) throws Exception {
         awaitReplica(name, controller, master, slave);
         Set<String> consumed = ConcurrentHashMap.newKeySet();
-        pushConsumer(name, message -> {
-            consumed.add(text(message));
-            return ConsumeResult.SUCCESS;
-        });
-        Producer producer = producerBuilder(name).setMaxAttempts(3).build();
-        Load load = new Load(producer, name);
+        List<Producer> producers = new ArrayList<>();
+        for (int n = 0; n < CLIENTS_OF_A_KIND; n++) {
+            pushConsumer(name, message -> {
+                consumed.add(text(message));
+                return ConsumeResult.SUCCESS;
+            });
+            producers.add(producerBuilder(name).setMaxAttempts(3).build());
+        }
+        Load load = new Load(producers, name);
         await("load before the kill", load, () -> load.acknowledged.size() >= LOAD && consumed.size() >= LOAD / 2);
         equal("failed sends before the kill; " + load, 0, load.failures.get());
 
@@ -75,6 +79,9 @@ final class Cluster {
         await("sends after the kill", load, () -> load.acknowledged.size() >= goal);
         Duration resumed = Duration.ofNanos(System.nanoTime() - killed);
         load.stop();
+        for (Producer producer : producers) {
+            await("a send of each producer", load, () -> load.trySend(producer, name));
+        }
         equal("the new master", slave, replicas(controller).getMasterAddress());
 
         // What the old master delivered to nobody returns after its invisible time, a minute.
@@ -109,8 +116,8 @@ final class Cluster {
         private final AtomicBoolean stopped = new AtomicBoolean();
         private final List<Thread> threads = new ArrayList<>();
 
-        Load(Producer producer, String topic) {
-            for (int n = 0; n < SENDERS; n++) {
+        Load(List<Producer> producers, String topic) {
+            for (Producer producer : producers) {
                 threads.add(new Thread(() -> send(producer, topic)));
             }
             threads.forEach(Thread::start);
@@ -118,15 +125,21 @@ final class Cluster {
 
         private void send(Producer producer, String topic) {
             while (!stopped.get()) {
-                String body = "m" + next.getAndIncrement();
-                try {
-                    producer.send(message(topic, body).build());
-                    acknowledged.add(body);
-                } catch (Exception e) {
-                    failures.incrementAndGet();
-                    lastFailure.set(e);
+                if (!trySend(producer, topic)) {
                     LockSupport.parkNanos(Duration.ofMillis(100).toNanos());
                 }
+            }
+        }
+
+        boolean trySend(Producer producer, String topic) {
+            String body = "m" + next.getAndIncrement();
+            try {
+                producer.send(message(topic, body).build());
+                return acknowledged.add(body);
+            } catch (Exception e) {
+                failures.incrementAndGet();
+                lastFailure.set(e);
+                return false;
             }
         }
 
