@@ -136,6 +136,7 @@ pub struct CheckPoint {
     pub put_again: Option<String>,
     #[serde(rename = "so", alias = "startOffset")]
     pub start_offset: i64,
+    /// The next delivery is not a further attempt.
     #[serde(rename = "sp", alias = "suspend")]
     pub suspended: bool,
     #[serde(rename = "t", alias = "topic")]

@@ -444,12 +444,16 @@ async fn retry_topic(shard: &Rc<Shard>, topic: &str, group: &str) -> Result<Arc<
 fn copy(shard: &Shard, record: &Record<'_>, retry: &Arc<Topic>, c: &CheckPoint) -> Result<Gathered, StoreError> {
     let text = retried_text(record, c);
     let new = NewMessage {
-        reconsume_times: record.reconsume_times.saturating_add(1),
+        reconsume_times: retried_times(record, c),
         born_host: shard.store_host,
         wait_durable: true,
         ..NewMessage::copy_of(record, retry, 0, &text)
     };
     append::gather(shard, &new)
+}
+
+fn retried_times(record: &Record<'_>, c: &CheckPoint) -> i32 {
+    record.reconsume_times.saturating_add(i32::from(!c.suspended))
 }
 
 /// The properties of a retried message: its own, the group that it is for, and when it was popped first.

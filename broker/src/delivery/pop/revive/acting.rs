@@ -1,7 +1,7 @@
 //! Revives popped messages on a slave that acts for its dead master. No timer service moves checkpoints and acknowledgements to the revive
 //! topic there, so both are read in place, from the revive queues and the timer queue. A checkpoint counts unless the master is known to
 //! have processed it. Every acknowledgement in the log counts. Runs on shard 0.
-use super::{Open, Table, entries_at, queue_keys, retried_text, retry_name};
+use super::{Open, Table, entries_at, queue_keys, retried_text, retried_times, retry_name};
 use crate::base::error::stopping;
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::pop::log::Entry;
@@ -94,7 +94,7 @@ impl Open {
                 entries.ok_or_else(stopping)??.pop().ok_or(EscapeError::Odd("message is missing on this slave"))?;
             let bytes = escape::read(shard, &entry).await?;
             let record = escape::parsed(&bytes)?;
-            let (properties, reconsume_times) = (&retried_text(&record, c), record.reconsume_times.saturating_add(1));
+            let (properties, reconsume_times) = (&retried_text(&record, c), retried_times(&record, c));
             escape::send(shard, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
             count(&shard.get::<Pop>().revived, 1);
             self.left.remove(0);
