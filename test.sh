@@ -155,7 +155,7 @@ sys.exit(bool(faults))
 PY
 }
 
-format() { cargo fmt --all --check && rustfmt --edition 2024 --check fuzz/targets/*.rs; }
+format() { cargo fmt --all --check && rustfmt --edition 2024 --check fuzz/targets/*.rs bench-harness/interop/grpc/rust/src/*.rs; }
 
 # One build for the Rust tests and for the servers that other stages start. `cargo build` would compile the store again, without its test features.
 build() { cargo test --no-run --quiet; }
@@ -167,8 +167,8 @@ with_interop() (
   "$@"
 )
 
-# Fetches Apache's jars and the Python client once, before stages that run side by side need them.
-clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop python_env; }
+# Fetches Apache's jars and the Python clients once, before stages that run side by side need them.
+clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop python_env && grpc --fetch --only secure; }
 
 # Shell and Python outside these directories are older than the checks.
 lint() {
@@ -176,10 +176,11 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/eslint-9.39.1
   [ -x "$node/node_modules/.bin/eslint" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 || return
-  shellcheck -x scripts/check-* bench-harness/interop/run-{security,operations} deploy/build-deb deploy/debian/* \
-    && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations} scripts \
+  shellcheck -x scripts/check-* bench-harness/interop/run-{security,operations,grpc} bench-harness/interop/grpc/*.sh deploy/build-deb deploy/debian/* \
+    && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,grpc/python} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts \
-    && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets)
+    && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
+    && (cd bench-harness/interop/grpc/node && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" .)
 }
 
 # Most of these tests wait for their servers, so more of them run at once than there are cores.
@@ -205,6 +206,8 @@ two_masters() { bench-harness/interop/run-two-masters; }
 dledger() { bench-harness/interop/run-dledger; }
 
 security() { bench-harness/interop/run-security "$@"; }
+
+grpc() { bench-harness/interop/run-grpc "$@"; }
 
 # Apache's brokers under our controllers, then one of ours beside one of Apache's, either first; and the same under Apache's controllers.
 controller() {
@@ -316,6 +319,9 @@ run_stage() {
     dledger) stage dledger dledger ;;
     security-short) stage security-short security --only mqadmin --only acl2 --only tls-default --only tls-closed ;;
     security) stage security security ;;
+    grpc-short) stage grpc-short grpc --only java --only python --only secure ;;
+    grpc) stage grpc grpc ;;
+    grpc-apache) stage grpc-apache grpc --target apache ;;
     operations) stage operations bench-harness/interop/run-operations ;;
     operations-apache) stage operations-apache bench-harness/interop/run-operations apache ;;
     deb) stage deb as_root env URINGMQ_BIN="${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/debug/uringmq}" scripts/check-deb ;;
@@ -341,7 +347,7 @@ run_stage() {
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -351,9 +357,9 @@ run_stage() {
 # One by one: the compiler takes every core.
 FIRST=(tools format tree clients lint build clippy)
 # Each list has its longest stages first.
-QUICK=(unit interop-short operations security-short pairs-short stores-short campaign-short readme)
+QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short campaign-short readme)
 # In place of QUICK, with the whole of each short stage.
-FULL=(unit interop stores controller campaign pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters dledger chaos kill kill-sync readme)
+FULL=(unit interop stores controller campaign grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters dledger chaos kill kill-sync readme)
 # After FULL: the two cluster stages use the same network namespaces.
 SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big deb kill-20 kill-sync-20 deny)
 

@@ -69,7 +69,7 @@ def main(binary: str, topics: str = "5000", rounds: str = "9") -> None:
     with tempfile.TemporaryDirectory(prefix="uringmq-scrape.") as home:
         conf, namesrv = Path(home, "broker.conf"), f"127.0.0.1:{free_port()}"
         conf.write_text(f"bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort=0\nnamesrvAddr={namesrv}\nstorePathRootDir={home}/store\nlogLevel=warn\n")
-        with subprocess.Popen([binary, "standalone", "-c", str(conf), "--console-port", "0"], stdout=subprocess.PIPE, text=True) as server:
+        with subprocess.Popen([binary, "standalone", "-c", str(conf), "--console-port", "0", "--grpc-port", "0"], stdout=subprocess.PIPE, text=True) as server:
             try:
                 assert server.stdout is not None
                 said = server.stdout.readline() + server.stdout.readline() + server.stdout.readline()

@@ -66,6 +66,7 @@ transactionTimeOut=2000
 transactionCheckInterval=3000
 EOF
   if [ -n "${MORE_CONF:-}" ]; then printf '%s\n' "$MORE_CONF" >>"$1"; fi
+  if [ "$TARGET" = ours ] && ! grep -q '^grpcPort=' "$1"; then echo grpcPort=-1 >>"$1"; fi
   case $TARGET in
     ours) printf 'shards=%s\nmetricsPromExporterPort=0\n' "$SHARDS" >>"$1" ;;
     # Clients and broker share few cores here; at its default of 200 ms Apache refuses sends that waited for the machine.

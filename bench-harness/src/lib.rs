@@ -15,6 +15,8 @@ mod compare;
 
 mod limits;
 
+mod grpc;
+
 use crate::chaos::{cluster, kill};
 use crate::compare::sweep;
 use crate::load::{e2e, null, pull, send};
@@ -44,6 +46,7 @@ Examples:
   uringmq bench send --batch 32 --size 100 --rounds 5      batches; median and spread of five rounds
   uringmq bench pull --conns 8                             drains the topic, checking every record
   uringmq bench e2e --rate 1000                            from the send to the arrival at a long-polling consumer
+  uringmq bench grpc --server HOST:8081,HOST:10911         sends, and receives with acknowledgement, by gRPC
   uringmq bench kill --start 'uringmq broker -c b.conf'    kill -9 under load; everything acknowledged must be there
   uringmq bench chaos --start 'uringmq broker -c b.conf' --store DIR --kills 200   also damages the log tail after each kill
   uringmq bench cluster --dir DIR --nemesis kill,partition   three brokers in network namespaces, and a checker
@@ -76,6 +79,8 @@ enum What {
     Pull(Load<pull::PullArgs>),
     /// Time from sending a message to its arrival at a long-polling consumer
     E2e(Load<e2e::E2eArgs>),
+    /// Send and receive by gRPC, as the 5.x clients do
+    Grpc(Load<grpc::GrpcArgs>),
     /// Kill a broker under load, restart it, and verify every acknowledged message
     Kill(kill::KillArgs),
     /// Like kill, but also damage the log after the last acknowledged record before each restart
@@ -157,6 +162,7 @@ pub fn main(args: BenchArgs) -> i32 {
         What::Send(load) => load.login.apply().and_then(|()| send::main(load.args)),
         What::Pull(load) => load.login.apply().and_then(|()| pull::main(load.args)),
         What::E2e(load) => load.login.apply().and_then(|()| e2e::main(load.args)),
+        What::Grpc(load) => load.login.apply().and_then(|()| grpc::main(load.args)),
         What::Kill(args) => kill::main(args),
         What::Chaos(args) => kill::chaos(args),
         What::Cluster(args) => cluster::main(args),

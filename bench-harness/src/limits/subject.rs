@@ -41,7 +41,7 @@ impl Subject {
         let (broker, namesrv) = (port()?, port()?);
         let dir = args.dir.join(format!("uringmq-limits-{}", broker.port()));
         let conf = format!(
-            "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={}\nnamesrvAddr={namesrv}\nstorePathRootDir={}\nmetricsExporterType=DISABLE\n{more}\n{}\n",
+            "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={}\nnamesrvAddr={namesrv}\nstorePathRootDir={}\nmetricsExporterType=DISABLE\ngrpcPort=-1\n{more}\n{}\n",
             broker.port(),
             dir.join("store").display(),
             args.set.join("\n")

@@ -55,8 +55,8 @@ pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str) -> Message {
     if system.born_host.is_empty() {
         system.born_host = record.born_host.ip().to_string();
     }
-    if topic.starts_with(names::DLQ_PREFIX) {
-        system.dead_letter_queue = origin(record, &system.message_id);
+    if let Some(group) = topic.strip_prefix(names::DLQ_PREFIX) {
+        system.dead_letter_queue = origin(record, group, &system.message_id);
     }
     let (body, encoding) = body_of(stored, record);
     // The only digest that all clients write alike.
@@ -65,9 +65,12 @@ pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str) -> Message {
     Message { body, system_properties: Some(system), ..message }
 }
 
-fn origin(record: &Record<'_>, id: &str) -> Option<DeadLetterQueue> {
+fn origin(record: &Record<'_>, group: &str, id: &str) -> Option<DeadLetterQueue> {
     let property = |name| message::property(record.properties, name);
-    let topic = property(prop::DLQ_ORIGIN_TOPIC).or_else(|| property(prop::RETRY_TOPIC))?.to_owned();
+    let topic = property(prop::DLQ_ORIGIN_TOPIC).or_else(|| property(prop::RETRY_TOPIC))?;
+    // A popped message has its last attempts in the group's retry topic.
+    let first = || topic.strip_prefix(names::RETRY_PREFIX)?.strip_prefix(group)?.strip_prefix(['_', '+']);
+    let topic = first().unwrap_or(topic).to_owned();
     Some(DeadLetterQueue { topic, message_id: property(prop::DLQ_ORIGIN_MESSAGE_ID).unwrap_or(id).to_owned() })
 }
 

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 /// An older value is still used, and fetched again in the background.
 const FRESH: Duration = Duration::from_secs(3);
+/// How long a caller waits for a new value when there is an old one.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A value that nobody has used for so long is dropped.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
 
@@ -59,9 +61,11 @@ impl<T: Send + Sync + 'static> Cache<T> {
                 Err(fault) => kept.ok_or(fault),
             }
         });
-        match old.filter(|_| !must_wait) {
+        let fetched = async { task.await.expect("a panic ends the process") };
+        match old {
+            Some(old) if must_wait => tokio::time::timeout(WAIT_MAX, fetched).await.unwrap_or(Ok(old)),
             Some(old) => Ok(old),
-            None => task.await.expect("a panic ends the process"),
+            None => fetched.await,
         }
     }
 

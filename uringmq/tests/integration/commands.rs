@@ -114,7 +114,7 @@ fn a_file_of_an_old_article_starts_with_warnings() {
         "\u{feff}# a comment\r\nbrokerClusterName = DefaultCluster\r\nbrokerName=broker-a \r\nbrokerIP1=127.0.0.1\r\nlistenPort=0\r\n\
          namesrvAddr=127.0.0.1:{};\r\nstorePathRootDir={}\r\nmapedFileSizeCommitLog=1048576\r\nmapedFileSizeConsumeQueue=300000\r\n\
          storePathConsumeQueue={}\r\nsendMessageThreadPoolNums=128\r\nfileReservedTime=48\r\nbrokerName=broker-b\r\nnoSuchKey=1\r\n\
-         metricsPromExporterPort=0\r\n",
+         metricsPromExporterPort=0\r\ngrpcPort=0\r\n",
         free_port().unwrap(),
         dir.0.join("store").display(),
         dir.0.join("elsewhere").display()

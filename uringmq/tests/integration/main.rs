@@ -5,6 +5,7 @@ mod controllers;
 mod differential;
 mod failover;
 mod faults;
+mod grpc;
 mod immediate;
 mod kill;
 mod limits;

@@ -52,6 +52,8 @@ fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
         &broker,
         "--console-port",
         &console,
+        "--grpc-port",
+        "0",
     ];
     let printed = text(uringmq().args(flags).arg("-p").current_dir(&dir).output().unwrap().stdout);
     assert!(

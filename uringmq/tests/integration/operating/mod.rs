@@ -19,14 +19,14 @@ use uringmq_security::tls::blocking::Stream;
 const PROM: &str = "metricsExporterType=PROM\nmetricsPromExporterHost=127.0.0.1\nmetricsPromExporterPort=0\n";
 
 /// A server's HTTP port.
-struct Http {
+pub struct Http {
     addr: SocketAddr,
     transport: Arc<Transport>,
 }
 
 impl Http {
     /// Of its last start.
-    fn of(server: &Process) -> Self {
+    pub fn of(server: &Process) -> Self {
         let find =
             || server.log().lines().rev().find_map(|line| line.split_once("HTTP port is open addr=")?.1.parse().ok());
         assert!(eventually(|| find().is_some()), "{}", server.log());
@@ -53,12 +53,12 @@ impl Http {
         (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_owned())
     }
 
-    fn get(&self, path: &str) -> (u16, String) {
+    pub fn get(&self, path: &str) -> (u16, String) {
         self.call(&format!("GET {path}"), &[], "")
     }
 
     /// The sum of the samples of a metric that have all these labels; `None` if there is none.
-    fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
+    pub fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
         let (status, text) = self.get("/metrics");
         assert_eq!(status, 200, "{text}");
         let has_labels =

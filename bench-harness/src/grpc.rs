@@ -1,0 +1,165 @@
+//! `uringmq bench grpc`: sends, and receives with acknowledgement, as the 5.x clients do. With two servers it measures them in turn.
+mod loads;
+mod session;
+
+use crate::support::error::BenchError;
+use crate::support::peer::Caller;
+use crate::support::report::median;
+use crate::support::usage::{Costs, memory_kb};
+use crate::{on_executor, resolve, seconds};
+use clap::Args;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+const ROUTE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct GrpcArgs {
+    /// A server: its gRPC address, its broker's remoting address, and its process for processor time and memory. Give it twice to compare
+    #[arg(long, value_name = "GRPC,BROKER[,PID]", default_value = "127.0.0.1:8081,127.0.0.1:10911", value_parser = server)]
+    server: Vec<Server>,
+    /// Topic; created when missing
+    #[arg(long, default_value = "BenchGrpc")]
+    topic: String,
+    /// Clients, each with a connection of its own
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    conns: u32,
+    /// Messages that each client sends or acknowledges at a time
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    inflight: u32,
+    /// Bytes of each body
+    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=4 << 20))]
+    size: u32,
+    /// Seconds of each load before the first round; a JVM needs about a minute
+    #[arg(long, default_value_t = 2.0, value_parser = seconds)]
+    warmup: f64,
+    /// Seconds of each load in each round
+    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
+    secs: f64,
+    /// Rounds; the medians are printed at the end
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Instead of the loads: the server's memory for each of so many push consumers that wait for messages
+    #[arg(long, value_name = "CONSUMERS", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    idle: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Server {
+    grpc: SocketAddr,
+    broker: SocketAddr,
+    pid: Option<u32>,
+}
+
+fn server(text: &str) -> Result<Server, String> {
+    let address = |name| resolve(name).map_err(|error| error.to_string());
+    let (grpc, broker, pid) = match Vec::from_iter(text.split(','))[..] {
+        [grpc, broker] => (grpc, broker, None),
+        [grpc, broker, pid] => (grpc, broker, Some(pid.parse().map_err(|_| "PID is not a number")?)),
+        _ => return Err("not of the form GRPC,BROKER or GRPC,BROKER,PID".to_owned()),
+    };
+    Ok(Server { grpc: address(grpc)?, broker: address(broker)?, pid })
+}
+
+impl Server {
+    fn cpu_us(&self) -> f64 {
+        self.pid.map_or(f64::NAN, |pid| Costs::of(pid).cpu_us)
+    }
+}
+
+pub(crate) fn main(args: GrpcArgs) -> Result<(), BenchError> {
+    for &Server { broker, .. } in &args.server {
+        let topic = args.topic.clone();
+        on_executor(None, move || async move {
+            let caller = Caller::dial(broker).await?;
+            caller.create_topic(&topic, 8).await?;
+            caller.create_group().await
+        })?;
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
+    runtime.map_err(BenchError::io("starting the runtime"))?.block_on(async {
+        for server in &args.server {
+            session::await_route(server.grpc, &args.topic, Instant::now() + ROUTE_MAX).await?;
+        }
+        match args.idle {
+            Some(consumers) => idle(&args, consumers).await,
+            None => rounds(&args).await,
+        }
+    })
+}
+
+/// Messages a second, and the server's processor time for each in microseconds.
+type Figures = [f64; 2];
+const LOADS: [&str; 2] = ["send", "receive and acknowledge"];
+
+fn print(what: &str, server: &Server, load: &str, [rate, cpu_us]: Figures) {
+    let cost = if cpu_us.is_nan() { String::new() } else { format!(", {cpu_us:.1} µs of processor time each") };
+    println!("{what}, {}, {load}: {rate:.0} messages/s{cost}", server.grpc);
+}
+
+async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
+    let mut all = vec![[Vec::<Figures>::new(), Vec::new()]; args.server.len()];
+    let mut backlogs = vec![0; args.server.len()];
+    for server in &args.server {
+        loads::drain(server.grpc, args).await?;
+    }
+    for round in u32::from(args.warmup == 0.0)..=args.rounds {
+        let time = Duration::from_secs_f64(if round == 0 { args.warmup } else { args.secs });
+        for ((server, backlog), figures) in args.server.iter().zip(&mut backlogs).zip(&mut all) {
+            for (index, load) in LOADS.into_iter().enumerate() {
+                let sessions = loads::connect(server.grpc, args, args.conns, index == 1).await?;
+                let (begun, cpu_us) = (Instant::now(), server.cpu_us());
+                let count = match index {
+                    0 => loads::send(&sessions, args, begun + time).await.inspect(|sent| *backlog += sent)?,
+                    _ => loads::receive(&sessions, args, begun + time, backlog).await?,
+                } as f64;
+                let found = [count / begun.elapsed().as_secs_f64(), (server.cpu_us() - cpu_us) / count];
+                loads::end(sessions).await?;
+                print(&if round == 0 { "warm-up".to_owned() } else { format!("round {round}") }, server, load, found);
+                figures[index].extend((round > 0).then_some(found));
+            }
+        }
+    }
+    for (index, load) in LOADS.into_iter().enumerate() {
+        let medians = Vec::from_iter(all.iter().map(|figures| medians(&figures[index])));
+        args.server.iter().zip(&medians).for_each(|(server, found)| print("median", server, load, *found));
+        if let [[rate, cpu_us], [other_rate, other_cpu_us]] = medians[..] {
+            println!(
+                "first to second, {load}: {:.2} of the rate, {:.2} of the processor time",
+                rate / other_rate,
+                cpu_us / other_cpu_us
+            );
+        }
+    }
+    Ok(())
+}
+
+fn medians(rounds: &[Figures]) -> Figures {
+    [0, 1].map(|index| {
+        let mut values = Vec::from_iter(rounds.iter().map(|figures| figures[index]));
+        values.sort_by(f64::total_cmp);
+        median(&values)
+    })
+}
+
+async fn idle(args: &GrpcArgs, consumers: u32) -> Result<(), BenchError> {
+    for server in &args.server {
+        let pid = server.pid.ok_or_else(|| BenchError::Process("--idle needs the PID in --server".to_owned()))?;
+        loads::drain(server.grpc, args).await?;
+        let before_kb = memory_kb(pid, "VmRSS")?;
+        let sessions = loads::connect(server.grpc, args, consumers, true).await?;
+        let (cpu_us, begun) = (server.cpu_us(), Instant::now());
+        let after_kb = loads::wait(&sessions, Duration::from_secs_f64(args.secs), || memory_kb(pid, "VmRSS")).await?;
+        let (each_kb, cores) = (
+            (after_kb - before_kb) / f64::from(consumers),
+            (server.cpu_us() - cpu_us) / begun.elapsed().as_micros() as f64,
+        );
+        println!(
+            "{}, {consumers} idle consumers: {each_kb:.1} KiB of resident memory each, {:.1} % of a core",
+            server.grpc,
+            100.0 * cores
+        );
+        loads::end(sessions).await?;
+    }
+    Ok(())
+}

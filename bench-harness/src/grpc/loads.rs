@@ -1,0 +1,123 @@
+//! The closed loops of `uringmq bench grpc`.
+use super::GrpcArgs;
+use super::session::Session;
+use crate::support::error::BenchError;
+use futures_lite::future::or;
+use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+const BATCH: usize = 32;
+/// As long as the official clients poll.
+const POLL: Duration = Duration::from_secs(20);
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(10);
+
+type Work<'a> = LocalBoxFuture<'a, Result<(), BenchError>>;
+
+fn boxed<'a>(work: impl Future<Output = Result<(), BenchError>> + 'a) -> Work<'a> {
+    Box::pin(work)
+}
+
+/// Runs them side by side, until all have ended or one fails.
+async fn all<'a>(works: impl Iterator<Item = Work<'a>>) -> Result<(), BenchError> {
+    let mut running = FuturesUnordered::from_iter(works);
+    while running.next().await.transpose()?.is_some() {}
+    Ok(())
+}
+
+pub(super) async fn connect(
+    address: SocketAddr,
+    args: &GrpcArgs,
+    count: u32,
+    are_consumers: bool,
+) -> Result<Vec<Session>, BenchError> {
+    let mut sessions = Vec::new();
+    for _ in 0..count {
+        sessions.push(Session::open(address, &args.topic, are_consumers).await?);
+    }
+    Ok(sessions)
+}
+
+pub(super) async fn end(sessions: Vec<Session>) -> Result<(), BenchError> {
+    all(sessions.iter().map(|session| boxed(session.end()))).await
+}
+
+/// Returns how many it has taken.
+async fn take(session: &Session, most: usize, poll: Duration) -> Result<usize, BenchError> {
+    let messages = session.receive(most, poll).await?;
+    let count = messages.len();
+    all(messages.into_iter().map(|message| boxed(session.acknowledge(message)))).await.map(|()| count)
+}
+
+/// Consumes what an earlier run has left. That also makes a new group start here, and not behind the first round's messages.
+pub(super) async fn drain(address: SocketAddr, args: &GrpcArgs) -> Result<(), BenchError> {
+    let sessions = connect(address, args, 1, true).await?;
+    while take(&sessions[0], BATCH, Duration::ZERO).await? > 0 {}
+    end(sessions).await
+}
+
+/// Returns how many messages were acknowledged.
+pub(super) async fn send(sessions: &[Session], args: &GrpcArgs, until: Instant) -> Result<usize, BenchError> {
+    let (body, sent) = (bytes::Bytes::from_iter((0..args.size).map(|_| fastrand::u8(..))), Cell::new(0));
+    let lane = async |session: &Session| {
+        while Instant::now() < until {
+            session.send(&body).await?;
+            sent.set(sent.get() + 1);
+        }
+        Ok(())
+    };
+    let lanes = sessions.iter().flat_map(|session| std::iter::repeat_n(session, args.inflight as usize));
+    all(lanes.map(|session| boxed(lane(session)))).await.map(|()| sent.get())
+}
+
+/// Asks only for messages that are there, so no time passes in long polls. Returns how many it has acknowledged.
+pub(super) async fn receive(
+    sessions: &[Session],
+    args: &GrpcArgs,
+    until: Instant,
+    backlog: &mut usize,
+) -> Result<usize, BenchError> {
+    let (unclaimed, batch) = (Cell::new(*backlog), BATCH.min(args.inflight as usize));
+    let lane = async |session: &Session| {
+        while Instant::now() < until && unclaimed.get() > 0 {
+            let claimed = unclaimed.get().min(batch);
+            unclaimed.set(unclaimed.get() - claimed);
+            match take(session, claimed, POLL).await? {
+                0 => return Err(BenchError::Wrong(format!("acknowledged messages have not arrived in {POLL:?}"))),
+                got => unclaimed.set((unclaimed.get() + claimed).saturating_sub(got)),
+            }
+        }
+        Ok(())
+    };
+    let lanes = sessions.iter().flat_map(|session| std::iter::repeat_n(session, args.inflight as usize / batch));
+    all(lanes.map(|session| boxed(lane(session)))).await?;
+    Ok(std::mem::replace(backlog, unclaimed.get()) - unclaimed.get())
+}
+
+/// Polls and sends heartbeats for so long, and then calls `look` while the polls still wait.
+pub(super) async fn wait<T>(
+    sessions: &[Session],
+    time: Duration,
+    look: impl FnOnce() -> Result<T, BenchError>,
+) -> Result<T, BenchError> {
+    let poll = async |session: &Session| loop {
+        take(session, BATCH, POLL).await?;
+    };
+    let beat = async |session: &Session| loop {
+        sleep(HEARTBEAT_PERIOD.mul_f64(0.5 + fastrand::f64())).await;
+        session.heartbeat().await?;
+    };
+    let idling = async {
+        all(sessions.iter().flat_map(|session| [boxed(poll(session)), boxed(beat(session))])).await?;
+        std::future::pending().await
+    };
+    or(idling, async {
+        sleep(time).await;
+        look()
+    })
+    .await
+}

@@ -1,0 +1,121 @@
+//! Several brokers behind one gateway, failovers, and kill -9 under load.
+use super::*;
+use crate::common::test_dir;
+use crate::failover::group::Group;
+use crate::several::{master, name_servers};
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+
+#[test]
+fn a_queue_of_another_broker_is_served_and_a_dead_broker_is_avoided() {
+    let dir = test_dir("grpc-two-masters");
+    let mut names = name_servers(&dir);
+    let list = names.each_ref().map(|node| node.addr.to_string());
+    let mut brokers = [("a", ON), ("b", "")].map(|(name, more)| master(&dir, name, &list, more));
+    for broker in &mut brokers {
+        broker.start();
+        broker.client().create_topic("t", 2);
+    }
+    let grpc = Grpc::connect(&brokers[0]);
+    grpc.await_route("t", 4);
+    let of = |queue: &MessageQueue| ReceiveMessageRequest { message_queue: Some(queue.clone()), ..ask("g", "t") };
+    let queues = grpc.route("t").message_queues;
+    (0..8).for_each(|_| drop(grpc.send(&message("t", "x", |_| {}))));
+    for (queue, broker) in [&queues[0], &queues[2]].into_iter().zip(&brokers) {
+        for got in grpc.receive_all(&of(queue), 4) {
+            assert_eq!((&system(&got).store_host, grpc.ack("g", &got)), (&broker.addr.to_string(), Code::Ok));
+        }
+    }
+    // Without a NameServer the route stays as it is.
+    names.iter_mut().for_each(|node| node.kill());
+    brokers[1].kill();
+    assert!(eventually(|| grpc.try_receive(&of(&queues[2])).0.message.starts_with("cannot connect")));
+    (0..8).for_each(|_| drop(grpc.send(&message("t", "x", |_| {}))));
+    grpc.receive_all(&of(&queues[0]), 8);
+}
+
+/// Sends from several threads while `work` runs, to whichever port `port` names. `work` is given the number of acknowledged messages so
+/// far. Returns their ids.
+fn under_load(port: &Mutex<SocketAddr>, work: impl FnOnce(&dyn Fn() -> usize)) -> BTreeSet<String> {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let (acknowledged, is_over) = (Mutex::new(BTreeSet::new()), AtomicBool::new(false));
+    let produce = || {
+        while !is_over.load(Ordering::Relaxed) {
+            let port = *port.lock().unwrap();
+            let grpc = wait(Client::connect(port, &unique(), &Transport::default())).map(Grpc);
+            while let Some(Ok(mut response)) = grpc.as_ref().ok().map(|grpc| grpc.try_send(&message("t", "x", |_| {})))
+            {
+                if !response.status.unwrap().is_ok() {
+                    break;
+                }
+                acknowledged.lock().unwrap().insert(response.entries.remove(0).message_id);
+                if is_over.load(Ordering::Relaxed) {
+                    return;
+                }
+            }
+            std::thread::sleep(std::time::Duration::from_millis(50));
+        }
+    };
+    std::thread::scope(|scope| {
+        let _stop = Stop(&is_over);
+        (0..8).for_each(|_| drop(scope.spawn(produce)));
+        work(&|| acknowledged.lock().unwrap().len());
+    });
+    acknowledged.into_inner().unwrap()
+}
+
+fn await_more(count: &dyn Fn() -> usize) {
+    let before = count();
+    assert!(eventually(|| count() > before + 200));
+}
+
+fn assert_all_arrive(grpc: &Grpc, mut missing: BTreeSet<String>) {
+    let have_arrived = eventually(|| {
+        grpc.try_receive(&ask("g", "t")).1.iter().for_each(|got| _ = missing.remove(&system(got).message_id));
+        missing.is_empty()
+    });
+    assert!(have_arrived, "{} acknowledged messages are missing", missing.len());
+}
+
+#[test]
+fn kill_9_under_load_loses_nothing_acknowledged() {
+    let (mut server, _) = serve("grpc-kill", "", &["t"]);
+    let port = Mutex::new(port_of(&server));
+    let acknowledged = under_load(&port, |count| {
+        for _ in 0..4 {
+            await_more(count);
+            server.kill();
+            server.start_again();
+            *port.lock().unwrap() = port_of(&server);
+        }
+    });
+    assert_all_arrive(&Grpc::connect(&server), acknowledged);
+}
+
+#[test]
+fn the_clients_of_a_slaves_gateway_ride_through_a_failover() {
+    let mut group = Group::start("grpc-failover", 2, "allAckInSyncStateSet=true\ngrpcPort=0");
+    group.in_sync(&[1, 2]);
+    let (master, _) = group.master();
+    group.client_of_master().create_topic("t", 2);
+    assert!(eventually(|| group.brokers[1 - master].client().call(351, &[("topic", "t")], b"").code == 0));
+    let grpc = Grpc::connect(&group.brokers[1 - master]);
+    grpc.await_route("t", 2);
+    let port = Mutex::new(port_of(&group.brokers[1 - master]));
+    let acknowledged = under_load(&port, |count| {
+        await_more(count);
+        group.brokers[master].kill();
+        // The new master starts over, and takes another free port.
+        let before = *port.lock().unwrap();
+        assert!(eventually(|| port_of(&group.brokers[1 - master]) != before));
+        *port.lock().unwrap() = port_of(&group.brokers[1 - master]);
+        await_more(count);
+    });
+    assert_all_arrive(&Grpc::connect(&group.brokers[1 - master]), acknowledged);
+}

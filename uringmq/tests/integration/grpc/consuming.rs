@@ -1,0 +1,193 @@
+//! Receiving: filters, order, retries, dead letters, and the renewal of receipt handles.
+use super::*;
+use serde_json::{Value, json};
+
+fn create_group(server: &Server, config: Value) {
+    server.client().ok(200, &[], config.to_string().as_bytes());
+}
+
+#[test]
+fn settings_come_back_with_the_groups_order_and_retry_policy() {
+    let (server, grpc) = serve("grpc-settings", "maxMessageSize=5000", &["t"]);
+    assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()).code(), Code::UnrecognizedClientType);
+    let policy = json!({"type": "CUSTOMIZED", "customizedRetryPolicy": {"next": [100, 2500]}});
+    create_group(
+        &server,
+        json!({"groupName": "o", "consumeMessageOrderly": true, "retryMaxTimes": 4, "groupRetryPolicy": policy}),
+    );
+    let (_stream, first) = grpc.telemetry(subscribing(ClientType::PushConsumer, "o", "t"));
+    let Some(Command::Settings(settings)) = first.command else { panic!("{first:?}") };
+    let next = vec![Duration::of_ms(100), Duration { seconds: 2, nanos: 500_000_000 }];
+    let wanted =
+        RetryPolicy { max_attempts: 5, strategy: Some(Strategy::CustomizedBackoff(CustomizedBackoff { next })) };
+    assert_eq!(settings.backoff_policy, Some(wanted));
+    assert!(matches!(settings.pub_sub, Some(PubSub::Subscription(Subscription { fifo: Some(true), .. }))));
+    assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
+
+    let assigned = |group| {
+        let request =
+            QueryAssignmentRequest { topic: Resource::named("t"), group: Resource::named(group), endpoints: None };
+        let response: QueryAssignmentResponse = grpc.call("QueryAssignment", &request);
+        Vec::from_iter(response.assignments.into_iter().map(|one| one.message_queue.unwrap().id))
+    };
+    assert_eq!((assigned("o"), assigned("g")), (vec![0, 1], vec![-1]));
+
+    let members = || server.client().call(203, &[("consumerGroup", "o")], b"");
+    let member = &serde_json::from_slice::<Value>(&members().body).unwrap()["connectionSet"][0];
+    assert!(
+        member["language"] == "RUST" && member["clientAddr"].as_str().unwrap().starts_with("127.0.0.1:"),
+        "{member}"
+    );
+    let info =
+        server.client().ok(307, &[("consumerGroup", "o"), ("clientId", member["clientId"].as_str().unwrap())], b"");
+    assert_eq!(serde_json::from_slice::<Value>(&info.body).unwrap()["subscriptionSet"][0]["topic"], "t");
+    assert_eq!(grpc.status("NotifyClientTermination", &NotifyClientTerminationRequest::default()), Status::ok());
+    assert!(eventually(|| members().code == 206));
+
+    let Some(Command::Settings(settings)) = Grpc::connect(&server).telemetry(publishing("t")).1.command else {
+        panic!()
+    };
+    assert!(matches!(
+        settings.pub_sub,
+        Some(PubSub::Publishing(Publishing { max_body_size: 5000, validate_message_type: true, .. }))
+    ));
+}
+
+#[test]
+fn tags_are_compared_as_text_and_sql_by_the_broker() {
+    let (_server, grpc) = serve("grpc-filters", "", &["t"]);
+    let filtered = |group, kind: FilterType, text: &str| ReceiveMessageRequest {
+        filter_expression: Some(FilterExpression { kind: kind.into(), expression: text.into() }),
+        ..ask(group, "t")
+    };
+    // "Aa" and "BB" have the same hash.
+    for (tag, size) in [("BB", "1"), ("BB", "1"), ("Aa", "2"), ("c", "3")] {
+        let user_properties = [("size".to_owned(), size.to_owned())].into();
+        grpc.send(&Message { user_properties, ..message("t", size, |s| s.tag = Some(tag.into())) });
+    }
+    grpc.receive_all(&ask("g", "t"), 4);
+    assert_eq!(body(&grpc.receive_all(&filtered("tags", FilterType::Tag, "Aa || z"), 1)[0]), "2");
+    assert_eq!(body(&grpc.receive_all(&filtered("sql", FilterType::Sql, "size > 2"), 1)[0]), "3");
+    for bad in [filtered("sql", FilterType::Sql, "size >"), filtered("tags", FilterType::Tag, "||")] {
+        assert_eq!(grpc.try_receive(&bad).0.code(), Code::IllegalFilterExpression);
+    }
+}
+
+#[test]
+fn a_message_that_has_used_up_its_attempts_is_a_dead_letter() {
+    let (server, grpc) = serve("grpc-retry", "", &["t"]);
+    create_group(&server, json!({"groupName": "twice", "retryMaxTimes": 1}));
+    let id = grpc.send(&message("t", "poison", |_| {})).message_id;
+    for attempt in [1, 2] {
+        let got = grpc.receive_all(&ask("twice", "t"), 1).remove(0);
+        assert_eq!((system(&got).delivery_attempt(), &got.topic), (attempt, &Resource::named("t")));
+        assert!(grpc.change("twice", &got, 100).status.unwrap().is_ok());
+    }
+    assert!(eventually(|| {
+        assert!(grpc.receive(&ask("twice", "t")).is_empty());
+        !grpc.route("%DLQ%twice").message_queues.is_empty()
+    }));
+    let dead = grpc.receive_all(&ask("g", "%DLQ%twice"), 1).remove(0);
+    assert_eq!(system(&dead).dead_letter_queue, Some(DeadLetterQueue { topic: "t".into(), message_id: id }));
+}
+
+#[test]
+fn an_ordered_group_gets_no_further_message_until_it_has_settled_the_last() {
+    let (server, grpc) = serve("grpc-fifo", "", &["t:FIFO"]);
+    create_group(&server, json!({"groupName": "o", "consumeMessageOrderly": true}));
+    for text in ["0", "1", "2"] {
+        grpc.send(&message("t", text, |s| s.message_group = Some("order-7".into())));
+    }
+    let one = ReceiveMessageRequest { batch_size: 1, ..ask("o", "t") };
+    let first = grpc.receive_all(&one, 1).remove(0);
+    assert_eq!((body(&first), system(&first).message_group(), grpc.receive(&one).len()), ("0", "order-7", 0));
+    assert!(grpc.change("o", &first, 0).status.unwrap().is_ok());
+    let again = grpc.receive_all(&one, 1).remove(0);
+    assert_eq!((body(&again), system(&again).delivery_attempt()), ("0", 2));
+    let forward = ForwardMessageToDeadLetterQueueRequest {
+        group: Resource::named("o"),
+        topic: Resource::named("t"),
+        receipt_handle: system(&again).receipt_handle().to_owned(),
+        ..Default::default()
+    };
+    assert_eq!(grpc.status("ForwardMessageToDeadLetterQueue", &forward), Status::ok());
+    for text in ["1", "2"] {
+        let got = grpc.receive_all(&one, 1).remove(0);
+        assert_eq!((body(&got), grpc.ack("o", &got)), (text, Code::Ok));
+    }
+    assert_eq!(server.client().pull_all("%DLQ%o", 0, 0, 1)[0].body, b"0");
+}
+
+#[test]
+fn an_expired_or_damaged_handle_is_refused_and_repeated() {
+    let (_server, grpc) = serve("grpc-handles", "", &["t"]);
+    grpc.send(&message("t", "x", |_| {}));
+    let brief = ReceiveMessageRequest { invisible_duration: Some(Duration::of_ms(0)), ..ask("g", "t") };
+    let mut got = grpc.receive_all(&brief, 1).remove(0);
+    for handle in [system(&got).receipt_handle().to_owned(), "1 2 3".to_owned(), "9".repeat(600)] {
+        got.system_properties.as_mut().unwrap().receipt_handle = Some(handle.clone());
+        let changed = grpc.change("g", &got, 1000);
+        assert_eq!((changed.status.unwrap().code(), changed.receipt_handle), (Code::InvalidReceiptHandle, handle));
+        assert_eq!(grpc.ack("g", &got), Code::InvalidReceiptHandle);
+    }
+    let endless = ReceiveMessageRequest { invisible_duration: Some(Duration::of_ms(43_200_001)), ..ask("g", "t") };
+    assert_eq!(grpc.try_receive(&endless).0.code(), Code::IllegalInvisibleTime);
+}
+
+#[test]
+fn a_push_consumers_first_handle_stays_good_while_it_lives() {
+    const INVISIBLE_MS: i64 = 12_000;
+    let (server, grpc) = serve("grpc-renewal", &format!("defaultInvisibleTimeMills={INVISIBLE_MS}"), &["t"]);
+    grpc.send(&message("t", "slow", |_| {}));
+    let got = grpc.receive_all(&ReceiveMessageRequest { auto_renew: true, ..ask("g", "t") }, 1).remove(0);
+    let (other, until_ms) = (Grpc::connect(&server), now_ms() + INVISIBLE_MS + 3000);
+    while now_ms() < until_ms {
+        assert!(
+            other
+                .receive(&ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_ms(500)), ..ask("g", "t") })
+                .is_empty()
+        );
+    }
+    assert_eq!((other.ack("g", &got), grpc.ack("g", &got)), (Code::InvalidReceiptHandle, Code::Ok));
+}
+
+#[test]
+fn the_messages_of_a_push_consumer_that_has_gone_come_back_before_their_time() {
+    let (server, other) = serve("grpc-gone", "defaultInvisibleTimeMills=3600000", &["t"]);
+    for says_so in [true, false] {
+        let grpc = Grpc::connect(&server);
+        let id = other.send(&message("t", "x", |_| {})).message_id;
+        grpc.receive_all(&ReceiveMessageRequest { auto_renew: true, ..ask("g", "t") }, 1);
+        if says_so {
+            assert_eq!(
+                grpc.status("NotifyClientTermination", &NotifyClientTerminationRequest::default()),
+                Status::ok()
+            );
+        }
+        drop(grpc);
+        let again = other.receive_all(&ask("g", "t"), 1).remove(0);
+        assert_eq!((&system(&again).message_id, system(&again).delivery_attempt()), (&id, 2));
+    }
+}
+
+#[test]
+fn a_long_poll_gets_a_new_message_and_a_cancelled_one_gives_it_back() {
+    let (server, grpc) = serve("grpc-polls", "", &["t"]);
+    let held = ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_ms(20_000)), ..ask("g", "t") };
+    let hold = || {
+        let stream = wait(grpc.0.start("ReceiveMessage", &held)).unwrap();
+        assert!(eventually(|| server.client().polling("t", "g", -1) == 1));
+        stream
+    };
+    let stream = hold();
+    grpc.send(&message("t", "awaited", |_| {}));
+    assert_eq!(body(&wait(read_delivery(stream)).1[0]), "awaited");
+
+    drop(hold());
+    // Once this is back, the gateway has seen the cancellation.
+    grpc.route("t");
+    grpc.send(&message("t", "unseen", |_| {}));
+    assert!(eventually(|| server.client().polling("t", "g", -1) == 0));
+    let got = grpc.receive_all(&ask("g", "t"), 1).remove(0);
+    assert_eq!((body(&got), system(&got).delivery_attempt()), ("unseen", 1));
+}
