@@ -18,7 +18,7 @@ USER uringmq
 WORKDIR /var/lib/uringmq
 # The store must be a volume: an image's own layers are no place for direct I/O.
 VOLUME /var/lib/uringmq
-EXPOSE 9876 10911
+EXPOSE 9876 10911 8081
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["uringmq"]
 CMD ["standalone", "-c", "/etc/uringmq/broker.conf"]

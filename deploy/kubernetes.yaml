@@ -25,6 +25,7 @@ data:
     controllerDLegerGroup=uringmq
     controllerDLegerPeers=n0-controller-0.controller:9877;n1-controller-1.controller:9877;n2-controller-2.controller:9877
   broker.conf: |
+    grpcPort=8081
     brokerName=broker-a
     storePathRootDir=/var/lib/uringmq/store
     namesrvAddr=namesrv-0.namesrv:9876;namesrv-1.namesrv:9876
@@ -196,6 +197,7 @@ spec:
   selector: {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: broker}
   ports:
     - {name: remoting, port: 10911}
+    - {name: grpc, port: 8081}
     - {name: http, port: 5557}
 ---
 apiVersion: policy/v1
@@ -242,6 +244,7 @@ spec:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
           ports:
             - {name: remoting, containerPort: 10911}
+            - {name: grpc, containerPort: 8081}
             - {name: http, containerPort: 5557}
           livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 6, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: http}, timeoutSeconds: 6, periodSeconds: 5}
