@@ -57,14 +57,14 @@ pub enum FrameError {
     #[error("unknown serialize type {0}")]
     UnknownSerialize(u8),
     /// The first bytes are those of another protocol; the text names the likely mistake.
-    #[error("not a remoting frame: {0}")]
+    #[error("another protocol: {0}")]
     OtherProtocol(&'static str),
 }
 
 /// How other protocols begin. As the length of a frame, each of these would be above 200 MiB.
 const OTHERS: &[(&[u8], &str)] = &[
     (&[0x16, 0x03], "a TLS handshake on a port without TLS"),
-    (b"PRI * HTTP/2.0", "an HTTP/2 (gRPC) client on the remoting port"),
+    (b"PRI * HTTP/2.0", "an HTTP/2 (gRPC) client on the remoting port; it needs grpcPort"),
     (b"GET ", "an HTTP request on the remoting port"),
     (b"POST", "an HTTP request on the remoting port"),
     (b"PUT ", "an HTTP request on the remoting port"),

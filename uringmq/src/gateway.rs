@@ -33,6 +33,10 @@ impl Broker for Hosted {
     fn delay_max_ms(&self) -> i64 {
         self.0.config.load().timer_max_delay_sec * 1000
     }
+
+    fn has_light_queues(&self) -> bool {
+        self.0.config.load().light_queues()
+    }
 }
 
 impl Gateway {

@@ -50,7 +50,7 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     let config = shard.config();
     let refused = |code, what: &str| Err(BrokerError::refused(code, format!("recall failed, {what}")));
     if !config.recall_message {
-        return refused(code::NO_PERMISSION, "operation is forbidden");
+        return refused(code::NO_PERMISSION, "operation is forbidden (recallMessageEnable)");
     }
     let unavailable = "broker service not available";
     if config.broker_id != 0 {

@@ -34,7 +34,7 @@ pub enum TopicError {
     Name(#[from] names::NameError),
     #[error("The topic[{0}] is conflict with system topic.")]
     System(String),
-    #[error("MIXED message type is not supported.")]
+    #[error("MIXED message type is not supported. Set enableMixedMessageType=true.")]
     Mixed,
     #[error("{what} is illegal: {value}")]
     Number { what: &'static str, value: i32 },

@@ -10,6 +10,7 @@ pub trait Broker: Send + Sync {
     fn name_servers(&self) -> Vec<String>;
     fn message_bytes_max(&self) -> usize;
     fn delay_max_ms(&self) -> i64;
+    fn has_light_queues(&self) -> bool;
 }
 
 pub struct Settings {

@@ -5,6 +5,7 @@ use crate::base::check;
 use crate::base::fault::{Outcome, refuse};
 use crate::clients::client::Client;
 use crate::cluster::link::Request;
+use crate::cluster::route::Route;
 use futures_util::future::join_all;
 use std::time::Duration;
 use uringmq_proto::body::lite::{Action, OffsetOption, SubscriptionChange, SubscriptionChanges};
@@ -14,11 +15,21 @@ use uringmq_proto::fastjson;
 /// Clients keep to the quota themselves, and may be somewhat over one that has just been lowered.
 const QUOTA_SLACK: usize = 300;
 
+/// A broker without light queues stores a lite message, and never delivers it. Only this broker's settings are known here.
+pub fn check_enabled(call: &Call, route: &Route) -> Outcome<()> {
+    let settings = &call.cluster.settings;
+    match !settings.broker.has_light_queues() && route.groups.iter().any(|group| group.name == settings.broker_name) {
+        true => refuse(Code::Unsupported, "lite topics need enableLmq=true and enableMultiDispatch=true"),
+        false => Ok(()),
+    }
+}
+
 pub async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest) -> Outcome<Reply> {
     let (topic, name) = (check::topic(&request.topic)?, check::group(&request.group)?);
     call.caller.may_consume(name, topic)?;
     request.lite_topic_set.iter().try_for_each(|lite| check::lite_topic(lite).map(drop))?;
     let route = call.cluster.route(topic).await?;
+    check_enabled(call, &route)?;
     let group = call.cluster.group(route.readable("")?.address, name, false).await?;
     if group.lite_parent.as_deref() != Some(topic) {
         return refuse(Code::IllegalTopic, format!("the group {name} does not have lite.bind.topic={topic}"));

@@ -17,6 +17,8 @@ pub struct Popped {
     pub queue_offset: i64,
     /// How often it was delivered before.
     pub failures: i32,
+    /// This group has not had it before. Any failures are another's, as those of a dead letter.
+    pub is_new: bool,
 }
 
 /// The value for one queue in `startOffsetInfo` or `orderCountInfo`, whose entries are `MARK QUEUE VALUE`.
@@ -60,12 +62,14 @@ pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) 
             }
             None => of_queue(frame, &record, &subject.topic, &of_pop),
         };
+        let ordered_failures = ordered_failures.filter(|count| *count > 0);
         let text = handle::text_of(&receipt, record.phy_offset);
         all.push(Popped {
             stored: frame.body.slice(at..at + record.bytes),
             handle: Handle { subject: subject.clone(), lite_topic: lite_topic.map(str::to_owned), text },
             queue_offset: receipt.queue_offset,
-            failures: ordered_failures.filter(|count| *count > 0).unwrap_or(record.reconsume_times),
+            failures: ordered_failures.unwrap_or(record.reconsume_times),
+            is_new: ordered_failures.is_none() && receipt.source == Source::Topic,
         });
         at += record.bytes;
     }

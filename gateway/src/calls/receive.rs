@@ -1,7 +1,7 @@
 //! `ReceiveMessage`: one pop, with long polling.
 use super::popped::{self, Popped};
-use super::{Call, Reply};
-use crate::api::{Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Status, Timestamp, now_ms};
+use super::{Call, Reply, session};
+use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Status, Timestamp, now_ms};
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
@@ -158,6 +158,13 @@ async fn receive(call: Call, request: ReceiveMessageRequest) -> Outcome<Batch> {
         attempt_id,
     };
     let is_lite = group.lite_parent.is_some();
+    let kind = match (is_lite, request.auto_renew) {
+        (true, true) => ClientType::LitePushConsumer,
+        (true, false) => ClientType::LiteSimpleConsumer,
+        (false, true) => ClientType::PushConsumer,
+        (false, false) => ClientType::SimpleConsumer,
+    };
+    session::subscribe(&client, kind, group_name, &filter);
     let (code, ext) =
         if is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
     let patience = Duration::from_millis(poll_ms as u64) + LATE_MAX;
@@ -186,7 +193,7 @@ async fn sift(client: &Client, all: Vec<Popped>, filter: &SubscriptionData, atte
         filter.tags_set.is_empty() || tag().is_some_and(|tag| filter.tags_set.iter().any(|wanted| wanted == tag))
     };
     let (kept, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|popped| matches(popped) && popped.failures < attempts_max);
+        all.into_iter().partition(|popped| matches(popped) && (popped.is_new || popped.failures < attempts_max));
     let settle = async |popped: &Popped| match matches(popped) {
         true => popped.handle.dead_letter(client).await,
         false => popped.handle.acknowledge(client).await,

@@ -1,5 +1,5 @@
 //! `SendMessage`, `EndTransaction` and `RecallMessage`.
-use super::{Call, Reply, overall, session};
+use super::{Call, Reply, lite, overall, session};
 use crate::api::{
     Code, EndTransactionRequest, MessageType, RecallMessageRequest, RecallMessageResponse, SendMessageRequest,
     SendMessageResponse, SendResultEntry, Status, TransactionResolution, TransactionSource,
@@ -59,6 +59,9 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
         }
         let message = Incoming::read(message, topic, call.caller.peer.address, &*call.cluster.settings.broker)?;
         check_type(call, topic, &route, message.kind)?;
+        if message.kind == MessageType::Lite {
+            lite::check_enabled(call, &route)?;
+        }
         all.push(message);
     }
     let client = call.client()?;

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::debug;
-use uringmq_proto::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, ProducerData};
+use tracing::{debug, warn};
+use uringmq_proto::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use uringmq_proto::body::lite::Action;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
@@ -76,23 +76,42 @@ pub async fn register(client: &Client, role: &Role) -> Outcome<()> {
     Ok(())
 }
 
-/// Makes a producer one that is asked about the transactions of this topic, even if its settings do not name that.
-pub async fn publish(client: &Client, topic: &str) {
-    let is_new =
-        |role: &Arc<Role>| role.group.is_none() && !role.published.contains(topic) && role.published.len() < TOPICS_MAX;
-    let Some(old) = client.role().filter(is_new) else { return };
-    let published = old.published.iter().cloned().chain([topic.to_owned()]).collect();
-    let role = Role {
-        kind: old.kind,
-        published,
-        group: None,
-        subscriptions: Vec::new(),
-        charge: client.cluster.budgets.held.charge(0),
-    };
+/// Adds a topic that a client uses and its settings do not name. Returns the role if it has changed.
+fn extend(client: &Client, mut role: Role, add: impl FnOnce(&mut Role)) -> Option<Arc<Role>> {
+    if let Some(old) = client.role() {
+        if old.group != role.group || old.published.len() + old.subscriptions.len() >= TOPICS_MAX {
+            return None;
+        }
+        (role.kind, role.published, role.subscriptions) = (old.kind, old.published.clone(), old.subscriptions.clone());
+    }
+    add(&mut role);
     role.charge.add(role_bytes(&role));
     let role = Arc::new(role);
     client.set_role(role.clone());
-    let _ = register(client, &role).await; // the send meets the same refusal
+    Some(role)
+}
+
+/// Makes a producer one that is asked about the transactions of this topic.
+pub async fn publish(client: &Client, topic: &str) {
+    if !client.commands.is_attached() {
+        warn!(client = ?client.id, "a transactional gRPC producer has no telemetry stream, so it gets no checks; restart it if this lasts");
+    }
+    if client.role().is_some_and(|role| role.published.contains(topic)) {
+        return;
+    }
+    let empty = Role::empty(ClientType::Producer, None, &client.cluster);
+    if let Some(role) = extend(client, empty, |role| _ = role.published.insert(topic.to_owned())) {
+        let _ = register(client, &role).await; // the send meets the same refusal
+    }
+}
+
+/// Makes a consumer a member of its group with the next heartbeat. Some name no topics in their settings, and some do not send those
+/// again after a restart of the gateway.
+pub fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &SubscriptionData) {
+    if !client.role().is_some_and(|role| role.subscriptions.iter().any(|known| known.topic == filter.topic)) {
+        let empty = Role::empty(kind, Some(group.to_owned()), &client.cluster);
+        extend(client, empty, |role| role.subscriptions.push(filter.clone()));
+    }
 }
 
 pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) -> Outcome<Reply> {

@@ -71,8 +71,9 @@ impl Telemetry {
 }
 
 fn role_of(call: &Call, settings: &Settings) -> Outcome<Role> {
-    let (kind, charge) = (settings.client_type(), call.cluster.budgets.held.take(0)?);
-    let mut role = Role { kind, published: Default::default(), group: None, subscriptions: Vec::new(), charge };
+    call.cluster.budgets.held.check(0)?;
+    let kind = settings.client_type();
+    let mut role = Role::empty(kind, None, &call.cluster);
     match &settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => {
             role.kind = ClientType::Producer;

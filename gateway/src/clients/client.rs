@@ -36,6 +36,11 @@ pub struct Role {
 }
 
 impl Role {
+    /// Without topics.
+    pub fn empty(kind: ClientType, group: Option<String>, cluster: &Cluster) -> Self {
+        Role { kind, published: BTreeSet::new(), group, subscriptions: Vec::new(), charge: cluster.budgets.held.charge(0) }
+    }
+
     pub fn is_lite(&self) -> bool {
         matches!(self.kind, ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer)
     }

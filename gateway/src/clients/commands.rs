@@ -49,6 +49,10 @@ impl Commands {
         *lock(&self.stream) = Some(stream);
     }
 
+    pub fn is_attached(&self) -> bool {
+        lock(&self.stream).is_some()
+    }
+
     /// Unless a newer one has taken its place.
     pub fn detach(&self, stream: &Stream) {
         lock(&self.stream).take_if(|attached| attached.same_channel(stream));

@@ -222,7 +222,9 @@ impl Link {
     fn hand_over(self: &Arc<Self>, frame: Frame, is_response: bool, listener: &Option<Listener>) {
         if is_response {
             let waiting = lock(&self.state).waiting.remove(&frame.head.opaque);
-            let _ = waiting.map(|sender| sender.send(frame)); // the caller may have given up
+            if let Some(sender) = waiting {
+                let _ = sender.send(frame); // the caller may have given up
+            }
         } else if let Some(listener) = listener {
             listener(self, frame);
         }

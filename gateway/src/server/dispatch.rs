@@ -75,7 +75,13 @@ pub(super) async fn respond(gateway: Arc<Gateway>, peer: Arc<Peer>, request: Req
             let (code, messages) = serve(&gateway, &peer, form, request).await.unwrap_or_else(|fault| match form {
                 Form::Telemetry => (fault.code, stream::iter(last_words(&peer, fault)).boxed()),
                 Form::Receive => (fault.code, stream::iter(Delivery::from(fault).map(Ok)).boxed()),
-                Form::Unary(_) | Form::Send => only(fault.into()),
+                Form::Unary(_) | Form::Send => {
+                    // Some clients report only that they have no route.
+                    if method == "QueryRoute" && fault.code == Code::Unauthorized {
+                        warn!(from = %peer.address, why = fault.message, "refused a gRPC client");
+                    }
+                    only(fault.into())
+                }
             });
             gateway.figures.note_call(method, code, begun.elapsed());
             messages

@@ -74,7 +74,7 @@ async fn greet(mut socket: TcpStream, from: SocketAddr, transport: &Transport) -
             Ok(None) if got == 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(None) => sleep(GREETING_POLL).await,
             Err(what) => {
-                warn!(%from, what, "closed a gRPC connection for what it sent");
+                warn!(%from, received = what, "closed a gRPC connection");
                 return Err(io::Error::other(what));
             }
         }

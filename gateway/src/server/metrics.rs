@@ -14,8 +14,11 @@ use uringmq_monitor::watch::Seen;
 pub struct Figures {
     pub connections: AtomicUsize,
     /// By method.
-    calls: Mutex<BTreeMap<&'static str, (Buckets, BTreeMap<Code, u64>)>>,
+    calls: Mutex<BTreeMap<&'static str, Calls>>,
 }
+
+/// Their times, and their numbers by code.
+type Calls = (Buckets, BTreeMap<Code, u64>);
 
 impl Figures {
     pub fn note_call(&self, method: &'static str, code: Code, took: Duration) {

@@ -9,6 +9,10 @@ fn create_group(server: &Server, config: Value) {
 #[test]
 fn settings_come_back_with_the_groups_order_and_retry_policy() {
     let (server, grpc) = serve("grpc-settings", "maxMessageSize=5000", &["t"]);
+    // It has received, so it is known without settings.
+    assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
+    server.client().ok(203, &[("consumerGroup", "g")], b"");
+    let grpc = Grpc::connect(&server);
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()).code(), Code::UnrecognizedClientType);
     let policy = json!({"type": "CUSTOMIZED", "customizedRetryPolicy": {"next": [100, 2500]}});
     create_group(
@@ -87,7 +91,9 @@ fn a_message_that_has_used_up_its_attempts_is_a_dead_letter() {
         assert!(grpc.receive(&ask("twice", "t")).is_empty());
         !grpc.route("%DLQ%twice").message_queues.is_empty()
     }));
-    let dead = grpc.receive_all(&ask("g", "%DLQ%twice"), 1).remove(0);
+    // A reader gets it once, however few attempts it allows.
+    create_group(&server, json!({"groupName": "reader", "retryMaxTimes": 0}));
+    let dead = grpc.receive_all(&ask("reader", "%DLQ%twice"), 1).remove(0);
     assert_eq!(system(&dead).dead_letter_queue, Some(DeadLetterQueue { topic: "t".into(), message_id: id }));
 }
 

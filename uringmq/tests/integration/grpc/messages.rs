@@ -171,8 +171,9 @@ fn a_transaction_can_be_ended_after_a_restart() {
 
 #[test]
 fn an_open_transaction_is_checked_even_if_the_settings_lack_its_topic() {
-    let (_server, grpc) =
+    let (server, _) =
         serve("grpc-check", "transactionTimeOut=500\ntransactionCheckInterval=1000", &["t:TRANSACTION", "other"]);
+    let grpc = Grpc::connect(&server);
     let (mut stream, _) = grpc.telemetry(publishing("other"));
     let sent = grpc.send(&half("open"));
     let asked: TelemetryCommand = wait(stream.next()).unwrap().unwrap();
@@ -199,6 +200,13 @@ fn the_higher_priority_comes_first() {
     grpc.receive_all(&ask("g", "t"), 2);
     let one = ReceiveMessageRequest { batch_size: 1, ..ask("late", "t") };
     assert_eq!([(); 2].map(|()| system(&grpc.receive_all(&one, 1)[0]).priority), [Some(7), Some(0)]);
+}
+
+#[test]
+fn a_lite_message_is_refused_where_it_would_never_be_delivered() {
+    let (_server, grpc) = serve("grpc-lite-off", "", &["t:LITE"]);
+    let status = grpc.try_send(&message("t", "x", |s| s.lite_topic = Some("a".into()))).unwrap().status.unwrap();
+    assert!(status.code() == Code::Unsupported && status.message.contains("enableLmq"), "{status:?}");
 }
 
 #[test]
