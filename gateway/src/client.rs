@@ -1,10 +1,10 @@
 //! A plain client of the protocol, for the load generator and the tests. It has no retries, routes or heartbeats of its own.
-use crate::api::{self, header};
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use crate::api::{self, PREFIX_BYTES, header};
+use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use hyper::header::{CONTENT_TYPE, HeaderValue, TE};
-use hyper::{HeaderMap, Request};
+use http::header::{CONTENT_TYPE, HeaderValue, TE};
+use http::{HeaderMap, Request};
 use prost::Message;
 use std::io;
 use std::net::SocketAddr;
@@ -17,7 +17,6 @@ use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Purpose;
 
-const PREFIX_BYTES: usize = 5;
 const WINDOW_BYTES: u32 = 4 << 20;
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -113,11 +112,8 @@ impl Client {
 
 impl Stream {
     pub fn send(&mut self, request: &impl Message, is_last: bool) -> io::Result<()> {
-        let bytes = request.encoded_len();
-        let mut frame = Vec::with_capacity(PREFIX_BYTES + bytes);
-        frame.put_u8(0);
-        frame.put_u32(bytes as u32);
-        request.encode(&mut frame)?;
+        let mut frame = Vec::new();
+        api::frame(&mut frame, request);
         self.send_bytes(frame.into(), is_last)
     }
 

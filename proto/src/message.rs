@@ -111,7 +111,8 @@ fn split_property(item: &str) -> Option<(&str, &str)> {
 
 /// `name 0x01 value 0x02` pairs; entries with an empty name or value are skipped. Borrowing, no allocation.
 pub fn properties(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    text.split(VALUE_END).filter_map(split_property)
+    let (ends, mut start) = (memchr::memchr_iter(VALUE_END as u8, text.as_bytes()).chain([text.len()]), 0);
+    ends.filter_map(move |end| split_property(&text[std::mem::replace(&mut start, end + 1)..end]))
 }
 
 /// The value of one property (the last one given wins, as in Java's map).

@@ -15,6 +15,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// A method's path is this and its name.
 pub const SERVICE_PATH: &str = "/apache.rocketmq.v2.MessagingService/";
 
+/// Before each message of a stream: whether it is compressed, and its length.
+pub const PREFIX_BYTES: usize = 5;
+
+/// Appends a message with its prefix.
+pub fn frame(out: &mut Vec<u8>, message: &impl prost::Message) {
+    let bytes = message.encoded_len();
+    out.reserve(PREFIX_BYTES + bytes);
+    out.push(0);
+    out.extend_from_slice(&(bytes as u32).to_be_bytes());
+    message.encode_raw(out);
+}
+
 /// The metadata of a call.
 pub mod header {
     pub const CLIENT_ID: &str = "x-mq-client-id";

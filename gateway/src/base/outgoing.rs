@@ -3,6 +3,7 @@ use super::incoming::{is_reserved, type_of};
 use crate::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, Resource, SystemProperties, Timestamp};
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
+use uringmq_proto::command::language_name;
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::{compressed, names};
@@ -19,7 +20,7 @@ pub fn record_in(bytes: &[u8]) -> Option<Record<'_>> {
 }
 
 /// `stored` holds the bytes of `record`. A retried message is given under its first `topic`.
-pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str) -> Message {
+pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str, language: u8) -> Message {
     let mut message = Message { topic: Resource::named(topic), ..Message::default() };
     let mut system = SystemProperties {
         message_type: type_of(record.properties).into(),
@@ -59,10 +60,24 @@ pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str) -> Message {
         system.dead_letter_queue = origin(record, group, &system.message_id);
     }
     let (body, encoding) = body_of(stored, record);
-    // The only digest that all clients write alike.
-    system.body_digest = Some(Digest { kind: DigestType::Md5.into(), checksum: hex::encode_upper(Md5::digest(&body)) });
+    system.body_digest = Some(digest_of(&body, language));
     system.body_encoding = encoding.into();
     Message { body, system_properties: Some(system), ..message }
+}
+
+/// SHA-1 takes a third of the time where the processor has instructions for it. MD5 is what all clients get from Apache's proxy.
+fn digest_of(body: &[u8], language: u8) -> Digest {
+    match language_name(language) {
+        "JAVA" | "RUST" => Digest { kind: DigestType::Sha1.into(), checksum: upper_hex(&sha1::Sha1::digest(body)) },
+        _ => Digest { kind: DigestType::Md5.into(), checksum: upper_hex(&Md5::digest(body)) },
+    }
+}
+
+fn upper_hex(digest: &[u8]) -> String {
+    let mut digits = vec![0; 2 * digest.len()];
+    hex::encode_to_slice(digest, &mut digits).expect("two digits a byte");
+    digits.make_ascii_uppercase();
+    String::from_utf8(digits).expect("digits are ASCII")
 }
 
 fn origin(record: &Record<'_>, group: &str, id: &str) -> Option<DeadLetterQueue> {

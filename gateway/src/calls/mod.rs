@@ -8,7 +8,7 @@ pub mod session;
 pub mod settle;
 pub mod telemetry;
 
-use crate::api::{Code, Status, StatusResponse};
+use crate::api::{Code, Status, StatusResponse, frame};
 use crate::base::fault::{Fault, Outcome};
 use crate::clients::Clients;
 use crate::clients::caller::Caller;
@@ -40,32 +40,43 @@ impl Call {
     }
 }
 
-/// A response. Every one has its status in field 1, so that is encoded apart from the rest.
+/// An encoded response with its prefix.
 pub struct Reply {
-    pub status: Status,
-    rest: Vec<u8>,
+    pub code: Code,
+    pub framed: Vec<u8>,
 }
 
 impl Reply {
     fn ok() -> Self {
-        Reply { status: Status::ok(), rest: Vec::new() }
+        Status::ok().into()
     }
 
-    /// `response` has no status of its own.
-    fn of(status: Status, response: &impl Message) -> Self {
-        Reply { status, rest: response.encode_to_vec() }
+    /// `response` is given the status.
+    fn of<M: Message>(status: Status, response: impl FnOnce(Option<Status>) -> M) -> Self {
+        let mut reply = Reply { code: status.code(), framed: Vec::new() };
+        frame(&mut reply.framed, &response(Some(status)));
+        reply
     }
+}
 
-    pub fn encode(mut self) -> Vec<u8> {
-        let mut all = StatusResponse { status: Some(self.status) }.encode_to_vec();
-        all.append(&mut self.rest);
-        all
+/// Every response has its status in the same field.
+impl From<Status> for Reply {
+    fn from(status: Status) -> Self {
+        Reply::of(status, |status| StatusResponse { status })
     }
 }
 
 impl From<Fault> for Reply {
     fn from(fault: Fault) -> Self {
-        Reply { status: fault.into(), rest: Vec::new() }
+        Status::from(fault).into()
+    }
+}
+
+/// As `join_all`, without its allocation for the single entry that nearly all requests have.
+async fn each<T, F: Future<Output = T>>(mut all: impl ExactSizeIterator<Item = F>) -> Vec<T> {
+    match all.len() {
+        1 => vec![all.next().expect("there is one").await],
+        _ => futures_util::future::join_all(all).await,
     }
 }
 

@@ -15,6 +15,7 @@ pub struct Popped {
     pub stored: Bytes,
     pub handle: Handle,
     pub queue_offset: i64,
+    pub visible_ms: i64,
     /// How often it was delivered before.
     pub failures: i32,
     /// This group has not had it before. Any failures are another's, as those of a dead letter.
@@ -51,7 +52,7 @@ pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) 
     let (mut all, mut at) = (Vec::new(), 0);
     while at < frame.body.len() {
         let record = record_in(&frame.body[at..]).ok_or_else(damaged)?;
-        let lite_topic = message::property(record.properties, prop::LITE_TOPIC).filter(|_| is_lite);
+        let lite_topic = is_lite.then(|| message::property(record.properties, prop::LITE_TOPIC)).flatten();
         let (receipt, ordered_failures) = match lite_topic {
             Some(lite) => {
                 let offset = lite_offset(&record, &names::lite_queue(&subject.topic, lite)).ok_or_else(damaged)?;
@@ -68,6 +69,7 @@ pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) 
             stored: frame.body.slice(at..at + record.bytes),
             handle: Handle { subject: subject.clone(), lite_topic: lite_topic.map(str::to_owned), text },
             queue_offset: receipt.queue_offset,
+            visible_ms: receipt.pop_ms.saturating_add(receipt.invisible_ms),
             failures: ordered_failures.unwrap_or(record.reconsume_times),
             is_new: ordered_failures.is_none() && receipt.source == Source::Topic,
         });
@@ -79,7 +81,8 @@ pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) 
 /// The receipt of a message of an ordinary queue, and the count of an ordered pop.
 fn of_queue<'a>(frame: &Frame, record: &Record<'a>, topic: &str, of_pop: &Receipt<'a>) -> (Receipt<'a>, Option<i32>) {
     // A broker that renames a retried message gives it its receipt.
-    let given = message::property(record.properties, prop::POP_CK).and_then(|text| Receipt::parse(text).ok());
+    let given = record.properties.contains(prop::POP_CK).then(|| message::property(record.properties, prop::POP_CK));
+    let given = given.flatten().and_then(|text| Receipt::parse(text).ok());
     if let Some(receipt) = given.filter(|receipt| receipt.pop_ms == of_pop.pop_ms) {
         return (receipt, None);
     }

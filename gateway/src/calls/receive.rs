@@ -1,7 +1,7 @@
 //! `ReceiveMessage`: one pop, with long polling.
 use super::popped::{self, Popped};
 use super::{Call, Reply, session};
-use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Status, Timestamp, now_ms};
+use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Timestamp, frame, now_ms};
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
@@ -9,7 +9,6 @@ use crate::clients::handle::Subject;
 use crate::clients::renewal;
 use crate::cluster::link::{Frame, Request};
 use futures_util::future::join_all;
-use prost::Message as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
@@ -27,14 +26,17 @@ const POLL_MARGIN_MS: i64 = 1000;
 /// How much longer than the poll a broker may take.
 const LATE_MAX: Duration = Duration::from_secs(10);
 const ATTEMPT_ID_BYTES_MAX: usize = 255;
+const PIECE_BYTES: usize = 64 * 1024;
 /// A waiting call, without its filter.
 const WAITING_BYTES: usize = 4096;
 /// The most messages that are renewed for one client.
 const RENEWED_MAX: usize = 32_768;
 
-/// The responses of one call: a status, the messages, and the time. A message is converted only when the connection can take it.
+/// The responses of one call: a status, the messages, and the time. Messages are converted only when the connection can take them.
 pub struct Delivery {
-    status: Status,
+    code: Code,
+    /// The status, until it is taken.
+    first: Vec<u8>,
     batch: Option<Batch>,
     given: usize,
 }
@@ -43,7 +45,7 @@ pub struct Delivery {
 struct Batch {
     client: Arc<Client>,
     messages: Vec<Popped>,
-    _frame: Frame,
+    frame: Frame,
 }
 
 impl Drop for Batch {
@@ -58,33 +60,53 @@ impl Drop for Batch {
 
 impl From<Fault> for Delivery {
     fn from(fault: Fault) -> Self {
-        Delivery { status: fault.into(), batch: None, given: 0 }
+        Delivery::new(fault.into(), None)
     }
 }
 
-impl Iterator for Delivery {
-    type Item = Vec<u8>;
+impl Delivery {
+    fn new(first: Reply, batch: Option<Batch>) -> Self {
+        Delivery { code: first.code, first: first.framed, batch, given: 0 }
+    }
 
-    fn next(&mut self) -> Option<Vec<u8>> {
-        let messages = self.batch.as_ref().map_or(&[][..], |batch| &batch.messages);
-        self.given += 1;
-        let content = match self.given - 1 {
-            0 => return Some(Reply { status: self.status.clone(), ..Reply::ok() }.encode()),
-            nth if nth <= messages.len() => message_of(&messages[nth - 1]),
-            nth if nth == messages.len() + 1 => {
-                self.batch.take().into_iter().for_each(|mut batch| batch.messages.clear());
-                self.given = 2;
-                Content::DeliveryTimestamp(Timestamp::of_ms(now_ms()))
+    pub fn code(&self) -> Code {
+        self.code
+    }
+
+    fn count(&self) -> usize {
+        self.batch.as_ref().map_or(0, |batch| batch.messages.len())
+    }
+
+    pub fn has_more(&self) -> bool {
+        !self.first.is_empty() || self.given < self.count()
+    }
+
+    /// The next responses with their prefixes.
+    pub fn next_piece(&mut self) -> Vec<u8> {
+        let mut piece = std::mem::take(&mut self.first);
+        if let Some(batch) = &self.batch {
+            piece.reserve((batch.frame.body.len() + batch.messages.len() * 256).min(PIECE_BYTES));
+            while let Some(popped) = batch.messages.get(self.given).filter(|_| piece.len() < PIECE_BYTES) {
+                frame(&mut piece, &ReceiveMessageResponse { content: Some(message_of(popped, batch.client.language)) });
+                self.given += 1;
             }
-            _ => return None,
-        };
-        Some(ReceiveMessageResponse { content: Some(content) }.encode_to_vec())
+        }
+        if self.given == self.count() {
+            let content = Some(Content::DeliveryTimestamp(Timestamp::of_ms(now_ms())));
+            frame(&mut piece, &ReceiveMessageResponse { content });
+        }
+        piece
+    }
+
+    /// All of it has gone out.
+    pub fn complete(mut self) {
+        self.batch.iter_mut().for_each(|batch| batch.messages.clear());
     }
 }
 
-fn message_of(popped: &Popped) -> Content {
+fn message_of(popped: &Popped, language: u8) -> Content {
     let record = outgoing::record_in(&popped.stored).expect("it was parsed before");
-    let mut message = outgoing::message_of(&popped.stored, &record, &popped.handle.subject.topic);
+    let mut message = outgoing::message_of(&popped.stored, &record, &popped.handle.subject.topic, language);
     let system = message.system_properties.get_or_insert_default();
     system.receipt_handle = Some(popped.handle.text.clone());
     system.queue_offset = Some(popped.queue_offset);
@@ -100,13 +122,7 @@ fn poll_ms(call: &Call, request: &ReceiveMessageRequest) -> Outcome<i64> {
     }
 }
 
-/// The pop runs as a task of its own. A client that gives up cannot cancel it at the broker, and what it takes must be given back.
-pub async fn receive_message(call: Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
-    let batch = tokio::spawn(receive(call, request)).await.expect("a panic ends the process")?;
-    Ok(Delivery { status: Status::ok(), batch: Some(batch), given: 0 })
-}
-
-async fn receive(call: Call, request: ReceiveMessageRequest) -> Outcome<Batch> {
+pub async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
     let (queue, settings) = (request.message_queue.clone().unwrap_or_default(), &call.cluster.settings);
     let (topic, group_name) = (check::topic(&queue.topic)?, check::group(&request.group)?);
     call.caller.may_consume(group_name, topic)?;
@@ -131,7 +147,7 @@ async fn receive(call: Call, request: ReceiveMessageRequest) -> Outcome<Batch> {
     let target = route.readable(queue.broker.as_ref().map_or("", |broker| &broker.name));
     let target = target.inspect_err(|_| call.cluster.doubt_route(topic))?;
     let group = call.cluster.group(target.address, group_name, false).await?;
-    let (poll_ms, max_msg_nums) = (poll_ms(&call, &request)?, request.batch_size.min(BATCH_MAX));
+    let (poll_ms, max_msg_nums) = (poll_ms(call, &request)?, request.batch_size.min(BATCH_MAX));
     let born_ms = now_ms();
     let lite = PopLiteMessage {
         client_id: &client.id,
@@ -180,14 +196,16 @@ async fn receive(call: Call, request: ReceiveMessageRequest) -> Outcome<Batch> {
         return refuse(Code::MessageNotFound, "no match message");
     }
     if request.auto_renew {
-        messages.iter().for_each(|popped| renewal::begin(&client, popped.handle.clone(), &call.caller.peer));
+        messages
+            .iter()
+            .for_each(|popped| renewal::begin(&client, popped.handle.clone(), popped.visible_ms, &call.caller.peer));
     }
-    Ok(Batch { client, messages, _frame: frame })
+    Ok(Delivery::new(Reply::ok(), Some(Batch { client, messages, frame })))
 }
 
 /// Settles the messages that the client is not to get: those that have used up their attempts, and those whose tag only has the hash of a
 /// wanted one.
-async fn sift(client: &Client, all: Vec<Popped>, filter: &SubscriptionData, attempts_max: i32) -> Vec<Popped> {
+async fn sift(client: &Arc<Client>, all: Vec<Popped>, filter: &SubscriptionData, attempts_max: i32) -> Vec<Popped> {
     let matches = |popped: &Popped| {
         let tag = || message::property(outgoing::record_in(&popped.stored)?.properties, prop::TAGS);
         filter.tags_set.is_empty() || tag().is_some_and(|tag| filter.tags_set.iter().any(|wanted| wanted == tag))

@@ -76,7 +76,7 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
             extend(&mut message_queues, first, count)?;
         }
     }
-    Ok(Reply::of(Status::ok(), &QueryRouteResponse { status: None, message_queues }))
+    Ok(Reply::of(Status::ok(), |status| QueryRouteResponse { status, message_queues }))
 }
 
 /// All members of a group get the same queues. A pop takes from any queue of its broker, whichever one the client names.
@@ -96,5 +96,5 @@ pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> O
         extend(&mut queues, MessageQueue { id, permission: Permission::Read.into(), ..any }, count)?;
     }
     let assignments = queues.into_iter().map(|queue| Assignment { message_queue: Some(queue) }).collect();
-    Ok(Reply::of(Status::ok(), &QueryAssignmentResponse { status: None, assignments }))
+    Ok(Reply::of(Status::ok(), |status| QueryAssignmentResponse { status, assignments }))
 }

@@ -1,5 +1,5 @@
 //! `SendMessage`, `EndTransaction` and `RecallMessage`.
-use super::{Call, Reply, lite, overall, session};
+use super::{Call, Reply, each, lite, overall, session};
 use crate::api::{
     Code, EndTransactionRequest, MessageType, RecallMessageRequest, RecallMessageResponse, SendMessageRequest,
     SendMessageResponse, SendResultEntry, Status, TransactionResolution, TransactionSource,
@@ -11,7 +11,6 @@ use crate::clients::client::Client;
 use crate::clients::transaction_id::TransactionId;
 use crate::cluster::link::Request;
 use crate::cluster::route::{Route, Target, type_name};
-use futures_util::future::join_all;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::pop::RecallMessage;
@@ -68,8 +67,8 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
     if all.iter().any(|message| message.kind == MessageType::Transaction) {
         Box::pin(session::publish(&client, topic)).await;
     }
-    let entries = join_all(all.iter().map(|message| send_one(call, &client, topic, &route, message))).await;
-    Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), &SendMessageResponse { status: None, entries }))
+    let entries = each(all.iter().map(|message| send_one(call, &client, topic, &route, message))).await;
+    Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), |status| SendMessageResponse { status, entries }))
 }
 
 /// A message without a sharding key goes to another broker if the first cannot be reached.
@@ -177,5 +176,5 @@ pub async fn recall_message(call: &Call, request: RecallMessageRequest) -> Outco
     let ext = header.ext();
     let request = Request::new(request::RECALL_MESSAGE, &ext, call.patience());
     call.client()?.ask_master(topic, &named.broker_name, request).await?;
-    Ok(Reply::of(Status::ok(), &RecallMessageResponse { status: None, message_id: named.uniq_key }))
+    Ok(Reply::of(Status::ok(), |status| RecallMessageResponse { status, message_id: named.uniq_key }))
 }

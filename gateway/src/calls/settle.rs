@@ -1,5 +1,5 @@
 //! `AckMessage`, `ChangeInvisibleDuration` and `ForwardMessageToDeadLetterQueue`.
-use super::{Call, Reply, overall};
+use super::{Call, Reply, each, overall};
 use crate::api::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, Code, ForwardMessageToDeadLetterQueueRequest, Resource,
@@ -8,7 +8,6 @@ use crate::base::check;
 use crate::base::fault::{Outcome, refuse, status_of};
 use crate::clients::client::Client;
 use crate::clients::handle::{Handle, Subject};
-use futures_util::future::join_all;
 use std::sync::Arc;
 
 const ENTRIES_MAX: usize = 1024;
@@ -35,17 +34,17 @@ pub async fn ack_message(call: &Call, request: AckMessageRequest) -> Outcome<Rep
         return refuse(Code::BadRequest, format!("the request has {count} entries, not 1 to {ENTRIES_MAX}"));
     }
     let (client, _charge) = (call.client()?, call.cluster.budgets.requests.take(count * ENTRY_BYTES)?);
-    let outcomes = join_all(request.entries.iter().map(|entry| acknowledge(&client, subject.clone(), entry))).await;
+    let outcomes = each(request.entries.iter().map(|entry| acknowledge(&client, subject.clone(), entry))).await;
     let result = |(entry, outcome): (AckMessageEntry, _)| AckMessageResultEntry {
         message_id: entry.message_id,
         receipt_handle: entry.receipt_handle,
         status: Some(status_of(&outcome)),
     };
     let entries = Vec::from_iter(request.entries.into_iter().zip(outcomes).map(result));
-    Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), &AckMessageResponse { status: None, entries }))
+    Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), |status| AckMessageResponse { status, entries }))
 }
 
-async fn acknowledge(client: &Client, subject: Arc<Subject>, entry: &AckMessageEntry) -> Outcome<()> {
+async fn acknowledge(client: &Arc<Client>, subject: Arc<Subject>, entry: &AckMessageEntry) -> Outcome<()> {
     let claim = client.renewals.claim(handle_of(subject, &entry.receipt_handle, &entry.lite_topic)?).await;
     let outcome = claim.handle().acknowledge(client).await;
     claim.settle(outcome)
@@ -55,7 +54,7 @@ async fn acknowledge(client: &Client, subject: Arc<Subject>, entry: &AckMessageE
 pub async fn change_invisible_duration(call: &Call, request: ChangeInvisibleDurationRequest) -> Outcome<Reply> {
     let changed = change(call, &request).await;
     let (status, receipt_handle) = (status_of(&changed), changed.map_or(request.receipt_handle, |handle| handle.text));
-    Ok(Reply::of(status, &ChangeInvisibleDurationResponse { status: None, receipt_handle }))
+    Ok(Reply::of(status, |status| ChangeInvisibleDurationResponse { status, receipt_handle }))
 }
 
 async fn change(call: &Call, request: &ChangeInvisibleDurationRequest) -> Outcome<Handle> {

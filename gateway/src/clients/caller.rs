@@ -3,7 +3,7 @@
 use crate::api::{Code, header};
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::peer::Peer;
-use hyper::HeaderMap;
+use http::HeaderMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_proto::command::language_code;

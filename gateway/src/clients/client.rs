@@ -1,4 +1,5 @@
 //! What the gateway keeps of one client.
+use super::acks::Acks;
 use super::caller::Caller;
 use super::commands::{self, Commands};
 use super::renewal::Renewals;
@@ -38,7 +39,13 @@ pub struct Role {
 impl Role {
     /// Without topics.
     pub fn empty(kind: ClientType, group: Option<String>, cluster: &Cluster) -> Self {
-        Role { kind, published: BTreeSet::new(), group, subscriptions: Vec::new(), charge: cluster.budgets.held.charge(0) }
+        Role {
+            kind,
+            published: BTreeSet::new(),
+            group,
+            subscriptions: Vec::new(),
+            charge: cluster.budgets.held.charge(0),
+        }
     }
 
     pub fn is_lite(&self) -> bool {
@@ -60,6 +67,7 @@ pub struct Client {
     pub links: Links,
     pub renewals: Renewals,
     pub commands: Commands,
+    pub(super) acks: Acks,
     role: Mutex<Option<Arc<Role>>>,
     contact: Mutex<Contact>,
     _charge: Charge,
@@ -91,6 +99,7 @@ impl Client {
                 cluster: cluster.clone(),
                 renewals: Renewals::default(),
                 commands: Commands::default(),
+                acks: Acks::default(),
                 role: Mutex::default(),
                 contact: Mutex::new(contact_of(caller)),
                 _charge,

@@ -3,13 +3,12 @@ use super::client::Client;
 use super::transaction_id::TransactionId;
 use crate::api::{
     Code, Command, Message, NotifyUnsubscribeLiteCommand, PrintThreadStackTraceCommand,
-    RecoverOrphanedTransactionCommand, Status, TelemetryCommand, VerifyMessageCommand,
+    RecoverOrphanedTransactionCommand, Status, TelemetryCommand, VerifyMessageCommand, frame,
 };
 use crate::base::budget::{Budget, Charge};
 use crate::base::fault::{Fault, Outcome};
 use crate::base::{lock, outgoing};
 use crate::cluster::link::{Frame, Link};
-use prost::Message as _;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -26,7 +25,7 @@ pub const QUEUED_MAX: usize = 4096;
 const QUESTIONS_MAX: usize = 16;
 const REPLY_MAX: Duration = Duration::from_secs(5);
 
-/// Encoded commands.
+/// Encoded commands with their prefixes.
 pub type Stream = mpsc::Sender<(Vec<u8>, Charge)>;
 
 #[derive(Default)]
@@ -39,7 +38,8 @@ pub struct Commands {
 }
 
 pub fn send(stream: &Stream, budget: &Arc<Budget>, status: Status, command: Option<Command>) -> Outcome<()> {
-    let encoded = TelemetryCommand { status: Some(status), command }.encode_to_vec();
+    let mut encoded = Vec::new();
+    frame(&mut encoded, &TelemetryCommand { status: Some(status), command });
     let charge = budget.charge(encoded.len());
     stream.try_send((encoded, charge)).map_err(|_| Fault::internal("the client does not read its telemetry stream"))
 }
@@ -120,9 +120,9 @@ async fn answer(client: Arc<Client>, link: Arc<Link>, frame: Frame) {
     );
 }
 
-fn message_in(frame: &Frame) -> Outcome<Option<Message>> {
+fn message_in(client: &Client, frame: &Frame) -> Outcome<Option<Message>> {
     let record = outgoing::record_in(&frame.body).ok_or_else(|| Fault::internal("the request has no message"))?;
-    Ok(Some(outgoing::message_of(&frame.body, &record, record.topic)))
+    Ok(Some(outgoing::message_of(&frame.body, &record, record.topic, client.language)))
 }
 
 fn check_transaction(client: &Client, frame: &Frame) -> Outcome<()> {
@@ -131,7 +131,8 @@ fn check_transaction(client: &Client, frame: &Frame) -> Outcome<()> {
         log_offset: frame.number("commitLogOffset")?,
         broker: frame.head.get("bname").unwrap_or_default(),
     };
-    let command = RecoverOrphanedTransactionCommand { message: message_in(frame)?, transaction_id: id.to_string() };
+    let command =
+        RecoverOrphanedTransactionCommand { message: message_in(client, frame)?, transaction_id: id.to_string() };
     tell(client, Command::RecoverOrphanedTransaction(Box::new(command)))
 }
 
@@ -148,7 +149,7 @@ async fn running_info(client: &Client, frame: &Frame) -> Outcome<Response> {
 }
 
 async fn verify(client: &Client, frame: &Frame) -> Outcome<Response> {
-    let (message, begun) = (message_in(frame)?, Instant::now());
+    let (message, begun) = (message_in(client, frame)?, Instant::now());
     let reply = ask(client, |nonce| Command::VerifyMessage(Box::new(VerifyMessageCommand { nonce, message }))).await?;
     let status = reply.status.unwrap_or_default();
     let result = match status.code() {

@@ -1,10 +1,10 @@
 //! A receipt handle, and the requests that settle its message.
+use super::acks::{self, SETTLE_MAX};
 use super::client::Client;
 use crate::api::{Code, now_ms};
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::cluster::link::{Frame, Request};
 use std::sync::Arc;
-use std::time::Duration;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
 use uringmq_proto::headers::pop::{AckMessage, ChangeInvisibleTime};
@@ -13,7 +13,6 @@ use uringmq_proto::names;
 use uringmq_proto::receipt::{Receipt, Source};
 
 const BYTES_MAX: usize = 512;
-const SETTLE_MAX: Duration = Duration::from_secs(10);
 
 /// Who consumes what.
 pub struct Subject {
@@ -48,12 +47,18 @@ impl Handle {
         self.receipt().map_or(0, |receipt| receipt.pop_ms.saturating_add(receipt.invisible_ms))
     }
 
-    /// The receipt of a message that is still invisible, and the topic of its queue.
-    fn valid(&self) -> Outcome<(Receipt<'_>, String)> {
-        let (receipt, Subject { group, topic }) = (self.receipt()?, &*self.subject);
-        if receipt.pop_ms.saturating_add(receipt.invisible_ms) <= now_ms() {
-            return refuse(Code::InvalidReceiptHandle, "receipt handle is expired");
+    /// The receipt of a message that is still invisible.
+    fn current(&self) -> Outcome<Receipt<'_>> {
+        let receipt = self.receipt()?;
+        match receipt.pop_ms.saturating_add(receipt.invisible_ms) > now_ms() {
+            true => Ok(receipt),
+            false => refuse(Code::InvalidReceiptHandle, "receipt handle is expired"),
         }
+    }
+
+    /// As `current`, with the topic of its queue.
+    fn valid(&self) -> Outcome<(Receipt<'_>, String)> {
+        let (receipt, Subject { group, topic }) = (self.current()?, &*self.subject);
         let stored_in = match receipt.source {
             Source::Topic => topic.clone(),
             source => names::pop_retry_topic(group, topic, source == Source::RetryV2),
@@ -69,7 +74,15 @@ impl Handle {
         client.ask_master(&self.subject.topic, broker, Request::new(code, ext, SETTLE_MAX)).await
     }
 
-    pub async fn acknowledge(&self, client: &Client) -> Outcome<()> {
+    pub async fn acknowledge(&self, client: &Arc<Client>) -> Outcome<()> {
+        let (receipt, Subject { group, topic }) = (self.current()?, &*self.subject);
+        match acks::bit_of(&receipt).filter(|_| self.lite_topic.is_none()) {
+            Some(bit) => acks::add(client, topic, group, &receipt, bit).await.expect("every batch is stored or fails"),
+            None => Box::pin(self.acknowledge_alone(client)).await,
+        }
+    }
+
+    async fn acknowledge_alone(&self, client: &Client) -> Outcome<()> {
         let (receipt, topic) = self.valid()?;
         let header = AckMessage {
             consumer_group: &self.subject.group,
@@ -123,6 +136,6 @@ impl Handle {
             max_reconsume_times: Some(0),
         };
         self.ask(client, receipt.broker_name, request::CONSUMER_SEND_MSG_BACK, &header.ext()).await?;
-        self.acknowledge(client).await
+        self.acknowledge_alone(client).await
     }
 }

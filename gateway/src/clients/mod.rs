@@ -1,4 +1,5 @@
 //! The clients that the gateway knows.
+mod acks;
 pub mod caller;
 pub mod client;
 pub mod commands;

@@ -76,10 +76,9 @@ impl Renewals {
     }
 }
 
-pub fn begin(client: &Client, handle: Handle, delivered_on: &Arc<Peer>) {
+pub fn begin(client: &Client, handle: Handle, visible_ms: i64, delivered_on: &Arc<Peer>) {
     let (first, _charge) = (handle.text.clone(), client.cluster.budgets.held.charge(BYTES_EACH));
-    let (visible_ms, delivered_on) = (handle.visible_ms(), delivered_on.clone());
-    let renewed = Renewed { handle, visible_ms, since_ms: now_ms(), delivered_on, _charge };
+    let renewed = Renewed { handle, visible_ms, since_ms: now_ms(), delivered_on: delivered_on.clone(), _charge };
     lock(&client.renewals.by_first_handle).insert(first, Arc::new(Some(renewed).into()));
 }
 

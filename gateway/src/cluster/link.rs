@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use uringmq_proto::codes::response;
-use uringmq_proto::command::{self, Command, OwnedCommand, Response, Value};
+use uringmq_proto::command::{self, Command, Response, Value};
 use uringmq_proto::frame::{self, LARGE_FRAME_BYTES_MAX, Split};
 use uringmq_security::signature::{self, Credentials};
 
-const READ_BYTES: usize = 4096;
+const READ_BYTES: usize = 8192;
 const ROOM_POLL: Duration = Duration::from_millis(5);
 
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -42,10 +42,40 @@ impl<'a> Request<'a> {
 
 /// What a server has sent.
 pub struct Frame {
-    /// Without the body.
-    pub head: OwnedCommand,
+    pub head: Head,
     pub body: Bytes,
     _charge: Charge,
+}
+
+/// A header in two allocations.
+pub struct Head {
+    pub code: i32,
+    pub opaque: i32,
+    pub flag: i32,
+    remark: Option<String>,
+    /// The names and values of the fields, and where each name and its value end.
+    text: String,
+    ends: Vec<[usize; 2]>,
+}
+
+impl Head {
+    fn of(command: &Command<'_>, bytes: usize) -> Self {
+        let mut text = String::with_capacity(bytes);
+        let mut push = |part: &str| {
+            text.push_str(part);
+            text.len()
+        };
+        let ends = command.ext.0.iter().map(|(name, value)| [push(name), push(value)]).collect();
+        let remark = command.remark.as_deref().map(str::to_owned);
+        Head { code: command.code, opaque: command.opaque, flag: command.flag, remark, text, ends }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&str> {
+        let mut start = 0;
+        self.ends.iter().find_map(|&[middle, end]| {
+            (&self.text[std::mem::replace(&mut start, end)..middle] == name).then(|| &self.text[middle..end])
+        })
+    }
 }
 
 impl Frame {
@@ -68,6 +98,7 @@ pub struct Link {
     budgets: Arc<Budgets>,
     state: Mutex<State>,
     has_output: Notify,
+    has_deadline: Notify,
     closed: Notify,
 }
 
@@ -75,25 +106,19 @@ pub struct Link {
 struct State {
     out: Vec<u8>,
     out_charge: Option<Charge>,
-    waiting: HashMap<i32, oneshot::Sender<Frame>>,
+    /// By opaque, each with its deadline.
+    waiting: HashMap<i32, (oneshot::Sender<Frame>, Instant)>,
+    /// No request has an earlier one.
+    first_deadline: Option<Instant>,
     opaque: i32,
     /// Why it has ended.
     end: Option<Fault>,
 }
 
-/// Forgets a request whose caller has given up.
-struct Waiting<'a>(&'a Link, i32);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        lock(&self.0.state).waiting.remove(&self.1);
-    }
-}
-
 impl Link {
     pub fn new(address: &str, budgets: Arc<Budgets>) -> Arc<Self> {
-        let (has_output, closed) = Default::default();
-        Arc::new(Link { address: address.into(), budgets, state: Mutex::default(), has_output, closed })
+        let (has_output, has_deadline, closed) = Default::default();
+        Arc::new(Link { address: address.into(), budgets, state: Mutex::default(), has_output, has_deadline, closed })
     }
 
     pub fn is_open(&self) -> bool {
@@ -110,14 +135,19 @@ impl Link {
 
     pub async fn ask(&self, request: Request<'_>, signer: Option<&Credentials>) -> Outcome<Frame> {
         let (sender, receiver) = oneshot::channel();
-        let _waiting = {
+        {
             let mut state = lock(&self.state);
             if let Some(end) = &state.end {
                 return Err(Fault { is_unsent: true, ..end.clone() });
             }
             state.opaque = state.opaque.wrapping_add(1) & i32::MAX;
             let (opaque, &Request { code, ext, body, .. }) = (state.opaque, &request);
-            state.waiting.insert(opaque, sender);
+            let deadline = Instant::now() + request.patience;
+            state.waiting.insert(opaque, (sender, deadline));
+            if state.first_deadline.is_none_or(|first| deadline < first) {
+                state.first_deadline = Some(deadline);
+                self.has_deadline.notify_one();
+            }
             let write = |out: &mut Vec<u8>| signature::write_request(signer, out, (code, opaque, false), ext, body);
             self.queue(&mut state, &|out| match request.language {
                 None => write(out),
@@ -128,16 +158,13 @@ impl Link {
                     out.append(&mut frame);
                 }
             });
-            Waiting(self, opaque)
-        };
-        match timeout(request.patience, receiver).await {
-            Ok(Ok(frame)) => Ok(frame),
-            Ok(Err(_)) => Err(lock(&self.state).end.clone().expect("only its end drops a sender")),
-            Err(_) => {
-                let why = format!("no response from {} in {} ms", self.address, request.patience.as_millis());
-                Err(Fault::new(Code::ProxyTimeout, why))
-            }
         }
+        receiver.await.map_err(|_| {
+            lock(&self.state).end.clone().unwrap_or_else(|| {
+                let why = format!("no response from {} in {} ms", self.address, request.patience.as_millis());
+                Fault::new(Code::ProxyTimeout, why)
+            })
+        })
     }
 
     pub fn respond(&self, opaque: i32, response: &Response) {
@@ -162,9 +189,26 @@ impl Link {
         let Err(error) = tokio::select! {
             ended = self.read(&mut reading, listener) => ended,
             ended = self.write(&mut writing) => ended,
+            never = self.expire() => match never {},
             () = self.closed.notified() => return,
         };
         self.close(Fault::internal(format!("lost the connection to {}: {error}", self.address)));
+    }
+
+    /// One timer serves all requests: a timer for each would cost more than the request.
+    async fn expire(&self) -> std::convert::Infallible {
+        loop {
+            let first = lock(&self.state).first_deadline;
+            let Some(first) = first else {
+                self.has_deadline.notified().await;
+                continue;
+            };
+            if timeout_at(first, self.has_deadline.notified()).await.is_err() {
+                let (mut state, now) = (lock(&self.state), Instant::now());
+                state.waiting.retain(|_, (_, deadline)| *deadline > now);
+                state.first_deadline = state.waiting.values().map(|(_, deadline)| *deadline).min();
+            }
+        }
     }
 
     async fn write(&self, socket: &mut (impl AsyncWrite + Unpin)) -> io::Result<std::convert::Infallible> {
@@ -193,7 +237,7 @@ impl Link {
                 Split::Whole { frame, bytes } => {
                     let command = Command::decode(frame).map_err(io::Error::other)?;
                     let (is_response, body_bytes) = (command.is_response(), command.body.len());
-                    let head = OwnedCommand::from(&Command { body: &[], ..command });
+                    let head = Head::of(&command, bytes - body_bytes);
                     let body = buffer.split_to(bytes).freeze().slice(bytes - body_bytes..);
                     if bytes > READ_BYTES {
                         // Else an idle link would keep the memory of its largest frame.
@@ -222,7 +266,7 @@ impl Link {
     fn hand_over(self: &Arc<Self>, frame: Frame, is_response: bool, listener: &Option<Listener>) {
         if is_response {
             let waiting = lock(&self.state).waiting.remove(&frame.head.opaque);
-            if let Some(sender) = waiting {
+            if let Some((sender, _)) = waiting {
                 let _ = sender.send(frame); // the caller may have given up
             }
         } else if let Some(listener) = listener {

@@ -1,7 +1,9 @@
-//! The table of methods, and the steps that all calls share.
+//! The table of methods, and the steps that all calls share. A call runs to its end even if its client gives up, since the broker's part
+//! of it cannot be cancelled.
 use super::Gateway;
-use super::framing::{self, Messages, Requests, Response};
+use super::framing::{Requests, Responses, Unsent};
 use crate::api::{Code, SERVICE_PATH};
+use crate::base::budget::Charge;
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::incoming::too_large;
 use crate::base::peer::Peer;
@@ -11,10 +13,11 @@ use crate::calls::{Call, Reply, lite, route, send, session, settle};
 use crate::clients::caller::Caller;
 use crate::clients::commands;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
-use hyper::Request;
-use hyper::body::Incoming;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::Request;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -27,29 +30,37 @@ const REQUEST_BYTES_MAX: usize = 512 * 1024;
 const READ_MAX: Duration = Duration::from_secs(30);
 /// A call in progress, without its request.
 const CALL_BYTES: usize = 4096;
+const SEND: &str = "SendMessage";
+const ROUTE: &str = "QueryRoute";
+
+type Handler = for<'a> fn(&'a Call, Bytes) -> BoxFuture<'a, Outcome<Reply>>;
 
 #[derive(Clone, Copy)]
 enum Form {
-    Unary(for<'a> fn(&'a Call, Bytes) -> BoxFuture<'a, Outcome<Reply>>),
-    Send,
+    Unary(Handler),
     Receive,
     Telemetry,
 }
 
 macro_rules! unary {
-    ($handler:path) => {
-        Form::Unary(|call, request| Box::pin(async move { $handler(call, decode(request)?).await }))
+    ($handler:path $(, $check:path)?) => {
+        Form::Unary(|call, request| {
+            Box::pin(async move {
+                $($check(&request)?;)?
+                $handler(call, decode(request)?).await
+            })
+        })
     };
 }
 
 /// No released client calls the methods for pulls, and Apache's proxy does not serve them.
 const METHODS: &[(&str, Form)] = &[
-    ("SendMessage", Form::Send),
+    (SEND, unary!(send::send_message, send::check_count)),
     ("AckMessage", unary!(settle::ack_message)),
     ("ReceiveMessage", Form::Receive),
     ("Heartbeat", unary!(session::heartbeat)),
     ("QueryAssignment", unary!(route::query_assignment)),
-    ("QueryRoute", unary!(route::query_route)),
+    (ROUTE, unary!(route::query_route)),
     ("ChangeInvisibleDuration", unary!(settle::change_invisible_duration)),
     ("ForwardMessageToDeadLetterQueue", unary!(settle::forward_to_dead_letters)),
     ("EndTransaction", unary!(send::end_transaction)),
@@ -63,101 +74,160 @@ fn decode<M: prost::Message + Default>(request: Bytes) -> Outcome<M> {
     M::decode(request).map_err(|error| Fault::new(Code::BadRequest, error.to_string()))
 }
 
-fn only(reply: Reply) -> (Code, Messages) {
-    (reply.status.code(), stream::iter([Ok(reply.encode())]).boxed())
+/// A call that has arrived.
+struct Exchange {
+    gateway: Arc<Gateway>,
+    peer: Arc<Peer>,
+    method: &'static str,
+    begun: Instant,
 }
 
-pub(super) async fn respond(gateway: Arc<Gateway>, peer: Arc<Peer>, request: Request<Incoming>) -> Response {
-    let (begun, name) = (Instant::now(), request.uri().path().strip_prefix(SERVICE_PATH));
-    peer.note_used();
-    let messages = match METHODS.iter().find(|method| Some(method.0) == name) {
-        Some(&(method, form)) => {
-            let (code, messages) = serve(&gateway, &peer, form, request).await.unwrap_or_else(|fault| match form {
-                Form::Telemetry => (fault.code, stream::iter(last_words(&peer, fault)).boxed()),
-                Form::Receive => (fault.code, stream::iter(Delivery::from(fault).map(Ok)).boxed()),
-                Form::Unary(_) | Form::Send => {
-                    // Some clients report only that they have no route.
-                    if method == "QueryRoute" && fault.code == Code::Unauthorized {
-                        warn!(from = %peer.address, why = fault.message, "refused a gRPC client");
-                    }
-                    only(fault.into())
-                }
-            });
-            gateway.figures.note_call(method, code, begun.elapsed());
-            messages
-        }
-        None => stream::iter([Err(Status::unimplemented("this server does not have that method"))]).boxed(),
-    };
-    framing::respond(messages, &gateway.cluster.budgets.responses, peer)
-}
-
-async fn serve(
-    gateway: &Gateway,
+/// Starts the task of a call. A response that cannot be sent has nobody to be told to, so that error is dropped.
+pub(super) fn start(
+    gateway: &Arc<Gateway>,
     peer: &Arc<Peer>,
-    form: Form,
-    request: Request<Incoming>,
-) -> Outcome<(Code, Messages)> {
-    let (cluster, budget) = (gateway.cluster.clone(), &gateway.cluster.budgets.requests);
-    let caller = Caller::of(request.headers(), peer.clone(), &cluster.settings.users)?;
-    let body_bytes_max = if matches!(form, Form::Send) { cluster.settings.broker.message_bytes_max() } else { 0 };
-    let call = Call { caller, cluster, clients: gateway.clients.clone() };
-    let mut requests = Requests::new(request.into_body(), body_bytes_max + REQUEST_BYTES_MAX, budget);
-    if matches!(form, Form::Telemetry) {
-        return telemetry(call, requests).map(|messages| (Code::Ok, messages));
-    }
-    let in_progress = budget.take(CALL_BYTES)?;
-    let request = match timeout(READ_MAX, requests.next()).await {
-        Ok(Ok(Some(request))) => request,
-        Ok(Ok(None)) => return refuse(Code::BadRequest, "the call has no request"),
-        Ok(Err(fault)) if fault.code == Code::PayloadTooLarge && body_bytes_max > 0 => {
-            return Err(too_large(body_bytes_max));
-        }
-        Ok(Err(fault)) => return Err(fault),
-        Err(_) => {
-            return refuse(Code::RequestTimeout, format!("the request has not arrived in {} s", READ_MAX.as_secs()));
-        }
+    request: Request<RecvStream>,
+    respond: SendResponse<Unsent>,
+) {
+    peer.note_used();
+    let name = request.uri().path().strip_prefix(SERVICE_PATH);
+    let Some(&(method, form)) = METHODS.iter().find(|method| Some(method.0) == name) else {
+        let unknown = Some(Status::unimplemented("this server does not have that method"));
+        let _ = Responses::begin(respond, &gateway.cluster.budgets.responses, peer).and_then(|to| to.end(unknown));
+        return;
     };
+    let exchange = Exchange { gateway: gateway.clone(), peer: peer.clone(), method, begun: Instant::now() };
+    let call = Caller::of(request.headers(), peer.clone(), &gateway.cluster.settings.users).map(|caller| Call {
+        caller,
+        cluster: gateway.cluster.clone(),
+        clients: gateway.clients.clone(),
+    });
+    let body = request.into_body();
     match form {
-        Form::Unary(handler) => handler(&call, request).await.map(only),
-        Form::Send => {
-            send::check_count(&request)?;
-            Box::pin(send::send_message(&call, decode(request)?)).await.map(only)
-        }
-        Form::Receive | Form::Telemetry => {
-            // While it waits, it counts against another budget.
-            let request = decode(request)?;
-            drop(in_progress);
-            Ok((Code::Ok, stream::iter(receive::receive_message(call, request).await?.map(Ok)).boxed()))
-        }
+        Form::Unary(handler) => drop(tokio::spawn(exchange.unary(handler, call, body, respond))),
+        Form::Receive => drop(tokio::spawn(exchange.receive(call, body, respond))),
+        Form::Telemetry => drop(tokio::spawn(exchange.telemetry(call, body, respond))),
     }
 }
 
-/// The response begins at once, since some clients wait for its headers before they send anything.
-fn telemetry(call: Call, mut requests: Requests) -> Outcome<Messages> {
-    let (peer, charge) = (call.caller.peer.clone(), call.cluster.budgets.held.take(CALL_BYTES)?);
-    let (sender, mut commands) = mpsc::channel(commands::QUEUED_MAX);
-    let listening = tokio::spawn(async move {
-        let (mut telemetry, _charge) = (Telemetry::new(call, sender), charge);
-        while let Some(said) = requests.next().await? {
-            telemetry.hear(decode(said)?).await?;
-        }
-        Ok(())
-    });
-    let commands = stream::poll_fn(move |cx| commands.poll_recv(cx)).map(|(command, _charge)| Ok(command));
-    let end = stream::once(async move {
-        let fault: Option<Fault> = listening.await.expect("a panic ends the process").err();
-        stream::iter(fault.into_iter().flat_map(move |fault| last_words(&peer, fault)))
-    });
-    Ok(commands.chain(end.flatten()).boxed())
-}
+impl Exchange {
+    fn begin(&self, respond: SendResponse<Unsent>, code: Code) -> Result<Responses<'_>, h2::Error> {
+        self.gateway.figures.note_call(self.method, code, self.begun.elapsed());
+        Responses::begin(respond, &self.gateway.cluster.budgets.responses, &self.peer)
+    }
 
-/// Clients report a failed telemetry stream poorly or not at all, so the log has the reason too.
-fn last_words(peer: &Peer, fault: Fault) -> [Result<Vec<u8>, Status>; 2] {
-    warn!(from = %peer.address, why = fault.message, "refused a gRPC client's settings");
-    let status = match fault.code {
-        Code::Unauthorized => Status::unauthenticated(&fault.message),
-        _ if fault.is_clients() => Status::invalid_argument(&fault.message),
-        _ => Status::internal(&fault.message),
-    };
-    [Ok(Reply::from(fault).encode()), Err(status)]
+    /// The only request of a call, and what counts it.
+    async fn read(&self, body: RecvStream) -> Outcome<(Bytes, Arc<Charge>)> {
+        let cluster = &self.gateway.cluster;
+        let body_bytes_max = if self.method == SEND { cluster.settings.broker.message_bytes_max() } else { 0 };
+        let mut requests = Requests::new(body, body_bytes_max + REQUEST_BYTES_MAX, &cluster.budgets.requests);
+        let read = {
+            let mut next = std::pin::pin!(requests.next());
+            // Nearly always it came with its headers, and needs no timer.
+            match next.as_mut().now_or_never() {
+                Some(read) => Ok(read),
+                None => {
+                    let _waiting = cluster.budgets.requests.take(CALL_BYTES)?;
+                    Box::pin(timeout(READ_MAX, next)).await
+                }
+            }
+        };
+        match read {
+            Ok(Ok(Some(request))) => {
+                let charge = requests.into_charge();
+                charge.grow(CALL_BYTES).map(|()| (request, charge))
+            }
+            Ok(Ok(None)) => refuse(Code::BadRequest, "the call has no request"),
+            Ok(Err(fault)) if fault.code == Code::PayloadTooLarge && body_bytes_max > 0 => {
+                Err(too_large(body_bytes_max))
+            }
+            Ok(Err(fault)) => Err(fault),
+            Err(_) => refuse(Code::RequestTimeout, format!("the request has not arrived in {} s", READ_MAX.as_secs())),
+        }
+    }
+
+    async fn unary(
+        self,
+        handler: Handler,
+        call: Outcome<Call>,
+        body: RecvStream,
+        respond: SendResponse<Unsent>,
+    ) -> Result<(), h2::Error> {
+        let served = match &call {
+            Ok(call) => match self.read(body).await {
+                Ok((request, _charge)) => handler(call, request).await,
+                Err(fault) => Err(fault),
+            },
+            Err(fault) => Err(fault.clone()),
+        };
+        let reply = served.unwrap_or_else(|fault| {
+            // Some clients report only that they have no route.
+            if self.method == ROUTE && fault.code == Code::Unauthorized {
+                warn!(from = %self.peer.address, why = fault.message, "refused a gRPC client");
+            }
+            fault.into()
+        });
+        let mut responses = self.begin(respond, reply.code)?;
+        responses.send(reply.framed)?;
+        responses.end(None)
+    }
+
+    async fn receive(
+        self,
+        call: Outcome<Call>,
+        body: RecvStream,
+        respond: SendResponse<Unsent>,
+    ) -> Result<(), h2::Error> {
+        let received = async {
+            // While it waits, it counts against another budget.
+            let (call, request) = (call?, decode(self.read(body).await?.0)?);
+            receive::receive_message(&call, request).await
+        };
+        let mut delivery = received.await.unwrap_or_else(Delivery::from);
+        let mut responses = self.begin(respond, delivery.code())?;
+        while delivery.has_more() {
+            responses.room().await?;
+            responses.send(delivery.next_piece())?;
+        }
+        responses.end(None).map(|()| delivery.complete())
+    }
+
+    /// The response begins at once, since some clients wait for its headers before they send anything.
+    async fn telemetry(
+        self,
+        call: Outcome<Call>,
+        body: RecvStream,
+        respond: SendResponse<Unsent>,
+    ) -> Result<(), h2::Error> {
+        let budgets = &self.gateway.cluster.budgets;
+        let mut responses = self.begin(respond, call.as_ref().map_or_else(|fault| fault.code, |_| Code::Ok))?;
+        let (sender, mut commands) = mpsc::channel(commands::QUEUED_MAX);
+        let listening = async {
+            let (mut telemetry, _charge) = (Telemetry::new(call?, sender), budgets.held.take(CALL_BYTES)?);
+            let mut requests = Requests::new(body, REQUEST_BYTES_MAX, &budgets.requests);
+            while let Some(said) = requests.next().await? {
+                telemetry.hear(decode(said)?).await?;
+            }
+            Ok::<_, Fault>(())
+        };
+        let speaking = async {
+            while let Some((command, _charge)) = commands.recv().await {
+                responses.send(command)?;
+                responses.room().await?;
+            }
+            Ok::<_, h2::Error>(())
+        };
+        // The commands end when the listening does.
+        let (heard, ()) = tokio::try_join!(listening.map(Ok), speaking)?;
+        let Err(fault) = heard else { return responses.end(None) };
+        // Clients report a failed stream poorly or not at all.
+        warn!(from = %self.peer.address, why = fault.message, "refused a gRPC client's settings");
+        let status = match fault.code {
+            Code::Unauthorized => Status::unauthenticated(&fault.message),
+            _ if fault.is_clients() => Status::invalid_argument(&fault.message),
+            _ => Status::internal(&fault.message),
+        };
+        responses.send(Reply::from(fault).framed)?;
+        responses.end(Some(status))
+    }
 }

@@ -1,25 +1,21 @@
-//! gRPC's framing, by tonic, with the memory of requests and responses counted. Messages pass as bytes, so tonic's generic code is
-//! compiled once and not for each method.
+//! The requests and responses of one call on its HTTP/2 stream, with their memory counted. Requests pass tonic's decoder as bytes, so its
+//! generic code is compiled once and not for each method.
 use crate::api::Code;
 use crate::base::budget::{Budget, Charge};
 use crate::base::fault::{Fault, Outcome};
 use crate::base::peer::Peer;
-use bytes::{Buf, BufMut, Bytes};
-use futures_util::stream::BoxStream;
-use hyper::body::{Body, Frame, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use bytes::{Buf, Bytes};
+use h2::server::SendResponse;
+use h2::{RecvStream, SendStream};
+use http::header::{CONTENT_TYPE, HeaderValue};
+use http::{HeaderMap, Response};
+use http_body::{Body, Frame};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use tonic::codec::{BufferSettings, DecodeBuf, Decoder, EncodeBody, EncodeBuf, Encoder};
+use std::task::{Context, Poll, Waker, ready};
+use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
 use tonic::{Status, Streaming};
-
-/// An idle stream keeps its buffers.
-const BUFFER_BYTES: usize = 256;
-const CHUNK_BYTES: usize = 32 * 1024;
-
-pub type Messages = BoxStream<'static, Result<Vec<u8>, Status>>;
-pub type Response = hyper::Response<Outgoing>;
 
 struct AsBytes;
 
@@ -31,28 +27,15 @@ impl Decoder for AsBytes {
         Ok(Some(from.copy_to_bytes(from.remaining())))
     }
 
+    /// The buffer grows as needed, and an idle stream keeps it.
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, CHUNK_BYTES)
-    }
-}
-
-impl Encoder for AsBytes {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, message: Vec<u8>, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        to.put_slice(&message);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, CHUNK_BYTES)
+        BufferSettings::new(0, 0)
     }
 }
 
 /// A request's body, which is counted as it arrives.
 struct Counted {
-    body: Incoming,
+    body: RecvStream,
     charge: Arc<Charge>,
 }
 
@@ -61,12 +44,12 @@ impl Body for Counted {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let counted = ready!(Pin::new(&mut self.body).poll_frame(cx)).map(|frame| {
-            let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
-            let grown = self.charge.grow(frame.data_ref().map_or(0, Bytes::len));
-            grown.map(|()| frame).map_err(|fault| Status::resource_exhausted(fault.message))
-        });
-        Poll::Ready(counted)
+        Poll::Ready(ready!(self.body.poll_data(cx)).map(|data| {
+            let data = data.and_then(|data| self.body.flow_control().release_capacity(data.len()).map(|()| data));
+            let data = data.map_err(|error| Status::cancelled(error.to_string()))?;
+            self.charge.grow(data.len()).map_err(|fault| Status::resource_exhausted(fault.message))?;
+            Ok(Frame::data(data))
+        }))
     }
 }
 
@@ -77,12 +60,13 @@ pub struct Requests {
 }
 
 impl Requests {
-    pub fn new(body: Incoming, bytes_max: usize, budget: &Arc<Budget>) -> Self {
+    pub fn new(body: RecvStream, bytes_max: usize, budget: &Arc<Budget>) -> Self {
         let charge = Arc::new(budget.charge(0));
         let messages = Streaming::new_request(AsBytes, Counted { body, charge: charge.clone() }, None, Some(bytes_max));
         Requests { messages, charge }
     }
 
+    /// `None` once the client has ended or cancelled the stream.
     pub async fn next(&mut self) -> Outcome<Option<Bytes>> {
         self.charge.clear();
         self.messages.message().await.map_err(|status| {
@@ -94,18 +78,16 @@ impl Requests {
             Fault::new(code, status.message())
         })
     }
-}
 
-/// A response's body.
-pub struct Outgoing {
-    body: Pin<Box<EncodeBody<AsBytes, Messages>>>,
-    budget: Arc<Budget>,
-    peer: Arc<Peer>,
+    /// What keeps the last message counted.
+    pub fn into_charge(self) -> Arc<Charge> {
+        self.charge
+    }
 }
 
 /// A piece of a response. HTTP/2 keeps it until the socket has taken it.
 pub struct Unsent {
-    bytes: Bytes,
+    bytes: std::io::Cursor<Vec<u8>>,
     peer: Arc<Peer>,
     period: usize,
     _charge: Charge,
@@ -131,25 +113,51 @@ impl Drop for Unsent {
     }
 }
 
-impl Body for Outgoing {
-    type Data = Unsent;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Unsent>, Status>>> {
-        let frame = ready!(self.body.as_mut().poll_frame(cx));
-        let unsent = |bytes: Bytes| Unsent {
-            _charge: self.budget.charge(bytes.len()),
-            period: self.peer.note_unsent(),
-            peer: self.peer.clone(),
-            bytes,
-        };
-        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(unsent))))
-    }
+/// The response to a call. Every method fails once the client has cancelled the call or lost its connection.
+pub struct Responses<'a> {
+    stream: SendStream<Unsent>,
+    budget: &'a Arc<Budget>,
+    peer: &'a Arc<Peer>,
 }
 
-pub fn respond(messages: Messages, budget: &Arc<Budget>, peer: Arc<Peer>) -> Response {
-    let body = Box::pin(EncodeBody::new_server(AsBytes, messages, None, Default::default(), None));
-    let mut response = Response::new(Outgoing { body, budget: budget.clone(), peer });
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    response
+impl<'a> Responses<'a> {
+    /// Sends the headers.
+    pub fn begin(
+        mut respond: SendResponse<Unsent>,
+        budget: &'a Arc<Budget>,
+        peer: &'a Arc<Peer>,
+    ) -> Result<Self, h2::Error> {
+        let mut head = Response::new(());
+        head.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        Ok(Responses { stream: respond.send_response(head, false)?, budget, peer })
+    }
+
+    /// Queues whole messages with their prefixes, however much is queued already.
+    pub fn send(&mut self, framed: Vec<u8>) -> Result<(), h2::Error> {
+        let (_charge, period) = (self.budget.charge(framed.len()), self.peer.note_unsent());
+        self.stream
+            .send_data(Unsent { bytes: std::io::Cursor::new(framed), peer: self.peer.clone(), period, _charge }, false)
+    }
+
+    /// Waits until the client has room for more than what is queued.
+    pub async fn room(&mut self) -> Result<(), h2::Error> {
+        if let Poll::Ready(reset) = self.stream.poll_reset(&mut Context::from_waker(Waker::noop())) {
+            return Err(reset?.into());
+        }
+        self.stream.reserve_capacity(1);
+        while self.stream.capacity() == 0 {
+            poll_fn(|cx| self.stream.poll_capacity(cx)).await.ok_or(h2::Reason::CANCEL)??;
+        }
+        self.stream.reserve_capacity(0);
+        Ok(())
+    }
+
+    pub fn end(mut self, failure: Option<Status>) -> Result<(), h2::Error> {
+        let mut trailers = HeaderMap::new();
+        match failure {
+            Some(status) => status.add_header(&mut trailers).map_err(|_| h2::Reason::INTERNAL_ERROR)?,
+            None => _ = trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0")),
+        }
+        self.stream.send_trailers(trailers)
+    }
 }

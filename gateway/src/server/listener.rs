@@ -1,12 +1,9 @@
 //! Accepts connections, plain or by TLS, and serves HTTP/2 on them.
+use super::framing::Unsent;
 use super::{Gateway, dispatch};
 use crate::base::peer::Peer;
 use crate::cluster::link::Socket;
 use futures_util::future::BoxFuture;
-use hyper::server::conn::http2;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -32,21 +30,26 @@ const WINDOW_BYTES: u32 = 1 << 20;
 /// A connection is looked at so often: for responses that it does not read, and for whether it is in use.
 const PERIOD: Duration = Duration::from_secs(10);
 const IDLE_PERIODS_MAX: u32 = 12;
-const PING_AFTER: Duration = Duration::from_secs(60);
-const PING_MAX: Duration = Duration::from_secs(30);
 
-pub(super) async fn accept(listener: TcpListener, gateway: Arc<Gateway>, mut stop: BoxFuture<'static, ()>) {
+/// Hands each connection to the next of `threads`.
+pub(super) async fn accept(
+    listener: TcpListener,
+    threads: Vec<Handle>,
+    gateway: Arc<Gateway>,
+    mut stop: BoxFuture<'static, ()>,
+) {
     // Dropping the sender tells the connections.
     let (_serving, stopped) = watch::channel(());
-    loop {
+    for thread in threads.iter().cycle() {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = &mut stop => return,
         };
+        let accepted = accepted.and_then(|(socket, from)| Ok((socket.into_std()?, from)));
         match (accepted, Seat::take()) {
             (Ok((socket, from)), Ok(seat)) => {
                 let (gateway, stopped) = (gateway.clone(), stopped.clone());
-                tokio::spawn(async move {
+                thread.spawn(async move {
                     gateway.figures.connections.fetch_add(1, Relaxed);
                     if let Err(error) = serve(socket, from, &gateway, stopped).await {
                         debug!(%from, %error, "gRPC connection failed");
@@ -90,32 +93,31 @@ async fn greet(mut socket: TcpStream, from: SocketAddr, transport: &Transport) -
 }
 
 async fn serve(
-    socket: TcpStream,
+    socket: std::net::TcpStream,
     from: SocketAddr,
     gateway: &Arc<Gateway>,
     mut stopped: watch::Receiver<()>,
 ) -> io::Result<()> {
-    let (socket, peer) =
-        Box::pin(timeout(HANDSHAKE_MAX, greet(socket, from, &gateway.cluster.settings.transport))).await??;
-    let peer = Arc::new(peer);
-    let service = service_fn(|request| {
-        let response = dispatch::respond(gateway.clone(), peer.clone(), request);
-        async { Ok::<_, Infallible>(response.await) }
-    });
-    let mut http = http2::Builder::new(TokioExecutor::new());
-    http.timer(TokioTimer::new())
-        .auto_date_header(false)
-        .max_concurrent_streams(CALLS_MAX)
-        .max_header_list_size(METADATA_BYTES_MAX)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .keep_alive_interval(PING_AFTER)
-        .keep_alive_timeout(PING_MAX);
-    let mut connection = std::pin::pin!(http.serve_connection(TokioIo::new(socket), service));
+    let open = async {
+        let (socket, peer) = greet(TcpStream::from_std(socket)?, from, &gateway.cluster.settings.transport).await?;
+        let mut http = h2::server::Builder::new();
+        http.max_concurrent_streams(CALLS_MAX)
+            .max_header_list_size(METADATA_BYTES_MAX)
+            .initial_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES);
+        Ok::<_, io::Error>((http.handshake::<_, Unsent>(socket).await.map_err(io::Error::other)?, Arc::new(peer)))
+    };
+    let (mut connection, peer) = Box::pin(timeout(HANDSHAKE_MAX, open)).await??;
     let (mut period, mut idle_periods, mut is_closing) = (tokio::time::interval(PERIOD), 0, false);
     let ended = loop {
+        let calls = async {
+            while let Some((request, respond)) = connection.accept().await.transpose()? {
+                dispatch::start(gateway, &peer, request, respond);
+            }
+            Ok::<_, h2::Error>(())
+        };
         tokio::select! {
-            ended = &mut connection => break ended.map_err(io::Error::other),
+            ended = calls => break ended.map_err(io::Error::other),
             _ = stopped.changed(), if !is_closing => is_closing = true,
             _ = period.tick() => {
                 if peer.is_stalled() && gateway.cluster.budgets.responses.is_pressed() {
@@ -123,15 +125,15 @@ async fn serve(
                     break Ok(());
                 }
                 idle_periods = if peer.was_used() { 0 } else { idle_periods + 1 };
-                // The second limit is for a peer that ignores the request to leave.
                 is_closing |= idle_periods >= IDLE_PERIODS_MAX;
+                // It has ignored the request to leave, or is dead.
                 if idle_periods > IDLE_PERIODS_MAX {
                     break Ok(());
                 }
             }
         }
         if is_closing {
-            connection.as_mut().graceful_shutdown();
+            connection.graceful_shutdown();
         }
     };
     peer.close();

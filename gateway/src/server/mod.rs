@@ -14,6 +14,7 @@ use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tracing::warn;
 use uringmq_monitor::Watch;
 
@@ -37,19 +38,9 @@ pub fn start(
 ) -> io::Result<()> {
     let mut cpus = CpuSet::new();
     settings.cpus.iter().try_for_each(|cpu| cpus.set(*cpu))?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("grpc")
-        .worker_threads(if socket.is_some() { settings.threads } else { 1 })
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .on_thread_start(move || {
-            if let Err(error) = sched_setaffinity(Pid::from_raw(0), &cpus) {
-                warn!(%error, "failed to set the cores of a gRPC thread");
-            }
-        })
-        .enable_io()
-        .enable_time()
-        .build()?;
-    let runtime = Box::leak(Box::new(runtime));
+    let count = if socket.is_some() { settings.threads.max(1) } else { 1 };
+    let threads = (0..count).map(|_| start_thread(cpus)).collect::<io::Result<Vec<_>>>()?;
+    let runtime = threads[0].clone();
     let gateway =
         Arc::new(Gateway { cluster: Cluster::new(settings), clients: Arc::default(), figures: Default::default() });
     watch.start();
@@ -57,10 +48,35 @@ pub fn start(
     if let Some(socket) = socket {
         let _inside = runtime.enter();
         socket.set_nonblocking(true)?;
-        runtime.spawn(listener::accept(tokio::net::TcpListener::from_std(socket)?, gateway.clone(), Box::pin(stop)));
+        runtime.spawn(listener::accept(
+            tokio::net::TcpListener::from_std(socket)?,
+            threads,
+            gateway.clone(),
+            Box::pin(stop),
+        ));
         runtime.spawn(keep_up(gateway));
     }
     Ok(())
+}
+
+/// Each thread has a runtime of its own, so the tasks of one connection stay on one thread and run in order. All calls of one read then
+/// share one write.
+fn start_thread(cpus: CpuSet) -> io::Result<Handle> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .thread_name("grpc-lookup")
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .enable_io()
+        .enable_time()
+        .build()?;
+    let (handle, (pinned, is_pinned)) = (runtime.handle().clone(), std::sync::mpsc::channel());
+    std::thread::Builder::new().name("grpc".to_owned()).spawn(move || {
+        let _ = pinned.send(sched_setaffinity(Pid::from_raw(0), &cpus)); // received below
+        runtime.block_on(std::future::pending::<()>());
+    })?;
+    if let Ok(Err(error)) = is_pinned.recv() {
+        warn!(%error, "failed to set the cores of a gRPC thread");
+    }
+    Ok(handle)
 }
 
 async fn keep_up(gateway: Arc<Gateway>) {

@@ -98,6 +98,11 @@ pub struct BatchAck {
 }
 
 impl BatchAck {
+    /// With these bytes as its bit set, the lowest bits first.
+    pub fn with_bits(self, bytes: &[u8]) -> Self {
+        BatchAck { bit_set: base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes), ..self }
+    }
+
     /// The bytes of the bit set, the lowest bits first; `None` when there is none, or it is no base64.
     pub fn bits(&self) -> Option<Vec<u8>> {
         recall::decode(&self.bit_set.replace('+', "-").replace('/', "_"))

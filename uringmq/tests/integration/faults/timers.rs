@@ -269,7 +269,10 @@ fn recalls_are_off_by_default() {
     let mut client = server.client();
     client.create_topic("t", 1);
     let answer = client.call(370, &[("topic", "t"), ("recallHandle", "x")], b"");
-    assert_eq!((answer.code, answer.remark.as_deref()), (16, Some("recall failed, operation is forbidden (recallMessageEnable)")));
+    assert_eq!(
+        (answer.code, answer.remark.as_deref()),
+        (16, Some("recall failed, operation is forbidden (recallMessageEnable)"))
+    );
     server.check_healthy("a forbidden recall");
 }
 

@@ -125,6 +125,27 @@ fn an_ordered_group_gets_no_further_message_until_it_has_settled_the_last() {
 }
 
 #[test]
+fn acknowledgements_that_arrive_together_settle_their_own_messages_only() {
+    let (_server, grpc) = serve("grpc-batch-ack", "", &["t"]);
+    (0..20).for_each(|nth| drop(grpc.send(&message("t", &nth.to_string(), |_| {}))));
+    grpc.receive_all(&ask("g", "t"), 20);
+    let brief = ReceiveMessageRequest { invisible_duration: Some(Duration::of_ms(5000)), ..ask("acks", "t") };
+    // The second round is of the retry topic.
+    for (count, kept) in [(20, &["7", "12", "19"][..]), (3, &["12"])] {
+        let entry = |got: &Message| AckMessageEntry {
+            receipt_handle: system(got).receipt_handle().to_owned(),
+            ..Default::default()
+        };
+        let entries =
+            grpc.receive_all(&brief, count).iter().filter(|got| !kept.contains(&body(got))).map(entry).collect();
+        let request = AckMessageRequest { group: Resource::named("acks"), topic: Resource::named("t"), entries };
+        let response: AckMessageResponse = grpc.call("AckMessage", &request);
+        assert_eq!((response.status, response.entries.len()), (Some(Status::ok()), count - kept.len()));
+    }
+    assert_eq!(body(&grpc.receive_all(&ask("acks", "t"), 1)[0]), "12");
+}
+
+#[test]
 fn an_expired_or_damaged_handle_is_refused_and_repeated() {
     let (_server, grpc) = serve("grpc-handles", "", &["t"]);
     grpc.send(&message("t", "x", |_| {}));

@@ -1,0 +1,112 @@
+//! Joins the acknowledgements that a client sends at about the same time. Clients make a call for each message, and a broker would store a
+//! record for each; as a batch, those of one pop take one request and one record.
+use super::client::Client;
+use crate::base::fault::Outcome;
+use crate::base::lock;
+use crate::cluster::link::Request;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use uringmq_proto::body::pop::{BatchAck, BatchAckRequest};
+use uringmq_proto::codes::request;
+use uringmq_proto::fastjson;
+use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Receipt};
+
+pub const SETTLE_MAX: Duration = Duration::from_secs(10);
+/// An acknowledgement searches so many batches, and so many pops of one.
+const SEARCHED_MAX: usize = 64;
+
+/// For one broker, topic and group.
+struct Batch {
+    broker: String,
+    topic: String,
+    group: String,
+    /// With a bit for each acknowledged offset from the pop's first.
+    pops: Vec<(BatchAck, u128)>,
+    waiting: Vec<oneshot::Sender<Outcome<()>>>,
+}
+
+#[derive(Default)]
+pub struct Acks {
+    open: Mutex<Vec<Batch>>,
+}
+
+/// Its bit, if the message can be part of a batch.
+pub fn bit_of(receipt: &Receipt<'_>) -> Option<u128> {
+    let distance = u32::try_from(receipt.queue_offset.checked_sub(receipt.start_offset)?).ok()?;
+    1u128.checked_shl(distance).filter(|_| receipt.revive_queue != ORDER_REVIVE_QUEUE)
+}
+
+/// The result comes once the broker has stored the batch.
+pub fn add(
+    client: &Arc<Client>,
+    topic: &str,
+    group: &str,
+    receipt: &Receipt<'_>,
+    bit: u128,
+) -> oneshot::Receiver<Outcome<()>> {
+    let ((sender, receiver), mut open) = (oneshot::channel(), lock(&client.acks.open));
+    if open.is_empty() {
+        tokio::spawn(flush(client.clone()));
+    }
+    let fits = |batch: &Batch| {
+        batch.broker == receipt.broker_name
+            && batch.topic == topic
+            && batch.group == group
+            && batch.pops.len() < SEARCHED_MAX
+    };
+    let known = (0..open.len()).rev().take(SEARCHED_MAX).find(|at| fits(&open[*at]));
+    let at = known.unwrap_or_else(|| {
+        let (broker, topic, group) = (receipt.broker_name.to_owned(), topic.to_owned(), group.to_owned());
+        open.push(Batch { broker, topic, group, pops: Vec::new(), waiting: Vec::new() });
+        open.len() - 1
+    });
+    let batch = &mut open[at];
+    let is_same = |pop: &BatchAck| {
+        (pop.start_offset, pop.pop_ms, pop.invisible_ms, pop.queue_id, pop.revive_queue_id, &*pop.retry)
+            == (
+                receipt.start_offset,
+                receipt.pop_ms,
+                receipt.invisible_ms,
+                receipt.queue_id,
+                receipt.revive_queue,
+                receipt.source.mark(),
+            )
+    };
+    match batch.pops.iter_mut().rfind(|(pop, _)| is_same(pop)) {
+        Some((_, bits)) => *bits |= bit,
+        None => {
+            let pop = BatchAck {
+                bit_set: String::new(),
+                consumer_group: group.to_owned(),
+                invisible_ms: receipt.invisible_ms,
+                pop_ms: receipt.pop_ms,
+                queue_id: receipt.queue_id,
+                retry: receipt.source.mark().to_owned(),
+                revive_queue_id: receipt.revive_queue,
+                start_offset: receipt.start_offset,
+                topic: topic.to_owned(),
+            };
+            batch.pops.push((pop, bit));
+        }
+    }
+    batch.waiting.push(sender);
+    receiver
+}
+
+/// Waits for no timer, only for the calls that have arrived already.
+async fn flush(client: Arc<Client>) {
+    tokio::task::yield_now().await;
+    let batches = std::mem::take(&mut *lock(&client.acks.open));
+    futures_util::future::join_all(batches.into_iter().map(|batch| store(&client, batch))).await;
+}
+
+async fn store(client: &Client, batch: Batch) {
+    let acks = batch.pops.into_iter().map(|(pop, bits)| pop.with_bits(&bits.to_le_bytes())).collect();
+    let body = fastjson::to_vec(&BatchAckRequest { acks, broker_name: batch.broker.clone() });
+    let request = Request { body: &body, ..Request::new(request::BATCH_ACK_MESSAGE, &[], SETTLE_MAX) };
+    let outcome = client.ask_master(&batch.topic, &batch.broker, request).await.map(drop);
+    for waiting in batch.waiting {
+        let _ = waiting.send(outcome.clone()); // calls are not cancelled
+    }
+}
