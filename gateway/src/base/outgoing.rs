@@ -65,7 +65,7 @@ pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str, language: u8
     Message { body, system_properties: Some(system), ..message }
 }
 
-/// SHA-1 takes a third of the time where the processor has instructions for it. MD5 is what all clients get from Apache's proxy.
+/// SHA-1 takes less than half of the time where the processor has instructions for it. MD5 is what all clients get from Apache's proxy.
 fn digest_of(body: &[u8], language: u8) -> Digest {
     match language_name(language) {
         "JAVA" | "RUST" => Digest { kind: DigestType::Sha1.into(), checksum: upper_hex(&sha1::Sha1::digest(body)) },

@@ -76,7 +76,7 @@ impl From<Fault> for Reply {
 async fn each<T, F: Future<Output = T>>(mut all: impl ExactSizeIterator<Item = F>) -> Vec<T> {
     match all.len() {
         1 => vec![all.next().expect("there is one").await],
-        _ => futures_util::future::join_all(all).await,
+        _ => Box::pin(futures_util::future::join_all(all)).await,
     }
 }
 

@@ -184,11 +184,12 @@ pub async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Out
     let (code, ext) =
         if is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
     let patience = Duration::from_millis(poll_ms as u64) + LATE_MAX;
-    let frame = client.ask(topic, target.address, Request::new(code, &ext, patience)).await?;
-    if matches!(frame.head.code, response::POLLING_TIMEOUT | response::PULL_NOT_FOUND) {
+    let asked = client.ask(target.address, Request::new(code, &ext, patience)).await;
+    if asked.as_ref().is_ok_and(|frame| matches!(frame.head.code, response::POLLING_TIMEOUT | response::PULL_NOT_FOUND))
+    {
         return refuse(Code::MessageNotFound, "no new message");
     }
-    let frame = frame.ok().inspect_err(|fault| call.cluster.note_fault(topic, target.address, fault))?;
+    let frame = asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.note_fault(topic, target.address, fault))?;
     let subject = Arc::new(Subject { group: group_name.to_owned(), topic: topic.to_owned() });
     let messages =
         sift(&client, popped::read(&frame, &subject, target.broker, is_lite)?, &filter, group.attempts_max).await;

@@ -9,7 +9,7 @@ use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::incoming::Incoming;
 use crate::clients::client::Client;
 use crate::clients::transaction_id::TransactionId;
-use crate::cluster::link::Request;
+use crate::cluster::link::{Frame, Request};
 use crate::cluster::route::{Route, Target, type_name};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use uringmq_proto::codes::request;
@@ -82,7 +82,9 @@ async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, mess
             }
         };
         let stored = match target.inspect_err(|_| call.cluster.doubt_route(topic)) {
-            Ok(target) => store(call, client, topic, &target, message).await,
+            Ok(target) => store(call, client, topic, &target, message)
+                .await
+                .and_then(|stored| entry_of(&stored, &target, message)),
             Err(fault) => Err(fault),
         };
         match stored {
@@ -94,13 +96,13 @@ async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, mess
     SendResultEntry { status: Some(fault.into()), message_id: message.id.to_owned(), ..SendResultEntry::default() }
 }
 
-async fn store(
+fn store<'a>(
     call: &Call,
-    client: &Client,
-    topic: &str,
-    target: &Target<'_>,
+    client: &'a Client,
+    topic: &'a str,
+    target: &Target<'a>,
     message: &Incoming<'_>,
-) -> Outcome<SendResultEntry> {
+) -> impl Future<Output = Outcome<Frame>> + use<'a> {
     let header = SendMessage {
         producer_group: topic,
         topic,
@@ -119,7 +121,10 @@ async fn store(
     };
     let ext = header.ext(request::SEND_MESSAGE_V2);
     let request = Request { body: &message.body, ..Request::new(request::SEND_MESSAGE_V2, &ext, call.patience()) };
-    let stored = client.ask_ok(topic, target.address, request).await?;
+    client.ask_ok(topic, target.address, request)
+}
+
+fn entry_of(stored: &Frame, target: &Target<'_>, message: &Incoming<'_>) -> Outcome<SendResultEntry> {
     let offset = stored.number("queueOffset")?;
     let transaction_id = match message.kind {
         MessageType::Transaction => {

@@ -11,6 +11,7 @@ use crate::base::peer::Peer;
 use crate::cluster::Cluster;
 use crate::cluster::link::{Frame, Listener, Request};
 use crate::cluster::links::Links;
+use futures_util::FutureExt;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -126,19 +127,23 @@ impl Client {
         *lock(&self.role) = Some(role);
     }
 
-    /// A request about `topic`, signed as this client's user. Returns any response.
-    pub async fn ask(&self, topic: &str, address: &str, request: Request<'_>) -> Outcome<Frame> {
-        let (link, user) = (self.links.to(address), lock(&self.contact).user.clone());
-        let asked = link.ask(request, user.as_deref().map(User::credentials)).await;
-        asked.inspect_err(|fault| self.cluster.note_fault(topic, address, fault))
+    /// Sends a request at once, signed as this client's user. Gives any response.
+    pub fn ask(&self, address: &str, request: Request<'_>) -> impl Future<Output = Outcome<Frame>> + use<> {
+        let user = lock(&self.contact).user.clone();
+        self.links.to(address).ask(request, user.as_deref().map(User::credentials))
     }
 
-    /// As `ask`, for a success.
-    pub async fn ask_ok(&self, topic: &str, address: &str, request: Request<'_>) -> Outcome<Frame> {
-        self.ask(topic, address, request)
-            .await?
-            .ok()
-            .inspect_err(|fault| self.cluster.note_fault(topic, address, fault))
+    /// As `ask`, for a success. A failure casts doubt on the route of `topic`.
+    pub fn ask_ok<'a>(
+        &'a self,
+        topic: &'a str,
+        address: &'a str,
+        request: Request<'_>,
+    ) -> impl Future<Output = Outcome<Frame>> + use<'a> {
+        let check = move |asked: Outcome<Frame>| {
+            asked.and_then(Frame::ok).inspect_err(|fault| self.cluster.note_fault(topic, address, fault))
+        };
+        self.ask(address, request).map(check)
     }
 
     /// As `ask_ok`, at the master of the named broker.

@@ -63,7 +63,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         });
         let fetched = async { task.await.expect("a panic ends the process") };
         match old {
-            Some(old) if must_wait => tokio::time::timeout(WAIT_MAX, fetched).await.unwrap_or(Ok(old)),
+            Some(old) if must_wait => Box::pin(tokio::time::timeout(WAIT_MAX, fetched)).await.unwrap_or(Ok(old)),
             Some(old) => Ok(old),
             None => fetched.await,
         }

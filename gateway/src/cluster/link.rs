@@ -17,6 +17,7 @@ use uringmq_proto::frame::{self, LARGE_FRAME_BYTES_MAX, Split};
 use uringmq_security::signature::{self, Credentials};
 
 const READ_BYTES: usize = 8192;
+const RESERVE_BYTES_MAX: usize = 128 * 1024;
 const ROOM_POLL: Duration = Duration::from_millis(5);
 
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -106,6 +107,8 @@ pub struct Link {
 struct State {
     out: Vec<u8>,
     out_charge: Option<Charge>,
+    /// An idle link keeps no buffer, and a busy one takes the next at about the right size.
+    last_write_bytes: usize,
     /// By opaque, each with its deadline.
     waiting: HashMap<i32, (oneshot::Sender<Frame>, Instant)>,
     /// No request has an earlier one.
@@ -133,38 +136,47 @@ impl Link {
         self.closed.notify_one();
     }
 
-    pub async fn ask(&self, request: Request<'_>, signer: Option<&Credentials>) -> Outcome<Frame> {
-        let (sender, receiver) = oneshot::channel();
-        {
-            let mut state = lock(&self.state);
-            if let Some(end) = &state.end {
-                return Err(Fault { is_unsent: true, ..end.clone() });
-            }
-            state.opaque = state.opaque.wrapping_add(1) & i32::MAX;
-            let (opaque, &Request { code, ext, body, .. }) = (state.opaque, &request);
-            let deadline = Instant::now() + request.patience;
-            state.waiting.insert(opaque, (sender, deadline));
-            if state.first_deadline.is_none_or(|first| deadline < first) {
-                state.first_deadline = Some(deadline);
-                self.has_deadline.notify_one();
-            }
-            let write = |out: &mut Vec<u8>| signature::write_request(signer, out, (code, opaque, false), ext, body);
-            self.queue(&mut state, &|out| match request.language {
-                None => write(out),
-                Some(language) => {
-                    let mut frame = Vec::new();
-                    write(&mut frame);
-                    command::set_language(&mut frame, language);
-                    out.append(&mut frame);
-                }
-            });
-        }
-        receiver.await.map_err(|_| {
-            lock(&self.state).end.clone().unwrap_or_else(|| {
-                let why = format!("no response from {} in {} ms", self.address, request.patience.as_millis());
-                Fault::new(Code::ProxyTimeout, why)
+    /// Queues the request at once, so the future need not keep it.
+    pub fn ask(
+        self: Arc<Self>,
+        request: Request<'_>,
+        signer: Option<&Credentials>,
+    ) -> impl Future<Output = Outcome<Frame>> + use<> {
+        let (started, patience) = (self.start(&request, signer), request.patience);
+        async move {
+            started?.await.map_err(|_| {
+                lock(&self.state).end.clone().unwrap_or_else(|| {
+                    let why = format!("no response from {} in {} ms", self.address, patience.as_millis());
+                    Fault::new(Code::ProxyTimeout, why)
+                })
             })
-        })
+        }
+    }
+
+    fn start(&self, request: &Request<'_>, signer: Option<&Credentials>) -> Outcome<oneshot::Receiver<Frame>> {
+        let ((sender, receiver), mut state) = (oneshot::channel(), lock(&self.state));
+        if let Some(end) = &state.end {
+            return Err(Fault { is_unsent: true, ..end.clone() });
+        }
+        state.opaque = state.opaque.wrapping_add(1) & i32::MAX;
+        let (opaque, deadline) = (state.opaque, Instant::now() + request.patience);
+        state.waiting.insert(opaque, (sender, deadline));
+        if state.first_deadline.is_none_or(|first| deadline < first) {
+            state.first_deadline = Some(deadline);
+            self.has_deadline.notify_one();
+        }
+        let ids = (request.code, opaque, false);
+        let write = |out: &mut Vec<u8>| signature::write_request(signer, out, ids, request.ext, request.body);
+        self.queue(&mut state, &|out| match request.language {
+            None => write(out),
+            Some(language) => {
+                let mut frame = Vec::new();
+                write(&mut frame);
+                command::set_language(&mut frame, language);
+                out.append(&mut frame);
+            }
+        });
+        Ok(receiver)
     }
 
     pub fn respond(&self, opaque: i32, response: &Response) {
@@ -176,6 +188,9 @@ impl Link {
 
     fn queue(&self, state: &mut State, write: &dyn Fn(&mut Vec<u8>)) {
         let before = state.out.len();
+        if before == 0 {
+            state.out.reserve(state.last_write_bytes.next_power_of_two().min(RESERVE_BYTES_MAX));
+        }
         write(&mut state.out);
         state.out_charge.get_or_insert_with(|| self.budgets.requests.charge(0)).add(state.out.len() - before);
         if before == 0 {
@@ -218,6 +233,7 @@ impl Link {
             tokio::task::yield_now().await;
             let (out, _charge) = {
                 let mut state = lock(&self.state);
+                state.last_write_bytes = state.out.len();
                 (std::mem::take(&mut state.out), state.out_charge.take())
             };
             socket.write_all(&out).await?;

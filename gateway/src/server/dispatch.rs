@@ -33,7 +33,7 @@ const CALL_BYTES: usize = 4096;
 const SEND: &str = "SendMessage";
 const ROUTE: &str = "QueryRoute";
 
-type Handler = for<'a> fn(&'a Call, Bytes) -> BoxFuture<'a, Outcome<Reply>>;
+type Handler = for<'a> fn(&'a Call, Bytes) -> Outcome<BoxFuture<'a, Outcome<Reply>>>;
 
 #[derive(Clone, Copy)]
 enum Form {
@@ -45,10 +45,8 @@ enum Form {
 macro_rules! unary {
     ($handler:path $(, $check:path)?) => {
         Form::Unary(|call, request| {
-            Box::pin(async move {
-                $($check(&request)?;)?
-                $handler(call, decode(request)?).await
-            })
+            $($check(&request)?;)?
+            Ok(Box::pin($handler(call, decode(request)?)))
         })
     };
 }
@@ -121,22 +119,16 @@ impl Exchange {
         let cluster = &self.gateway.cluster;
         let body_bytes_max = if self.method == SEND { cluster.settings.broker.message_bytes_max() } else { 0 };
         let mut requests = Requests::new(body, body_bytes_max + REQUEST_BYTES_MAX, &cluster.budgets.requests);
-        let read = {
-            let mut next = std::pin::pin!(requests.next());
-            // Nearly always it came with its headers, and needs no timer.
-            match next.as_mut().now_or_never() {
-                Some(read) => Ok(read),
-                None => {
-                    let _waiting = cluster.budgets.requests.take(CALL_BYTES)?;
-                    Box::pin(timeout(READ_MAX, next)).await
-                }
+        // Nearly always it came with its headers, and needs neither a timer nor room in this future.
+        let (read, charge) = match requests.next().now_or_never() {
+            Some(read) => (Ok(read), requests.into_charge()),
+            None => {
+                let _waiting = cluster.budgets.requests.take(CALL_BYTES)?;
+                Box::pin(async move { (timeout(READ_MAX, requests.next()).await, requests.into_charge()) }).await
             }
         };
         match read {
-            Ok(Ok(Some(request))) => {
-                let charge = requests.into_charge();
-                charge.grow(CALL_BYTES).map(|()| (request, charge))
-            }
+            Ok(Ok(Some(request))) => charge.grow(CALL_BYTES).map(|()| (request, charge)),
             Ok(Ok(None)) => refuse(Code::BadRequest, "the call has no request"),
             Ok(Err(fault)) if fault.code == Code::PayloadTooLarge && body_bytes_max > 0 => {
                 Err(too_large(body_bytes_max))
@@ -153,14 +145,12 @@ impl Exchange {
         body: RecvStream,
         respond: SendResponse<Unsent>,
     ) -> Result<(), h2::Error> {
-        let served = match &call {
-            Ok(call) => match self.read(body).await {
-                Ok((request, _charge)) => handler(call, request).await,
-                Err(fault) => Err(fault),
-            },
-            Err(fault) => Err(fault.clone()),
+        let served = async {
+            let call = call.as_ref().map_err(Fault::clone)?;
+            let (request, _charge) = self.read(body).await?;
+            handler(call, request)?.await
         };
-        let reply = served.unwrap_or_else(|fault| {
+        let reply = served.await.unwrap_or_else(|fault| {
             // Some clients report only that they have no route.
             if self.method == ROUTE && fault.code == Code::Unauthorized {
                 warn!(from = %self.peer.address, why = fault.message, "refused a gRPC client");
@@ -207,6 +197,7 @@ impl Exchange {
             let mut requests = Requests::new(body, REQUEST_BYTES_MAX, &budgets.requests);
             while let Some(said) = requests.next().await? {
                 telemetry.hear(decode(said)?).await?;
+                requests.release();
             }
             Ok::<_, Fault>(())
         };

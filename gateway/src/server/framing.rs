@@ -53,9 +53,9 @@ impl Body for Counted {
     }
 }
 
-/// The messages of a request. The last one that was read counts against the budget.
+/// The messages of a request. Those that were read count against the budget.
 pub struct Requests {
-    messages: Streaming<Bytes>,
+    messages: Box<Streaming<Bytes>>,
     charge: Arc<Charge>,
 }
 
@@ -63,12 +63,11 @@ impl Requests {
     pub fn new(body: RecvStream, bytes_max: usize, budget: &Arc<Budget>) -> Self {
         let charge = Arc::new(budget.charge(0));
         let messages = Streaming::new_request(AsBytes, Counted { body, charge: charge.clone() }, None, Some(bytes_max));
-        Requests { messages, charge }
+        Requests { messages: Box::new(messages), charge }
     }
 
     /// `None` once the client has ended or cancelled the stream.
     pub async fn next(&mut self) -> Outcome<Option<Bytes>> {
-        self.charge.clear();
         self.messages.message().await.map_err(|status| {
             let code = match status.code() {
                 tonic::Code::ResourceExhausted => Code::TooManyRequests,
@@ -79,7 +78,12 @@ impl Requests {
         })
     }
 
-    /// What keeps the last message counted.
+    /// The messages that were read are no longer in memory.
+    pub fn release(&self) {
+        self.charge.clear();
+    }
+
+    /// What keeps them counted.
     pub fn into_charge(self) -> Arc<Charge> {
         self.charge
     }
