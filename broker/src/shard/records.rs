@@ -160,7 +160,7 @@ impl Shard {
     }
 
     /// Starts to read the blocks that sequential readers will want next.
-    pub(super) fn read_ahead(self: &Rc<Self>) {
+    pub(crate) fn read_ahead(self: &Rc<Self>) {
         let mut started = None;
         // A task runs up to its first wait when it is spawned, and so takes its block off the list.
         while let Some(next) = self.reader.wants_ahead().filter(|next| started != Some(*next)) {

@@ -205,6 +205,7 @@ impl Job {
         for part in &taken.parts {
             self.write_part(shard, ask, part, &mut infos, &mut body).await?;
         }
+        shard.read_ahead();
         let bytes = shard.counters.get_bytes.get();
         shard.counters.get_bytes.set(bytes + body.len() as u64);
         let found = !body.is_empty();
