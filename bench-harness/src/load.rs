@@ -14,10 +14,8 @@ pub(crate) mod send;
 use crate::support::error::BenchError;
 use crate::support::peer::{Half, Outgoing, dial, mix, write_commit, write_send};
 use crate::support::report::{MEASURING, Tally, Totals};
-use futures_lite::future::or;
 use glommio::timer::Timer;
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -26,7 +24,6 @@ use uringmq_proto::message::{BatchItem, UniqKeys, prop, push_batch_item, push_pr
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::turn::yield_to_io;
 
 /// How long answers are waited for after the last request.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -40,8 +37,6 @@ pub(crate) const STAMP_BYTES: usize = 16;
 pub(crate) enum Pace {
     /// Each connection keeps so many requests in flight.
     Closed(u32),
-    /// As `Closed`, and it makes and signs as many more while it waits for their responses.
-    Ahead(u32),
     /// So many messages a second over all connections, whatever the server does.
     Open(f64),
 }
@@ -177,15 +172,14 @@ impl Load {
         watch: impl Fn(&str, Duration),
     ) -> Result<(), BenchError> {
         let table = Rc::new(Conns::default());
-        let (mut lanes, (wanted, wishes)) = (Vec::new(), flume::bounded(1));
+        let mut lanes = Vec::new();
         for n in 0..conns {
-            let (slots, ahead) = Default::default();
-            let lane = Rc::new(Lane { load: self.clone(), slots, queue: Cell::new(n), ahead, wanted: wanted.clone() });
+            let lane = Rc::new(Lane { load: self.clone(), slots: RefCell::default(), queue: Cell::new(n) });
             lanes.push((dial(broker, &table, lane.clone()).await?, lane));
         }
         self.started.set(Instant::now());
         let pacer = match self.plan.pace {
-            Pace::Closed(inflight) | Pace::Ahead(inflight) => {
+            Pace::Closed(inflight) => {
                 for (conn, lane) in &lanes {
                     (0..inflight).for_each(|_| lane.send(conn, self.now()));
                 }
@@ -197,17 +191,7 @@ impl Load {
                 Some(glommio::spawn_local(async move { load.pace(&lanes, each).await }))
             }
         };
-        or(self.watch_until_the_end(watch), async {
-            while let (Pace::Ahead(count), Ok(())) = (self.plan.pace, wishes.recv_async().await) {
-                for (_, lane) in &lanes {
-                    if lane.make_ahead(count as usize) {
-                        yield_to_io().await;
-                    }
-                }
-            }
-            std::future::pending().await
-        })
-        .await?;
+        self.watch_until_the_end(watch).await?;
         self.sending.set(false);
         if let Some(pacer) = pacer {
             pacer.await;
@@ -313,10 +297,6 @@ struct Lane {
     load: Rc<Load>,
     slots: RefCell<Slots>,
     queue: Cell<u32>,
-    /// Frames that are ready to be sent, with their slots.
-    ahead: RefCell<VecDeque<(i32, Vec<u8>)>>,
-    /// Asks for more of them.
-    wanted: flume::Sender<()>,
 }
 
 impl Lane {
@@ -327,33 +307,8 @@ impl Lane {
         }
         load.requests.set(load.requests.get() + 1);
         load.unanswered.set(load.unanswered.get() + 1);
-        match self.ahead.borrow_mut().pop_front() {
-            Some((slot, frame)) => {
-                self.slots.borrow_mut().begin(slot, intended);
-                conn.write(|out| out.extend_from_slice(&frame));
-            }
-            None => {
-                let slot = self.slots.borrow_mut().take(intended);
-                conn.write(|out| self.make(out, slot, intended));
-            }
-        }
-    }
-
-    /// Returns whether any were missing.
-    fn make_ahead(&self, count: usize) -> bool {
-        let mut ahead = self.ahead.borrow_mut();
-        let (missing, bytes) = (count - ahead.len(), self.load.plan.size * self.load.plan.batch as usize + 512);
-        for _ in 0..missing {
-            let (slot, mut frame) = (self.slots.borrow_mut().reserve(), Vec::with_capacity(bytes));
-            self.make(&mut frame, slot, self.load.now());
-            ahead.push_back((slot, frame));
-        }
-        missing > 0
-    }
-
-    /// Appends the frame of a new request.
-    fn make(&self, out: &mut Vec<u8>, opaque: i32, intended: u64) {
-        let (load, queue) = (&self.load, self.queue.get());
+        let opaque = self.slots.borrow_mut().take(intended);
+        let queue = self.queue.get();
         self.queue.set((queue + 1) % load.plan.queues);
         let making = &mut *load.making.borrow_mut();
         let topic = match &load.plan.topics[..] {
@@ -401,7 +356,7 @@ impl Lane {
             body: if batch { &making.batch } else { &making.body },
             batch,
         };
-        write_send(out, opaque, &message);
+        conn.write(|out| write_send(out, opaque, &message));
     }
 }
 
@@ -420,14 +375,8 @@ impl Service for Lane {
         let Some(sent) = self.slots.borrow_mut().give(answer.opaque & !COMMIT) else { return };
         let now = self.load.now();
         self.load.answered(sent, now, answer.code);
-        if !matches!(self.load.plan.pace, Pace::Open(_)) && self.load.sending.get() {
+        if matches!(self.load.plan.pace, Pace::Closed(_)) && self.load.sending.get() {
             self.send(conn, now);
-        }
-    }
-
-    fn on_turn(&self, _: &Rc<Conn>) {
-        if matches!(self.load.plan.pace, Pace::Ahead(_)) {
-            let _ = self.wanted.try_send(()); // one wish is enough
         }
     }
 
@@ -447,21 +396,12 @@ pub(crate) struct Slots {
 
 impl Slots {
     pub(crate) fn take(&mut self, sent: u64) -> i32 {
-        let slot = self.reserve();
-        self.begin(slot, sent);
-        slot
-    }
-
-    /// A slot for a request that is not sent yet.
-    fn reserve(&mut self) -> i32 {
-        self.free.pop().unwrap_or_else(|| {
+        let slot = self.free.pop().unwrap_or_else(|| {
             self.sent.push(None);
             self.sent.len() - 1
-        }) as i32
-    }
-
-    fn begin(&mut self, slot: i32, sent: u64) {
-        self.sent[slot as usize] = Some(sent);
+        });
+        self.sent[slot] = Some(sent);
+        slot as i32
     }
 
     pub(crate) fn give(&mut self, opaque: i32) -> Option<u64> {

@@ -348,7 +348,7 @@ fn refusals_are_counted_and_told() {
 #[test]
 fn a_counted_load_ends_at_its_count_in_whole_batches() {
     let hour = Duration::from_secs(3600);
-    for pace in [Pace::Closed(4), Pace::Closed(100), Pace::Ahead(4), Pace::Open(5000.0)] {
+    for pace in [Pace::Closed(4), Pace::Closed(100), Pace::Open(5000.0)] {
         let addr = serve(Faults { refuse_after: Some(18), ..Faults::default() });
         let plan = Plan { warmup: Duration::ZERO, measured: hour, count: Some(98), ..plan(pace, 5) };
         let (tally, measured) = on_executor(None, move || async move {

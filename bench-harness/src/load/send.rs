@@ -20,9 +20,6 @@ pub(crate) struct SendArgs {
     /// End a round after this many messages (whole batches) or after --secs, whichever is first; there is no warm-up
     #[arg(long, conflicts_with = "warmup", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Make and sign the next requests while waiting for responses, so that the generator's work delays a closed loop less
-    #[arg(long, conflicts_with_all = ["rate", "timer_ms"])]
-    ahead: bool,
     /// Additional connections that stay idle
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=15_000))]
     idle: u32,
@@ -121,8 +118,7 @@ async fn run(args: SendArgs) -> Result<(), BenchError> {
     let _idle = idle::open(broker, args.idle as usize)?;
     let timed = args.shape.plan(&args.target, &args.timing, None);
     let warmup = if args.count.is_some() { Duration::ZERO } else { timed.warmup };
-    let pace = if args.ahead { Pace::Ahead(args.shape.inflight) } else { timed.pace };
-    let plan = Plan { topics, kind: args.kind.kind(), pace, warmup, count: args.count, ..timed };
+    let plan = Plan { topics, kind: args.kind.kind(), warmup, count: args.count, ..timed };
     let mut report = Report::new("send", args.timing.json, args.timing.hlog.as_deref())?;
     for _ in 0..args.timing.rounds {
         if args.stages {
