@@ -7,6 +7,7 @@ pub mod held;
 mod hints;
 pub(crate) mod memory;
 mod pipeline;
+mod removal;
 pub mod unconfirmed;
 pub mod upkeep;
 

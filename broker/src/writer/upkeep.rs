@@ -1,18 +1,17 @@
 //! Background tasks on the writer's core: preparing and warming the next segment, the periodic sync for `ASYNC_FLUSH`, and retention.
-use crate::config::BrokerConfig;
 use crate::shard::Shard;
 use crate::writer::Writer;
-use crate::writer::checkpoint::write_checkpoint;
+use crate::writer::removal::remove_oldest;
 use chrono::{Local, TimeZone, Timelike};
 use futures_lite::future;
 use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tracing::{debug, error, info, warn};
+use tracing::{error, info, warn};
+use uringmq_store::StoreError;
 use uringmq_store::io::{Io as _, Space};
-use uringmq_store::retention::{self, Decision, FillRate, Policy, Situation};
-use uringmq_store::{StoreError, checkpoint};
+use uringmq_store::retention::{self, FillRate, Policy, Situation};
 
 /// A failed step of the keeper (no space) is tried again after so long, unless the tail moves first.
 const RETRY_MS: u64 = 1000;
@@ -190,32 +189,6 @@ fn note_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, earl
             false => info!(used, "disk usage dropped: diskRefuseEarlyTopics are accepted again"),
         }
     }
-}
-
-/// Removes what was decided on, one by one; how many went. A segment stays until the checkpoint is past it; by force, one is written.
-async fn remove_oldest(shard: &Rc<Shard>, config: &BrokerConfig, decision: &Decision) -> Result<usize, StoreError> {
-    let keeper = &writer(shard).keeper;
-    let (mut removed, mut asked) = (0, !decision.forced);
-    while removed < decision.remove {
-        let synced = checkpoint::read(&shard.io, &config.store_root).await?.logics_phy;
-        let before = keeper.min();
-        let min = keeper.remove_oldest(synced).await?;
-        if min > before {
-            shard.marks.min.store(min.0, Ordering::Release);
-            info!(%min, forced = decision.forced, "removed the oldest segment");
-            removed += 1;
-            sleep(Duration::from_millis(config.delete_pause_ms)).await;
-        } else if !std::mem::replace(&mut asked, true) {
-            let written = shard.run_on(0, |s| async move { write_checkpoint(&s).await }).await;
-            if let Err(e) = written.unwrap_or(Ok(())) {
-                warn!(error = %e, "failed to write checkpoint; cannot delete the oldest segment to free disk space");
-            }
-        } else {
-            debug!(%min, %synced, "deferring deletion of the oldest segment until the next checkpoint");
-            break;
-        }
-    }
-    Ok(removed)
 }
 
 /// A warning when the disk will soon be full, once until the prospect is better again.

@@ -1,0 +1,42 @@
+//! Removes the segments that retention has decided on, once nothing needs them any more.
+use crate::config::BrokerConfig;
+use crate::shard::Shard;
+use crate::writer::Writer;
+use crate::writer::checkpoint::write_checkpoint;
+use glommio::timer::sleep;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::{debug, info, warn};
+use uringmq_store::retention::Decision;
+use uringmq_store::{StoreError, checkpoint};
+
+/// Removes what was decided on, one by one; how many went. A segment stays until the checkpoint is past it; by force, one is written.
+pub(super) async fn remove_oldest(
+    shard: &Rc<Shard>,
+    config: &BrokerConfig,
+    decision: &Decision,
+) -> Result<usize, StoreError> {
+    let keeper = &shard.get::<Writer>().keeper;
+    let (mut removed, mut asked) = (0, !decision.forced);
+    while removed < decision.remove {
+        let synced = checkpoint::read(&shard.io, &config.store_root).await?.logics_phy;
+        let before = keeper.min();
+        let min = keeper.remove_oldest(synced).await?;
+        if min > before {
+            shard.marks.min.store(min.0, Ordering::Release);
+            info!(%min, forced = decision.forced, "removed the oldest segment");
+            removed += 1;
+            sleep(Duration::from_millis(config.delete_pause_ms)).await;
+        } else if !std::mem::replace(&mut asked, true) {
+            let written = shard.run_on(0, |s| async move { write_checkpoint(&s).await }).await;
+            if let Err(e) = written.unwrap_or(Ok(())) {
+                warn!(error = %e, "failed to write checkpoint; cannot delete the oldest segment to free disk space");
+            }
+        } else {
+            debug!(%min, %synced, "deferring deletion of the oldest segment until the next checkpoint");
+            break;
+        }
+    }
+    Ok(removed)
+}
