@@ -246,12 +246,24 @@ listed_config! {
     "compressedRegister" => compressed_register: bool = false, AtOnce;
     /// How often the NameServers' host names are resolved again, in ms.
     "updateNameServerAddrPeriod" => namesrv_resolve_ms: u64 = 120_000, Restart, 1..;
+    /// Asks the address server for the NameServers, at `http://<rmqAddressServerDomain>/rocketmq/<rmqAddressServerSubGroup>`.
+    "fetchNamesrvAddrByAddressServer" => namesrv_by_address_server: bool = false, Restart;
+    /// The address server's host, with port 8080 unless it names another.
+    "rmqAddressServerDomain" => address_server: String = "jmenv.tbsite.net".to_owned(), Restart;
+    /// The last part of the address server's path.
+    "rmqAddressServerSubGroup" => address_server_group: String = "nsaddr".to_owned(), Restart;
+    /// How often the address server is asked, in ms.
+    "fetchNamesrvAddrInterval" => namesrv_fetch_ms: u64 = 10_000, Restart, 1..;
+    /// Every address of a host name in `namesrvAddr` is a NameServer.
+    "fetchNameSrvAddrByDnsLookup" => namesrv_by_dns: bool = false, Restart;
 
     ["Store files"]
     /// The store. Empty: `store` in the home directory.
     "storePathRootDir" => store_root: PathBuf = PathBuf::new(), Restart;
-    /// The directory of the commit log. Empty: `commitlog` in the store.
+    /// The directories of the commit log, separated by commas. Empty: `commitlog` in the store.
     "storePathCommitLog" => commit_log_dir: PathBuf = PathBuf::new(), Restart;
+    /// More directories of the commit log, whose segments are read and expire, and which get no new ones.
+    "readOnlyCommitLogStorePaths" => read_only_log_dirs: PathBuf = PathBuf::new(), Restart;
     /// The size of a segment, a multiple of 4096. It must match existing segments.
     "mappedFileSizeCommitLog" => segment_bytes: u64 = 1 << 30, Restart, 8192..=2_147_479_552;
     /// The size of a consume queue file, rounded up to a multiple of 20.
@@ -344,6 +356,10 @@ listed_config! {
     "diskRefuseEarlyRatio" => disk_early_percent: u8 = 80, AtOnce, Limit::Clamped(10, 95);
     /// UringMQ only. Warns when the disk will be full in fewer hours at the last hour's rate. 0: never.
     "diskFullWarningHours" => disk_warning_hours: u32 = 24, AtOnce;
+    /// UringMQ only. Warns when messages that a group has not consumed expire in fewer hours. 0: never.
+    "unconsumedExpiryWarningHours" => expiry_warning_hours: u32 = 12, AtOnce;
+    /// How often the queues of compaction topics are checked for messages to compact, in ms.
+    "compactionScheduleInternal" => compaction_interval_ms: u64 = 900_000, AtOnce, 1..;
 
     ["Reading"]
     /// The most bytes of recent messages in a pull response; used up to 15 MiB. One message is always returned.
@@ -391,6 +407,8 @@ listed_config! {
     "slaveTablesPeriodMs" => slave_tables_period_ms: u64 = 5_000, AtOnce;
     /// UringMQ only. The most bytes that a slave truncates when its log diverges from its master's. 0: none.
     "slaveTruncateBytesMax" => slave_truncate_bytes_max: u64 = 0, AtOnce;
+    /// A starting master serves at once, without taking the consumer offsets of its slaves first.
+    "skipPreOnline" => skip_pre_online: bool = false, Restart;
 
     ["Slave acting as master"]
     /// The slave with the smallest id replaces a dead master in routes.
@@ -407,6 +425,8 @@ listed_config! {
     "enableControllerMode" => controller_mode: bool = false, Restart;
     /// All controllers.
     "controllerAddr" => controller_addr: NamesrvAddrs = NamesrvAddrs::default(), Restart;
+    /// Every address of a host name in `controllerAddr` is a controller.
+    "fetchControllerAddrByDnsLookup" => controller_by_dns: bool = false, Restart;
     /// The time between heartbeats to controllers and NameServers, in ms.
     "brokerHeartbeatInterval" => broker_heartbeat_ms: u64 = 1_000, Restart, 1..;
     /// The controller considers this broker dead after so long without a heartbeat.

@@ -222,7 +222,6 @@ fn roles_and_ids() {
     assert!(warnings(text)[0].contains("brokerId 3"));
     for text in [
         "enableDLegerCommitLog=true",
-        "enableControllerMode=true\nfetchControllerAddrByDnsLookup=true\ncontrollerAddr=h:1",
         "authenticationEnabled=true\naclEnable=true",
         "authorizationEnabled=TRUE",
         "storeType=defaultRocksDB",

@@ -27,7 +27,6 @@ fn a_doubtful_or_refused_value_stops_the_first_start_and_names_its_cause() {
         ("broker", "flushDiskType='SYNC_FLUSH'", "quotes"),
         ("broker", "configManagerVersion=v2", "rocksDBConfigToJson"),
         ("broker", "forceVerifyPropCRC=true", "checksum"),
-        ("broker", "readOnlyCommitLogStorePaths=/old", "one directory"),
         ("broker", "storePathRootDir=/data/store\\\nbrokerId=1", "another key"),
         ("broker", "storePathRootDir=/data/store#存储路径", "comment"),
         ("broker", "storePathRootDir=D:\\rocketmq", "backslash"),
