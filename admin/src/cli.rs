@@ -1,6 +1,7 @@
 //! `uringmq admin`: mqadmin's most used subcommands under their names and flags, and a few more. Each is a row of its family's table, and
 //! returns JSON, which `output` prints as tables unless `--json` is given.
 mod brokers;
+mod controllers;
 mod doctor;
 mod flags;
 mod groups;
@@ -36,7 +37,9 @@ struct Subcommand {
 }
 
 fn subcommands() -> impl Iterator<Item = &'static Subcommand> {
-    [streams::ALL, doctor::ALL, topics::ALL, groups::ALL, messages::ALL, brokers::ALL, users::ALL].into_iter().flatten()
+    [streams::ALL, doctor::ALL, topics::ALL, groups::ALL, messages::ALL, brokers::ALL, controllers::ALL, users::ALL]
+        .into_iter()
+        .flatten()
 }
 
 /// What follows `uringmq admin`.
@@ -88,8 +91,8 @@ impl FromArgMatches for AdminLine {
 
 /// The program's arguments, with mqadmin's one short flag of two letters spelt out.
 pub fn arguments() -> Vec<OsString> {
-    let elects = std::env::args_os().any(|word| word == "electMaster");
-    std::env::args_os().map(|word| if elects && word == "-bn" { "--brokerName".into() } else { word }).collect()
+    let has_it = std::env::args_os().any(|word| word == "electMaster" || word == "cleanBrokerMetadata");
+    std::env::args_os().map(|word| if has_it && word == "-bn" { "--brokerName".into() } else { word }).collect()
 }
 
 /// The exit status.

@@ -155,6 +155,19 @@ impl Cluster {
         }
     }
 
+    /// Runs `requests` with another timeout for the server at `address`.
+    pub(crate) fn with_timeout<T>(&self, address: &str, timeout: Duration, requests: impl FnOnce() -> T) -> T {
+        // A connection keeps the timeout that it was opened with.
+        let set = |timeout| {
+            self.streams.borrow_mut().remove(address);
+            self.timeout.replace(timeout)
+        };
+        let usual = set(timeout);
+        let outcome = requests();
+        set(usual);
+        outcome
+    }
+
     /// Any response is a success.
     pub(crate) fn call(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
         let mut frame = Vec::new();

@@ -64,7 +64,7 @@ listed_config! {
     "controllerType" => controller_type: String = "DLedger".to_owned(), Restart;
     /// The name that the controllers share; a controller of another group is refused.
     "controllerDLegerGroup" => group: String = String::new(), Restart;
-    /// All controllers, as `n0-host:port;n1-host:port`. Empty: a single controller.
+    /// All controllers, as `n0-host:port;n1-host:port`. Empty: a single controller. After the first start it only gives their addresses.
     "controllerDLegerPeers" => peers: String = String::new(), Restart;
     /// This controller's id among the peers.
     "controllerDLegerSelfId" => self_id: String = String::new(), Restart;

@@ -20,7 +20,7 @@ type Handled = Result<Response, ControllerError>;
 /// Longest name or address that is taken; they are kept for ever.
 const TEXT_BYTES_MAX: usize = 1024;
 
-fn bounded(field: &'static str, text: &str) -> Result<String, ControllerError> {
+pub fn bounded(field: &'static str, text: &str) -> Result<String, ControllerError> {
     match text.len() {
         0 => Err(ControllerError::Blank(field)),
         bytes if bytes > TEXT_BYTES_MAX => Err(ControllerError::TooLong { field, bytes, max: TEXT_BYTES_MAX }),
@@ -41,6 +41,15 @@ fn with_master(response: Response, group: &Group) -> Response {
     match (group.master, group.master_address()) {
         (Some(id), Some(address)) => response.with("masterBrokerId", id).with("masterAddress", address.to_owned()),
         _ => response,
+    }
+}
+
+/// From this field UringMQ brokers learn of controllers that their configuration lacks.
+fn with_members(response: Response, server: &Controller) -> Response {
+    let members = server.node.members();
+    match members.have_changed && !server.node.peers.is_empty() {
+        true => response.with(CONTROLLER_MEMBERS, Vec::from_iter(members.all.iter().map(|(_, at)| at)).join(";")),
+        false => response,
     }
 }
 
@@ -103,7 +112,7 @@ pub async fn register_broker(server: &Controller, header: RegisterToController<'
         response.body = fastjson::to_vec(&set_of(group));
         info!(group = name, id = header.broker_id, address = header.broker_address, "broker registered");
     }
-    Ok(response)
+    Ok(with_members(response, server))
 }
 
 pub async fn elect_master(server: &Controller, header: ElectMaster<'_>, _: &Call<'_>) -> Handled {
@@ -161,24 +170,26 @@ pub async fn alter_sync_state_set(server: &Controller, header: AlterSyncStateSet
 
 pub async fn replica_info(server: &Controller, header: GetReplicaInfo<'_>, _: &Call<'_>) -> Handled {
     server.node.up_to_date().await?;
+    let response = with_members(Response::ok(), server);
     let applied = server.node.applied();
     let unknown = || ControllerError::NoGroup(header.broker_name.to_owned());
     let group = applied.state.group(header.broker_name).ok_or_else(unknown)?;
-    let response = with_master(Response::ok(), group).with("masterEpoch", group.master_epoch);
+    let response = with_master(response, group).with("masterEpoch", group.master_epoch);
     Ok(response.body(fastjson::to_vec(&set_of(group))))
 }
 
 /// Answered by every controller: with it brokers and tools find the one that leads.
 pub async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let node = &server.node;
+    let members = node.members().all;
     // One alone has no configured address; where it was reached is one by which it is reached.
-    let address = |number: u64| match node.peers.address(number) {
+    let address = |number: u64| match members.address(number).filter(|_| !node.peers.is_empty()) {
         Some(address) => address.to_owned(),
         None => call.local.to_string(),
     };
     let peers = match node.peers.is_empty() {
         true => format!("n{}:{};", node.number, call.local),
-        false => node.peers.to_listing(),
+        false => members.to_listing(),
     };
     let leader = node.leader();
     let mut response = Response::ok().with("group", node.group.clone());

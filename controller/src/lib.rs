@@ -6,6 +6,7 @@ pub mod elect;
 mod front;
 mod handlers;
 pub mod live;
+mod members;
 pub mod node;
 mod notify;
 pub mod peers;
@@ -115,13 +116,15 @@ impl ControllerError {
     }
 }
 
-/// One running controller. Its locks are held for moments, never across an await; only `pending`, an async one, is held while a file
-/// is written.
+/// One running controller. Its locks are held for moments, never across an await; only the async ones, `pending` and `changing`, are
+/// held longer.
 pub struct Controller {
     node: Node,
     live: Mutex<Live>,
     config: Mutex<Arc<ControllerConfig>>,
     pending: tokio::sync::Mutex<Pending>,
+    /// Held while the members change.
+    changing: tokio::sync::Mutex<()>,
     started: Instant,
     /// On the clock of [`Controller::now_ms`]; [`NOT_LEADING`] otherwise.
     leads_since_ms: AtomicI64,
@@ -267,7 +270,7 @@ impl Controller {
         loop {
             let (failed, leads) = {
                 let now = metrics.borrow_and_update();
-                (now.running_state.as_ref().err().map(ToString::to_string), now.current_leader == Some(now.id))
+                (now.running_state.as_ref().err().map(ToString::to_string), now.state.is_leader())
             };
             if let Some(why) = failed {
                 return why;
@@ -328,12 +331,14 @@ async fn serve(
         live: Mutex::default(),
         config: Mutex::new(Arc::new(config)),
         pending: tokio::sync::Mutex::default(),
+        changing: tokio::sync::Mutex::default(),
         started: Instant::now(),
         leads_since_ms: AtomicI64::new(NOT_LEADING),
     });
     front.controller.get_or_init(|| server.clone());
     tasks.spawn(server.clone().scan_brokers());
     tasks.spawn(server.clone().scan_masters());
+    tasks.spawn(members::finish_changes(server.clone()));
     if let Some(open) = open {
         open(&mut tasks);
     }

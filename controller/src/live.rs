@@ -2,7 +2,7 @@
 //! controllers, so a new leader already has the data. The table reads no clock: callers pass the time in milliseconds of a monotonic
 //! clock.
 use crate::elect::Alive;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use uringmq_proto::headers::route::BrokerHeartbeat;
 
 /// A broker's time where its heartbeat does not say it.
@@ -98,6 +98,13 @@ impl Live {
                 _ => None,
             })
             .collect()
+    }
+
+    /// The live brokers of all groups, by name and id.
+    pub(crate) fn all_alive(&self, now_ms: i64) -> BTreeSet<(String, i64)> {
+        let alive =
+            self.0.iter().filter(|(_, sign)| matches!(sign, Sign::Heard { until_ms, .. } if *until_ms >= now_ms));
+        alive.map(|(key, _)| (key.group.clone(), key.id)).collect()
     }
 
     /// Whether somebody who has looked since `since_ms` knows it to be dead: its connection ended, or it was heard of in that time and

@@ -8,14 +8,14 @@ use crate::raft::machine::{Applied, Machine};
 use crate::raft::network::{Network, Secured};
 use crate::state::{Ask, Outcome};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
-use openraft::{BasicNode, Config, RaftMetrics, SnapshotPolicy};
+use openraft::{BasicNode, ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{info, warn};
 
 /// A leader gives a sign of life so often.
 const HEARTBEAT_MS: u64 = 300;
@@ -32,9 +32,7 @@ const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 pub enum NodeStartError {
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error(
-        "controllerDLegerPeers names {configured}, but {dir} was created for {stored}: membership cannot be changed"
-    )]
+    #[error("controllerDLegerPeers names {configured}, but {dir} belongs to the group of {stored}")]
     Members { configured: String, stored: String, dir: String },
     #[error("failed to start Raft: {0}")]
     Raft(String),
@@ -57,11 +55,23 @@ fn leader_text(leader: Option<u64>) -> String {
 
 type Metrics = RaftMetrics<u64, BasicNode>;
 
+/// The controllers by this one's log.
+pub(crate) struct Members {
+    /// Voters and learners.
+    pub all: Peers,
+    /// During a change, both the old and the new ones.
+    pub voters: BTreeSet<u64>,
+    pub is_joint: bool,
+    /// They have changed since the group was created.
+    pub have_changed: bool,
+}
+
 /// One of the controllers.
 pub struct Node {
     pub raft: Raft,
     pub number: u64,
     pub group: String,
+    /// As configured. The log decides who the members are.
     pub peers: Peers,
     machine: Machine,
     /// End of the log that the start found. A leader that comes back in its own term may still lead, and openraft then takes the snapshot
@@ -72,7 +82,7 @@ pub struct Node {
 
 impl Node {
     /// # Errors
-    /// Files that cannot be used; a configuration that names other controllers than the files.
+    /// Files that cannot be used; the files of a group of several, and a configuration without peers.
     pub async fn start(config: &ControllerConfig) -> Result<Node, NodeStartError> {
         let (dir, number, peers) = (config.own_dir(), config.number(), config.all_peers());
         let shown = dir.display().to_string();
@@ -93,12 +103,20 @@ impl Node {
             // Nothing stored but a vote: the log, and with it who the members are, comes from the leader.
             if !stored.is_empty() && !stored.iter().eq(members.keys()) {
                 let names = |numbers: Vec<&u64>| numbers.iter().map(|n| format!("n{n}")).collect::<Vec<_>>().join(",");
-                let _ = raft.shutdown().await; // it has not begun
-                return Err(NodeStartError::Members {
-                    configured: names(members.keys().collect()),
-                    stored: names(stored.iter().collect()),
-                    dir: shown,
-                });
+                let is_voter = stored.contains(&number);
+                let (configured, stored) = (names(members.keys().collect()), names(stored.iter().collect()));
+                if peers.is_empty() {
+                    let _ = raft.shutdown().await; // it has not begun
+                    return Err(NodeStartError::Members { configured: "nobody".to_owned(), stored, dir: shown });
+                }
+                match is_voter {
+                    true => warn!(
+                        "controllerDLegerPeers names {configured}, but the members are {stored}; `uringmq admin` changes them"
+                    ),
+                    false => warn!(
+                        "n{number} takes no part unless `uringmq admin addController` adds it; the members are {stored}"
+                    ),
+                }
             }
         } else {
             raft.initialize(members).await.map_err(|e| raft_error(&e))?;
@@ -116,13 +134,54 @@ impl Node {
         self.raft.metrics()
     }
 
+    pub(crate) fn members(&self) -> Members {
+        let stored = self.raft.metrics().borrow().membership_config.clone();
+        let all = self.peers.locate(stored.membership());
+        Members {
+            all: if all.is_empty() { self.peers.clone() } else { all },
+            voters: stored.voter_ids().collect(),
+            is_joint: stored.membership().get_joint_config().len() > 1,
+            have_changed: stored.log_id().is_some_and(|id| id.index > 0),
+        }
+    }
+
+    /// On the leader: the entries that a member has not confirmed.
+    pub(crate) fn entries_behind(&self, number: u64) -> u64 {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow();
+        let matched = now.replication.as_ref().and_then(|all| *all.get(&number)?);
+        let count = |last: Option<u64>| last.map_or(0, |index| index + 1);
+        count(now.last_log_index).saturating_sub(count(matched.map(|id| id.index)))
+    }
+
+    /// Once it returns, [`Node::members`] shows the change.
+    pub(crate) async fn change_members(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), NodeError> {
+        let changed = async {
+            let written = self.raft.change_membership(change, false).await?;
+            let shown = |now: &Metrics| now.last_applied >= Some(written.log_id);
+            let _ = self.raft.metrics().wait_for(shown).await; // no metrics: it stops
+            Ok(())
+        };
+        written(changed).await
+    }
+
+    /// Makes the new voters of a joint membership the only ones.
+    pub(crate) async fn leave_joint(&self) -> Result<(), NodeError> {
+        if self.members().is_joint {
+            self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?;
+            info!("completed an interrupted change; the controllers are {}", self.members().all.to_listing());
+        }
+        Ok(())
+    }
+
     /// Who leads, as far as this controller knows. Not this one where no majority has answered it for so long that the others may have
-    /// another leader.
+    /// another leader. A controller that is no voter may get no news, so it names nobody.
     pub fn leader(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
         let alone = now.millis_since_quorum_ack.is_some_and(|silent| silent > ELECTION_MS.1);
-        now.current_leader.filter(|leader| *leader != self.number || !alone)
+        let votes = |number: u64| now.membership_config.voter_ids().any(|voter| voter == number);
+        now.current_leader.filter(|leader| (*leader != self.number || !alone) && votes(*leader) && votes(self.number))
     }
 
     /// Once it returns, [`Node::applied`] has all that was decided before the call.
@@ -154,14 +213,19 @@ impl Node {
                 return Ok(applied.state.outcome(&ask, verdict));
             }
         }
-        match tokio::time::timeout(CONSENSUS_MAX, self.raft.client_write(ask)).await {
-            Err(_) => Err(NodeError::NoMajority),
-            Ok(Ok(written)) => Ok(written.data),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => {
-                Err(NodeError::NotLeader(to.leader_id))
-            }
-            Ok(Err(error)) => Err(NodeError::Failed(error.to_string())),
-        }
+        Ok(written(self.raft.client_write(ask)).await?.data)
+    }
+}
+
+/// Waits for a write to the log.
+async fn written<T>(
+    write: impl Future<Output = Result<T, RaftError<u64, ClientWriteError<u64, BasicNode>>>>,
+) -> Result<T, NodeError> {
+    match tokio::time::timeout(CONSENSUS_MAX, write).await {
+        Err(_) => Err(NodeError::NoMajority),
+        Ok(Ok(written)) => Ok(written),
+        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(NodeError::NotLeader(to.leader_id)),
+        Ok(Err(error)) => Err(NodeError::Failed(error.to_string())),
     }
 }
 

@@ -1,4 +1,5 @@
 //! The ids and addresses of the controllers in one Raft group, parsed from `controllerDLegerPeers` (`n0-host:port;n1-host:port`).
+use crate::raft::Membership;
 use std::collections::BTreeMap;
 
 /// By number: `n2-host:port` is number 2.
@@ -33,6 +34,12 @@ impl Peers {
             Some(pair) => Err(format!("names {} twice", pair[0])),
             None => Ok(Peers(peers)),
         }
+    }
+
+    /// The members of a stored membership. An address in `self` overrides the stored one.
+    pub(crate) fn locate(&self, stored: &Membership) -> Peers {
+        let address = |number: &u64, stored: &str| self.address(*number).unwrap_or(stored).to_owned();
+        Peers(stored.nodes().map(|(number, node)| (*number, address(number, &node.addr))).collect())
     }
 
     /// 2 of `n2`.

@@ -1,7 +1,8 @@
 //! Maps each request code to its handler. Any other code gets `REQUEST_CODE_NOT_SUPPORTED`.
 use crate::handlers as h;
+use crate::raft::network::STATUS;
 use crate::server::Call;
-use crate::{Controller, ControllerError};
+use crate::{Controller, ControllerError, members};
 use uringmq_proto::codes::request as codes;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::controller::*;
@@ -24,6 +25,7 @@ macro_rules! requests {
             match call.cmd.code {
                 $(codes::$code => $handler(server, <$header as Header>::decode(call.cmd)?, call).await,)*
                 code if h::is_from_peer(code) => h::peer(server, call).await,
+                STATUS => members::status(server, call),
                 other => Err(ControllerError::UnknownCode(other)),
             }
         }
@@ -44,4 +46,6 @@ requests! {
     CLEAN_BROKER_DATA              => CleanBrokerData,      h::clean_broker_data;
     CONTROLLER_GET_NEXT_BROKER_ID  => GetNextBrokerId,      h::next_broker_id;
     CONTROLLER_APPLY_BROKER_ID     => ApplyBrokerId,        h::apply_broker_id;
+    CONTROLLER_GET_MEMBERS         => NoHeader,             members::list;
+    CONTROLLER_CHANGE_MEMBERS      => ChangeControllerMembers, members::change;
 }

@@ -178,6 +178,8 @@ pub mod request {
         AUTH_LIST_ACL = 3010,
         SWITCH_TIMER_ENGINE = 5001,
         GET_BROKER_REPORT = 31000, // UringMQ only
+        CONTROLLER_GET_MEMBERS = 31010, // UringMQ only
+        CONTROLLER_CHANGE_MEMBERS = 31011, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

@@ -1,21 +1,17 @@
-//! Subcommands for brokers, NameServers and controllers.
+//! Subcommands for brokers and NameServers.
 use super::Subcommand;
-use super::flags::{BROKER, CLUSTER, Flag, Given, INTERVAL, LONG, may, members, must, switch};
+use super::flags::{BROKER, CLUSTER, Flag, Given, INTERVAL, may, members, must, switch};
 use super::output::{on_each, repeat};
-use crate::cluster::{Broker, Cluster, Outcome, number, parse, views};
+use crate::cluster::{Broker, Cluster, Outcome, number, views};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
-use uringmq_proto::body::controller::BrokerReplicasInfo;
 use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
 use uringmq_proto::codes::request;
-use uringmq_proto::headers::controller::ElectMaster;
+use uringmq_proto::properties;
 use uringmq_proto::settings::reader::UNKNOWN;
-use uringmq_proto::{fastjson, properties};
 
 const KEY: Flag = must('k', "key", "The key");
 const VALUE: Flag = must('v', "value", "Its new value");
 const NAME: Flag = must('b', "brokerName", "The broker's name");
-const CONTROLLER: Flag = must('a', "controllerAddress", "A controller, as HOST:PORT");
 
 pub(super) const ALL: &[Subcommand] = &[
     Subcommand {
@@ -77,29 +73,6 @@ pub(super) const ALL: &[Subcommand] = &[
         about: "Show how far the slaves are",
         flags: &[BROKER, CLUSTER, INTERVAL],
         run: |cluster, given| repeat(given, &|| replication(cluster, given)),
-    },
-    Subcommand {
-        name: "getControllerMetaData",
-        about: "Show the controllers and their leader",
-        flags: &[CONTROLLER],
-        run: controllers,
-    },
-    Subcommand {
-        name: "getSyncStateSet",
-        about: "Show the replicas that a controller knows",
-        flags: &[CONTROLLER, CLUSTER, may('b', "brokerName", "Only this broker name"), INTERVAL],
-        run: |cluster, given| repeat(given, &|| sync_state(cluster, given)),
-    },
-    Subcommand {
-        name: "electMaster",
-        about: "Make a replica the master",
-        flags: &[
-            CONTROLLER,
-            must('b', "brokerId", "Its id at the controller"),
-            must(LONG, "brokerName", "The broker's name; also -bn"),
-            must('c', "clusterName", "Its cluster"),
-        ],
-        run: elect,
     },
 ];
 
@@ -195,56 +168,4 @@ fn replication(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
             }
         })
     })
-}
-
-fn controllers(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let answer = cluster.ok(given.text("controllerAddress"), request::CONTROLLER_GET_METADATA_INFO, &[], b"")?;
-    let peers = Vec::from_iter(answer.get("peers").unwrap_or_default().split_terminator(';'));
-    Ok(
-        json!({"group": answer.get("group"), "leader": answer.get("controllerLeaderId"), "leaderAddress": answer.get("controllerLeaderAddress"), "peers": peers}),
-    )
-}
-
-fn leader(cluster: &Cluster, given: &Given<'_>) -> Outcome<String> {
-    controllers(cluster, given)?["leaderAddress"]
-        .as_str()
-        .map(str::to_owned)
-        .ok_or_else(|| "the controllers have no leader".into())
-}
-
-fn sync_state(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let names: BTreeSet<String> = match (given.get("brokerName"), given.get("clusterName")) {
-        (Some(name), _) => [name.to_owned()].into(),
-        (None, Some(name)) => members(cluster, name, true)?.into_iter().map(|broker| broker.name).collect(),
-        (None, None) => return Err("give either -b NAME or -c CLUSTER".into()),
-    };
-    let known: BrokerReplicasInfo = parse(&cluster.ok(
-        &leader(cluster, given)?,
-        request::CONTROLLER_GET_SYNC_STATE_DATA,
-        &[],
-        &fastjson::to_vec(&names),
-    )?)?;
-    let rows = known.replicas_info_table.iter().flat_map(|(name, group)| {
-        group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas).map(move |replica| {
-            json!({
-                "broker": name, "id": replica.broker_id, "address": replica.broker_address, "master": group.master_broker_id == Some(replica.broker_id),
-                "inSync": group.in_sync_replicas.contains(replica), "alive": replica.alive, "masterEpoch": group.master_epoch,
-            })
-        })
-    });
-    Ok(rows.collect())
-}
-
-fn elect(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let header = ElectMaster {
-        cluster_name: given.text("clusterName"),
-        broker_name: given.text("brokerName"),
-        broker_id: given.within("brokerId", 0..=i64::MAX)?.unwrap_or_default(),
-        designate_elect: true,
-        invoke_ms: Some(crate::time::now_ms()),
-    };
-    let answer = cluster.ok(&leader(cluster, given)?, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"")?;
-    Ok(
-        json!({"broker": header.broker_name, "master": answer.get("masterAddress"), "masterEpoch": number(&answer, "masterEpoch").ok()}),
-    )
 }

@@ -1,9 +1,9 @@
 //! The Raft log and vote. They are kept in memory and written to the [`Journal`] before they are acknowledged. File writes run on the
 //! runtime's blocking threads, and the in-memory state is locked only briefly.
 use super::journal::{DiskError, Journal, Record};
-use super::{Entry, LogId, StorageError, StorageIoError, Types, Vote};
+use super::{Entry, LogId, Membership, StorageError, StorageIoError, Types, Vote};
 use openraft::storage::{LogFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{ErrorSubject, ErrorVerb, OptionalSend};
+use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::RangeBounds;
@@ -37,6 +37,12 @@ impl Memory {
         self.entries.last_key_value().map(|(_, entry)| entry.log_id).or(self.purged)
     }
 
+    fn of(records: &[Record]) -> Memory {
+        let mut memory = Memory::default();
+        records.iter().for_each(|record| memory.take(record));
+        memory
+    }
+
     /// The same as the fewest records.
     fn records(&self) -> Vec<Record> {
         let mut records = Vec::new();
@@ -51,9 +57,16 @@ impl Memory {
 
 /// The vote and the last entry that these records leave.
 pub(super) fn vote_and_last(records: &[Record]) -> (Option<Vote>, Option<LogId>) {
-    let mut memory = Memory::default();
-    records.iter().for_each(|record| memory.take(record));
+    let memory = Memory::of(records);
     (memory.vote, memory.last())
+}
+
+/// The newest membership among the entries that these records leave.
+pub(super) fn last_membership(records: &[Record]) -> Option<(LogId, Membership)> {
+    Memory::of(records).entries.into_values().rev().find_map(|entry| match entry.payload {
+        EntryPayload::Membership(members) => Some((entry.log_id, members)),
+        _ => None,
+    })
 }
 
 /// A handle; clones are the same log. openraft writes with one of them only.
@@ -73,8 +86,7 @@ impl LogStore {
         if found.cut > 0 {
             warn!(bytes = found.cut, "torn write at the end of the Raft log; truncated the unacknowledged data");
         }
-        let mut memory = Memory::default();
-        found.records.iter().for_each(|record| memory.take(record));
+        let memory = Memory::of(&found.records);
         Ok(LogStore { memory: Arc::new(Mutex::new(memory)), journal: Arc::new(Mutex::new(journal)) })
     }
 

@@ -9,6 +9,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, Snapshot, Snapsho
 use openraft::{AnyError, BasicNode, EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, StoredMembership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -23,6 +24,9 @@ type Membership = StoredMembership<u64, BasicNode>;
 pub struct Applied {
     pub last: Option<LogId>,
     membership: Membership,
+    /// Former voters. Their ids are never used again, so an outdated configuration cannot give a member another one's address.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) retired: BTreeSet<u64>,
     pub state: State,
 }
 
@@ -124,6 +128,9 @@ impl RaftStateMachine<Types> for Machine {
                 EntryPayload::Blank => Outcome::default(),
                 EntryPayload::Normal(ask) => applied.state.apply(&ask),
                 EntryPayload::Membership(members) => {
+                    let gone = applied.membership.voter_ids().filter(|number| members.get_node(number).is_none());
+                    let gone = Vec::from_iter(gone);
+                    applied.retired.extend(gone);
                     applied.membership = StoredMembership::new(Some(entry.log_id), members);
                     Outcome::default()
                 }

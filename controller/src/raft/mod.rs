@@ -23,6 +23,7 @@ openraft::declare_raft_types!(
 pub type Raft = openraft::Raft<Types>;
 pub type LogId = openraft::LogId<u64>;
 pub type Entry = openraft::Entry<Types>;
+pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
 pub type Vote = openraft::Vote<u64>;
 pub type StorageError = openraft::StorageError<u64>;
 pub type StorageIoError = openraft::StorageIOError<u64>;

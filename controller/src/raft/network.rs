@@ -30,6 +30,8 @@ pub const VOTE: i32 = 61_002;
 pub const SNAPSHOT: i32 = 61_003;
 /// A controller with an empty directory asks for a peer's files.
 pub const HISTORY: i32 = 61_004;
+/// The leader asks whether a controller can take part in a change of the members.
+pub(crate) const STATUS: i32 = 61_005;
 
 /// Between two tries to reach a peer that cannot be reached.
 const AGAIN: Duration = Duration::from_millis(300);
@@ -81,7 +83,7 @@ pub struct Network {
 impl RaftNetworkFactory<Types> for Network {
     type Network = Way;
 
-    /// The address is the configuration's: the one in the log is that of the first start.
+    /// A configured address overrides the one in the log.
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Way {
         let address = self.peers.address(target).unwrap_or(&node.addr).to_owned();
         Way::new(target, address, self.group.clone(), Arc::default())
@@ -114,12 +116,12 @@ pub struct Way {
 type Failed<E> = RPCError<u64, BasicNode, E>;
 
 impl Way {
-    pub(super) fn new(target: u64, address: String, group: String, transport: Arc<Transport>) -> Self {
+    pub(crate) fn new(target: u64, address: String, group: String, transport: Arc<Transport>) -> Self {
         Way { target, address, group, stream: None, transport, opaque: 0 }
     }
 
     /// One message on a connection of its own.
-    pub(super) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, question: &Q) -> io::Result<A> {
+    pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, question: &Q) -> io::Result<A> {
         let mut stream = self.connect().await?;
         Ok(serde_json::from_slice(&self.exchange(&mut stream, code, question).await?)?)
     }

@@ -3,14 +3,18 @@
 //!
 //! - If a majority, including this controller, has never had a leader, the group is new. Unresponsive peers get [`GRACE`] to report
 //!   otherwise.
-//! - Otherwise it waits for all peers, copies the files of the peer with the newest log, and adopts the highest vote of any peer. That
-//!   covers every entry that it may have acknowledged and every vote that can still count.
+//! - Otherwise the newest log names the voters. If this controller is one of them, it waits for all the others, copies the files of the
+//!   peer with the newest log, and adopts the highest vote of any peer. That covers every entry that it may have acknowledged and every
+//!   vote that can still count.
+//! - If it is no voter, it has promised nothing. A majority of the voters is enough to show that. It copies the same files, and takes no
+//!   part until the leader adds it.
 use super::journal::{self, DiskError, Record, io_error};
 use super::log_store::{self, blocking};
 use super::network::{HISTORY, Way};
-use super::{LogId, Vote, machine};
+use super::{LogId, Membership, Vote, machine};
 use crate::config::ControllerConfig;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -46,6 +50,15 @@ impl History {
         log_store::vote_and_last(&self.records).1.max(of_snapshot)
     }
 
+    fn membership(&self) -> Option<Membership> {
+        let of_snapshot = self.snapshot.as_ref().and_then(|saved| {
+            let stored = &saved["meta"]["last_membership"];
+            Some((LogId::deserialize(&stored["log_id"]).ok()?, Membership::deserialize(&stored["membership"]).ok()?))
+        });
+        let both = log_store::last_membership(&self.records).into_iter().chain(of_snapshot);
+        both.max_by_key(|(id, _)| *id).map(|(_, members)| members)
+    }
+
     /// Entry 0 lists the members, and each writes it by itself.
     fn had_leader(&self) -> bool {
         self.last().is_some_and(|last| last.index > 0)
@@ -72,37 +85,53 @@ impl History {
 /// Returns when this controller may take part; `own` is what its directory holds.
 pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskError> {
     let (peers, number, dir) = (config.all_peers(), config.number(), config.own_dir());
-    let members = peers.iter().count();
+    let mut addresses: BTreeMap<u64, String> = peers.iter().map(|(peer, address)| (peer, address.to_owned())).collect();
     let (mut known, mut warned) = (vec![own], Instant::now());
     let mut majority_since = None;
     loop {
         known.truncate(1);
-        let mut missing = Vec::new();
-        for (peer, address) in peers.iter().filter(|(peer, _)| *peer != number) {
-            let mut way = Way::new(peer, address.to_owned(), config.group.clone(), config.transport.clone());
-            match tokio::time::timeout(ASK_MAX, way.call::<_, History>(HISTORY, &())).await {
-                Ok(Ok(history)) => known.push(history),
-                Ok(Err(why)) => missing.push(format!("n{peer} at {address} ({why})")),
-                Err(_) => missing.push(format!("n{peer} at {address} (no response)")),
+        let (mut heard, mut missing) = (BTreeSet::from([number]), BTreeMap::new());
+        for (&peer, address) in addresses.iter().filter(|(peer, _)| **peer != number) {
+            let mut way = Way::new(peer, address.clone(), config.group.clone(), config.transport.clone());
+            let answer = tokio::time::timeout(ASK_MAX, way.call::<_, History>(HISTORY, &())).await;
+            match answer.unwrap_or_else(|_| Err(std::io::Error::other("no response"))) {
+                Ok(history) => {
+                    heard.insert(peer);
+                    known.push(history);
+                }
+                Err(why) => drop(missing.insert(peer, format!("n{peer} at {address} ({why})"))),
             }
         }
-        let is_new = !known.iter().any(History::had_leader);
-        if is_new && missing.is_empty() {
-            return Ok(());
-        }
-        majority_since = (is_new && known.len() > members / 2).then(|| majority_since.unwrap_or_else(Instant::now));
-        if majority_since.is_some_and(|since| since.elapsed() >= GRACE) {
-            warn!("a majority of the controllers has no log, so a new group starts without {}", missing.join(", "));
-            return Ok(());
-        }
-        if !is_new && missing.is_empty() {
-            let copy = newest(known, number);
-            info!(dir = %dir.display(), last = ?copy.last(), "empty directory; copying the newest log from a peer");
-            return blocking(move || copy.write(&dir)).await;
+        let names = |missing: BTreeMap<u64, String>| Vec::from_iter(missing.into_values()).join(", ");
+        let is_voter = |members: &Membership| members.voter_ids().any(|voter| voter == number);
+        let stored = known.iter().max_by_key(|history| history.last()).and_then(History::membership);
+        let stored = stored.filter(|members| known.iter().any(History::had_leader) || !is_voter(members));
+        let is_majority = stored.is_none() && heard.len() > addresses.len() / 2;
+        majority_since = is_majority.then(|| majority_since.unwrap_or_else(Instant::now));
+        match stored {
+            None if missing.is_empty() => return Ok(()),
+            None if majority_since.is_some_and(|since| since.elapsed() >= GRACE) => {
+                warn!("a majority of the controllers has no log, so a new group starts without {}", names(missing));
+                return Ok(());
+            }
+            None => {}
+            Some(members) => {
+                let is_enough = |voters: &BTreeSet<u64>| match is_voter(&members) {
+                    true => voters.is_subset(&heard),
+                    false => voters.intersection(&heard).count() > voters.len() / 2,
+                };
+                if members.get_joint_config().iter().all(is_enough) {
+                    let copy = newest(known, number);
+                    info!(dir = %dir.display(), last = ?copy.last(), "empty directory; copying the newest log from a peer");
+                    return blocking(move || copy.write(&dir)).await;
+                }
+                missing.retain(|peer, _| members.get_node(peer).is_some());
+                addresses.extend(peers.locate(&members).iter().map(|(peer, address)| (peer, address.to_owned())));
+            }
         }
         if warned.elapsed() >= WARN_EVERY {
             warned = Instant::now();
-            warn!("{} is empty, so this controller waits for its peers: {}", dir.display(), missing.join(", "));
+            warn!("{} is empty, so this controller waits for its peers: {}", dir.display(), names(missing));
         }
         tokio::time::sleep(AGAIN).await;
     }

@@ -14,6 +14,20 @@ pub struct SyncStateSet {
     pub sync_state_set_epoch: i32,
 }
 
+/// One controller; the body of the response to 31010 is a list of these.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ControllerMember {
+    pub id: String,
+    pub address: String,
+    pub leader: bool,
+    /// False while it is being added.
+    pub votes: bool,
+    pub responds: bool,
+    /// Entries of the leader's log that it has not confirmed.
+    pub entries_behind: u64,
+}
+
 /// Body of the answer to 1002.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -5,7 +5,26 @@ use crate::headers::header;
 /// In `broker_id` of [`ElectMaster`]: an operator or a controller asks, the controller chooses.
 pub const NO_BROKER_ID: i64 = -1;
 
+/// The most controllers of one group.
+pub const CONTROLLERS_MAX: usize = 15;
+/// The default of `wait_seconds` in [`ChangeControllerMembers`].
+pub const CHANGE_WAIT_SECONDS: i64 = 30;
+/// UringMQ only: a field of the responses to 1003 and 1004 with the addresses of all controllers, separated by `;`. It is present once
+/// the members of the group have changed.
+pub const CONTROLLER_MEMBERS: &str = "controllerMembers";
+
 header! {
+    /// 31011. With both `add` and `remove`, one controller replaces the other.
+    pub struct ChangeControllerMembers<'c> {
+        /// As `n3-host:port`.
+        add: Option<&'c str> = "add",
+        /// As `n0`.
+        remove: Option<&'c str> = "remove",
+        /// How long the new controller may take to get the log and the brokers' heartbeats.
+        wait_seconds: i64 = "waitSeconds" or CHANGE_WAIT_SECONDS,
+        /// Do not wait for the heartbeats.
+        force: bool = "force" or false,
+    }
     /// 1001; the body is a [`crate::body::controller::SyncStateSet`] with the epoch that it is to replace.
     pub struct AlterSyncStateSet<'c> {
         broker_name: &'c str = "brokerName",

@@ -3,9 +3,10 @@
 mod against_apache;
 pub mod alone;
 mod inside;
+pub mod members;
 mod three;
 
-use crate::common::Client;
+use crate::common::{Client, uringmq};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
@@ -33,6 +34,15 @@ pub fn led_by(addrs: &[SocketAddr]) -> usize {
         }
         assert!(Instant::now() < deadline, "no leader: {named:?}");
         std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// What `uringmq admin` prints as JSON, or its error. `line` is split at its spaces.
+pub fn admin(line: &str) -> Result<serde_json::Value, String> {
+    let output = uringmq().arg("admin").args(line.split(' ')).arg("--json").output().expect("the binary");
+    match output.status.success() {
+        true => Ok(serde_json::from_slice(&output.stdout).expect("JSON")),
+        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
     }
 }
 

@@ -215,16 +215,14 @@ fn one_that_was_away_long_gets_a_snapshot() {
 }
 
 #[test]
-fn other_peers_than_the_files_have_are_refused() {
+fn the_files_of_a_group_are_refused_to_a_single_controller_and_to_a_second_process() {
     let mut three = Three::start("controllers-peers", "");
     three.leader();
     let conf = three.conf(0);
     three.all[0].kill();
-    let two: Vec<String> = (0..2).map(|n| format!("n{n}-{}", three.addrs[n])).collect();
-    let peers = conf.lines().find(|line| line.starts_with("controllerDLegerPeers")).unwrap();
-    let other = conf.replace(peers, &format!("controllerDLegerPeers={}", two.join(";")));
-    let why = three.all[0].start(&other).expect_err("it starts");
-    assert!(why.contains("controllerDLegerPeers names n0,n1") && why.contains("n0,n1,n2"), "{why}");
+    let single = format!("listenPort={}\ncontrollerStorePath=store\n", three.addrs[0].port());
+    let why = three.all[0].start(&single).expect_err("it starts");
+    assert!(why.contains("controllerDLegerPeers names nobody") && why.contains("n0,n1,n2"), "{why}");
     let mut second = Process::new("controller", test_dir("controllers-peers-second"));
     three.start_one(0);
     let port = format!("{}", three.addrs[0].port());

@@ -1,8 +1,10 @@
 //! A controller's directory: a snapshot, and later changes that are only in the Raft log.
 use super::{End, export, fixtures, unpack, writer};
 use crate::common::{Client, Process, free_port, test_dir};
+use crate::controllers::members::Controllers;
 use crate::controllers::{alter, apply_id, beat, elect, led_by, state, until, view};
 use std::net::SocketAddr;
+use std::path::Path;
 
 const ALIVE_MS: u64 = 600_000;
 /// Changes between two snapshots, while `write` wants one.
@@ -94,4 +96,44 @@ fn a_newly_written_directory_passes_the_same_checks() {
         process.binary = this_build;
         verify(&mut process);
     }
+}
+
+/// n0 was replaced by n1, which a snapshot records, and n2 was added later, which only the logs record.
+fn write_changed_members(all: &mut Controllers) {
+    all.more = format!("controllerSnapshotEntries={SNAPSHOT_EARLY}");
+    all.start(0, &[0]);
+    all.join(1, &[0], Some(0));
+    all.kill(0);
+    all.leader(&[1]);
+    (0..2 * SNAPSHOT_EARLY).for_each(|n| apply_id(&mut all.nodes[&1].client(), &format!("group-{n}"), 1, "h:1"));
+    let snapshot = all.nodes[&1].store().join("uringmq-n1/snapshot");
+    let has_it = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains("\"retired\":[0]");
+    until("a snapshot", || std::fs::read(&snapshot).is_ok_and(has_it));
+    all.more = format!("controllerSnapshotEntries={SNAPSHOT_NEVER}");
+    all.start(1, &[1]);
+    all.join(2, &[1], None);
+    (1..3).for_each(|n| all.kill(n));
+}
+
+fn verify_changed_members(all: &mut Controllers) {
+    (1..3).for_each(|n| all.start(n, &[0, 1, 2]));
+    assert_eq!(all.members(1), [1, 2]);
+    assert!(all.knows(&[1, 2], "group-7"));
+    let again = format!("addController -p {}", all.peer(0));
+    all.refuses(1, &again, "n0 was removed");
+}
+
+#[test]
+fn the_directories_of_a_group_whose_members_changed_open_whole() {
+    let mut all = Controllers::new("release-controller-members", "");
+    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/controller-members-format-1.tar.gz"), &all.dir);
+    verify_changed_members(&mut all);
+}
+
+#[test]
+fn a_newly_written_group_whose_members_changed_passes_the_same_checks() {
+    let mut all = Controllers::new("release-new-controller-members", "");
+    write_changed_members(&mut all);
+    export("controller-members-format-1", &all.dir, &["n1/store", "n2/store"]);
+    verify_changed_members(&mut all);
 }

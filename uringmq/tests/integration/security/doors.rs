@@ -74,7 +74,7 @@ fn a_closed_group_fails_over_and_loses_nothing() {
 
     let controller = group.servers[0].addr;
     assert!(!answers(controller, &Arc::default()));
-    let peer_codes = [61_001, 61_002, 61_003, 61_004];
+    let peer_codes = [61_001, 61_002, 61_003, 61_004, 61_005];
     for code in uringmq_controller::requests::ROWS.iter().map(|row| row.code).chain(peer_codes) {
         for transport in [&app, &Transport::client(None, true).unwrap()] {
             assert_refused(&Client::through(controller, transport).unwrap().call(code, &[], b""), "not signed");

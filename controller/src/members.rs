@@ -1,0 +1,310 @@
+//! Adds, replaces and removes controllers while the group serves. The leader runs one change at a time:
+//!
+//! 1. A new controller becomes a learner, which receives the log but does not vote.
+//! 2. The leader waits until the learner has the log and the heartbeats of all live brokers. A later leader without those heartbeats
+//!    would take the masters for dead.
+//! 3. openraft replaces the voters through a joint membership. If the leader fails in between, [`finish_changes`] completes the change.
+use crate::node::NodeError;
+use crate::peers::Peers;
+use crate::raft::network::{STATUS, ToPeer, Way};
+use crate::server::Call;
+use crate::{Controller, ControllerError, handlers};
+use openraft::{BasicNode, ChangeMembers};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use thiserror::Error;
+use tokio::task::JoinSet;
+use tracing::{debug, info, warn};
+use uringmq_proto::body::controller::ControllerMember;
+use uringmq_proto::codes::response;
+use uringmq_proto::command::Response;
+use uringmq_proto::fastjson;
+use uringmq_proto::headers::controller::{CONTROLLERS_MAX, ChangeControllerMembers};
+use uringmq_proto::headers::{Header, NoHeader};
+
+const STATUS_MAX: Duration = Duration::from_secs(2);
+const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const WAIT_SECONDS: RangeInclusive<i64> = 1..=600;
+/// Brokers that an error names.
+const NAMED_MAX: usize = 5;
+
+/// What one controller reports of itself to the leader.
+#[derive(Serialize, Deserialize)]
+struct Status {
+    /// Its own log lists it as a voter.
+    votes: bool,
+    /// The brokers whose heartbeats it receives, by name and id.
+    brokers: BTreeSet<(String, i64)>,
+}
+
+#[derive(Debug, Error)]
+enum Refused {
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    #[error("{0}")]
+    Field(String),
+    #[error("another change of the controllers is in progress")]
+    Busy,
+    #[error(
+        "this controller has no address for peers: restart it with controllerDLegerGroup, controllerDLegerSelfId=n0 and \
+         controllerDLegerPeers=n0-HOST:PORT"
+    )]
+    Alone,
+    #[error("n{0} is not a member")]
+    Unknown(u64),
+    #[error("n{0} was removed, and an id is never used twice: give the controller a new id")]
+    Retired(u64),
+    #[error("n{number} is a member already, at {address}")]
+    Taken { number: u64, address: String },
+    #[error("the group has {CONTROLLERS_MAX} controllers, which is the limit")]
+    Full,
+    #[error("n{0} is the last controller")]
+    Last(u64),
+    #[error("the change would leave no majority: {responding} of {voters} controllers respond; missing: {missing}")]
+    NoMajority { responding: usize, voters: usize, missing: String },
+    #[error(
+        "n{0} has the files of another group: start it with an empty directory and the members in controllerDLegerPeers"
+    )]
+    Foreign(u64),
+    #[error("n{number} was not added: after {seconds} s, {why}")]
+    NotReady { number: u64, seconds: u64, why: String },
+}
+
+/// A validated request.
+struct Change {
+    add: Option<(u64, String)>,
+    remove: Option<u64>,
+    wait: Duration,
+    force: bool,
+}
+
+impl Change {
+    fn read(header: &ChangeControllerMembers<'_>) -> Result<Change, Refused> {
+        let add = header.add.map(read_peer).transpose()?;
+        let not_an_id =
+            |id: &str| Refused::Field(format!("header field remove is '{id:.40}'; expected an id such as n0"));
+        let remove = header.remove.map(|id| Peers::number(id).ok_or_else(|| not_an_id(id))).transpose()?;
+        if add.as_ref().map(|(number, _)| *number) == remove {
+            return Err(Refused::Field(
+                "header fields add and remove must name one controller, or two different ones".into(),
+            ));
+        }
+        if !WAIT_SECONDS.contains(&header.wait_seconds) {
+            let (given, min, max) = (header.wait_seconds, WAIT_SECONDS.start(), WAIT_SECONDS.end());
+            return Err(Refused::Field(format!("header field waitSeconds is {given}; expected {min} to {max}")));
+        }
+        Ok(Change { add, remove, wait: Duration::from_secs(header.wait_seconds as u64), force: header.force })
+    }
+}
+
+fn read_peer(text: &str) -> Result<(u64, String), Refused> {
+    let text = handlers::bounded("add", text).map_err(|error| Refused::Field(error.to_string()))?;
+    let peers = Peers::read(&text).map_err(|why| Refused::Field(format!("header field add {why}")))?;
+    match Vec::from_iter(peers.iter())[..] {
+        [(number, address)] => Ok((number, address.to_owned())),
+        _ => Err(Refused::Field("header field add must name one controller, as n3-host:port".into())),
+    }
+}
+
+/// `STATUS`, from the leader.
+pub fn status(server: &Controller, call: &Call<'_>) -> Result<Response, ControllerError> {
+    ToPeer::decode(call.cmd)?.check(&server.node.group, server.node.number)?;
+    Ok(Response::ok().body(serde_json::to_vec(&own_status(server)).expect("names and numbers")))
+}
+
+fn own_status(server: &Controller) -> Status {
+    let votes = server.node.members().voters.contains(&server.node.number);
+    Status { votes, brokers: server.live().all_alive(server.now_ms()) }
+}
+
+fn ask_status(server: &Controller, number: u64, address: &str) -> impl Future<Output = Result<Status, String>> + use<> {
+    let mut way = Way::new(number, address.to_owned(), server.node.group.clone(), server.config().transport.clone());
+    async move {
+        let answer = tokio::time::timeout(STATUS_MAX, way.call(STATUS, &())).await;
+        answer.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
+    }
+}
+
+/// The other members that do not respond, each with the reason.
+async fn silent(server: &Controller, members: &Peers) -> BTreeMap<u64, String> {
+    let mut asked = JoinSet::new();
+    for (number, address) in members.iter().filter(|(number, _)| *number != server.node.number) {
+        let (status, name) = (ask_status(server, number, address), format!("n{number} at {address}"));
+        asked.spawn(async move { status.await.err().map(|why| (number, format!("{name} ({why})"))) });
+    }
+    asked.join_all().await.into_iter().flatten().collect()
+}
+
+pub async fn list(server: &Controller, _: NoHeader, _: &Call<'_>) -> Result<Response, ControllerError> {
+    server.node.up_to_date().await?;
+    let members = server.node.members();
+    let silent = silent(server, &members.all).await;
+    let rows = members.all.iter().map(|(number, address)| ControllerMember {
+        id: format!("n{number}"),
+        address: address.to_owned(),
+        leader: number == server.node.number,
+        votes: members.voters.contains(&number),
+        responds: !silent.contains_key(&number),
+        entries_behind: server.node.entries_behind(number),
+    });
+    Ok(Response::ok().body(fastjson::to_vec(&Vec::from_iter(rows))))
+}
+
+/// A change that is in effect already succeeds, so a caller may repeat a request whose response was lost.
+pub async fn change(
+    server: &Controller,
+    header: ChangeControllerMembers<'_>,
+    call: &Call<'_>,
+) -> Result<Response, ControllerError> {
+    match async { apply(server, &Change::read(&header)?).await }.await {
+        Ok(()) => {
+            info!(added = header.add, removed = header.remove, "controllers changed by {}", call.peer);
+            Ok(Response::ok())
+        }
+        Err(Refused::Node(error)) => Err(error.into()),
+        Err(refused) => Ok(Response::err(response::CONTROLLER_INVALID_REQUEST, refused.to_string())),
+    }
+}
+
+async fn apply(server: &Controller, change: &Change) -> Result<(), Refused> {
+    let node = &server.node;
+    let _turn = server.changing.try_lock().map_err(|_| Refused::Busy)?;
+    node.up_to_date().await?;
+    node.leave_joint().await?;
+    let goal = goal(server, change)?;
+    let members = node.members();
+    if goal != members.voters {
+        match change.add.as_ref().filter(|(number, _)| !members.voters.contains(number)) {
+            Some((number, address)) => admit(server, change, (*number, address), &goal).await?,
+            None => check_majority(server, &goal).await?,
+        }
+        node.change_members(ChangeMembers::ReplaceAllVoters(goal)).await?;
+    }
+    if let Some(learner) = change.remove.filter(|number| node.members().all.address(*number).is_some()) {
+        node.change_members(ChangeMembers::RemoveNodes([learner].into())).await?;
+    }
+    Ok(())
+}
+
+/// The voters after the change.
+fn goal(server: &Controller, change: &Change) -> Result<BTreeSet<u64>, Refused> {
+    let (members, retired) = (server.node.members(), server.node.applied().retired.clone());
+    let mut goal = members.voters.clone();
+    if let Some((number, address)) = &change.add {
+        if server.node.peers.is_empty() {
+            return Err(Refused::Alone);
+        }
+        if retired.contains(number) {
+            return Err(Refused::Retired(*number));
+        }
+        // A replacement may take over the address of the controller that it replaces.
+        let mut staying = members.all.iter().filter(|(other, _)| Some(*other) != change.remove);
+        if let Some((number, address)) = staying.find(|(other, at)| (other == number) != (at == address)) {
+            return Err(Refused::Taken { number, address: address.to_owned() });
+        }
+        let others = members.all.iter().filter(|(other, _)| other != number && Some(*other) != change.remove);
+        if others.count() >= CONTROLLERS_MAX {
+            return Err(Refused::Full);
+        }
+        goal.insert(*number);
+    }
+    if let Some(number) = change.remove {
+        if members.all.address(number).is_none() && !retired.contains(&number) {
+            return Err(Refused::Unknown(number));
+        }
+        goal.remove(&number);
+        if goal.is_empty() {
+            return Err(Refused::Last(number));
+        }
+    }
+    Ok(goal)
+}
+
+async fn check_majority(server: &Controller, goal: &BTreeSet<u64>) -> Result<(), Refused> {
+    let mut missing = silent(server, &server.node.members().all).await;
+    missing.retain(|number, _| goal.contains(number));
+    let (responding, voters) = (goal.len() - missing.len(), goal.len());
+    match responding > voters / 2 {
+        true => Ok(()),
+        false => {
+            Err(Refused::NoMajority { responding, voters, missing: Vec::from_iter(missing.into_values()).join(", ") })
+        }
+    }
+}
+
+/// Makes the controller a learner that is ready to vote. After a refusal it is no member.
+async fn admit(
+    server: &Controller,
+    change: &Change,
+    (number, address): (u64, &str),
+    goal: &BTreeSet<u64>,
+) -> Result<(), Refused> {
+    let (node, until) = (&server.node, Instant::now() + change.wait);
+    let late = |why| Refused::NotReady { number, seconds: change.wait.as_secs(), why };
+    let status = || async {
+        ask_status(server, number, address).await.map_err(|why| format!("it does not respond at {address} ({why})"))
+    };
+    if retry(until, status).await.map_err(late)?.votes {
+        return Err(Refused::Foreign(number));
+    }
+    // The log also gets the configured addresses, for controllers whose own files do not list all members.
+    let all = node.members().all;
+    let nodes = all.iter().chain([(number, address)]).map(|(number, address)| (number, BasicNode::new(address)));
+    node.change_members(ChangeMembers::SetNodes(nodes.collect())).await?;
+    let ready = || async {
+        let heard = status().await?.brokers;
+        match node.entries_behind(number) {
+            0 if change.force => Ok(()),
+            0 => hears_all(&heard, &own_status(server).brokers),
+            entries => Err(format!("it lacks {entries} entries of the log")),
+        }
+    };
+    let admitted = match retry(until, ready).await {
+        Ok(()) => check_majority(server, goal).await,
+        Err(why) => Err(late(why)),
+    };
+    if admitted.is_err() {
+        node.change_members(ChangeMembers::RemoveNodes([number].into())).await?;
+    }
+    admitted
+}
+
+fn hears_all(heard: &BTreeSet<(String, i64)>, alive: &BTreeSet<(String, i64)>) -> Result<(), String> {
+    let unheard = Vec::from_iter(alive.difference(heard));
+    let named = Vec::from_iter(unheard.iter().take(NAMED_MAX).map(|(name, id)| format!("{name} id {id}")));
+    match unheard.len() {
+        0 => Ok(()),
+        count => Err(format!(
+            "it gets no heartbeats from {count} of the live brokers ({}); Apache brokers need its address in controllerAddr",
+            named.join(", ")
+        )),
+    }
+}
+
+/// The first success, or the last failure.
+async fn retry<T, F: Future<Output = Result<T, String>>>(until: Instant, attempt: impl Fn() -> F) -> Result<T, String> {
+    loop {
+        match attempt().await {
+            Err(why) if Instant::now() < until => debug!("waiting for a new controller: {why}"),
+            outcome => return outcome,
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// Completes a change that was interrupted. Until then every decision needs a majority of both the old and the new voters.
+pub async fn finish_changes(server: Arc<Controller>) {
+    loop {
+        tokio::time::sleep(LOOK_AGAIN).await;
+        if server.node.leader() == Some(server.node.number)
+            && server.node.members().is_joint
+            && let Ok(_turn) = server.changing.try_lock()
+            && let Err(error) = server.node.leave_joint().await
+        {
+            warn!("failed to complete the change of the controllers; retrying: {error}");
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Changes of the controllers' members through `uringmq admin`. `failover/replacing.rs` has the same with real brokers.
+use super::{admin, apply_id, beat, led_by, until};
+use crate::common::{Client, Node, free_port, test_dir};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use uringmq_controller::raft::journal::{Journal, Record};
+
+/// The controllers of group `c` that were ever started, by number.
+pub struct Controllers {
+    pub dir: PathBuf,
+    pub nodes: BTreeMap<u64, Node>,
+    pub addrs: BTreeMap<u64, SocketAddr>,
+    /// Settings of all.
+    pub more: String,
+}
+
+impl Controllers {
+    /// None runs yet.
+    pub fn new(name: &str, more: &str) -> Self {
+        Controllers { dir: test_dir(name), nodes: BTreeMap::new(), addrs: BTreeMap::new(), more: more.to_owned() }
+    }
+
+    fn three(name: &str, more: &str) -> Self {
+        let mut all = Controllers::new(name, more);
+        (0..3).for_each(|n| all.start(n, &[0, 1, 2]));
+        all.leader(&[0, 1, 2]);
+        all
+    }
+
+    /// As `n0-host:port`.
+    pub fn peer(&mut self, n: u64) -> String {
+        format!("n{n}-{}", self.addrs.entry(n).or_insert_with(|| ([127, 0, 0, 1], free_port()).into()))
+    }
+
+    /// Starts one on the files that it has, with these `controllerDLegerPeers`.
+    pub fn start(&mut self, n: u64, peers: &[u64]) {
+        let peers = Vec::from_iter(peers.iter().map(|peer| self.peer(*peer))).join(";");
+        let conf = format!(
+            "bindAddress={}\ncontrollerDLegerGroup=c\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{n}\n\
+             controllerStorePath=store\n{}\n",
+            self.addrs[&n].ip(),
+            self.more
+        );
+        self.nodes.remove(&n);
+        let mut node = Node::new("controller", self.dir.join(format!("n{n}")), conf, self.addrs[&n].port());
+        node.start();
+        self.nodes.insert(n, node);
+    }
+
+    pub fn kill(&mut self, n: u64) {
+        self.nodes.get_mut(&n).expect("it was started").kill();
+    }
+
+    /// Waits until these agree on one of them.
+    pub fn leader(&self, among: &[u64]) -> u64 {
+        among[led_by(&Vec::from_iter(among.iter().map(|n| self.addrs[n])))]
+    }
+
+    /// Runs a subcommand against controller `n`.
+    pub fn admin(&self, n: u64, line: &str) -> Result<serde_json::Value, String> {
+        admin(&format!("{line} -a {} --timeout 60", self.addrs[&n]))
+    }
+
+    /// Starts a new controller, and adds it or lets it replace `old`. The first of `peers` is a member.
+    pub fn join(&mut self, new: u64, peers: &[u64], old: Option<u64>) {
+        self.start(new, &[peers, &[new]].concat());
+        let verb = old.map_or("addController".to_owned(), |old| format!("replaceController -i n{old}"));
+        let line = format!("{verb} -p {}", self.peer(new));
+        self.admin(peers[0], &line).unwrap();
+    }
+
+    /// The members by the leader that `n` names. All of them vote.
+    pub fn members(&self, n: u64) -> Vec<u64> {
+        let listed = self.admin(n, "getControllerMembers").unwrap();
+        let rows = listed.as_array().unwrap();
+        assert!(rows.iter().all(|row| row["votes"] == true), "{listed}");
+        rows.iter().map(|row| row["id"].as_str().unwrap()[1..].parse().unwrap()).collect()
+    }
+
+    #[track_caller]
+    pub fn refuses(&self, n: u64, line: &str, why: &str) {
+        let said = self.admin(n, line).expect_err(line);
+        assert!(said.contains(why), "{line}: {said}");
+    }
+
+    fn client_of_leader(&self, among: &[u64]) -> Client {
+        Client::connect(self.addrs[&self.leader(among)])
+    }
+
+    pub fn knows(&self, among: &[u64], group: &str) -> bool {
+        let next = self.client_of_leader(among).ok(1012, &[("clusterName", "c"), ("brokerName", group)], b"");
+        next.get("nextBrokerId") == Some("2")
+    }
+}
+
+#[test]
+fn all_controllers_are_replaced_and_stale_configurations_do_not_undo_it() {
+    let mut all = Controllers::three("members-replaced", "controllerSnapshotEntries=5");
+    let first = all.leader(&[0, 1, 2]);
+    let (dead, last) = ((first + 1) % 3, (first + 2) % 3);
+    (0..20).for_each(|n| apply_id(&mut all.client_of_leader(&[first]), &format!("group-{n}"), 1, "h:1"));
+
+    all.kill(dead);
+    let listed = all.admin(last, "getControllerMembers").unwrap();
+    let row = |n: u64| (listed[n as usize]["leader"] == true, listed[n as usize]["responds"] == true);
+    assert_eq!([first, dead, last].map(row), [(true, true), (false, false), (false, true)], "{listed}");
+    all.join(3, &[last, first, dead], Some(dead));
+    all.join(4, &[last], Some(first)); // the leader, which keeps running
+    all.join(5, &[3, 4], Some(last));
+    assert_eq!(all.members(5), [3, 4, 5]);
+    assert!(all.knows(&[3, 4, 5], "group-19"));
+    let metadata = Client::connect(all.addrs[&first]).ok(1005, &[], b"");
+    assert_eq!((metadata.get("isLeader"), metadata.get("controllerLeaderId")), (Some("false"), None));
+
+    // n3's file names no other member. The removed controllers are back, and one of them missed every change.
+    (0..6).for_each(|n| all.kill(n));
+    (0..3).for_each(|n| all.start(n, &[0, 1, 2]));
+    all.start(3, &[0, 1, 2, 3]);
+    all.start(4, &[last, 4]);
+    assert_eq!(all.members(3), [3, 4, 5]);
+    apply_id(&mut all.client_of_leader(&[3, 4]), "later", 1, "h:1");
+    assert!(all.nodes[&3].log().contains("names n0,n1,n2,n3, but the members are n3,n4,n5"));
+    for n in 0..3 {
+        assert_eq!(Client::connect(all.addrs[&n]).ok(1005, &[], b"").get("isLeader"), Some("false"), "n{n}");
+    }
+    let again = format!("addController -p {}", all.peer(dead));
+    all.refuses(3, &again, "an id is never used twice");
+
+    // A wiped member finds the others in the log of the one that it knows, and does not wait for removed ones.
+    (0..3).for_each(|n| all.kill(n));
+    std::fs::remove_dir_all(all.nodes[&5].store()).unwrap();
+    all.start(5, &[0, 3, 5]);
+    all.leader(&[3, 4, 5]);
+    all.kill(3);
+    assert!(all.knows(&[4, 5], "later"));
+}
+
+#[test]
+fn a_change_that_would_lose_the_majority_is_refused() {
+    let mut all = Controllers::three("members-majority", "");
+    let leader = all.leader(&[0, 1, 2]);
+    let (dead, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    all.kill(dead);
+    let why = format!("no majority: 1 of 2 controllers respond; missing: n{dead} at {}", all.addrs[&dead]);
+    all.refuses(leader, &format!("removeController -i n{other}"), &why);
+    let absent = format!("addController --wait 1 -p {}", all.peer(3));
+    all.refuses(leader, &absent, "n3 was not added: after 1 s, it does not respond");
+    assert_eq!(all.members(leader), [0, 1, 2]);
+
+    for gone in [dead, dead, leader] {
+        assert_eq!(all.admin(other, &format!("removeController -i n{gone}")).unwrap()["removed"], format!("n{gone}"));
+    }
+    all.kill(leader);
+    assert_eq!(all.members(other), [other]);
+    all.refuses(other, &format!("removeController -i n{other}"), "is the last controller");
+    apply_id(&mut all.client_of_leader(&[other]), "alone", 1, "h:1");
+}
+
+#[test]
+fn a_controller_is_added_only_when_it_hears_the_live_brokers() {
+    let mut all = Controllers::new("members-heartbeats", "");
+    all.start(0, &[0]);
+    let mut broker = all.client_of_leader(&[0]);
+    beat(&mut broker, "deaf", 7, 600_000, 0);
+    all.start(1, &[0, 1]);
+    let add = format!("addController -p {}", all.peer(1));
+    let refusal = || all.admin(0, &format!("{add} --wait 1")).unwrap_err();
+    until("the refusal", || refusal().contains("no heartbeats from 1 of the live brokers (deaf id 7)"));
+    assert_eq!(all.members(0), [0]);
+
+    let mut second = Client::connect(all.addrs[&1]);
+    beat(&mut second, "deaf", 7, 600_000, 0);
+    all.admin(0, &add).unwrap();
+    all.start(2, &[0, 1, 2]);
+    let forced = format!("addController --force -p {}", all.peer(2));
+    all.admin(0, &forced).unwrap();
+    assert_eq!(all.members(0), [0, 1, 2]);
+}
+
+#[test]
+fn bad_changes_are_refused_with_their_reason() {
+    let mut all = Controllers::new("members-bad", "");
+    all.start(0, &[0]);
+    all.start(1, &[1]);
+    all.leader(&[1]);
+    let (own, other) = (all.addrs[&0], all.addrs[&1]);
+    for (line, why) in [
+        (format!("addController -p n1-{other}"), "n1 has the files of another group"),
+        (format!("addController --wait 1 -p n2-{other}"), "this is not controller n2 of c"),
+        (format!("addController -p n0-{other}"), "n0 is a member already"),
+        (format!("addController -p n2-{own}"), "n0 is a member already"),
+        (format!("addController -p {other}"), "not of the form n0-host:port"),
+        (format!("addController -p n1-{other};n2-{own}"), "must name one controller"),
+        (format!("addController -p n1-{}:1", "h".repeat(2000)), "limit 1024"),
+        (format!("replaceController -i n1 -p n1-{other}"), "two different ones"),
+        ("removeController -i 0".to_owned(), "expected an id such as n0"),
+        ("removeController -i n9".to_owned(), "n9 is not a member"),
+    ] {
+        all.refuses(0, &line, why);
+    }
+    let mut client = all.client_of_leader(&[0]);
+    for (fields, why) in [(&[][..], "add and remove"), (&[("remove", "n0"), ("waitSeconds", "0")], "expected 1 to 600")]
+    {
+        let remark = client.call(31011, fields, b"").remark.unwrap_or_default();
+        assert!(remark.contains(why), "{remark}");
+    }
+    assert_eq!(all.members(0), [0]);
+}
+
+#[test]
+fn a_single_controller_grows_once_it_has_an_address() {
+    let mut all = Controllers::new("members-single", "");
+    let (_, new) = (all.peer(0), all.peer(1));
+    let port = all.addrs[&0].port();
+    let conf = format!("bindAddress=127.0.0.1\nlistenPort={port}\ncontrollerStorePath=store\n");
+    let mut single = Node::new("controller", all.dir.join("n0"), conf, port);
+    single.start();
+    apply_id(&mut all.client_of_leader(&[0]), "early", 1, "h:1");
+    all.refuses(0, &format!("addController -p {new}"), "restart it with controllerDLegerGroup");
+    single.kill();
+    all.start(0, &[0]);
+    all.join(1, &[0], Some(0));
+    all.kill(0);
+    assert!(all.knows(&[1], "early"));
+}
+
+#[test]
+fn the_next_leader_completes_an_interrupted_change() {
+    let mut all = Controllers::three("members-joint", "");
+    let leader = all.leader(&[0, 1, 2]);
+    apply_id(&mut all.client_of_leader(&[leader]), "before", 1, "h:1");
+    (0..3).for_each(|n| all.kill(n));
+    // What a leader leaves that dies after the first of a change's two entries.
+    let (stays, goes) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (mut journal, found) = Journal::open(&all.nodes[&leader].store().join(format!("uringmq-n{leader}"))).unwrap();
+    let last = found.records.iter().rev().find_map(|record| match record {
+        Record::Append(entries) => entries.last().map(|entry| entry.log_id),
+        _ => None,
+    });
+    let mut id = last.unwrap();
+    id.index += 1;
+    let nodes = BTreeMap::from_iter(all.addrs.iter().map(|(n, addr)| (n.to_string(), json!({"addr": addr}))));
+    let joint = json!({"configs": [[0, 1, 2], [leader, stays]], "nodes": nodes});
+    let record = json!({"Append": [{"log_id": id, "payload": {"Membership": joint}}]});
+    journal.append(&serde_json::from_str(&record.to_string()).unwrap()).unwrap();
+
+    [leader, stays].into_iter().for_each(|n| all.start(n, &[0, 1, 2]));
+    until("the end of the change", || !all.members(stays).contains(&goes));
+    assert!(all.knows(&[leader, stays], "before"));
+}
