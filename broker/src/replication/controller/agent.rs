@@ -3,6 +3,7 @@
 use super::beats::Beats;
 use super::call::{CallError, Line};
 use super::identity::{self, Files, Identity, IdentityError};
+use super::roster::Roster;
 use super::{AlterError, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, Who};
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, HostPort};
@@ -36,6 +37,11 @@ enum AskError {
     Answer { code: i32, why: String },
     #[error("{0}")]
     Identity(#[from] IdentityError),
+    #[error(
+        "the controllers do not know broker id {id}: it was removed, or other controllers assigned it; to join with a new id, stop this \
+         broker and delete {path}"
+    )]
+    Stranger { id: i64, path: String },
     #[error("{0} broker ids in a row were taken by other brokers")]
     Taken(usize),
     #[error(
@@ -55,7 +61,7 @@ struct Times {
 
 pub struct Agent {
     who: Who,
-    controllers: Vec<HostPort>,
+    controllers: Roster,
     transport: Arc<uringmq_security::Transport>,
     files: Files,
     times: Times,
@@ -88,9 +94,8 @@ impl Agent {
     ) -> Result<Option<(Role, Replicas)>, String> {
         let (orders, to_agent) = flume::bounded(ORDERS_MAX);
         let (to_shards, views) = flume::bounded(ORDERS_MAX);
-        let beats = Beats::start(config, who.clone(), told.clone())
+        let mut agent = Agent::new(config, who, told.clone(), to_agent, to_shards)
             .map_err(|e| format!("failed to start the heartbeat threads: {e}"))?;
-        let mut agent = Agent::new(config, who, beats, to_agent, to_shards);
         agent.own = own;
         let role = loop {
             if stop.requested() {
@@ -122,14 +127,16 @@ impl Agent {
     fn new(
         config: &BrokerConfig,
         who: Who,
-        beats: Beats,
+        told: Arc<Told>,
         orders: flume::Receiver<Order>,
         to_shards: flume::Sender<View>,
-    ) -> Self {
+    ) -> std::io::Result<Self> {
         let ms = |ms: u64| Duration::from_millis(ms);
-        Agent {
+        let controllers = Roster::open(config)?;
+        let beats = Beats::start(config, who.clone(), told, &controllers.all())?;
+        Ok(Agent {
             who,
-            controllers: config.controller_addr.0.clone(),
+            controllers,
             transport: config.transport.clone(),
             files: Files::of(&config.store_root),
             times: Times { look: ms(config.sync_broker_metadata_ms), leader: ms(config.sync_controller_metadata_ms) },
@@ -143,7 +150,7 @@ impl Agent {
             complaint: String::new(),
             orders,
             to_shards,
-        }
+        })
     }
 
     /// The same again and again is said once.
@@ -223,6 +230,8 @@ impl Agent {
 
     /// Brings the view up to date; registers first where that is not done yet, and asks for an election where there is no master.
     fn look(&mut self) -> Result<(), AskError> {
+        self.controllers.take_lookup();
+        self.beats.send_to(&self.controllers.all());
         let id = match self.id {
             Some(id) => id,
             None => self.take_id()?,
@@ -333,7 +342,11 @@ impl Agent {
             invoke_ms: Some(now_ms()),
         };
         let code = request::CONTROLLER_REGISTER_BROKER;
-        let answer = expect_ok(code, self.ask(code, &header.ext(), &[])?)?;
+        let answer = self.ask(code, &header.ext(), &[])?;
+        if answer.code == response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED {
+            return Err(AskError::Stranger { id, path: self.files.kept.display().to_string() });
+        }
+        let answer = expect_ok(code, answer)?;
         let set = set_of(code, &answer)?;
         self.take_view(&answer, code, set.sync_state_set, None)
     }
@@ -438,6 +451,10 @@ impl Agent {
                     if answer.code != response::CONTROLLER_NOT_LEADER {
                         self.leader = Some(line);
                     }
+                    if let Some(members) = answer.get(CONTROLLER_MEMBERS) {
+                        self.controllers.take_members(members);
+                        self.beats.send_to(&self.controllers.all());
+                    }
                     return Ok(answer);
                 }
                 Err(e) if last => return Err(e.into()),
@@ -448,8 +465,8 @@ impl Agent {
     }
 
     fn find_leader(&mut self) -> Result<Line, AskError> {
-        let mut why = String::new();
-        for at in self.controllers.clone() {
+        let mut why = "controllerAddr has no address".to_owned();
+        for at in self.controllers.all() {
             let asked = Line::connect(&self.transport, &at).map_err(CallError::from).and_then(|mut line| {
                 let answer = line.call(request::CONTROLLER_GET_METADATA_INFO, &[], &[])?;
                 Ok((answer, line))

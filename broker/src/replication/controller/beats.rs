@@ -5,10 +5,10 @@ use crate::config::{BrokerConfig, HostPort};
 use flume::RecvTimeoutError;
 use std::io;
 use std::net::TcpStream;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tracing::debug;
+use tracing::{debug, warn};
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::route::BrokerHeartbeat;
 use uringmq_security::Transport;
@@ -21,6 +21,9 @@ const RETRY: Duration = Duration::from_secs(5);
 const OVERLAP: Duration = Duration::from_secs(5);
 /// How long the agent waits for the threads.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Threads for controllers that are no longer listed, but still connected.
+const UNLISTED_MAX: usize = 32;
 
 /// What all heartbeats say.
 struct Content {
@@ -37,17 +40,27 @@ struct Content {
 /// One heartbeat under this number; the sender is dropped when it was tried.
 type Ask = (i64, flume::Sender<()>);
 
+/// The thread for one controller. It ends when this is dropped.
+struct Thread {
+    at: HostPort,
+    asks: flume::Sender<Ask>,
+    /// An unlisted controller keeps its connection until that breaks. The address may be the alias of a member, which would take a closed
+    /// connection for this broker's death.
+    is_listed: Arc<AtomicBool>,
+}
+
 /// The threads; they end with it.
 pub struct Beats {
     content: Arc<Content>,
-    threads: Vec<flume::Sender<Ask>>,
+    threads: Vec<Thread>,
+    leave: flume::Sender<(HostPort, TcpStream)>,
     /// What each leaves at its end.
     sockets: flume::Receiver<(HostPort, TcpStream)>,
 }
 
 impl Beats {
     /// Silent until asked. Goes on with the sockets of the start before.
-    pub fn start(config: &BrokerConfig, who: Who, told: Arc<Told>) -> io::Result<Self> {
+    pub fn start(config: &BrokerConfig, who: Who, told: Arc<Told>, controllers: &[HostPort]) -> io::Result<Self> {
         let content = Arc::new(Content {
             who,
             told,
@@ -57,26 +70,56 @@ impl Beats {
             period: Duration::from_millis(config.broker_heartbeat_ms),
             steady: OnceLock::new(),
         });
-        let (mut kept, mut threads) = (Kept::take_over().0, Vec::new());
-        let (leave, sockets) = flume::bounded(config.controller_addr.0.len());
-        for at in config.controller_addr.0.iter().cloned() {
-            let stream = kept.extract_if(.., |(of, _)| *of == at).next().map(|(_, stream)| stream);
-            let ((thread, asks), content, leave) = (flume::bounded(1), content.clone(), leave.clone());
-            std::thread::Builder::new().name("heartbeats".to_owned()).spawn(move || {
-                if let Some(stream) = content.run(&at, stream, &asks) {
-                    let _ = leave.send((at, stream)); // nobody starts over
-                }
-            })?;
-            threads.push(thread);
+        let (leave, sockets) = flume::unbounded(); // at most one for each thread
+        let mut beats = Beats { content, threads: Vec::new(), leave, sockets };
+        let mut kept = Kept::take_over().0;
+        for at in controllers {
+            let stream = kept.extract_if(.., |(of, _)| of == at).next().map(|(_, stream)| stream);
+            beats.spawn(at.clone(), stream, true)?;
         }
-        Ok(Beats { content, threads, sockets })
+        for (at, stream) in kept {
+            beats.spawn(at, Some(stream), false)?;
+        }
+        Ok(beats)
+    }
+
+    fn spawn(&mut self, at: HostPort, stream: Option<TcpStream>, is_listed: bool) -> io::Result<()> {
+        let ((asks, asked), is_listed) = (flume::bounded(1), Arc::new(AtomicBool::new(is_listed)));
+        let thread = Thread { at: at.clone(), asks, is_listed: is_listed.clone() };
+        let (content, leave) = (self.content.clone(), self.leave.clone());
+        std::thread::Builder::new().name("heartbeats".to_owned()).spawn(move || {
+            if let Some(stream) = content.run(&at, stream, &asked, &is_listed) {
+                let _ = leave.send((at, stream)); // nobody starts over
+            }
+        })?;
+        self.threads.push(thread);
+        Ok(())
+    }
+
+    /// From now on, heartbeats go to these controllers.
+    pub fn send_to(&mut self, controllers: &[HostPort]) {
+        let mut unlisted = 0;
+        self.threads.retain(|thread| {
+            let is_listed = controllers.contains(&thread.at);
+            thread.is_listed.store(is_listed, Ordering::Relaxed);
+            unlisted += usize::from(!is_listed);
+            !thread.asks.is_disconnected() && (is_listed || unlisted <= UNLISTED_MAX)
+        });
+        self.sockets.drain(); // of threads that were dropped
+        for at in controllers {
+            if self.threads.iter().all(|thread| thread.at != *at)
+                && let Err(e) = self.spawn(at.clone(), None, true)
+            {
+                warn!(controller = %at, error = %e, "failed to start a heartbeat thread; retrying");
+            }
+        }
     }
 
     /// One heartbeat to each controller; returns when all are written, or after [`PATIENCE`].
     pub fn once(&self, id: i64) {
         let (tried, all_tried) = flume::bounded(0);
         for thread in &self.threads {
-            let _ = thread.try_send((id, tried.clone())); // it is still busy with earlier ones
+            let _ = thread.asks.try_send((id, tried.clone())); // it is still busy with earlier ones
         }
         drop(tried);
         let _ = all_tried.recv_timeout(PATIENCE);
@@ -89,7 +132,7 @@ impl Beats {
 
     /// Ends the threads; the sockets of those that do not hang.
     pub fn end(self) -> Kept {
-        drop(self.threads);
+        drop((self.threads, self.leave));
         let until = Instant::now() + PATIENCE;
         Kept(std::iter::from_fn(|| self.sockets.recv_deadline(until).ok()).collect())
     }
@@ -97,13 +140,19 @@ impl Beats {
 
 impl Content {
     /// One controller's thread; gives its socket at the end.
-    fn run(&self, at: &HostPort, kept: Option<TcpStream>, asks: &flume::Receiver<Ask>) -> Option<TcpStream> {
+    fn run(
+        &self,
+        at: &HostPort,
+        kept: Option<TcpStream>,
+        asks: &flume::Receiver<Ask>,
+        is_listed: &AtomicBool,
+    ) -> Option<TcpStream> {
         // A TLS session does not survive a restart. Its socket stays open beside the new one, so that the controller sees no death.
         let (mut stream, mut former) = match self.transport.client_tls(Purpose::Remoting) {
             None => (kept.map(Stream::plain), None),
             Some(_) => (None, kept),
         };
-        let (mut again, mut first_sent) = (Instant::now(), None);
+        let (mut again, mut first_sent, mut is_first) = (Instant::now(), None, former.is_some());
         loop {
             let (id, _tried) = match asks.recv_timeout(self.period) {
                 Ok((id, tried)) => (Some(id), Some(tried)),
@@ -112,7 +161,13 @@ impl Content {
             };
             let Some(id) = id.filter(|_| Instant::now() >= again) else { continue };
             // A connection that the controller closed takes one more write; what is on the way back says so sooner.
-            let open = stream.take().take_if(Stream::is_open).map_or_else(|| call::connect(&self.transport, at), Ok);
+            let open = match stream.take().take_if(Stream::is_open) {
+                Some(open) => Ok(open),
+                None if std::mem::take(&mut is_first) || is_listed.load(Ordering::Relaxed) => {
+                    call::connect(&self.transport, at)
+                }
+                None => return None,
+            };
             match open.and_then(|open| self.tell(id, open)) {
                 Ok(open) => {
                     stream = Some(open);

@@ -9,6 +9,7 @@ mod beats;
 mod call;
 pub mod identity;
 mod kept;
+mod roster;
 
 pub use agent::Agent;
 pub use kept::Kept;

@@ -81,6 +81,16 @@ impl Group {
         }
     }
 
+    /// From now on the group is looked at through this controller, which leads.
+    pub fn ask_at(&mut self, controller: SocketAddr) {
+        self.controller = controller;
+    }
+
+    /// The settings of brokers that are added from now on.
+    pub fn set_more(&mut self, more: &str) {
+        more.clone_into(&mut self.more);
+    }
+
     /// Starts one more broker.
     pub fn add(&mut self) {
         let dir = self.dir.as_ref().expect("no observer").join(format!("broker-{}", self.brokers.len()));

@@ -2,6 +2,7 @@
 //! happens to a log tail that only the former master has.
 pub mod group;
 mod known_faults;
+mod replacing;
 
 use crate::common::{Client, Pull, props};
 use group::{Group, until};

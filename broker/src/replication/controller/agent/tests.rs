@@ -66,8 +66,7 @@ fn agent(at: &impl std::fmt::Display) -> Agent {
     let config = BrokerConfig::from_text(None, &text, None, &machine).unwrap().0;
     let who = Who { cluster: "c".to_owned(), broker: "g".to_owned(), address: ([127, 0, 0, 1], 1).into() };
     let (orders, shards) = (flume::bounded(1).1, flume::bounded(1).0);
-    let beats = Beats::start(&config, who.clone(), Arc::default()).unwrap();
-    let mut agent = Agent::new(&config, who, beats, orders, shards);
+    let mut agent = Agent::new(&config, who, Arc::default(), orders, shards).unwrap();
     (agent.id, agent.registered) = (Some(1), true);
     agent
 }

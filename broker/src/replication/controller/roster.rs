@@ -1,0 +1,214 @@
+//! The addresses of the controllers, from three sources:
+//!
+//! - `controllerAddr`;
+//! - with `fetchControllerAddrByDnsLookup`, every address of its host names, which a thread looks up again and again;
+//! - the members that the leader lists once they have changed. They are saved in `controllerMembers` in the store's root, because all
+//!   configured controllers may be gone by the next start.
+use crate::config::{BrokerConfig, HostPort};
+use flume::TrySendError;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::net::ToSocketAddrs;
+use std::path::PathBuf;
+use std::time::Duration;
+use tracing::{info, warn};
+use uringmq_proto::headers::controller::CONTROLLERS_MAX;
+
+/// A replacement adds one controller to a full group.
+const LISTED_MAX: usize = CONTROLLERS_MAX + 1;
+/// The time between lookups while a name has never had an address.
+const LOOKUP_SOON: Duration = Duration::from_secs(1);
+
+pub struct Roster {
+    /// `controllerAddr`. The saved members count only for the value that they were learnt under.
+    setting: String,
+    configured: Vec<HostPort>,
+    lookups: Option<flume::Receiver<Vec<HostPort>>>,
+    members: Vec<HostPort>,
+    path: PathBuf,
+    is_saved: bool,
+}
+
+impl Roster {
+    /// Blocks for the first lookup.
+    pub fn open(config: &BrokerConfig) -> io::Result<Self> {
+        let mut roster = Roster {
+            setting: joined(&config.controller_addr.0),
+            configured: config.controller_addr.0.clone(),
+            lookups: None,
+            members: Vec::new(),
+            path: config.store_root.join("controllerMembers"),
+            is_saved: true,
+        };
+        match roster.load() {
+            Ok(members) => roster.members = members,
+            Err(e) => warn!(path = %roster.path.display(), error = %e, "ignoring the saved controllers"),
+        }
+        if config.controller_by_dns {
+            let mut names = Vec::from_iter(roster.configured.iter().cloned().map(Name::new));
+            roster.configured = look_up(&mut names);
+            let (found, lookups) = flume::bounded(1);
+            let period = Duration::from_millis(config.sync_controller_metadata_ms);
+            std::thread::Builder::new().name("controller-dns".to_owned()).spawn(move || {
+                loop {
+                    let is_complete = names.iter().all(|name| !name.found.is_empty());
+                    std::thread::sleep(if is_complete { period } else { period.min(LOOKUP_SOON) });
+                    if let Err(TrySendError::Disconnected(_)) = found.try_send(look_up(&mut names)) {
+                        return;
+                    }
+                }
+            })?;
+            roster.lookups = Some(lookups);
+        }
+        Ok(roster)
+    }
+
+    /// Each address once; the members come first.
+    pub fn all(&self) -> Vec<HostPort> {
+        let mut all = Vec::new();
+        for at in self.members.iter().chain(&self.configured) {
+            if !all.contains(at) {
+                all.push(at.clone());
+            }
+        }
+        all
+    }
+
+    /// Takes the result of the newest lookup, if there is one.
+    pub fn take_lookup(&mut self) {
+        if let Some(found) = self.lookups.as_ref().and_then(|lookups| lookups.try_recv().ok()) {
+            self.configured = found;
+        }
+    }
+
+    /// Takes the leader's list of the members.
+    pub fn take_members(&mut self, listed: &str) {
+        let members = match read_list(listed) {
+            Ok(members) => members,
+            Err(why) => return warn!("ignoring the leader's list of controllers, which {why}"),
+        };
+        let is_new = members != self.members;
+        if is_new {
+            info!(controllers = listed, "the controllers have changed");
+            self.members = members;
+        }
+        if is_new || !self.is_saved {
+            let saved = self.save();
+            self.is_saved = saved.is_ok();
+            if let (Err(e), true) = (saved, is_new) {
+                warn!(path = %self.path.display(), error = %e, "failed to save the controllers; retrying");
+            }
+        }
+    }
+
+    /// The file has two lines: `controllerAddr`, and the members.
+    fn load(&self) -> io::Result<Vec<HostPort>> {
+        let text = match fs::read_to_string(&self.path) {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            text => text?,
+        };
+        match Vec::from_iter(text.lines())[..] {
+            [setting, members] if setting == self.setting => read_list(members).map_err(io::Error::other),
+            [_, _] => Ok(Vec::new()),
+            _ => Err(io::Error::other("expected two lines")),
+        }
+    }
+
+    fn save(&self) -> io::Result<()> {
+        let temporary = self.path.with_extension("tmp");
+        let mut file = File::create(&temporary)?;
+        file.write_all(format!("{}\n{}\n", self.setting, joined(&self.members)).as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary, &self.path)?;
+        File::open(self.path.parent().expect("a file in the store"))?.sync_all()
+    }
+}
+
+fn joined(all: &[HostPort]) -> String {
+    Vec::from_iter(all.iter().map(HostPort::to_string)).join(";")
+}
+
+fn read_list(text: &str) -> Result<Vec<HostPort>, String> {
+    match text.split(';').count() {
+        ..=LISTED_MAX => text.split(';').map(HostPort::read).collect(),
+        count => Err(format!("has {count} addresses, limit {LISTED_MAX}")),
+    }
+}
+
+/// An entry of `controllerAddr` and its addresses.
+struct Name {
+    at: HostPort,
+    found: Vec<HostPort>,
+    is_failing: bool,
+}
+
+impl Name {
+    fn new(at: HostPort) -> Self {
+        Name { at, found: Vec::new(), is_failing: false }
+    }
+
+    /// A failed lookup keeps the last addresses.
+    fn look_up(&mut self) {
+        match (self.at.host.as_str(), self.at.port).to_socket_addrs() {
+            Ok(addresses) => {
+                let mut addresses = Vec::from_iter(addresses);
+                addresses.sort_unstable();
+                addresses.dedup();
+                let found = addresses.iter().map(|at| HostPort { host: at.ip().to_string(), port: at.port() });
+                let found = Vec::from_iter(found.take(LISTED_MAX));
+                if found != self.found {
+                    info!(name = %self.at, controllers = joined(&found), "resolved controllerAddr");
+                }
+                (self.found, self.is_failing) = (found, false);
+            }
+            Err(e) if !std::mem::replace(&mut self.is_failing, true) => {
+                warn!(name = %self.at, error = %e, "failed to resolve controllerAddr; keeping its last addresses");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+fn look_up(names: &mut [Name]) -> Vec<HostPort> {
+    names.iter_mut().for_each(Name::look_up);
+    names.iter().flat_map(|name| name.found.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    fn open(root: &Path, setting: &str) -> Roster {
+        let mut roster = Roster {
+            setting: setting.to_owned(),
+            configured: read_list(setting).unwrap(),
+            lookups: None,
+            members: Vec::new(),
+            path: root.join("controllerMembers"),
+            is_saved: true,
+        };
+        roster.members = roster.load().unwrap();
+        roster
+    }
+
+    #[test]
+    fn saved_members_count_until_controller_addr_is_edited() {
+        let root = tempfile::tempdir().unwrap();
+        open(root.path(), "a:1;b:1").take_members("b:1;[::1]:2");
+        assert_eq!(fs::read_to_string(root.path().join("controllerMembers")).unwrap(), "a:1;b:1\nb:1;[::1]:2\n");
+        assert_eq!(joined(&open(root.path(), "a:1;b:1").all()), "b:1;[::1]:2;a:1");
+        assert_eq!(joined(&open(root.path(), "c:1").all()), "c:1");
+    }
+
+    #[test]
+    fn a_bad_list_changes_nothing() {
+        let root = tempfile::tempdir().unwrap();
+        let mut roster = open(root.path(), "a:1");
+        roster.take_members("b:1");
+        for bad in ["", "c", "c:1;;d:1", &["c:1"; LISTED_MAX + 1].join(";")] {
+            roster.take_members(bad);
+            assert_eq!(joined(&roster.all()), "b:1;a:1", "{bad}");
+        }
+    }
+}

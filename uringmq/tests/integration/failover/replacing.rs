@@ -1,0 +1,190 @@
+//! Controllers and replicas are added, replaced and removed while the group serves.
+use super::group::{Group, NAME, until};
+use super::{ALL_ACK, QUEUES, TOPIC, served};
+use crate::common::{Client, pause, test_dir};
+use crate::controllers::admin;
+use crate::controllers::members::Controllers;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const SCANS: &str = "scanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500";
+/// Ends the sender of a test that has failed.
+const SENDS_MAX: usize = 100_000;
+
+/// Sends to the master during `work`, and every send must succeed. Returns the bodies, which are in queue 0.
+fn while_sending(mut master: Client, work: impl FnOnce()) -> Vec<Vec<u8>> {
+    struct End<'a>(&'a AtomicBool);
+    impl Drop for End<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let sender = scope.spawn(|| {
+            let numbers = (0..SENDS_MAX).take_while(|n| *n == 0 || !is_over.load(Ordering::Relaxed));
+            let send = |n| {
+                let body = format!("message {n}").into_bytes();
+                master.sent(TOPIC, 0, "", &body);
+                pause();
+                body
+            };
+            numbers.map(send).collect()
+        });
+        let end = End(&is_over);
+        work();
+        drop(end);
+        sender.join().expect("the sender")
+    })
+}
+
+fn start(name: &str, count: usize, more: &str) -> Group {
+    let group = Group::start(name, count, &format!("{ALL_ACK}\ncheckSyncStateSetPeriod=300\n{more}"));
+    group.in_sync(&Vec::from_iter(1..=count as i64));
+    group.client_of_master().create_topic(TOPIC, QUEUES);
+    group
+}
+
+/// Kills the master, and returns its place once another broker has taken over.
+fn fail_over(group: &mut Group) -> usize {
+    let (old, _) = group.master();
+    group.brokers[old].kill();
+    until("another master", || group.try_master().filter(|(new, _)| *new != old));
+    old
+}
+
+#[test]
+fn brokers_follow_the_controllers_until_none_of_the_configured_ones_is_left() {
+    let mut group = start("replacing-controllers", 2, "");
+    let before = group.master();
+    let mut all = Controllers::new("replacing-controllers-new", SCANS);
+    all.addrs.insert(0, group.servers[0].addr);
+    let sent = while_sending(group.client_of_master(), || {
+        all.join(1, &[0], None);
+        all.join(2, &[0, 1], None);
+        all.join(3, &[1, 2], Some(0));
+        group.servers[0].kill();
+        group.ask_at(all.addrs[&all.leader(&[1, 2, 3])]);
+    });
+    assert_eq!(group.master(), before, "no change of the controllers costs the group its master");
+
+    let old = fail_over(&mut group);
+    assert_eq!(served(&mut group.client_of_master(), 0), sent);
+    group.brokers[old].start(); // its controllerAddr names only n0
+    group.in_sync(&[1, 2]);
+    group.same_logs();
+    group.no_panic();
+}
+
+#[test]
+fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
+    let mut group = start("replacing-replicas", 2, "");
+    let controller = group.servers[0].addr;
+    let clean = |ids: &str| admin(&format!("cleanBrokerMetadata -a {controller} -bn {NAME} -b {ids}"));
+    let mut client = group.client_of_master();
+    let large = vec![b'x'; 400_000];
+    (0..8).for_each(|_| drop(client.sent(TOPIC, 1, "", &large))); // several segments
+    client.ok(200, &[], br#"{"groupName":"billing"}"#);
+    assert_eq!(client.commit("billing", TOPIC, 1, 5).code, 0);
+    let sent = while_sending(client, || {
+        group.add();
+        group.in_sync(&[1, 2, 3]);
+        assert!(clean("2").unwrap_err().contains("is alive"));
+        group.brokers[1].stop();
+        until("the removal of replica 2", || clean("2").ok());
+        group.in_sync(&[1, 3]);
+    });
+    until("the offsets", || (group.brokers[2].client().committed("billing", TOPIC, 1) == Some(5)).then_some(()));
+
+    admin(&format!("electMaster -a {controller} -b 3 -bn {NAME} -c DefaultCluster")).unwrap();
+    group.in_sync(&[1, 3]);
+    group.brokers[0].stop();
+    group.in_sync(&[3]);
+    let mut client = group.client_of_master();
+    assert_eq!((served(&mut client, 0), served(&mut client, 1)), (sent, vec![large; 8]));
+    assert_eq!(client.committed("billing", TOPIC, 1), Some(5));
+
+    group.brokers[2].kill();
+    assert!(clean("3").unwrap_err().contains("no other replica of group is in the SyncStateSet"));
+    assert!(clean(";").unwrap_err().contains("expected numbers"));
+    clean("1").unwrap();
+    group.brokers[2].start();
+    let left = admin(&format!("getSyncStateSet -a {controller} -b {NAME}")).unwrap();
+    assert!(left.as_array().unwrap().len() == 1 && left[0]["id"] == 3, "{left}");
+
+    // A removed replica returns under a new id.
+    group.brokers[1].launch();
+    until("the advice", || group.brokers[1].log().contains("do not know broker id 2").then_some(()));
+    group.brokers[1].kill();
+    std::fs::remove_file(group.brokers[1].store().join("brokerIdentity")).unwrap();
+    group.brokers[1].start();
+    group.in_sync(&[3, 4]);
+    group.no_panic();
+}
+
+/// Whether this is the run of `test` in network and mount namespaces of its own. If not, that run has passed when this returns.
+fn is_isolated(test: &str) -> bool {
+    const INSIDE: &str = "URINGMQ_TEST_ISOLATED";
+    if std::env::var_os(INSIDE).is_some() {
+        return true;
+    }
+    let mut run = Command::new("unshare");
+    run.args((!nix::unistd::geteuid().is_root()).then_some("--map-root-user")).args(["--net", "--mount"]);
+    let output = run.arg(std::env::current_exe().unwrap()).args(["--exact", test]).env(INSIDE, "1").output().unwrap();
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    false
+}
+
+#[test]
+fn every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again() {
+    if !is_isolated("failover::replacing::every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again") {
+        return;
+    }
+    let run =
+        |words: &[&str]| assert!(Command::new(words[0]).args(&words[1..]).status().unwrap().success(), "{words:?}");
+    run(&["ip", "link", "set", "lo", "up"]);
+    let etc = test_dir("replacing-dns-etc");
+    for (file, text) in [("nsswitch.conf", "hosts: files\n"), ("host.conf", "multi on\n"), ("hosts", "")] {
+        std::fs::write(etc.join(file), text).unwrap();
+        if std::path::Path::new("/etc").join(file).exists() {
+            run(&["mount", "--bind", etc.join(file).to_str().unwrap(), &format!("/etc/{file}")]);
+        }
+    }
+    let resolve = |hosts: &[u8]| {
+        let lines = hosts.iter().map(|host| format!("127.0.0.{host} controllers.test\n"));
+        std::fs::write(etc.join("hosts"), String::from_iter(lines)).unwrap();
+    };
+
+    let mut group = Group::start("replacing-dns", 0, "");
+    let port = group.servers[0].addr.port();
+    group.servers[0].kill();
+    let mut all = Controllers::new("replacing-dns-controllers", "");
+    all.addrs.extend((0..3).map(|n| (n, ([127, 0, 0, 10 + n as u8], port).into())));
+    (0..3).for_each(|n| all.start(n, &[0, 1, 2]));
+    let first = all.leader(&[0, 1, 2]);
+    let others = [(first + 1) % 3, (first + 2) % 3];
+    resolve(&[10 + first as u8]);
+    group.set_more(&format!(
+        "controllerAddr=controllers.test:{port}\nfetchControllerAddrByDnsLookup=true\nsyncControllerMetadataPeriod=200"
+    ));
+    group.add();
+
+    resolve(&[10, 11, 12]);
+    let listed = format!("127.0.0.10:{port};127.0.0.11:{port};127.0.0.12:{port}");
+    until("the next lookup", || group.brokers[0].log().contains(&listed).then_some(()));
+    resolve(&[]);
+    until("a failed lookup", || group.brokers[0].log().contains("keeping its last addresses").then_some(()));
+    all.kill(first);
+    let next = all.leader(&others);
+    let alive = || all.admin(next, &format!("getSyncStateSet -b {NAME}")).unwrap()[0]["alive"] == true;
+    until("a heartbeat at the next leader", || alive().then_some(()));
+
+    // With one connection for the whole name, one of two leaders would miss the broker.
+    all.start(first, &[0, 1, 2]);
+    all.leader(&[0, 1, 2]);
+    all.kill(next);
+    let last = all.leader(&Vec::from_iter((0..3).filter(|n| *n != next)));
+    let alive = || all.admin(last, &format!("getSyncStateSet -b {NAME}")).unwrap()[0]["alive"] == true;
+    until("a heartbeat at the third leader", || alive().then_some(()));
+}
