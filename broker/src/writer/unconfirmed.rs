@@ -43,6 +43,13 @@ pub fn bound(shard: &Shard) -> u64 {
     }
 }
 
+/// Whether a slave's queues reach beyond what its master has confirmed. A start builds them from the whole log, of which a later
+/// truncation may remove the end.
+pub fn awaits_confirmation(shard: &Shard) -> bool {
+    // `readable` is read first, because it follows the bound.
+    shard.follows() && shard.marks.readable().0 > bound(shard)
+}
+
 impl Unconfirmed {
     pub fn hold(&self, committed: Committed) {
         let (to, bytes) = (committed.to.0, committed.to.0 - committed.from.0);
