@@ -12,6 +12,7 @@ use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use crate::shard::memory::busy;
 use crate::shard::mesh::{Forward, Msg};
+use crate::writer::unconfirmed::awaits_confirmation;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::request as code;
@@ -128,10 +129,20 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
     (!work.is_below(quarters)).then(|| busy("requests in progress", work))
 }
 
-/// What a slave does not serve, in Apache's words: sends, and pulls unless slaveReadEnable.
+/// What a slave does not serve, in Apache's words: sends, and pulls unless slaveReadEnable. After a start in controller mode it also
+/// returns no message until its master has confirmed the log.
 fn refused_here(shard: &Shard, row: &Row) -> Option<BrokerError> {
     let config = shard.config.borrow();
     let pull = matches!(row.code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE);
+    let lookup = matches!(
+        row.code,
+        code::PEEK_MESSAGE | code::QUERY_MESSAGE | code::VIEW_MESSAGE_BY_ID | code::CONSUME_MESSAGE_DIRECTLY
+    );
+    if (pull || lookup) && awaits_confirmation(shard) {
+        return Some(BrokerError::Busy(
+            "this slave has restarted, and its master has not confirmed its log yet".into(),
+        ));
+    }
     let refused = row.lane == Lane::Write || (pull && !config.slave_read);
     (refused && config.role == BrokerRole::Slave)
         .then_some(BrokerError::Busy("[REJECTREQUEST]system busy, start flow control for a while".into()))

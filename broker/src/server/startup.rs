@@ -220,7 +220,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, String> {
             checkpointed: AtomicU64::new(opened.covered.0),
             // Above nothing that was acknowledged: it only answers what is written from now on.
             replicated: AtomicU64::new(if replicas.is_some() { opened.end.0 } else { 0 }),
-            confirmed: AtomicU64::new(opened.end.0),
+            confirmed: AtomicU64::new(0),
             in_sync: AtomicU64::new(replicas.as_ref().map_or(0, |(of, _)| of.first.set.len() as u64)),
             following: AtomicU64::new(0),
             slaves: AtomicU64::new(0),
