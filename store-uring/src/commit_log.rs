@@ -9,17 +9,22 @@
 //!   write that would overlap a range being warmed waits for it.
 //! - At most one closed segment is unsynced (two during a roll). Opening the log syncs that far back.
 pub mod batch;
+pub mod dirs;
 mod flight;
 mod keeper;
+pub mod known_dirs;
 pub mod late_writes;
 pub mod log_reader;
+pub mod places;
 pub mod replay;
 pub mod retention;
 pub mod ring;
 pub mod segment;
 
 use crate::commit_log::batch::{Batch, Part, align_down, align_up};
-use crate::commit_log::segment::{Places, Segment, store_error};
+use crate::commit_log::places::Places;
+use crate::commit_log::retention::Room;
+use crate::commit_log::segment::{Segment, store_error};
 use crate::io::event::Event;
 use crate::io::seeded::{Bug, bug};
 use crate::io::turn::Turn;
@@ -89,6 +94,8 @@ struct Filling<F: File> {
 struct Shared<I: Io> {
     io: I,
     places: Places,
+    /// What a directory must have to get its turn at a new segment.
+    room: Cell<Room>,
     segment_bytes: u64,
     record_bytes_max: usize,
     batch_bytes_max: usize,
@@ -140,10 +147,9 @@ impl<I: Io> Appender<I> {
     /// Succeeds on a full disk; then the first writes answer `NoSpace`.
     /// Errors: `Refused` (a segment of another length, a missing one), `Io`.
     pub async fn open(io: I, config: &StoreConfig, min: PhyOffset, end: PhyOffset) -> Result<Self, StoreError> {
-        let places = Places::make(&io, config).await.map_err(|source| {
-            let path = config.commit_log_dir.clone();
-            StoreError::File { op: "create directories for", path, source }
-        })?;
+        let dirs = config.log_dirs();
+        let places = Places::make(&io, &dirs).await?;
+        known_dirs::record(&io, &config.root, &dirs).await?;
         let shared = Rc::new(Shared::new(io, config, places, min.0, end.0));
         shared.clear_aside().await?;
         shared.take_out_behind(end.0).await?;
@@ -277,7 +283,7 @@ impl<I: Io> Appender<I> {
     /// Errors: `Refused` (no beginning of a segment; the log is not empty), those of making a segment.
     pub async fn start_at(&mut self, start: PhyOffset) -> Result<(), StoreError> {
         let shared = self.shared.clone();
-        let refused = |what: String| Err(StoreError::Refused { path: shared.places.log.clone(), what });
+        let refused = |what: String| Err(StoreError::Refused { path: shared.places.all[0].log.clone(), what });
         if !start.0.is_multiple_of(shared.segment_bytes) {
             return refused(format!(
                 "cannot start the log at {start}: not a segment boundary (mappedFileSizeCommitLog)"
@@ -287,17 +293,17 @@ impl<I: Io> Appender<I> {
             return refused(format!("is not empty, so the log cannot restart at {start}"));
         }
         // Out of the log before the new beginning is in it: a crash leaves an empty log, not one with a gap.
-        let mut out = 0;
+        let (mut out, mut taken) = (0, Vec::new());
         loop {
             while shared.making.get() {
                 shared.made.next().await;
             }
             let next = shared.open.borrow().get(out).cloned();
             let Some(segment) = next else { break };
-            segment::take_out(&shared.io, &shared.places, segment.start).await?;
+            taken.extend(segment::take_out(&shared.io, &shared.places, segment.start).await?);
             out += 1;
         }
-        let old = std::mem::take(&mut *shared.open.borrow_mut());
+        shared.open.borrow_mut().clear();
         self.filling = None;
         self.soiled.clear();
         for mark in [&shared.min, &shared.written, &shared.durable, &shared.busy_to, &shared.warm_at] {
@@ -305,11 +311,7 @@ impl<I: Io> Appender<I> {
         }
         shared.tail.replace(Some(Vec::new()));
         shared.segment_or_make(start.0).await?;
-        for segment in old {
-            let path = shared.places.aside.join(segment::name(segment.start));
-            segment::free(&shared.io, &path).await.map_err(|source| StoreError::File { op: "remove", path, source })?;
-        }
-        Ok(())
+        segment::free(&shared.io, taken).await
     }
 
     fn check_size(&self, bytes: usize, lens: &[u32]) -> Result<(), StoreError> {
@@ -421,6 +423,7 @@ impl<I: Io> Shared<I> {
         Shared {
             io,
             places,
+            room: Cell::new(Room::ANY),
             segment_bytes: config.segment_bytes,
             record_bytes_max: config.record_bytes_max,
             batch_bytes_max: config.batch_bytes_max,
@@ -476,22 +479,26 @@ impl<I: Io> Shared<I> {
     /// Removes what an earlier process was making or removing.
     async fn clear_aside(&self) -> Result<(), StoreError> {
         let at = self.written.get();
-        let names = self.io.list(&self.places.aside).await.map_err(|e| store_error("list", at, e))?;
-        for name in names {
-            let path = self.places.aside.join(name);
-            segment::free(&self.io, &path).await.map_err(|source| StoreError::File { op: "remove", path, source })?;
+        for place in &self.places.all {
+            let names = self.io.list(&place.aside).await.map_err(|e| store_error("list", at, e))?;
+            segment::free(&self.io, names.iter().map(|name| place.aside.join(name)).collect()).await?;
         }
         Ok(())
     }
 
     /// Segments behind the end: made ahead and unused, or cut off by recovery.
     async fn take_out_behind(&self, end: u64) -> Result<(), StoreError> {
-        let names = self.io.list(&self.places.log).await.map_err(|e| store_error("list", end, e))?;
-        let last_first = names.iter().rev().filter_map(|name| segment::parse_name(name));
-        for start in last_first.filter(|&start| start > self.start_of(end) && !bug(Bug::SegmentsBehindKept)) {
-            segment::take_out(&self.io, &self.places, start).await?;
-            let path = self.places.aside.join(segment::name(start));
-            segment::free(&self.io, &path).await.map_err(|source| StoreError::File { op: "remove", path, source })?;
+        let mut starts = Vec::new();
+        for place in &self.places.all {
+            let names = self.io.list(&place.log).await.map_err(|e| store_error("list", end, e))?;
+            starts.extend(names.iter().filter_map(|name| segment::parse_name(name)));
+        }
+        starts.sort_unstable();
+        // The last one first, so that a crash leaves no gap.
+        for start in
+            starts.into_iter().rev().filter(|&start| start > self.start_of(end) && !bug(Bug::SegmentsBehindKept))
+        {
+            segment::free(&self.io, segment::take_out(&self.io, &self.places, start).await?).await?;
         }
         Ok(())
     }
@@ -517,7 +524,7 @@ impl<I: Io> Shared<I> {
             None if end == start => self.segment_or_make(start).await?,
             None => {
                 let what = "is missing, but the log ends in this segment".to_owned();
-                return Err(StoreError::Refused { path: self.places.segment(start), what });
+                return Err(StoreError::Refused { path: self.places.all[0].segment(start), what });
             }
         };
         let tail = self.zero_behind(&segment, end).await?;
@@ -571,7 +578,7 @@ impl<I: Io> Shared<I> {
             self.made.next().await;
         }
         self.making.set(true);
-        let made = segment::make(&self.io, &self.places, start, self.segment_bytes).await;
+        let made = segment::make(&self.io, &self.places, (start, self.segment_bytes), self.room.get()).await;
         self.making.set(false);
         let made = made.map(Rc::new).map_err(|e| match e {
             StoreError::Io { op: "open" | "remove", .. } => e, // nothing was begun: too many open files, say

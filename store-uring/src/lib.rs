@@ -19,6 +19,7 @@ mod compat;
 pub use compat::*;
 pub use state::journal;
 
+use crate::commit_log::dirs::LogDirs;
 use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, Form, extension};
 use io::Io;
 use std::collections::HashMap;
@@ -108,7 +109,7 @@ pub enum Extensions {
 pub struct StoreConfig {
     /// `storePathRootDir`.
     pub root: PathBuf,
-    /// `storePathCommitLog`.
+    /// `storePathCommitLog`: one directory, or several that [`LogDirs::pack`] has joined. Read it with [`StoreConfig::log_dirs`].
     pub commit_log_dir: PathBuf,
     /// `mappedFileSizeCommitLog`; a multiple of 4096.
     pub segment_bytes: u64,
@@ -141,6 +142,10 @@ pub struct StoreConfig {
 }
 
 impl StoreConfig {
+    /// The directories of the commit log.
+    pub fn log_dirs(&self) -> LogDirs {
+        LogDirs::unpack(&self.commit_log_dir)
+    }
     /// Length of a queue's files.
     pub fn file_bytes_of(&self, form: Form) -> u64 {
         match form {

@@ -16,6 +16,7 @@ mod lost_queues;
 pub mod open;
 pub(crate) mod queue_scan;
 mod renumbered;
+mod several_dirs;
 
 use crate::derived;
 use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, Form};
@@ -166,7 +167,7 @@ impl<'a, I: Io> Recovery<'a, I> {
                  remove consumequeue, batchconsumequeue, index and checkpoint to start with an empty store",
                 queue.found.name()
             );
-            return Err(StoreError::Refused { path: self.config.commit_log_dir.clone(), what });
+            return Err(StoreError::Refused { path: self.config.log_dirs().to_string().into(), what });
         }
         Ok(self.opened(0))
     }

@@ -2,6 +2,7 @@
 //! the writer core's background tasks.
 use super::Shared;
 use crate::commit_log::batch::{align_down, align_up};
+use crate::commit_log::retention::Room;
 use crate::commit_log::segment::{self, Segment, store_error};
 use crate::io::seeded::{Bug, bug};
 use crate::io::{File, Io};
@@ -44,6 +45,11 @@ impl<I: Io> Keeper<I> {
             return Ok(true);
         }
         self.warm().await
+    }
+
+    /// Of several directories, those without this much room get a new segment only if no other has room.
+    pub fn set_room(&self, room: Room) {
+        self.shared.room.set(room);
     }
 
     /// Says that nothing was appended for a while. Until the next append, steps make the warm stretch whole: nobody waits behind them now.
@@ -138,9 +144,13 @@ impl<I: Io> Keeper<I> {
         let mut closed = Vec::new();
         let first = shared.start_of(shared.min.get());
         for start in (first..shared.start_of(shared.written.get())).step_by(shared.segment_bytes as usize) {
-            match shared.io.metadata(&shared.places.segment(start)).await {
-                Ok(found) => closed.push((PhyOffset(start), found.modified_ms)),
+            match shared.places.find(&shared.io, start).await {
+                Ok((_, found)) => closed.push((PhyOffset(start), found.modified_ms)),
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+                Err(error) if shared.places.only().is_none() => {
+                    tracing::warn!(start, %error, "failed to find a commit log segment; retention stops before it");
+                    break;
+                }
                 Err(e) => return Err(store_error("stat", start, e)),
             }
         }
@@ -160,10 +170,9 @@ impl<I: Io> Keeper<I> {
             return Ok(self.min());
         }
         shared.sync_to(next).await?;
-        segment::take_out(&shared.io, &shared.places, start).await?;
+        let taken = segment::take_out(&shared.io, &shared.places, start).await?;
         shared.min.set(shared.min.get().max(next));
-        let path = shared.places.aside.join(segment::name(start));
-        segment::free(&shared.io, &path).await.map_err(|source| StoreError::File { op: "remove", path, source })?;
+        segment::free(&shared.io, taken).await?;
         Ok(self.min())
     }
 }

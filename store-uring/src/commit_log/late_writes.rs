@@ -4,7 +4,8 @@
 //! released and its exit status is available. On a slow disk they land seconds later and overwrite whatever the next process has written
 //! there. Measured: `fio`, killed while its writes were throttled, kept changing its file for seven seconds.
 use crate::StoreError;
-use crate::commit_log::segment::{Places, parse_name};
+use crate::commit_log::dirs::asides;
+use crate::commit_log::segment::parse_name;
 use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -26,7 +27,7 @@ pub fn wait(commit_log_dir: &Path) -> Result<(), StoreError> {
     let begun = Instant::now();
     let mut files = segments_of(commit_log_dir)?;
     files.drain(..files.len().saturating_sub(WRITTEN_MAX));
-    for aside in Places::asides(commit_log_dir) {
+    for aside in asides(commit_log_dir) {
         files.extend(segments_of(&aside)?);
     }
     for path in files {

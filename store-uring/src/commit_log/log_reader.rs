@@ -7,7 +7,8 @@
 //!
 //! The cache keeps the buffers of the reads themselves, and [`LogReader::cached_records`] lends slices of them.
 use crate::commit_log::batch::{align_down, align_up};
-use crate::commit_log::segment::{Places, store_error};
+use crate::commit_log::places::Places;
+use crate::commit_log::segment::store_error;
 use crate::io::blocks;
 use crate::io::event::Event;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
@@ -483,8 +484,8 @@ impl<I: Io> LogReader<I> {
             return Ok(opened.file.clone());
         }
         let how = Open { access: Access::Read, direct: true };
-        let file = match self.io.open(&self.places.segment(start), how).await {
-            Ok(file) => Rc::new(file),
+        let file = match self.places.open(&self.io, start, how).await {
+            Ok((_, file)) => Rc::new(file),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Err(StoreError::OutOfRange(PhyOffset(at))),
             Err(e) => return Err(store_error("open", start, e)),
         };

@@ -1,13 +1,15 @@
 //! Writes the acknowledged bytes that a killed process left in its [ring](super::ring) to the commit log. It runs before recovery, under the
 //! store's lock, and can be repeated after a crash.
 use super::batch::{align_down, align_up};
+use super::known_dirs;
+use super::places::Places;
 use super::ring::{Marker, Ring, marker_path, remove_marker};
-use super::segment::{self, Places, store_error};
+use super::segment::{self, store_error};
 use crate::io::seeded::{Bug, bug};
 use crate::io::shared::SharedMemory;
 use crate::io::{File, Io, write_all};
 use crate::state::{checkpoint, json_table};
-use crate::{StoreConfig, StoreError, file_failed};
+use crate::{StoreConfig, StoreError};
 use std::path::PathBuf;
 
 /// Bytes of one read.
@@ -52,6 +54,8 @@ impl Replay {
 pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Result<Replay, StoreError> {
     let root = &config.root;
     let Some(text) = json_table::read(io, &marker_path(root)).await? else { return Ok(Replay::NoRing) };
+    // The ring would not fit a log that lacks a directory, and would be given up.
+    known_dirs::verify(io, root, &config.log_dirs()).await?;
     let Marker { path } = serde_json::from_slice(&text).map_err(|e| StoreError::Refused {
         path: marker_path(root),
         what: format!("unreadable: {e}; remove the file to start without the ring's messages"),
@@ -88,11 +92,7 @@ async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Resu
     for (at, piece) in (from..).step_by(READ_BYTES as usize).zip(blocks.as_mut().chunks_mut(READ_BYTES as usize)) {
         let read = segment.file.read_at(at - start, piece.len()).await.map_err(failed("read"))?;
         if read.as_ref().len() < piece.len() {
-            return Err(file_failed(
-                "read",
-                &Places::of(config).segment(start),
-                std::io::ErrorKind::UnexpectedEof.into(),
-            ));
+            return Err(failed("read")(std::io::ErrorKind::UnexpectedEof.into()));
         }
         piece.copy_from_slice(read.as_ref());
     }

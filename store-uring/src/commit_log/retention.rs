@@ -34,7 +34,7 @@ pub struct Situation<'a> {
     pub segment_bytes: u64,
     pub now_ms: i64,
     pub local_hour: u8,
-    /// Of the log's disk.
+    /// Of the log's disk; of several, the [roomiest](Policy::roomiest).
     pub space: Space,
     /// A segment could not be made for lack of space: the oldest one makes room.
     pub no_space: bool,
@@ -54,7 +54,39 @@ pub struct Decision {
     pub early: bool,
 }
 
+/// What a disk must have left to count as having room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room {
+    pub used_percent_max: u8,
+    pub free_bytes_min: u64,
+}
+
+impl Room {
+    pub const ANY: Room = Room { used_percent_max: 100, free_bytes_min: 0 };
+
+    pub fn is_in(&self, space: Space) -> bool {
+        space.used_percent() <= self.used_percent_max && space.free_bytes >= self.free_bytes_min
+    }
+}
+
 impl Policy {
+    /// A disk with this room causes neither removal by force nor refusal of writes.
+    pub fn room(&self) -> Room {
+        Room {
+            used_percent_max: self.force_percent.min(self.full_percent),
+            free_bytes_min: self.force_free_bytes.max(self.full_free_bytes),
+        }
+    }
+
+    fn is_full(&self, space: Space) -> bool {
+        space.used_percent() > self.full_percent || space.free_bytes < self.full_free_bytes
+    }
+
+    /// The one of the log's writable disks that decides: a limit is reached only when all of them have reached it.
+    pub fn roomiest(&self, disks: impl IntoIterator<Item = Space>) -> Option<Space> {
+        disks.into_iter().min_by_key(|space| (self.is_full(*space), !self.room().is_in(*space), space.used_percent()))
+    }
+
     /// Bytes used at which writes are refused.
     pub fn full_at(&self, space: Space) -> u64 {
         let by_ratio = (space.total_bytes as u128 * self.full_percent as u128 / 100) as u64;
@@ -75,7 +107,7 @@ impl Space {
 /// behind one that stays.
 pub fn decide(policy: &Policy, now: &Situation<'_>) -> Decision {
     let (used, free) = (now.space.used_percent(), now.space.free_bytes);
-    let full = used > policy.full_percent || free < policy.full_free_bytes;
+    let full = policy.is_full(now.space);
     let short = full || now.no_space || used > policy.force_percent || free < policy.force_free_bytes;
     let force = policy.force_enabled && short;
     let due = force || now.manual || used > policy.max_used_percent || policy.hours.contains(&now.local_hour);
@@ -250,6 +282,15 @@ mod tests {
         for (used, full) in [(90, false), (91, true)] {
             assert_eq!(decide(&gentle, &situation(&closed, 5, used)).over, full, "{used}");
         }
+    }
+
+    #[test]
+    fn the_disk_with_room_decides_even_if_its_ratio_is_higher() {
+        let (small, large) = (Space { total_bytes: 100, free_bytes: 90 }, Space { total_bytes: 1000, free_bytes: 400 });
+        assert_eq!(policy().roomiest([large, small]), Some(small));
+        assert_eq!(Policy { force_free_bytes: 100, ..policy() }.roomiest([small, large]), Some(large));
+        let limited = Policy { force_free_bytes: 500, full_free_bytes: 100, ..policy() };
+        assert_eq!(limited.roomiest([small, large]), Some(large));
     }
 
     #[test]

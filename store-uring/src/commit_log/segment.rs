@@ -2,12 +2,14 @@
 //!
 //! The Apache broker rejects a `commitlog/` that contains a file of any length other than the configured one. So a segment is created in a
 //! sibling directory and renamed into place at full length, and an expired segment is renamed out before it is truncated.
+use crate::commit_log::places::{Place, Places};
+use crate::commit_log::retention::Room;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{ALIGN, Access, File, Io, Open, write_all};
-use crate::{StoreConfig, StoreError};
+use crate::{StoreError, file_failed};
 use std::io;
 use std::path::{Path, PathBuf};
-use uringmq_proto::record::MAGIC_BLANK;
+use uringmq_proto::record::{BLANK_BYTES_MIN, MAGIC_BLANK};
 use uringmq_proto::types::PhyOffset;
 
 /// How much of an expired segment one truncation frees: a few ms of the filesystem's journal, where a whole GiB takes a hundred.
@@ -21,73 +23,23 @@ pub(crate) struct Segment<F> {
     pub(crate) file: F,
 }
 
-/// Where segments lie.
-#[derive(Clone, Debug)]
-pub(crate) struct Places {
-    pub(crate) log: PathBuf,
-    /// Segments being made and being removed; on the log's filesystem, for the renames: beside the log's directory, or in it
-    /// (Apache skips directories there) when the log's directory is a mount point.
-    pub(crate) aside: PathBuf,
+/// What a copy of a segment holds, in ascending order of worth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Contents {
+    /// Preallocated and never used. The Apache broker leaves one behind when a disk fills up before it needs the segment.
+    Zeros,
+    /// It filled a gap.
+    Blank,
+    Records,
 }
 
-impl Places {
-    /// Wherever the aside of a log may be.
-    pub(crate) fn asides(log: &Path) -> [PathBuf; 2] {
-        let mut beside = log.file_name().unwrap_or_default().to_owned();
-        beside.push("-next");
-        [log.with_file_name(beside), log.join("next")]
-    }
-
-    /// As a reader needs them: where the aside is has not been looked up.
-    pub(crate) fn of(config: &StoreConfig) -> Places {
-        let log = config.commit_log_dir.clone();
-        let [beside, _] = Places::asides(&log);
-        Places { aside: beside, log }
-    }
-
-    /// Makes the directories, durably, and finds out which aside can be used.
-    pub(crate) async fn make<I: Io>(io: &I, config: &StoreConfig) -> io::Result<Places> {
-        let beside = Places::of(config);
-        let [_, aside] = Places::asides(&beside.log);
-        let inside = Places { aside, log: beside.log.clone() };
-        io.create_dir(&beside.log).await?;
-        for known in [&inside, &beside] {
-            // The log may have been moved to another disk since the aside was made.
-            if io.metadata(&known.aside).await.is_ok_and(|found| found.is_dir)
-                && io.same_mount(&known.aside, &known.log).await
-            {
-                return Ok(known.clone());
-            }
-        }
-        let tried = async {
-            io.create_dir(&beside.aside).await?;
-            io.rename(&beside.aside, &inside.aside).await?;
-            io.rename(&inside.aside, &beside.aside).await
-        };
-        let places = match tried.await {
-            Ok(()) => beside,
-            Err(e) => {
-                use io::ErrorKind::{CrossesDevices, PermissionDenied, ReadOnlyFilesystem};
-                if !matches!(e.kind(), CrossesDevices | PermissionDenied | ReadOnlyFilesystem) {
-                    return Err(e);
-                }
-                let _ = io.remove_dir(&beside.aside).await; // only made to try
-                io.create_dir(&inside.aside).await?;
-                inside
-            }
-        };
-        let parents = places.log.ancestors().filter(|dir| !dir.as_os_str().is_empty());
-        for parent in parents {
-            match io.sync_dir(parent).await {
-                Err(e) if e.kind() == io::ErrorKind::PermissionDenied => break, // so it is not one made just now
-                done => done?,
-            }
-        }
-        Ok(places)
-    }
-
-    pub(crate) fn segment(&self, start: u64) -> PathBuf {
-        self.log.join(name(start))
+impl Contents {
+    /// Of the bytes from `at` on in a segment. The whole segment holds the maximum of its pieces.
+    pub fn of_piece(at: u64, piece: &[u8]) -> Contents {
+        let is_blank = at == 0 && piece.get(4..BLANK_BYTES_MIN) == Some(&MAGIC_BLANK.to_be_bytes());
+        let (least, rest) =
+            if is_blank { (Contents::Blank, &piece[BLANK_BYTES_MIN..]) } else { (Contents::Zeros, piece) };
+        if rest.iter().all(|byte| *byte == 0) { least } else { Contents::Records }
     }
 }
 
@@ -110,53 +62,68 @@ pub(crate) fn store_error(op: &'static str, at: u64, source: io::Error) -> Store
     }
 }
 
-/// Makes the segment at `start`: full length, all zeros, its name durable.
+/// Makes the segment at `start`: full length, all zeros, its name durable. If a directory cannot take it, the next one is tried.
 pub(crate) async fn make<I: Io>(
     io: &I,
     places: &Places,
-    start: u64,
-    bytes: u64,
+    (start, bytes): (u64, u64),
+    room: Room,
 ) -> Result<Segment<I::File>, StoreError> {
-    let aside = places.aside.join(name(start));
-    let made = async {
-        match io.remove(&aside).await {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(("remove", e)),
-            _ => {}
-        }
-        let open = Open { access: Access::CreateNew, direct: true };
-        let file = io.open(&aside, open).await.map_err(|e| ("open", e))?;
-        file.allocate(bytes).await.map_err(|e| ("allocate", e))?;
-        file.sync().await.map_err(|e| ("sync", e))?; // its length; a rename is worth nothing without
-        io.rename(&aside, &places.segment(start)).await.map_err(|e| ("rename", e))?;
-        if !bug(Bug::NoDirectorySync) {
-            io.sync_dir(&places.log).await.map_err(|e| ("sync directory", e))?;
-        }
-        Ok(Segment { start, file })
-    };
-    match made.await {
-        Ok(segment) => Ok(segment),
-        Err((op, e)) => {
-            // What an allocation got before it failed is space that others need; the next start removes what stays.
+    let mut failures = Vec::new();
+    for place in places.choose(io, start, bytes, room).await.map_err(|e| store_error("open", start, e))? {
+        let aside = place.aside.join(name(start));
+        let file = match allocate(io, &aside, bytes).await {
+            Ok(file) => file,
+            Err((op, e)) => {
+                // What an allocation got before it failed is space that others need; the next start removes what stays.
+                let _ = io.remove(&aside).await;
+                failures.push((place, store_error(op, start, e)));
+                continue;
+            }
+        };
+        if let Err(e) = io.rename(&aside, &place.segment(start)).await {
             let _ = io.remove(&aside).await;
-            Err(store_error(op, start, e))
+            return Err(store_error("rename", start, e));
         }
+        if !bug(Bug::NoDirectorySync) {
+            io.sync_dir(&place.log).await.map_err(|e| store_error("sync directory", start, e))?;
+        }
+        for (failed, error) in failures {
+            let (dir, instead) = (failed.log.display(), place.log.display());
+            tracing::warn!(%dir, %error, %instead, "failed to create a commit log segment; using another directory");
+        }
+        return Ok(Segment { start, file });
     }
+    // Retention can remedy a full disk, so that failure is the one to report.
+    Err(failures.into_iter().map(|(_, e)| e).max_by_key(StoreError::is_no_space).expect("a directory was tried"))
+}
+
+/// A new file of zeros with a durable length. An error comes with the operation that failed.
+async fn allocate<I: Io>(io: &I, path: &Path, bytes: u64) -> Result<I::File, (&'static str, io::Error)> {
+    match io.remove(path).await {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(("remove", e)),
+        _ => {}
+    }
+    let file = io.open(path, Open { access: Access::CreateNew, direct: true }).await.map_err(|e| ("open", e))?;
+    file.allocate(bytes).await.map_err(|e| ("allocate", e))?;
+    file.sync().await.map_err(|e| ("sync", e))?; // its length; a rename is worth nothing without
+    Ok(file)
 }
 
 /// Puts a segment in the place of a missing one: a sparse file that holds one blank record, which every reader skips. It gets the
-/// age of the segment before it, or retention would stop at it.
-pub(crate) async fn make_blank<I: Io>(io: &I, places: &Places, start: u64, bytes: u64) -> io::Result<()> {
-    let aside = places.aside.join(name(start));
+/// age of the segment before it, which is in `place`, or retention would stop at it.
+pub(crate) async fn make_blank<I: Io>(io: &I, place: &Place, start: u64, bytes: u64) -> io::Result<()> {
+    let aside = place.aside.join(name(start));
     let file = io.open(&aside, Open { access: Access::Create, direct: true }).await?;
     file.set_len(0).await?;
     file.set_len(bytes).await?;
     let mut head = file.buffer(ALIGN);
     head.as_mut()[..8].copy_from_slice(&(bytes << 32 | u64::from(MAGIC_BLANK)).to_be_bytes());
     write_all(&file, 0, head).await.0?;
-    io.set_modified(&aside, io.metadata(&places.segment(start - bytes)).await?.modified_ms).await?;
+    io.set_modified(&aside, io.metadata(&place.segment(start - bytes)).await?.modified_ms).await?;
     file.sync().await?;
-    io.rename(&aside, &places.segment(start)).await?;
-    io.sync_dir(&places.log).await
+    io.rename(&aside, &place.segment(start)).await?;
+    io.sync_dir(&place.log).await
 }
 
 /// Opens the existing segment at `start`; `None` when there is none.
@@ -166,33 +133,54 @@ pub(crate) async fn open<I: Io>(
     start: u64,
     bytes: u64,
 ) -> Result<Option<Segment<I::File>>, StoreError> {
-    let file = match io.open(&places.segment(start), DIRECT).await {
-        Ok(file) => file,
+    let (place, file) = match places.open(io, start, DIRECT).await {
+        Ok(found) => found,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(store_error("open", start, e)),
     };
     let found = file.len().await.map_err(|e| store_error("stat", start, e))?;
     if found != bytes {
         let what = format!("has {found} bytes instead of {bytes} (mappedFileSizeCommitLog)");
-        return Err(StoreError::Refused { path: places.segment(start), what });
+        return Err(StoreError::Refused { path: place.segment(start), what });
     }
     Ok(Some(Segment { start, file }))
 }
 
-/// Takes a segment out of the log: its name is gone from there, durably, when this returns.
-pub(crate) async fn take_out<I: Io>(io: &I, places: &Places, start: u64) -> Result<(), StoreError> {
-    match io.rename(&places.segment(start), &places.aside.join(name(start))).await {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(store_error("rename", start, e)),
-        _ => {}
+/// Takes a segment out of the log: its name is gone from there, durably, when this returns. Returns the paths to [`free`].
+pub(crate) async fn take_out<I: Io>(io: &I, places: &Places, start: u64) -> Result<Vec<PathBuf>, StoreError> {
+    let holders = match places.only() {
+        Some(place) => std::slice::from_ref(place),
+        None => match places.find(io, start).await {
+            Ok((place, _)) => std::slice::from_ref(place),
+            // An earlier attempt may have renamed it in any directory, and failed to sync.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => &places.all[..],
+            Err(e) => return Err(store_error("stat", start, e)),
+        },
+    };
+    let mut taken = Vec::new();
+    for place in holders {
+        let aside = place.aside.join(name(start));
+        match io.rename(&place.segment(start), &aside).await {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(store_error("rename", start, e)),
+            _ => {}
+        }
+        if !bug(Bug::RemovalWithoutDirectorySync) {
+            io.sync_dir(&place.log).await.map_err(|e| store_error("sync directory", start, e))?;
+        }
+        taken.push(aside);
     }
-    if bug(Bug::RemovalWithoutDirectorySync) {
-        return Ok(());
-    }
-    io.sync_dir(&places.log).await.map_err(|e| store_error("sync directory", start, e))
+    Ok(taken)
 }
 
-/// Frees a file that was taken out, in steps.
-pub(crate) async fn free<I: Io>(io: &I, path: &Path) -> io::Result<()> {
+/// Frees files that were taken out.
+pub(crate) async fn free<I: Io>(io: &I, paths: Vec<PathBuf>) -> Result<(), StoreError> {
+    for path in paths {
+        free_in_steps(io, &path).await.map_err(|e| file_failed("remove", &path, e))?;
+    }
+    Ok(())
+}
+
+async fn free_in_steps<I: Io>(io: &I, path: &Path) -> io::Result<()> {
     let file = match io.open(path, Open { access: Access::Write, direct: false }).await {
         Ok(file) => file,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -1,9 +1,11 @@
 //! Scans the commit log forwards at startup: lists its segments, steps from record to record, and finds the next intact record after
 //! damage. Used by recovery only.
-use crate::commit_log::segment::{self, Places};
+use crate::commit_log::dirs::LogDirs;
+use crate::commit_log::places::Place;
+use crate::commit_log::segment;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
-use crate::{StoreConfig, StoreError};
-use std::collections::BTreeSet;
+use crate::{StoreConfig, StoreError, file_failed};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,7 @@ use uringmq_proto::record::{self, Found, MAGIC_V1, MAGIC_V2, Record, RecordError
 use uringmq_proto::types::PhyOffset;
 
 /// One read; larger ones have hung older kernels.
-const READ_BYTES: u64 = 512 * 1024;
+pub(super) const READ_BYTES: u64 = 512 * 1024;
 /// Reads in flight at once when the walk goes on and on: one alone leaves the device idle half of the time.
 const READS_MAX: u64 = 4;
 /// The first read somewhere; each following one fetches twice as much.
@@ -35,9 +37,40 @@ const DROP_BYTES: usize = 1 << 20;
 /// The segments that make up the log: contiguous, each of the configured length.
 #[derive(Debug)]
 pub(crate) struct Segments {
-    dir: PathBuf,
+    /// The file of each segment.
+    paths: BTreeMap<u64, PathBuf>,
     bytes: u64,
     starts: Vec<u64>,
+}
+
+/// Start, path and length.
+pub(super) type SegmentFile = (u64, PathBuf, u64);
+
+/// The segment files of all directories, by their starts. Other names are noted.
+pub(super) async fn segment_files<I: Io>(
+    io: &I,
+    dirs: &LogDirs,
+    notes: &mut Vec<String>,
+) -> Result<Vec<SegmentFile>, StoreError> {
+    let mut files = Vec::new();
+    for dir in dirs.all() {
+        let names = io.list(dir).await.map_err(|e| file_failed("list", dir, e))?;
+        for name in names.into_iter().filter(|name| name != Path::new(crate::state::lock::GUARD)) {
+            let path = dir.join(&name);
+            let meta = io.metadata(&path).await.map_err(|e| file_failed("stat", &path, e))?;
+            match crate::derived::consume_queue::file_start(&name) {
+                _ if meta.is_dir => {}
+                Some(start) => files.push((start, path, meta.bytes)),
+                None => notes.push(format!("{}: not a valid segment file name, ignored", path.display())),
+            }
+        }
+    }
+    files.sort_unstable();
+    Ok(files)
+}
+
+fn dir_of(segment: &Path) -> &Path {
+    segment.parent().expect("it was listed in a directory")
 }
 
 impl Segments {
@@ -50,29 +83,17 @@ impl Segments {
         clean: bool,
         notes: &mut Vec<String>,
     ) -> Result<Self, StoreError> {
-        let dir = &config.commit_log_dir;
-        let failed = |op, path: PathBuf| move |source| StoreError::File { op, path, source };
-        let names = io.list(dir).await.map_err(failed("list", dir.clone()))?;
-        let mut files = Vec::new();
-        for name in names.into_iter().filter(|name| name != Path::new(crate::state::lock::GUARD)) {
-            let path = dir.join(&name);
-            let meta = io.metadata(&path).await.map_err(failed("stat", path.clone()))?;
-            match crate::derived::consume_queue::file_start(&name) {
-                _ if meta.is_dir => {}
-                Some(start) => files.push((start, path, meta.bytes)),
-                None => notes.push(format!("{}: not a valid segment file name, ignored", path.display())),
-            }
-        }
+        let mut files = segment_files(io, &config.log_dirs(), notes).await?;
         if let Some((_, path, 0)) = files.last() {
-            io.remove(path).await.map_err(failed("remove", path.clone()))?;
-            io.sync_dir(dir).await.map_err(failed("sync", dir.clone()))?;
+            io.remove(path).await.map_err(|e| file_failed("remove", path, e))?;
+            io.sync_dir(dir_of(path)).await.map_err(|e| file_failed("sync", dir_of(path), e))?;
             notes.push(format!("{}: empty, removed", path.display()));
             files.pop();
         }
         if !clean {
             fill_up(io, config.segment_bytes, &mut files, notes).await?;
         }
-        let mut starts: Vec<u64> = Vec::new();
+        let mut paths = BTreeMap::new();
         for (start, path, bytes) in files {
             if bytes != config.segment_bytes || start % config.segment_bytes != 0 {
                 let what = format!(
@@ -82,10 +103,15 @@ impl Segments {
                 );
                 return Err(StoreError::Refused { path, what });
             }
-            starts.push(start);
+            paths.insert(start, path);
         }
-        let starts = bridge_gaps(io, config, starts, notes).await?;
-        Ok(Segments { dir: dir.clone(), bytes: config.segment_bytes, starts })
+        let starts = bridge_gaps(io, config.segment_bytes, &mut paths, notes).await?;
+        Ok(Segments { paths, bytes: config.segment_bytes, starts })
+    }
+    async fn open<I: Io>(&self, io: &I, start: u64, access: Access) -> Result<I::File, StoreError> {
+        let failed = |source| StoreError::Io { op: "open", at: PhyOffset(start), source };
+        let path = self.paths.get(&start).ok_or_else(|| failed(ErrorKind::NotFound.into()))?;
+        io.open(path, Open { access, direct: true }).await.map_err(failed)
     }
     pub fn is_empty(&self) -> bool {
         self.starts.is_empty()
@@ -107,10 +133,7 @@ impl Segments {
     /// Makes the segments that hold `from..to` durable.
     pub async fn sync<I: Io>(&self, io: &I, from: u64, to: u64) -> Result<(), StoreError> {
         for start in self.starts.iter().filter(|s| **s < to && **s + self.bytes > from) {
-            let path = self.dir.join(crate::derived::consume_queue::file_name(*start));
-            let how = Open { access: Access::Write, direct: true };
-            let at = PhyOffset(*start);
-            let file = io.open(&path, how).await.map_err(|source| StoreError::Io { op: "open", at, source })?;
+            let (at, file) = (PhyOffset(*start), self.open(io, *start, Access::Write).await?);
             file.datasync().await.map_err(|source| StoreError::Io { op: "sync", at, source })?;
         }
         Ok(())
@@ -122,26 +145,25 @@ impl Segments {
 /// while the disk is full.
 async fn bridge_gaps<I: Io>(
     io: &I,
-    config: &StoreConfig,
-    found: Vec<u64>,
+    bytes: u64,
+    paths: &mut BTreeMap<u64, PathBuf>,
     notes: &mut Vec<String>,
 ) -> Result<Vec<u64>, StoreError> {
-    let (bytes, dir) = (config.segment_bytes, &config.commit_log_dir);
-    let failed = |source| StoreError::File { op: "fill a gap in", path: dir.clone(), source };
     let mut starts: Vec<u64> = Vec::new();
-    for start in found {
+    for start in paths.keys().copied().collect::<Vec<_>>() {
         if let Some(last) = starts.last().copied().filter(|last| last + bytes != start) {
+            let dir = dir_of(&paths[&last]).to_owned();
+            let failed = |source| file_failed("fill a gap in", &dir, source);
             let gap = format!("{}: segments from {} to {start} are missing", dir.display(), last + bytes);
-            if (start - last) / bytes > GAP_SEGMENTS_MAX
-                || begins_with_zeros(io, &dir.join(segment::name(last))).await?
-            {
+            if (start - last) / bytes > GAP_SEGMENTS_MAX || begins_with_zeros(io, &paths[&last]).await? {
                 notes.push(format!("{gap}; the log starts at {start}"));
                 starts.clear();
             } else {
                 let filled = async {
-                    let places = Places::make(io, config).await?;
+                    let place = Place::make(io, &dir).await?;
                     for missing in (last + bytes..start).step_by(bytes as usize) {
-                        segment::make_blank(io, &places, missing, bytes).await?;
+                        segment::make_blank(io, &place, missing, bytes).await?;
+                        paths.insert(missing, place.segment(missing));
                         starts.push(missing);
                     }
                     Ok(())
@@ -168,7 +190,7 @@ async fn bridge_gaps<I: Io>(
 async fn fill_up<I: Io>(
     io: &I,
     segment_bytes: u64,
-    files: &mut [(u64, PathBuf, u64)],
+    files: &mut [SegmentFile],
     notes: &mut Vec<String>,
 ) -> Result<(), StoreError> {
     let others = files.iter().any(|(_, _, bytes)| *bytes == segment_bytes);
@@ -196,7 +218,7 @@ async fn fill_up<I: Io>(
     Ok(())
 }
 
-async fn begins_with_zeros<I: Io>(io: &I, path: &Path) -> Result<bool, StoreError> {
+pub(super) async fn begins_with_zeros<I: Io>(io: &I, path: &Path) -> Result<bool, StoreError> {
     let failed = |op| move |source| StoreError::File { op, path: path.to_owned(), source };
     let file = io.open(path, Open { access: Access::Read, direct: true }).await.map_err(failed("open"))?;
     let head = file.read_at(0, ALIGN).await.map_err(failed("read"))?;
@@ -326,6 +348,11 @@ impl<'a, I: Io> Cursor<'a, I> {
         };
         lacks(topic, topic + record.topic.len()) || lacks(properties, record.bytes)
     }
+    /// Whether the end that `look` found is the blank that closes the last segment.
+    pub fn is_at_blank(&self) -> bool {
+        let bytes = self.buf.get((self.at - self.buf_at) as usize..).unwrap_or_default();
+        matches!(record::parse(bytes, false), Ok(Found::Blank { .. }))
+    }
     /// The record that `look` found.
     pub fn record(&self) -> Record<'_> {
         match record::parse(&self.buf[(self.at - self.buf_at) as usize..], false) {
@@ -443,10 +470,7 @@ impl<'a, I: Io> Cursor<'a, I> {
         {
             return Ok(file.clone());
         }
-        let path = self.segments.dir.join(crate::derived::consume_queue::file_name(segment));
-        let file = self.io.open(&path, Open { access: Access::Read, direct: true }).await;
-        let file = file.map_err(|source| StoreError::Io { op: "open", at: PhyOffset(segment), source })?;
-        let file = Rc::new(file);
+        let file = Rc::new(self.segments.open(&self.io, segment, Access::Read).await?);
         self.file = Some((segment, file.clone()));
         Ok(file)
     }

@@ -1,5 +1,6 @@
 //! Opens a store: finds the end of the commit log, repairs the derived files, and returns plain data from which any core can open its part.
 //! Runs once at startup, on one executor, before the shards start. [`crate::recovery`] does the work.
+use crate::commit_log::known_dirs;
 use crate::commit_log::replay::Replay;
 use crate::derived::consume_queue::{Bounds, Entry, Form};
 use crate::derived::dispatch;
@@ -8,6 +9,7 @@ use crate::io::Io;
 use crate::recovery::Recovery;
 use crate::recovery::cut::{self, CutOrder};
 use crate::recovery::log_scan::{At, Cursor, Segments};
+use crate::recovery::several_dirs;
 use crate::state::{checkpoint, json_table};
 use crate::{StoreConfig, StoreError};
 use std::io::ErrorKind;
@@ -96,7 +98,7 @@ pub struct Progress {
 /// is left as it is: [`crate::commit_log::Appender::open`] makes it zeros. With an order to cut the log's end off ([`cut`]) the log ends where
 /// that says; the caller takes the order away ([`cut::done`]) once the appender is open and what else leads behind the end is corrected.
 ///
-/// Errors: `Refused` for what recovery must not guess about (a segment of another length, queues without a log), `Io` and `File`.
+/// Errors: `Refused` for what recovery must not guess about (a segment of another length, queues without a log, a missing directory), `Io` and `File`.
 pub async fn open<I: Io>(io: I, config: &StoreConfig, progress: impl FnMut(Progress)) -> Result<Opened, StoreError> {
     open_after(io, config, &Replay::NoRing, progress).await
 }
@@ -113,13 +115,24 @@ pub async fn open_after<I: Io>(
     for dir in ["consumequeue", "index", "config"] {
         make_dir(&io, &config.root.join(dir)).await?;
     }
-    make_dir(&io, &config.commit_log_dir).await?;
+    let dirs = config.log_dirs();
+    let mut several = known_dirs::verify(&io, &config.root, &dirs).await?;
+    for dir in dirs.all() {
+        make_dir(&io, dir).await?;
+    }
+    if let Some(verified) = &mut several {
+        several_dirs::check_segments(&io, config, verified).await?;
+    }
     let stopped_clean = !checkpoint::is_marked_running(&io, &config.root).await?;
     let ordered = cut::read(&io, &config.root).await?;
     // Nothing behind the place may be trusted, as after a kill.
     let clean = stopped_clean && ordered.is_none();
     let mut notes = Vec::new();
     let segments = Segments::list(&io, config, clean, &mut notes).await?;
+    if let Some(mut verified) = several {
+        several_dirs::check_end(&io, config, &segments, &mut verified).await?;
+        notes.splice(..0, verified.notes);
+    }
     notes.into_iter().for_each(|note| report.note(note));
     if let Some(order) = ordered {
         if stopped_clean {

@@ -46,6 +46,19 @@ impl StoreLock {
         Ok(())
     }
 
+    /// As [`StoreLock::guard`] for a log in several directories. Only the first gets a guard, and stale ones in the others are removed:
+    /// the Apache broker removes one dangling link, and stops at a second.
+    pub fn guard_all(&mut self, dirs: &[PathBuf]) -> Result<(), StoreError> {
+        let Some((first, others)) = dirs.split_first() else { return Ok(()) };
+        for path in others.iter().map(|dir| dir.join(GUARD)) {
+            match std::fs::remove_file(&path) {
+                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(crate::file_failed("remove", &path, e)),
+                _ => {}
+            }
+        }
+        self.guard(first)
+    }
+
     fn high_descriptor(&self) -> io::Result<OwnedFd> {
         let (limit, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
         let from = limit.clamp(2, GUARD_FD_MAX) * 3 / 4 + std::process::id() as u64 % 61;

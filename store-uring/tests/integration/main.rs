@@ -10,3 +10,4 @@ mod log_on_real_disk;
 mod log_on_simulated_disk;
 mod log_reader;
 mod ordered_cut;
+mod several_dirs;

@@ -1,9 +1,9 @@
 //! Opens a crashed store with the real recovery code and compares all of it with the model. Any mismatch panics with a description.
 use super::machine::{Machine, load_table, map_of, queue_dir};
 use super::model::{Model, QueueId};
-use super::plan::Plan;
+use super::plan::{Plan, segment_path};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::checkpoint;
@@ -54,16 +54,20 @@ impl Drop for Told<'_> {
     }
 }
 
-/// The segments by their start, as any reader finds them in the directory.
-fn segments(io: &SimIo, dir: &Path, segment_bytes: u64, what: &str) -> BTreeMap<u64, Vec<u8>> {
-    let files = io.paths().into_iter().filter(|p| p.parent() == Some(dir));
+/// The segments by their start, as any reader finds them in the directories.
+fn segments(io: &SimIo, dirs: &[PathBuf], segment_bytes: u64, what: &str) -> BTreeMap<u64, Vec<u8>> {
+    let files = io.paths().into_iter().filter(|p| dirs.iter().any(|dir| p.parent() == Some(dir)));
     let named = files.filter_map(|path| {
         let start = path.file_name()?.to_str()?.parse::<u64>().ok()?;
         let bytes = io.contents(&path).expect("a file");
         assert_eq!(bytes.len() as u64, segment_bytes, "{what}: segment {start} has another length");
         Some((start, bytes))
     });
-    named.collect()
+    let mut segments = BTreeMap::new();
+    for (start, bytes) in named {
+        assert!(segments.insert(start, bytes).is_none(), "{what}: segment {start} is in two directories");
+    }
+    segments
 }
 
 /// Walks the files as Apache's recovery would: the records are those of the model, in its order, and nothing follows them.
@@ -72,7 +76,7 @@ fn judge_log(machine: &Machine, model: &Model, sure: usize, what: &str) -> usize
     assert!(min <= model.floor, "{what}: the log begins at {min}, nothing above {} was removed", model.floor);
     let first = model.log.partition_point(|sent| sent.phy < min);
     let bytes = machine.config.segment_bytes;
-    let files = segments(&machine.io, &machine.config.commit_log_dir, bytes, what);
+    let files = segments(&machine.io, machine.config.log_dirs().all(), bytes, what);
     let mut at = min;
     let mut count = first;
     'walk: while let Some(file) = files.get(&(at - at % bytes)) {
@@ -133,7 +137,7 @@ fn judge_damage(machine: &Machine, model: &Model, count: usize, what: &str) {
 
 fn stored_bytes(machine: &Machine, phy: u64, bytes: usize) -> Vec<u8> {
     let inside = phy % machine.config.segment_bytes;
-    let path = machine.config.commit_log_dir.join(format!("{:020}", phy - inside));
+    let path = segment_path(&machine.io, &machine.config, phy);
     machine.io.contents(&path).expect("a segment")[inside as usize..][..bytes].to_vec()
 }
 

@@ -1,6 +1,6 @@
 //! The fault campaign: runs the store's production code on the simulated disk, crashes it at every I/O operation of random scenarios, and
 //! checks the result against a model. `SEEDS=n` runs n seeds instead of the fixed ones, `MINUTES=n` runs as many as fit in that time, and
-//! `FROM=n` sets the first seed. Every other seed acknowledges from a ring.
+//! `FROM=n` sets the first seed. Every other seed acknowledges from a ring, and one in four has several log directories.
 mod judge;
 mod machine;
 mod model;
@@ -16,10 +16,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Seeds of a run without `SEEDS`. One that once failed stays in [`ONCE_FAILED`], which every run has.
-const FIXED: u64 = 16;
+const FIXED: u64 = 20;
 const ONCE_FAILED: [u64; 7] = [1021, 1023, 1046, 1055, 1220, 1288, 3064];
 /// Seeds from here on acknowledge from a ring.
 const RING_SEEDS: u64 = 1_000_000;
+/// Seeds from here on, and from so far above [`RING_SEEDS`], spread the log over several directories.
+const DIRS_SEEDS: u64 = 500_000;
 /// Between two lines of a long run.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
@@ -46,6 +48,7 @@ fn campaign(from: u64, to: u64, time: Option<Duration>) -> Totals {
             if seed >= to || time.is_some_and(|time| began.elapsed() >= time) {
                 return totals;
             }
+            let seed = if (16..DIRS_SEEDS).contains(&seed) && seed % 16 < 4 { DIRS_SEEDS + seed } else { seed };
             totals.add(run::run(if seed.is_multiple_of(2) { seed } else { RING_SEEDS + seed }));
             if first && told.elapsed() >= REPORT_EVERY {
                 told = Instant::now();

@@ -1,8 +1,10 @@
 //! Derives a scenario from a seed: file sizes, flush mode, disk behaviour and each step.
-use super::{ONCE_FAILED, RING_SEEDS};
-use std::path::Path;
+use super::{DIRS_SEEDS, ONCE_FAILED, RING_SEEDS};
+use std::path::{Path, PathBuf};
 use uringmq_proto::names::SCHEDULE_TOPIC;
+use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::consume_queue::Form;
+use uringmq_store::io::sim::SimIo;
 use uringmq_store::{Extensions, StoreConfig};
 
 pub const ROOT: &str = "/s";
@@ -63,6 +65,8 @@ pub struct Plan {
     pub faults: bool,
     /// The size of the ring that acknowledges without SYNC_FLUSH, if there is one.
     pub ring_bytes: Option<usize>,
+    /// Before a start, the log may get another directory, and others may become read-only.
+    pub spreads: bool,
 }
 
 impl Plan {
@@ -98,6 +102,7 @@ impl Plan {
             config,
             sync_flush: random.one_in(2) && seed < RING_SEEDS,
             ring_bytes: (seed >= RING_SEEDS).then(|| later.pick(&[6000, 8192, 20_000])),
+            spreads: seed % RING_SEEDS >= DIRS_SEEDS,
             yielding: random.one_in(2),
             short_write_every: random.one_in(3).then(|| random.pick(&[3, 7])),
             faults: random.one_in(2),
@@ -107,6 +112,15 @@ impl Plan {
     /// An operator changes one setting before a start.
     pub fn change(&mut self, random: &mut Random) {
         let config = &mut self.config;
+        if self.spreads {
+            let mut all = config.log_dirs().all().to_vec();
+            if all.len() < 3 && !random.one_in(3) {
+                all.push(PathBuf::from(format!("/disk{}/log", all.len())));
+            }
+            all.rotate_left(1);
+            let read_only = all.split_off(all.len() - usize::from(all.len() > 1 && random.one_in(3)));
+            config.commit_log_dir = LogDirs::new(all, read_only).pack();
+        }
         match random.below(9) {
             0 | 1 => config.record_bytes_max = config.segment_bytes as usize / random.pick(&[1, 2]),
             2 => (config.batch_bytes_max, config.read_cache_bytes) = random.pick(&[(4096, 0), (16_384, 1 << 20)]),
@@ -120,6 +134,13 @@ impl Plan {
             _ => config.extensions = Extensions::Write,
         }
     }
+}
+
+/// The file of the segment that holds `at`, in whichever directory it is.
+pub fn segment_path(io: &SimIo, config: &StoreConfig, at: u64) -> PathBuf {
+    let (dirs, name) = (config.log_dirs(), format!("{:020}", at - at % config.segment_bytes));
+    let found = dirs.all().iter().map(|dir| dir.join(&name)).find(|path| io.contents(path).is_some());
+    found.unwrap_or_else(|| dirs.first().join(name))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! consume queue and index files disappear.
 use super::machine::Machine;
 use super::model::{Model, Sent};
-use super::plan::{ROOT, Random};
+use super::plan::{ROOT, Random, segment_path};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::{self, Found};
@@ -28,7 +28,7 @@ impl Machine {
     /// A segment, and where in it.
     fn place_in_log(&self, at: u64) -> (PathBuf, u64) {
         let inside = at % self.config.segment_bytes;
-        (self.config.commit_log_dir.join(format!("{:020}", at - inside)), inside)
+        (segment_path(&self.io, &self.config, at), inside)
     }
 
     fn flip_bit_of_record(&self, random: &mut Random, model: &mut Model, synced: PhyOffset) {

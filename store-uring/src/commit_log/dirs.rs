@@ -1,0 +1,133 @@
+//! The list of the commit log's directories. The segments of all of them form one log.
+use std::ffi::OsStr;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// Separates the directories of a [packed](LogDirs::pack) list. No path contains it, so a plain path always means one directory.
+const SEPARATOR: u8 = 0;
+
+/// Each directory once, the writable ones first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDirs {
+    all: Vec<PathBuf>,
+    writable: usize,
+}
+
+impl LogDirs {
+    /// A directory that is in both lists is read-only, as for the Apache broker.
+    pub fn new(writable: impl IntoIterator<Item = PathBuf>, read_only: impl IntoIterator<Item = PathBuf>) -> LogDirs {
+        let read_only: Vec<PathBuf> = read_only.into_iter().collect();
+        let mut all: Vec<PathBuf> = Vec::new();
+        for dir in writable.into_iter().filter(|dir| !read_only.contains(dir)).chain(read_only.iter().cloned()) {
+            if !all.contains(&dir) {
+                all.push(dir);
+            }
+        }
+        LogDirs { writable: all.iter().filter(|dir| !read_only.contains(dir)).count(), all }
+    }
+
+    /// From the values of `storePathCommitLog` and `readOnlyCommitLogStorePaths`, which are lists with commas.
+    pub fn parse(writable: &Path, read_only: &Path) -> LogDirs {
+        LogDirs::new(split(bytes_of(writable), b','), split(bytes_of(read_only), b','))
+    }
+
+    /// The list as one value, for [`crate::StoreConfig::commit_log_dir`]. A single directory stays a plain path.
+    pub fn pack(&self) -> PathBuf {
+        let join = |dirs: &[PathBuf]| dirs.iter().map(|dir| bytes_of(dir)).collect::<Vec<_>>().join(&SEPARATOR);
+        let mut packed = join(self.writable());
+        if !self.read_only().is_empty() {
+            packed.extend([SEPARATOR; 2]);
+            packed.extend(join(self.read_only()));
+        }
+        OsStr::from_bytes(&packed).into()
+    }
+
+    pub(crate) fn unpack(packed: &Path) -> LogDirs {
+        let bytes = bytes_of(packed);
+        if !bytes.contains(&SEPARATOR) {
+            return LogDirs { all: vec![packed.to_owned()], writable: 1 };
+        }
+        let (writable, read_only) =
+            bytes.split_at(bytes.windows(2).position(|pair| pair == [SEPARATOR; 2]).unwrap_or(bytes.len()));
+        LogDirs::new(split(writable, SEPARATOR), split(read_only, SEPARATOR))
+    }
+
+    pub fn all(&self) -> &[PathBuf] {
+        &self.all
+    }
+
+    /// The directories that get new segments.
+    pub fn writable(&self) -> &[PathBuf] {
+        &self.all[..self.writable]
+    }
+
+    /// Their segments are read and expire. The log's last segment is still appended to if it is in one of them.
+    pub fn read_only(&self) -> &[PathBuf] {
+        &self.all[self.writable..]
+    }
+
+    pub fn first(&self) -> &Path {
+        self.all.first().map_or(Path::new(""), PathBuf::as_path)
+    }
+
+    pub fn are_several(&self) -> bool {
+        self.all.len() > 1
+    }
+
+    /// A directory that is within the scratch directory of another, and that other one. A start empties the scratch directories.
+    pub fn clash(&self) -> Option<(&Path, &Path)> {
+        self.all.iter().find_map(|owner| {
+            let asides = asides(owner);
+            let within = self.all.iter().find(|dir| asides.iter().any(|aside| dir.starts_with(aside)))?;
+            Some((within.as_path(), owner.as_path()))
+        })
+    }
+}
+
+impl fmt::Display for LogDirs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.all.iter().map(|dir| dir.to_string_lossy()).collect::<Vec<_>>().join(","))
+    }
+}
+
+/// The two possible scratch directories of a log directory: beside it, and in it.
+pub(crate) fn asides(log: &Path) -> [PathBuf; 2] {
+    let mut beside = log.file_name().unwrap_or_default().to_owned();
+    beside.push("-next");
+    [log.with_file_name(beside), log.join("next")]
+}
+
+fn bytes_of(path: &Path) -> &[u8] {
+    path.as_os_str().as_bytes()
+}
+
+fn split(list: &[u8], separator: u8) -> impl Iterator<Item = PathBuf> {
+    list.split(move |byte| *byte == separator).filter(|dir| !dir.is_empty()).map(|dir| OsStr::from_bytes(dir).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(writable: &str, read_only: &str) -> LogDirs {
+        LogDirs::parse(Path::new(writable), Path::new(read_only))
+    }
+
+    #[test]
+    fn a_directory_counts_once_and_read_only_wins() {
+        let dirs = parse("/a,/b,/a/,,/c,", "/b,/d");
+        assert_eq!(dirs.writable(), [Path::new("/a"), Path::new("/c")]);
+        assert_eq!(dirs.read_only(), [Path::new("/b"), Path::new("/d")]);
+        assert_eq!(dirs.to_string(), "/a,/c,/b,/d");
+    }
+
+    #[test]
+    fn a_packed_list_unpacks_and_a_plain_path_is_one_directory() {
+        for dirs in [parse("/a", ""), parse("/a,b", ""), parse("/a", "/b"), parse("/a,/b", "/c,/d")] {
+            assert_eq!(LogDirs::unpack(&dirs.pack()), dirs);
+        }
+        assert_eq!(parse("/a,", "").pack(), Path::new("/a"));
+        assert_eq!(LogDirs::unpack(Path::new("/a,b")).all(), [Path::new("/a,b")]);
+    }
+}

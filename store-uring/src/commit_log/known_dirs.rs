@@ -1,0 +1,238 @@
+//! Records the directories of a log that has several, so that a start notices when one is missing.
+//!
+//! The segments cannot show that: without its oldest or its newest ones, a log looks like a shorter log. So each directory gets a marker,
+//! an empty subdirectory with a unique name, which the Apache broker skips and which moves with the directory. [`RECORD`] lists the
+//! markers. It is written before a new directory gets a segment. A log in one directory has neither.
+use crate::commit_log::dirs::LogDirs;
+use crate::commit_log::segment::parse_name;
+use crate::io::Io;
+use crate::state::json_table;
+use crate::{StoreError, file_failed as failed};
+use serde::{Deserialize, Serialize};
+use std::collections::{HashMap, HashSet};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// Below the store's root.
+pub const RECORD: &str = "config/commitLogDirs.json";
+/// Below the store's root. The operator creates it to start without segments that are lost, and that start removes it.
+pub const ACCEPT_LOSS: &str = "config/acceptMissingSegments";
+/// Sorts before every segment, because the Apache broker removes an empty segment only if it is the last name of all directories.
+const MARKER_PREFIX: &str = "0-uringmq-dir-";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Known {
+    path: String,
+    marker: String,
+}
+
+/// The names in each directory that exists.
+type Listings = HashMap<PathBuf, Vec<PathBuf>>;
+
+/// What a check of the directories found.
+#[derive(Debug, Default)]
+pub(crate) struct Verified {
+    /// Whether the store has a record.
+    pub(crate) recorded: bool,
+    /// Whether [`ACCEPT_LOSS`] exists.
+    pub(crate) accepts_loss: bool,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Verified {
+    /// Refuses the start because of segments that are missing, or notes them if the operator has accepted that.
+    pub(crate) fn lacks(&mut self, root: &Path, path: &Path, what: String) -> Result<(), StoreError> {
+        if self.accepts_loss {
+            self.notes.push(format!("{}: {what}; continuing because {ACCEPT_LOSS} exists", path.display()));
+            return Ok(());
+        }
+        let what = format!(
+            "{what}; mount every disk of the commit log and list its directory in storePathCommitLog or \
+             readOnlyCommitLogStorePaths, or create the file {} to continue without the missing messages",
+            root.join(ACCEPT_LOSS).display()
+        );
+        Err(StoreError::Refused { path: path.to_owned(), what })
+    }
+
+    fn judge(&mut self, root: &Path, dirs: &LogDirs, known: &[Known], listings: &Listings) -> Result<(), StoreError> {
+        let present: HashSet<&PathBuf> = dirs.all().iter().filter_map(|dir| listings.get(dir)).flatten().collect();
+        for Known { path, marker } in known {
+            let (path, marker) = (PathBuf::from(path), PathBuf::from(marker));
+            if present.contains(&marker) {
+                continue;
+            }
+            let what = match listings.get(&path) {
+                None => "this commit log directory is missing".to_owned(),
+                Some(names) if !names.contains(&marker) => {
+                    format!(
+                        "this commit log directory lacks its marker {}, so its disk may not be mounted",
+                        marker.display()
+                    )
+                }
+                Some(names) => {
+                    match names.iter().filter(|name| parse_name(name).is_some() && !present.contains(name)).count() {
+                        0 => continue,
+                        count => format!(
+                            "this directory is no longer configured, but holds {count} of the commit log's segments"
+                        ),
+                    }
+                }
+            };
+            self.lacks(root, &path, what)?;
+        }
+        for dir in dirs.read_only().iter().filter(|dir| !listings.contains_key(*dir)) {
+            self.lacks(root, dir, "this directory of readOnlyCommitLogStorePaths is missing".to_owned())?;
+        }
+        // Nothing tells a new directory from the mount point of a disk that the store has not seen yet.
+        let first = present.iter().filter_map(|name| parse_name(name)).min().unwrap_or(0);
+        for dir in dirs.all().iter().filter(|_| first > 0) {
+            let is_used = |name: &PathBuf| parse_name(name).is_some() || is_marker(name);
+            if !listings.get(dir).is_some_and(|names| names.iter().any(is_used)) {
+                self.notes.push(format!(
+                    "{}: has no segments and is taken for a new commit log directory; the log starts at {first}",
+                    dir.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_marker(name: &Path) -> bool {
+    name.to_str().is_some_and(|name| name.starts_with(MARKER_PREFIX))
+}
+
+fn parse(root: &Path, text: Option<Vec<u8>>) -> Result<Vec<Known>, StoreError> {
+    text.map_or(Ok(Vec::new()), |text| serde_json::from_slice(&text)).map_err(|e| StoreError::Refused {
+        path: root.join(RECORD),
+        what: format!("unreadable: {e}; verify that all commit log directories are mounted, and remove the file"),
+    })
+}
+
+/// The configured directories and the recorded ones.
+fn to_list(dirs: &LogDirs, known: &[Known]) -> Vec<PathBuf> {
+    dirs.all().iter().cloned().chain(known.iter().map(|known| PathBuf::from(&known.path))).collect()
+}
+
+/// A directory that cannot be listed is an error only if it is configured.
+fn add(
+    listings: &mut Listings,
+    dirs: &LogDirs,
+    dir: PathBuf,
+    names: io::Result<Vec<PathBuf>>,
+) -> Result<(), StoreError> {
+    match names {
+        Ok(names) => drop(listings.insert(dir, names)),
+        Err(e) if e.kind() != ErrorKind::NotFound && dirs.all().contains(&dir) => return Err(failed("list", &dir, e)),
+        Err(_) => {}
+    }
+    Ok(())
+}
+
+/// Checks that no directory of the log is missing. Changes nothing. `None` for a log that is in one directory and was so before.
+pub(crate) async fn verify<I: Io>(io: &I, root: &Path, dirs: &LogDirs) -> Result<Option<Verified>, StoreError> {
+    let known = parse(root, json_table::read(io, &root.join(RECORD)).await?)?;
+    if known.is_empty() && !dirs.are_several() {
+        return Ok(None);
+    }
+    let mut listings = Listings::new();
+    for dir in to_list(dirs, &known) {
+        let names = io.list(&dir).await;
+        add(&mut listings, dirs, dir, names)?;
+    }
+    let accepts_loss = io.metadata(&root.join(ACCEPT_LOSS)).await.is_ok();
+    let mut verified = Verified { recorded: !known.is_empty(), accepts_loss, notes: Vec::new() };
+    verified.judge(root, dirs, &known, &listings)?;
+    Ok(Some(verified))
+}
+
+/// Checks with blocking calls that no directory of the log is missing or listed under two names. Changes nothing, and returns warnings.
+///
+/// # Errors
+/// `Refused`, with the directory and the remedy; `File` if a directory or the record cannot be read.
+pub fn verify_blocking(root: &Path, dirs: &LogDirs) -> Result<Vec<String>, StoreError> {
+    let path = root.join(RECORD);
+    let known = match std::fs::read(&path) {
+        Err(e) if dirs.are_several() && e.kind() != ErrorKind::NotFound => return Err(failed("read", &path, e)),
+        text => parse(root, text.ok())?,
+    };
+    if known.is_empty() && !dirs.are_several() {
+        return Ok(Vec::new());
+    }
+    let mut seen = HashMap::new();
+    for dir in dirs.all() {
+        if let Some(other) = std::fs::metadata(dir).ok().and_then(|found| seen.insert((found.dev(), found.ino()), dir))
+        {
+            let what = format!("is the same directory as {}; list each commit log directory once", other.display());
+            return Err(StoreError::Refused { path: dir.clone(), what });
+        }
+    }
+    let mut listings = Listings::new();
+    for dir in to_list(dirs, &known) {
+        let names = std::fs::read_dir(&dir).and_then(|names| names.map(|name| Ok(name?.file_name().into())).collect());
+        add(&mut listings, dirs, dir, names)?;
+    }
+    let mut verified = Verified { accepts_loss: root.join(ACCEPT_LOSS).exists(), ..Verified::default() };
+    verified.judge(root, dirs, &known, &listings)?;
+    Ok(verified.notes)
+}
+
+/// Makes the record list exactly `dirs`, which exist. Call it after recovery. A full disk does not stop the start, because adding a
+/// directory is the remedy for one.
+pub(crate) async fn record<I: Io>(io: &I, root: &Path, dirs: &LogDirs) -> Result<(), StoreError> {
+    let known = parse(root, json_table::read(io, &root.join(RECORD)).await?)?;
+    if known.is_empty() && !dirs.are_several() {
+        return Ok(());
+    }
+    remove(io, root, ACCEPT_LOSS).await?;
+    match replace(io, root, dirs, &known).await {
+        Err(e) if e.is_no_space() => {
+            tracing::warn!(error = %e, "failed to record the commit log directories; the next start tries again");
+            Ok(())
+        }
+        done => done,
+    }
+}
+
+async fn replace<I: Io>(io: &I, root: &Path, dirs: &LogDirs, known: &[Known]) -> Result<(), StoreError> {
+    let (mut next, mut stale) = (Vec::new(), Vec::new());
+    for (index, dir) in dirs.all().iter().enumerate() {
+        let mut markers = io.list(dir).await.map_err(|e| failed("list", dir, e))?;
+        markers.retain(|name| is_marker(name));
+        if dirs.are_several() {
+            let path = dir.to_string_lossy().into_owned();
+            let kept = known.iter().find(|known| known.path == path && markers.contains(&PathBuf::from(&known.marker)));
+            let marker =
+                kept.map_or_else(|| format!("{MARKER_PREFIX}{}-{index}", io.now_ms()), |kept| kept.marker.clone());
+            if kept.is_none() {
+                io.create_dir(&dir.join(&marker)).await.map_err(|e| failed("create a marker in", dir, e))?;
+                io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))?;
+            }
+            markers.retain(|name| name != Path::new(&marker));
+            next.push(Known { path, marker });
+        }
+        stale.extend(markers.into_iter().map(|name| dir.join(name)));
+    }
+    if next.is_empty() {
+        remove(io, root, RECORD).await?;
+    } else if next != known {
+        json_table::save_alone(io, &root.join(RECORD), &serde_json::to_vec_pretty(&next).expect("strings")).await?;
+    }
+    // A process that was killed may have left the record's rename unsynced.
+    let config = root.join("config");
+    io.sync_dir(&config).await.map_err(|e| failed("sync", &config, e))?;
+    for marker in stale {
+        let _ = io.remove_dir(&marker).await; // one that stays means nothing
+    }
+    Ok(())
+}
+
+async fn remove<I: Io>(io: &I, root: &Path, file: &str) -> Result<(), StoreError> {
+    let (path, config) = (root.join(file), root.join("config"));
+    match io.remove(&path).await {
+        Ok(()) => io.sync_dir(&config).await.map_err(|e| failed("sync", &config, e)),
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+        Err(e) => Err(failed("remove", &path, e)),
+    }
+}
