@@ -42,6 +42,7 @@ use uringmq_proto::settings::reader::{Loaded, Reader};
 use uringmq_proto::settings::refused::Refused;
 use uringmq_proto::settings::update::{Changes, Update};
 use uringmq_store::Extensions;
+use uringmq_store::commit_log::dirs::LogDirs;
 
 /// What `-m` prints.
 const IMPORTANT: [&str; 15] = [
@@ -93,7 +94,8 @@ impl Settings for BrokerConfig {
     fn has_data(&self) -> bool {
         // Apache's broker creates the log's directory only with the first message.
         let is_inside = self.commit_log_dir == self.store_root.join("commitlog");
-        file::has_entries(&self.commit_log_dir) || (is_inside && file::has_entries(&self.store_root.join("config")))
+        self.log_dirs().all().iter().any(|dir| file::has_entries(dir))
+            || (is_inside && file::has_entries(&self.store_root.join("config")))
     }
 
     fn read_marked(path: Option<&Path>, text: &str) -> Result<Loaded<Self>, ConfigError> {
@@ -332,6 +334,11 @@ impl BrokerConfig {
         self.flush_disk_type == FlushDiskType::AsyncFlush && self.async_flush_ack == AsyncFlushAck::Memory
     }
 
+    /// The directories of the commit log.
+    pub fn log_dirs(&self) -> LogDirs {
+        LogDirs::parse(&self.commit_log_dir, &self.read_only_log_dirs)
+    }
+
     /// The configuration in the store's words.
     pub fn to_store_config(&self) -> uringmq_store::StoreConfig {
         // A record ends at least 8 bytes before its segment does.
@@ -340,7 +347,7 @@ impl BrokerConfig {
         // ones (delayed, timer, half, retried), so its limit covers whatever any setting could have admitted.
         uringmq_store::StoreConfig {
             root: self.store_root.clone(),
-            commit_log_dir: self.commit_log_dir.clone(),
+            commit_log_dir: self.log_dirs().pack(),
             segment_bytes: self.segment_bytes,
             queue_file_bytes: self.queue_file_bytes,
             batch_file_bytes: self.batch_file_bytes,

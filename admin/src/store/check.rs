@@ -52,11 +52,13 @@ struct Stop {
 }
 
 fn check(held: &Held) -> Result<Report, ToolError> {
-    let log_dir = held.commit_log_dir();
-    let log = Parts::list(&log_dir)?;
+    let log = held.log()?;
     let mut report = Report { min_offset: log.first(), segments: log.parts.len() as u64, ..Report::default() };
     for (name, what) in &log.odd {
-        report.fault(Fault { file: format!("commitlog/{name}"), at: 0, what: what.clone() });
+        report.fault(Fault { file: log_file(&log, name), at: 0, what: what.clone() });
+    }
+    for path in &log.spare {
+        report.remark(format!("{}: a second copy of a segment, without records; a start removes it", path.display()));
     }
     if let Err(error) = uringmq_store::rocksdb_tables::check(&held.root) {
         report.fault(Fault { file: "config".to_owned(), at: 0, what: error.to_string() });
@@ -110,9 +112,14 @@ fn check(held: &Held) -> Result<Report, ToolError> {
     Ok(report)
 }
 
+/// `name` has its directory already if there are several.
+fn log_file(log: &Parts, name: &str) -> String {
+    if log.dirs.len() > 1 { name.to_owned() } else { format!("commitlog/{name}") }
+}
+
 fn log_fault(log: &Parts, at: u64, what: String) -> Fault {
-    let start = log.part_of(at).map_or(at, |part| part.start);
-    Fault { file: format!("commitlog/{}", file_name(start)), at: at - start, what: format!("offset {at}: {what}") }
+    let (start, name) = log.part_of(at).map_or_else(|| (at, file_name(at)), |part| (part.start, log.name(part)));
+    Fault { file: log_file(log, &name), at: at - start, what: format!("offset {at}: {what}") }
 }
 
 fn read_stop(held: &Held, report: &mut Report) -> Result<Stop, ToolError> {

@@ -153,7 +153,7 @@ impl<'a, W: Write> Printer<'a, W> {
 }
 
 fn print<W: Write>(held: &Held, from: Option<u64>, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
-    let log = Parts::list(&held.commit_log_dir())?;
+    let log = held.log()?;
     let start = match from {
         Some(at) if log.part_of(at).is_none() && at != log.end() => {
             let (first, end) = (log.first(), log.end());

@@ -12,6 +12,10 @@ use uringmq_proto::names::LMQ_PREFIX;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::journal;
 use uringmq_store::lock;
+use uringmq_store::segment::Contents;
+
+/// Bytes of one read of a whole file.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// One file as it was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +23,8 @@ pub(crate) struct Part {
     /// Offset of its first byte: its name.
     pub(crate) start: u64,
     pub(crate) bytes: u64,
+    /// Its index in [`Parts::dirs`].
+    pub(crate) dir: usize,
 }
 
 impl Part {
@@ -27,15 +33,17 @@ impl Part {
     }
 }
 
-/// The files of a directory by their starts.
+/// The files of one or more directories by their starts.
 #[derive(Clone, Debug)]
 pub(crate) struct Parts {
-    pub(crate) dir: PathBuf,
+    pub(crate) dirs: Vec<PathBuf>,
     /// The length that most of them have; 0 without any.
     pub(crate) file_bytes: u64,
     pub(crate) parts: Vec<Part>,
     /// What is wrong with names and lengths: file name, and what.
     pub(crate) odd: Vec<(String, String)>,
+    /// Second copies of a file that hold no record, which a start removes.
+    pub(crate) spare: Vec<PathBuf>,
 }
 
 pub(crate) fn file_name(start: u64) -> String {
@@ -63,18 +71,27 @@ pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ToolError> {
 
 impl Parts {
     pub(crate) fn list(dir: &Path) -> Result<Parts, ToolError> {
-        let mut parts = Parts { dir: dir.to_owned(), file_bytes: 0, parts: Vec::new(), odd: Vec::new() };
-        for name in names(dir)? {
-            let path = dir.join(&name);
-            let meta = fs::metadata(&path).map_err(ToolError::io("stat", &path))?;
-            if meta.is_dir() {
-                continue;
-            }
-            match (name.len() == 20).then(|| name.parse::<u64>().ok()).flatten().filter(|n| *n <= i64::MAX as u64) {
-                Some(start) => parts.parts.push(Part { start, bytes: meta.len() }),
-                None => parts.odd.push((name, "not a name of 20 digits".to_owned())),
+        Parts::list_all(&[dir.to_owned()])
+    }
+
+    pub(crate) fn list_all(dirs: &[PathBuf]) -> Result<Parts, ToolError> {
+        let mut parts =
+            Parts { dirs: dirs.to_vec(), file_bytes: 0, parts: Vec::new(), odd: Vec::new(), spare: Vec::new() };
+        for (dir, at) in dirs.iter().enumerate() {
+            for name in names(at)? {
+                let path = at.join(&name);
+                let meta = fs::metadata(&path).map_err(ToolError::io("stat", &path))?;
+                if meta.is_dir() {
+                    continue;
+                }
+                match (name.len() == 20).then(|| name.parse::<u64>().ok()).flatten().filter(|n| *n <= i64::MAX as u64) {
+                    Some(start) => parts.parts.push(Part { start, bytes: meta.len(), dir }),
+                    None => parts.odd.push((parts.name_in(dir, &name), "not a name of 20 digits".to_owned())),
+                }
             }
         }
+        parts.parts.sort_by_key(|part| part.start);
+        parts.drop_copies()?;
         let mut lengths: BTreeMap<u64, usize> = BTreeMap::new();
         parts.parts.iter().for_each(|part| *lengths.entry(part.bytes).or_default() += 1);
         parts.file_bytes = lengths.iter().max_by_key(|(_, count)| **count).map_or(0, |(bytes, _)| *bytes);
@@ -82,11 +99,55 @@ impl Parts {
         Ok(parts)
     }
 
+    /// How a report names a file: by its whole path if there are several directories.
+    fn name_in(&self, dir: usize, name: &str) -> String {
+        if self.dirs.len() > 1 { self.dirs[dir].join(name).display().to_string() } else { name.to_owned() }
+    }
+
+    pub(crate) fn name(&self, part: Part) -> String {
+        self.name_in(part.dir, &file_name(part.start))
+    }
+
+    /// Of a segment that is in several directories, keeps the copy that a start would keep.
+    fn drop_copies(&mut self) -> Result<(), ToolError> {
+        for copies in std::mem::take(&mut self.parts).chunk_by(|one, other| one.start == other.start) {
+            let mut ranked = Vec::new();
+            for part in copies {
+                ranked.push((if copies.len() > 1 { self.contents(*part)? } else { Contents::Records }, *part));
+            }
+            ranked.sort_by_key(|(contents, part)| (*contents, part.bytes));
+            let (_, kept) = ranked.pop().expect("a chunk is not empty");
+            for (contents, part) in ranked {
+                match contents {
+                    Contents::Records => {
+                        self.odd.push((self.name(part), format!("also exists as {}", self.name(kept))))
+                    }
+                    _ => self.spare.push(self.name(part).into()),
+                }
+            }
+            self.parts.push(kept);
+        }
+        Ok(())
+    }
+
+    fn contents(&self, part: Part) -> Result<Contents, ToolError> {
+        let ((path, mut file), mut piece) = (self.open(part)?, vec![0; PIECE_BYTES]);
+        let mut found = Contents::Zeros;
+        for at in (0..part.bytes).step_by(PIECE_BYTES) {
+            let bytes = read_at(&mut file, at, &mut piece).map_err(ToolError::io("read", &path))?;
+            found = found.max(Contents::of_piece(at, &piece[..bytes]));
+            if found == Contents::Records {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
     /// Notes lengths and starts that do not fit; what overlaps the file before it is left out.
     fn judge(&mut self) {
         let mut kept: Vec<Part> = Vec::new();
         for part in std::mem::take(&mut self.parts) {
-            let name = file_name(part.start);
+            let name = self.name(part);
             if part.bytes != self.file_bytes {
                 self.odd.push((name.clone(), format!("has {} bytes, the others {}", part.bytes, self.file_bytes)));
             }
@@ -127,7 +188,7 @@ impl Parts {
     }
 
     pub(crate) fn open(&self, part: Part) -> Result<(PathBuf, File), ToolError> {
-        let path = self.dir.join(file_name(part.start));
+        let path = self.dirs[part.dir].join(file_name(part.start));
         let file = File::open(&path).map_err(ToolError::io("open", &path))?;
         Ok((path, file))
     }

@@ -16,11 +16,13 @@ mod report;
 mod stat;
 
 use clap::{Args, Subcommand};
+use files::Parts;
 use glommio::{LocalExecutorBuilder, Placement};
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
-use uringmq_store::commit_log::ring;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::{known_dirs, ring};
 use uringmq_store::{StoreConfig, StoreError, late_writes, lock};
 
 /// Inspect the store of a stopped broker, or rebuild its consume queues and key index
@@ -136,8 +138,12 @@ struct Held {
 }
 
 impl Held {
-    fn commit_log_dir(&self) -> PathBuf {
-        self.config.as_ref().map_or_else(|| self.root.join("commitlog"), |config| config.commit_log_dir.clone())
+    fn log_dirs(&self) -> LogDirs {
+        self.config.as_ref().map_or_else(|| LogDirs::new([self.root.join("commitlog")], []), StoreConfig::log_dirs)
+    }
+
+    fn log(&self) -> Result<Parts, ToolError> {
+        Parts::list_all(self.log_dirs().all())
     }
 }
 
@@ -145,23 +151,29 @@ impl Place {
     fn config(&self, read_config: ReadConfig) -> Result<Option<StoreConfig>, ToolError> {
         let Some(file) = &self.config_file else { return Ok(None) };
         let mut config = read_config(Some(file)).map_err(ToolError::Unusable)?;
-        if config.commit_log_dir == config.root.join("commitlog") {
-            config.commit_log_dir = self.root.join("commitlog"); // the store may have been moved
-        }
+        // The store may have been moved.
+        let (dirs, inside) = (config.log_dirs(), config.root.join("commitlog"));
+        let moved = |dir: &PathBuf| if *dir == inside { self.root.join("commitlog") } else { dir.clone() };
+        config.commit_log_dir =
+            LogDirs::new(dirs.writable().iter().map(moved), dirs.read_only().iter().map(moved)).pack();
         config.root = self.root.clone();
         Ok(Some(config))
     }
 
-    /// The log's directory must be there: a mistyped path is no sound store.
+    /// The log's directories must be there: a mistyped path is no sound store.
     fn require_log(&self, held: &Held) -> Result<(), ToolError> {
-        let dir = held.commit_log_dir();
-        match dir.is_dir() {
+        let (root, dirs) = (self.root.display(), held.log_dirs());
+        // The recorded paths are not used instead: in a copy of a store they lead to the original's log.
+        if held.config.is_none() && self.root.join(known_dirs::RECORD).exists() {
+            let what = "the commit log is in several directories; pass the broker's properties file with -c";
+            return Err(ToolError::Unusable(format!("{root}: {what}")));
+        }
+        for warning in known_dirs::verify_blocking(&self.root, &dirs)? {
+            eprintln!("uringmq store: {warning}");
+        }
+        match dirs.all().iter().any(|dir| dir.is_dir()) {
             true => Ok(()),
-            false => Err(ToolError::Unusable(format!(
-                "{}: no store found: directory {} is missing",
-                self.root.display(),
-                dir.display()
-            ))),
+            false => Err(ToolError::Unusable(format!("{root}: no store found: directory {dirs} is missing"))),
         }
     }
 
@@ -187,7 +199,7 @@ impl Place {
         let mut held = Held { root: self.root.clone(), config: self.config(read_config)?, _lock: None };
         self.require_log(&held)?;
         held._lock = Some(lock::lock(&self.root)?);
-        late_writes::wait(&held.commit_log_dir())?;
+        held.log_dirs().all().iter().try_for_each(|dir| late_writes::wait(dir))?;
         Ok(held)
     }
 }

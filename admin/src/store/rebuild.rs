@@ -14,6 +14,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::checkpoint::{self, Checkpoint};
+use uringmq_store::commit_log::known_dirs;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::open::Opened;
@@ -34,7 +35,7 @@ pub(crate) struct RebuildArgs {
 
 pub(crate) fn main(args: RebuildArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
     let held = args.place.hold_to_write(read_config)?;
-    let log = Parts::list(&held.commit_log_dir())?;
+    let log = held.log()?;
     let config = config(&held, &log, read_config)?;
     let last = last_record(&log)?;
     let opened = on_executor(move || async move { rebuild(&held, config, last).await })?;
@@ -76,7 +77,7 @@ fn config(held: &Held, log: &Parts, read_config: ReadConfig) -> Result<StoreConf
     for topic in names(&held.root.join(Form::Batch.dir()))? {
         config.topic_forms.entry(topic).or_insert(Form::Batch); // of a topic that is no more
     }
-    config.commit_log_dir = held.commit_log_dir();
+    config.commit_log_dir = held.log_dirs().pack();
     config.root = held.root.join(BESIDE);
     config.segment_bytes = log.file_bytes;
     Ok(config)
@@ -120,6 +121,12 @@ async fn rebuild(held: &Held, config: StoreConfig, last: Option<u64>) -> Result<
     for dir in [&beside, &old] {
         remove_dir(dir)?;
         fs::create_dir(dir).map_err(ToolError::io("create", dir))?;
+    }
+    // Recovery judges the log's directories as a start of this store would.
+    for name in [known_dirs::RECORD, known_dirs::ACCEPT_LOSS].into_iter().filter(|name| root.join(name).exists()) {
+        let copied =
+            fs::create_dir_all(beside.join("config")).and_then(|()| fs::copy(root.join(name), beside.join(name)));
+        copied.map_err(ToolError::io("copy", &root.join(name)))?;
     }
     let io = GlommioIo::starting();
     let mark = Checkpoint { logics_phy: PhyOffset(last.unwrap_or(0)), ..Checkpoint::default() };

@@ -18,7 +18,7 @@ pub(crate) struct ReplayArgs {
 pub(crate) fn main(args: ReplayArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
     let held = args.place.hold_to_write(read_config)?;
     let mut config = read_config(None).map_err(ToolError::Unusable)?;
-    (config.root, config.commit_log_dir) = (held.root.clone(), held.commit_log_dir());
+    (config.root, config.commit_log_dir) = (held.root.clone(), held.log_dirs().pack());
     let replayed = on_executor(move || async move { Ok(replay(&GlommioIo::starting(), &config).await?) })?;
     match replayed.note() {
         Some(note) => println!("{note}"),

@@ -1,6 +1,6 @@
 //! `stat`: summarises the contents of a store by topic and queue.
 use super::bar::Bar;
-use super::files::{Parts, has_lights, names, topic_forms};
+use super::files::{has_lights, names, topic_forms};
 use super::log::{Step, Walk};
 use super::{Place, ReadConfig, SOUND, ToolError};
 use crate::time::show;
@@ -66,6 +66,9 @@ struct Topic {
 struct Stat {
     clean: bool,
     segments: usize,
+    /// The number of segments in each directory, if there are several.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    directories: BTreeMap<String, usize>,
     segment_bytes: u64,
     min_offset: u64,
     end_offset: u64,
@@ -100,7 +103,7 @@ impl Stat {
 
 pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
     let held = args.place.hold_to_read(read_config)?;
-    let log = Parts::list(&held.commit_log_dir())?;
+    let log = held.log()?;
     let mut stat = Stat {
         clean: !held.root.join("abort").exists(),
         segments: log.parts.len(),
@@ -110,6 +113,9 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
         extension_files: extension_files(&held.root.join(EXTENSION_DIR))?,
         ..Stat::default()
     };
+    for (index, dir) in log.dirs.iter().enumerate().filter(|_| log.dirs.len() > 1) {
+        stat.directories.insert(dir.display().to_string(), log.parts.iter().filter(|part| part.dir == index).count());
+    }
     // What is in a light queue, too, counts there as well, but once in all.
     let lights = has_lights(&held.root)?;
     let forms = topic_forms(&held.root)?.unwrap_or_default();
@@ -164,6 +170,9 @@ fn text(stat: &Stat, queues: bool, mut out: impl Write) -> io::Result<()> {
         "log      {} to {}, {} segments of {} bytes, {stop}",
         stat.min_offset, stat.end_offset, stat.segments, stat.segment_bytes
     )?;
+    for (dir, segments) in &stat.directories {
+        writeln!(out, "         {segments} segments in {dir}")?;
+    }
     if stat.damaged_bytes > 0 {
         writeln!(out, "damaged  {} bytes of the log hold no record: see uringmq store check", stat.damaged_bytes)?;
     }

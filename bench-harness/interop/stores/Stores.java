@@ -31,8 +31,13 @@ public final class Stores {
      * {@code v6}: the first leg speaks IPv6, and from then on the legs take turns, so that both kinds of host stand in one log.
      * {@code rivals}: in the middle legs the other broker is started on the open store, and has to refuse.
      * {@code extended}: queues have extensions with bit maps, but for leg {@link #PLAIN_LEG}.
+     * {@code spread}: the log is in several directories; see {@link LogDirs}.
      */
-    private record Chain(String name, List<Broker.Make> legs, boolean kill, boolean v6, boolean rivals, boolean extended) {
+    private record Chain(String name, List<Broker.Make> legs, boolean kill, boolean v6, boolean rivals, boolean extended, boolean spread) {
+        Chain(String name, List<Broker.Make> legs, boolean kill, boolean v6, boolean rivals, boolean extended) {
+            this(name, legs, kill, v6, rivals, extended, false);
+        }
+
         Chain(String name, List<Broker.Make> legs, boolean kill, boolean v6, boolean rivals) {
             this(name, legs, kill, v6, rivals, false);
         }
@@ -46,7 +51,9 @@ public final class Stores {
         new Chain("ours-kill", List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), true, false, false),
         new Chain("ours-clean", List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), false, true, false),
         new Chain("extended", List.of(Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.OURS), false, false, false, true),
-        new Chain("extended-kill", List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), true, false, false, true));
+        new Chain("extended-kill", List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), true, false, false, true),
+        new Chain("directories", List.of(Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), false, false, true, false, true),
+        new Chain("directories-kill", List.of(Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), true, false, false, false, true));
 
     /** Only by their names, with little bulk: what the golden files of the tests are trimmed from. */
     private static final List<Chain> GOLDEN = List.of(
@@ -129,7 +136,11 @@ public final class Stores {
         Broker.Make make = chain.legs.get(leg - 1);
         String where = chain.name + " leg " + leg + " (" + make.name().toLowerCase() + ")";
         Path conf = dir.resolve("leg" + leg + ".conf");
-        Files.writeString(conf, conf(make, host(chain, leg), store, nameServer, port, GOLDEN.contains(chain)) + extension(chain, leg));
+        LogDirs logDirs = new LogDirs(store, chain.spread, leg);
+        Files.writeString(conf, conf(make, host(chain, leg), store, nameServer, port, GOLDEN.contains(chain)) + logDirs.conf() + extension(chain, leg));
+        if (chain.spread && leg == 2) {
+            checks.check(where, "a missing directory is refused by name", () -> logDirs.refusedWithoutOne(programs, conf, dir));
+        }
         Broker broker = Broker.start(programs, make, conf, dir.resolve("leg" + leg + ".log"), dir.resolve("home"));
         checks.say("      " + where + ": serves");
         String address = speaksIpv6(chain, leg) ? "[::1]:" + port : "127.0.0.1:" + port;
@@ -147,7 +158,7 @@ public final class Stores {
                 }
             }
             if (chain.rivals && leg > 1 && leg < chain.legs.size()) {
-                rival(make == Broker.Make.OURS ? Broker.Make.APACHE : Broker.Make.OURS, where, dir, store, nameServer);
+                rival(make == Broker.Make.OURS ? Broker.Make.APACHE : Broker.Make.OURS, where, dir, store, logDirs, nameServer);
             }
             if (leg < chain.legs.size() || GOLDEN.contains(chain)) {
                 boolean burst = chain.kill && make == Broker.Make.OURS;
@@ -159,6 +170,10 @@ public final class Stores {
             Checks.that(abort == chain.kill, () -> "abort file " + (abort ? "left" : "missing"));
             return "abort file " + (abort ? "left" : "gone");
         });
+        if (chain.spread && leg < chain.legs.size()) {
+            checks.check(where, "new segments are in the writable directories", logDirs::spread);
+            checks.check(where, "uringmq store check", () -> logDirs.checked(programs, conf));
+        }
         if (make == Broker.Make.OURS) {
             broker.output().lines().filter(line -> line.contains("recovery: ") || line.contains("ERROR")).forEach(line -> checks.say("note  " + where + ": " + line));
         }
@@ -168,10 +183,10 @@ public final class Stores {
      * What it says itself, on its console or in its log; and it must have left the store as it was, tables included. A running Apache
      * broker saves a table by moving it away, syncing the directory and writing it anew, so one look may find none.
      */
-    private void rival(Broker.Make make, String where, Path dir, Path store, String nameServer) {
+    private void rival(Broker.Make make, String where, Path dir, Path store, LogDirs logDirs, String nameServer) {
         checks.check(where, "the rival has to refuse", () -> {
             Path conf = dir.resolve("rival.conf");
-            Files.writeString(conf, conf(make, "127.0.0.1", store, nameServer, freePort(), false));
+            Files.writeString(conf, conf(make, "127.0.0.1", store, nameServer, freePort(), false) + logDirs.conf());
             Path home = dir.resolve("rival-home");
             Set<Path> before = files(store);
             Set<String> levels = new TreeSet<>();
@@ -230,7 +245,6 @@ public final class Stores {
             "namesrvAddr=" + nameServer,
             "listenPort=" + port,
             "storePathRootDir=" + store,
-            "storePathCommitLog=" + store.resolve("commitlog"),
             "brokerRole=ASYNC_MASTER",
             "flushDiskType=ASYNC_FLUSH",
             "cleanFileForciblyEnable=false", // the disk of the machine may be fuller than 85 %

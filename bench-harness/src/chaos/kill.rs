@@ -52,7 +52,7 @@ pub(crate) struct ChaosArgs {
     /// The broker's storePathRootDir
     #[arg(long, value_name = "PATH")]
     store: PathBuf,
-    /// The broker's storePathCommitLog, if it is not under --store
+    /// The broker's storePathCommitLog, if it is not under --store; several directories are separated by commas
     #[arg(long, value_name = "PATH")]
     commitlog: Option<PathBuf>,
     /// Print one JSON line per kill, and a summary line

@@ -28,7 +28,18 @@ impl BrokerConfig {
             self.store_root = machine.home.join("store");
         }
         if self.commit_log_dir.as_os_str().is_empty() {
+            if self.store_root.to_string_lossy().contains(',') {
+                let why = "contains a comma, which would split the default of storePathCommitLog; set that key";
+                return Err(("storePathRootDir", why.to_owned()));
+            }
             self.commit_log_dir = self.store_root.join("commitlog");
+        }
+        if !self.read_only_log_dirs.as_os_str().is_empty() && !self.commit_log_dir.to_string_lossy().contains(',') {
+            warnings.push(
+                "the Apache broker ignores readOnlyCommitLogStorePaths unless storePathCommitLog contains a comma; end \
+                 storePathCommitLog with one, so that both brokers read the whole log"
+                    .to_owned(),
+            );
         }
         if self.controller_mode {
             // Until the controller says otherwise.
@@ -138,23 +149,37 @@ impl BrokerConfig {
 
     pub(super) fn check_store(&self) -> Result<(), Fault> {
         let fault = |key, why: &str| Err((key, why.to_owned()));
-        let name = self.commit_log_dir.as_os_str().to_string_lossy();
-        if name.contains(',') {
-            return fault(
-                "storePathCommitLog",
-                "names several directories; only one commit log directory is supported",
-            );
-        }
-        if same_dir(&self.commit_log_dir, &self.store_root) {
-            return fault(
-                "storePathCommitLog",
-                "is storePathRootDir itself; use a separate directory, such as its commitlog subdirectory",
-            );
-        }
+        self.check_log_dirs()?;
         if !self.segment_bytes.is_multiple_of(PAGE_BYTES) {
             return fault("mappedFileSizeCommitLog", "is not a multiple of 4096, which direct I/O needs");
         }
         self.check_extension()
+    }
+
+    fn check_log_dirs(&self) -> Result<(), Fault> {
+        const WRITABLE: &str = "storePathCommitLog";
+        const READ_ONLY: &str = "readOnlyCommitLogStorePaths";
+        for (key, list) in [(WRITABLE, &self.commit_log_dir), (READ_ONLY, &self.read_only_log_dirs)] {
+            let list = list.to_string_lossy();
+            if list.contains(',') && list.trim().split(',').any(|dir| dir != dir.trim()) {
+                let why = "has a blank beside a comma, which the Apache broker takes as part of a name; remove it";
+                return Err((key, why.to_owned()));
+            }
+        }
+        let dirs = self.log_dirs();
+        let key_of = |dir: &Path| if dirs.writable().iter().any(|it| it == dir) { WRITABLE } else { READ_ONLY };
+        if dirs.writable().is_empty() {
+            return Err((WRITABLE, format!("needs at least one directory that is not in {READ_ONLY}")));
+        }
+        if let Some(dir) = dirs.all().iter().find(|dir| same_dir(dir, &self.store_root)) {
+            let why = "is storePathRootDir itself; use a separate directory, such as its commitlog subdirectory";
+            return Err((key_of(dir), why.to_owned()));
+        }
+        if let Some((dir, owner)) = dirs.clash() {
+            let (name, owner) = (dir.display(), owner.display());
+            return Err((key_of(dir), format!("lists {name}, where the segments of {owner} are prepared; rename it")));
+        }
+        Ok(())
     }
 
     fn check_extension(&self) -> Result<(), Fault> {

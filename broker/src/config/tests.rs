@@ -259,7 +259,6 @@ fn sizes_and_ratios() {
     assert_eq!(warnings(text).len(), 3);
     for text in [
         "storePathRootDir=/d\nstorePathCommitLog=/d/",
-        "storePathCommitLog=/a,/b",
         "shards=100000",
         "brokerPermission=64",
         "bindAddress=everywhere",
@@ -329,4 +328,29 @@ fn run_time_update_is_whole_or_nothing() {
     assert_eq!(effect("listenPort"), Some(Effect::Restart));
     assert_eq!(effect("useABSLock"), Some(Effect::Inert));
     assert_eq!(updated.ignored, ["nobodyKnows"]);
+}
+
+#[test]
+fn commit_log_directories_are_a_list_with_commas() {
+    let dirs = load("storePathCommitLog=/a,/b,/a/,/c\nreadOnlyCommitLogStorePaths=/b,/d").to_store_config().log_dirs();
+    assert_eq!(dirs.writable(), [Path::new("/a"), Path::new("/c")]);
+    assert_eq!(dirs.read_only(), [Path::new("/b"), Path::new("/d")]);
+    assert_eq!(load("storePathCommitLog=/a,").to_store_config().commit_log_dir, Path::new("/a"));
+    let warns =
+        |text: &str| warnings(text).iter().any(|warning| warning.contains("ignores readOnlyCommitLogStorePaths"));
+    assert!(warns("storePathCommitLog=/a\nreadOnlyCommitLogStorePaths=/b"));
+    assert!(!warns("storePathCommitLog=/a,\nreadOnlyCommitLogStorePaths=/b"));
+    for (text, key, why) in [
+        ("storePathCommitLog=/a, /b", "storePathCommitLog", "a blank beside a comma"),
+        ("readOnlyCommitLogStorePaths=/a ,/b", "readOnlyCommitLogStorePaths", "a blank beside a comma"),
+        ("storePathCommitLog=,", "storePathCommitLog", "at least one directory"),
+        ("storePathCommitLog=/a\nreadOnlyCommitLogStorePaths=/a", "storePathCommitLog", "at least one directory"),
+        ("storePathRootDir=/d\nreadOnlyCommitLogStorePaths=/d", "readOnlyCommitLogStorePaths", "itself"),
+        ("storePathCommitLog=/a,/a-next", "storePathCommitLog", "lists /a-next, where the segments of /a"),
+        ("storePathCommitLog=/a/next/b,/a", "storePathCommitLog", "lists /a/next/b, where the segments of /a"),
+        ("storePathRootDir=/d,e", "storePathRootDir", "contains a comma"),
+    ] {
+        let refused = refusal(text);
+        assert!(refused.contains(key) && refused.contains(why), "{text}: {refused}");
+    }
 }

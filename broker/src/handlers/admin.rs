@@ -29,7 +29,8 @@ use uringmq_proto::headers::admin::ResetMasterFlushOffset;
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::settings::update::{self, Update};
 use uringmq_proto::types::QueueKey;
-use uringmq_store::io::Io as _;
+use uringmq_store::commit_log::places;
+use uringmq_store::io::{Io as _, Space};
 
 /// What [`VERSION`] is called.
 const VERSION_NAME: &str = "V5_5_0";
@@ -327,21 +328,22 @@ async fn add_log(table: &mut Table, shard: &Shard) {
 
 async fn add_disk(table: &mut Table, shard: &Shard) {
     let config = shard.config();
-    let (log_dir, root) = (&config.commit_log_dir, &config.store_root);
-    for (key, path) in [("commitLogDiskRatio", log_dir), ("consumeQueueDiskRatio", root)] {
-        let Ok(space) = shard.io.space(path).await else {
-            put(table, key, "-1.0");
-            continue;
-        };
-        let used = space.total_bytes.saturating_sub(space.free_bytes);
-        let ratio = format!("{:?}", used as f64 / space.total_bytes.max(1) as f64);
-        if key == "commitLogDiskRatio" {
-            put(table, &format!("{key}_{}", path.display()), &ratio);
-            let (total, free) = (space.total_bytes as f64 / GIB, space.free_bytes as f64 / GIB);
-            put(table, "commitLogDirCapacity", format!("Total : {total:.1} GiB, Free : {free:.1} GiB."));
-        }
-        put(table, key, ratio);
+    let used = |space: Space| space.total_bytes.saturating_sub(space.free_bytes) as f64;
+    let ratio =
+        |space: Option<Space>| format!("{:?}", space.map_or(-1.0, |it| used(it) / it.total_bytes.max(1) as f64));
+    let (dirs, mut writable) = (config.log_dirs(), Vec::new());
+    for (dir, space) in dirs.all().iter().zip(places::spaces(&shard.io, &dirs).await) {
+        let space = space.ok();
+        put(table, &format!("commitLogDiskRatio_{}", dir.display()), ratio(space));
+        writable.extend(space.filter(|_| dirs.writable().contains(dir)));
     }
+    let deciding = config.retention_policy().roomiest(writable);
+    put(table, "commitLogDiskRatio", ratio(deciding));
+    if let Some(space) = deciding {
+        let (total, free) = (space.total_bytes as f64 / GIB, space.free_bytes as f64 / GIB);
+        put(table, "commitLogDirCapacity", format!("Total : {total:.1} GiB, Free : {free:.1} GiB."));
+    }
+    put(table, "consumeQueueDiskRatio", ratio(shard.io.space(&config.store_root).await.ok()));
     let hours = shard.marks.disk_hours_left.load(Ordering::Relaxed);
     put(table, "diskFullInHours", i64::try_from(hours).unwrap_or(-1));
 }

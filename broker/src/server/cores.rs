@@ -21,7 +21,7 @@ impl Cores {
     pub fn place(config: &BrokerConfig, allowed: &[usize], shards: usize) -> Cores {
         let wish = match usize::try_from(config.writer_cpu) {
             Ok(cpu) => Wish::Told(cpu),
-            Err(_) => Wish::Interrupt(start_checks::disk_interrupt_cpu(&config.commit_log_dir)),
+            Err(_) => Wish::Interrupt(start_checks::disk_interrupt_cpu(config.log_dirs().first())),
         };
         let cores = Cores::choose("uringmq/writer", wish, allowed, shards);
         info!(cores = ?cores.cpus, writer_core = cores.cpus[usize::from(cores.writer)], "shards assigned to cores");

@@ -10,6 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use thiserror::Error;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::known_dirs;
 use uringmq_store::lock::StoreLock;
 
 /// glommio opens files with a `statx` of `/proc/self/fd/N` through the ring, which older kernels do not resolve.
@@ -80,6 +82,18 @@ pub fn check(executors: usize, root: &Path, other_dirs: &[&Path]) -> Result<Chec
         warnings.extend(direct_io(dir)?);
     }
     Ok(Checked { lock, warnings })
+}
+
+/// As [`check`], for a store with these commit log directories. None is created while one of them is missing.
+pub fn check_store(executors: usize, root: &Path, log_dirs: &LogDirs) -> Result<Checked, StartError> {
+    let mut checked = check(executors, root, &[])?;
+    known_dirs::verify_blocking(root, log_dirs)?; // recovery logs the warnings
+    for dir in log_dirs.all() {
+        checked.warnings.extend(direct_io(dir)?);
+    }
+    // Two names may lead to one directory that did not exist before.
+    known_dirs::verify_blocking(root, log_dirs)?;
+    Ok(checked)
 }
 
 /// Sets up a small ring and closes it again.

@@ -1,8 +1,11 @@
 //! Background tasks on the writer's core: preparing and warming the next segment, the periodic sync for `ASYNC_FLUSH`, and retention.
+mod disks;
+
 use crate::shard::Shard;
 use crate::writer::Writer;
 use crate::writer::removal::remove_oldest;
 use chrono::{Local, TimeZone, Timelike};
+use disks::Disks;
 use futures_lite::future;
 use glommio::timer::sleep;
 use std::rc::Rc;
@@ -10,8 +13,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{error, info, warn};
 use uringmq_store::StoreError;
-use uringmq_store::io::{Io as _, Space};
-use uringmq_store::retention::{self, FillRate, Policy, Situation};
+use uringmq_store::io::Space;
+use uringmq_store::retention::{self, Policy, Situation};
 
 /// A failed step of the keeper (no space) is tried again after so long, unless the tail moves first.
 const RETRY_MS: u64 = 1000;
@@ -53,6 +56,7 @@ fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
 /// Keeps the next segment ready and the stretch ahead of the tail warm.
 pub async fn keep_segments(shard: Rc<Shard>) {
     let mut failing = false;
+    writer(&shard).keeper.set_room(shard.config().retention_policy().room());
     while !shard.gate.is_closed() {
         let begun = Instant::now();
         match writer(&shard).keeper.step().await {
@@ -111,7 +115,7 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
 
 /// Removes segments that may go, and refuses writes while the disk is nearly full; at once when a segment could not be made.
 pub async fn retain(shard: Rc<Shard>) {
-    let (mut rate, mut warned) = (FillRate::default(), false);
+    let (mut disks, mut warned) = (Disks::default(), false);
     loop {
         let pause = Duration::from_millis(shard.config().clean_interval_ms.max(100));
         future::or(writer(&shard).space_short.wait(), async {
@@ -122,7 +126,7 @@ pub async fn retain(shard: Rc<Shard>) {
             if shard.gate.is_closed() {
                 return;
             }
-            match retain_once(&shard, writer(&shard).clean_now.take(), &mut rate).await {
+            match retain_once(&shard, writer(&shard).clean_now.take(), &mut disks).await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(e) => warn!(error = %e, "retention failed; trying again at the next interval"),
@@ -134,14 +138,11 @@ pub async fn retain(shard: Rc<Shard>) {
 }
 
 /// True when segments went by force and the disk was full: more may have to go at once.
-async fn retain_once(shard: &Rc<Shard>, manual: bool, rate: &mut FillRate) -> Result<bool, StoreError> {
+async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Result<bool, StoreError> {
     let config = shard.config();
     let (keeper, policy) = (&writer(shard).keeper, config.retention_policy());
-    let space = shard.io.space(&config.commit_log_dir).await.map_err(|source| StoreError::File {
-        op: "statfs",
-        path: config.commit_log_dir.clone(),
-        source,
-    })?;
+    keeper.set_room(policy.room());
+    let space = disks.measure(shard, &config.log_dirs(), &policy).await?;
     let closed = keeper.closed_segments().await?;
     let now_ms = shard.now_ms();
     let situation = Situation {
@@ -154,9 +155,6 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, rate: &mut FillRate) -> Re
         manual,
     };
     let decision = retention::decide(&policy, &situation);
-    rate.sample(now_ms, space.total_bytes.saturating_sub(space.free_bytes));
-    let hours = rate.hours_to(policy.full_at(space)).map_or(u64::MAX, |hours| hours as u64);
-    shard.marks.disk_hours_left.store(hours, Ordering::Relaxed);
     let removed = remove_oldest(shard, &config, &decision).await?;
     if removed > 0 {
         writer(shard).tail_moved.set(); // a segment that could not be made may fit now
@@ -173,6 +171,7 @@ fn note_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, earl
     if full != was_full {
         match full {
             true => warn!(
+                dirs = %shard.config().commit_log_dir.display(),
                 used,
                 free,
                 limit = policy.full_percent,

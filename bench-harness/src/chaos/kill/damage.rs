@@ -31,13 +31,19 @@ struct Segment {
     bytes: u64,
 }
 
-/// The segment in `dir` that holds `at`.
+/// The segment that holds `at`. `dir` may be a list with commas, as in `storePathCommitLog`.
 fn segment_of(dir: &Path, at: u64) -> Result<Segment, BenchError> {
-    let listed = fs::read_dir(dir).map_err(BenchError::io(format!("listing {}", dir.display())))?;
-    let starts = listed.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u64>().ok());
-    let start = starts.filter(|start| *start <= at).max();
-    let start = start.ok_or_else(|| BenchError::Process(format!("{}: no segment contains {at}", dir.display())))?;
-    let path = dir.join(format!("{start:020}"));
+    let list = dir.to_string_lossy();
+    let dirs =
+        if dir.is_dir() { vec![dir] } else { list.split(',').filter(|it| !it.is_empty()).map(Path::new).collect() };
+    let mut found = Vec::new();
+    for dir in dirs {
+        let listed = fs::read_dir(dir).map_err(BenchError::io(format!("listing {}", dir.display())))?;
+        let starts = listed.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u64>().ok());
+        found.extend(starts.filter(|start| *start <= at).map(|start| (start, dir.join(format!("{start:020}")))));
+    }
+    let (start, path) =
+        found.into_iter().max().ok_or_else(|| BenchError::Process(format!("{list}: no segment contains {at}")))?;
     let what = |op: &str| format!("{op} {}", path.display());
     let file = OpenOptions::new().read(true).write(true).open(&path).map_err(BenchError::io(what("opening")))?;
     let bytes = file.metadata().map_err(BenchError::io(what("looking at")))?.len();
@@ -124,6 +130,11 @@ mod tests {
             assert_eq!(fs::read(dir.join(format!("{:020}", 0))).unwrap(), b"older");
         }
         assert_eq!(seen.into_iter().collect::<Vec<_>>(), ["cut", "garbled", "nothing", "old", "zeroed"]);
+        let other = tempfile::tempdir().unwrap();
+        fs::write(other.path().join(format!("{:020}", 4096)), b"older").unwrap();
+        let both = format!("{},{}", other.path().display(), dir.display());
+        assert_eq!(segment_of(Path::new(&both), newest).unwrap().start, start);
+        assert_eq!(segment_of(Path::new(&both), 5000).unwrap().start, 4096);
         let error = damage(&dir, newest + 1, 1).unwrap_err().to_string();
         assert!(error.contains("was not found in"), "{error}");
     }

@@ -22,6 +22,7 @@ use uringmq_proto::headers::admin::GetBrokerReport;
 use uringmq_proto::record;
 use uringmq_proto::settings::ConfigValue;
 use uringmq_proto::settings::listed::Settings;
+use uringmq_store::commit_log::places;
 use uringmq_store::io::Io as _;
 
 /// What is reserved for the response.
@@ -67,8 +68,11 @@ pub(super) async fn gather(shard: &Rc<Shard>, scope: &Scope) -> Survey {
         unready: unready(shard),
         ..Node::default()
     };
-    for path in [&config.commit_log_dir, &config.store_root] {
-        let Ok(space) = shard.io.space(path).await else { continue };
+    let log_dirs = config.log_dirs();
+    let mut spaces = places::spaces(&shard.io, &log_dirs).await;
+    spaces.push(shard.io.space(&config.store_root).await);
+    for (path, space) in log_dirs.all().iter().chain([&config.store_root]).zip(spaces) {
+        let Ok(space) = space else { continue };
         let used = space.total_bytes.saturating_sub(space.free_bytes) as f64 / space.total_bytes.max(1) as f64;
         let path = path.display().to_string();
         if node.disks.iter().all(|known| known.path != path) {

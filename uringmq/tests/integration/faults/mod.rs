@@ -15,6 +15,7 @@ mod inner_batch;
 mod late_writes;
 pub mod lite;
 mod lmq;
+mod log_dirs;
 mod machines;
 mod namesrv;
 mod offsets;

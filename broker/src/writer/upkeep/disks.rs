@@ -1,0 +1,71 @@
+//! Measures the commit log's disks for retention. Of several directories, it logs each one that fills up or becomes unavailable.
+use crate::shard::Shard;
+use std::sync::atomic::Ordering;
+use tracing::{error, info, warn};
+use uringmq_store::StoreError;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::places;
+use uringmq_store::io::Space;
+use uringmq_store::retention::{FillRate, Policy};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Usable,
+    Full,
+    Unavailable,
+}
+
+#[derive(Default)]
+pub(super) struct Disks {
+    /// What was last logged for each directory.
+    states: Vec<State>,
+    /// Of the writable directories together.
+    rate: FillRate,
+}
+
+impl Disks {
+    /// Returns the space that retention decides on, and publishes the hours until all writable directories are full.
+    pub(super) async fn measure(
+        &mut self,
+        shard: &Shard,
+        dirs: &LogDirs,
+        policy: &Policy,
+    ) -> Result<Space, StoreError> {
+        let mut spaces = places::spaces(&shard.io, dirs).await;
+        if dirs.are_several() {
+            self.log_changes(dirs, &spaces, policy);
+        }
+        let writable = || spaces[..dirs.writable().len()].iter().flatten().copied();
+        let Some(roomiest) = policy.roomiest(writable()) else {
+            let source = spaces.swap_remove(0).expect_err("no writable directory has a space");
+            return Err(StoreError::File { op: "statfs", path: dirs.first().to_owned(), source });
+        };
+        let used = |space: Space| space.total_bytes.saturating_sub(space.free_bytes);
+        self.rate.sample(shard.now_ms(), writable().map(used).sum());
+        let limit = writable().map(|space| policy.full_at(space).max(used(space))).sum();
+        let hours = self.rate.hours_to(limit).map_or(u64::MAX, |hours| hours as u64);
+        shard.marks.disk_hours_left.store(hours, Ordering::Relaxed);
+        Ok(roomiest)
+    }
+
+    fn log_changes(&mut self, dirs: &LogDirs, spaces: &[std::io::Result<Space>], policy: &Policy) {
+        self.states.resize(spaces.len(), State::Usable);
+        for ((path, space), logged) in dirs.all().iter().zip(spaces).zip(&mut self.states) {
+            let state = match space {
+                Err(_) => State::Unavailable,
+                Ok(space) if dirs.writable().contains(path) && !policy.room().is_in(*space) => State::Full,
+                Ok(_) => State::Usable,
+            };
+            let dir = path.display();
+            match space {
+                _ if std::mem::replace(logged, state) == state => {}
+                Err(error) => error!(%dir, %error, "commit log directory is unavailable; its messages cannot be read"),
+                Ok(space) if state == State::Full => {
+                    let (used, free) = (space.used_percent(), space.free_bytes);
+                    warn!(%dir, used, free, "commit log directory is nearly full; new segments go to those that have room");
+                }
+                Ok(_) => info!(%dir, "commit log directory is usable again"),
+            }
+        }
+    }
+}
