@@ -153,8 +153,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, String> {
     // Containers with a quota share all cores; pinned, they would all crowd onto the first ones.
     let is_pinned = quota == cpus.len() || !config.cpu_set.0.is_empty() || config.writer_cpu >= 0;
     machine::COOPERATIVE_RINGS.store(shards == 1 && config.spin_before_park_us == 0, Ordering::Relaxed);
-    let checked =
-        start_checks::check(shards, &config.store_root, &[&config.commit_log_dir]).map_err(|e| e.to_string())?;
+    let log_dirs = config.log_dirs();
+    let checked = start_checks::check_store(shards, &config.store_root, &log_dirs).map_err(|e| e.to_string())?;
     checked.warnings.iter().for_each(|text| warn!("{text}"));
     descriptors::share_out(shards);
     listener::configure_connections(config.connections_max);
@@ -164,11 +164,11 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, String> {
         warn!(limit = pools.plan.limit, available_bytes, "memoryLimitBytes is more than this process may use");
     }
     let mut lock = checked.lock; // held until the process ends its work
-    if let Err(e) = lock.guard(&config.commit_log_dir) {
+    if let Err(e) = lock.guard_all(log_dirs.all()) {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
     }
     let users = doors::open(&mut config)?;
-    late_writes::wait(&config.commit_log_dir).map_err(|e| e.to_string())?;
+    log_dirs.all().iter().try_for_each(|dir| late_writes::wait(dir)).map_err(|e| e.to_string())?;
     if let Err(e) = blocks::reserve(pools.plan.read_cache_a_shard * shards) {
         info!(error = %e, "no huge pages for the block cache");
     }
