@@ -58,7 +58,7 @@ pub fn broker(args: BrokerArgs) -> i32 {
         return 0;
     }
     let config = loaded.config;
-    if config.namesrv_addr.0.is_empty() {
+    if config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server {
         tracing::warn!("no NameServer is set, so clients cannot find this broker; set namesrvAddr, -n or NAMESRV_ADDR");
     }
     let gateway = Gateway::of(&config, true);

@@ -60,7 +60,7 @@ pub use persist::load_offsets;
 /// Clients are looked through so often for silent ones.
 const SCAN: Duration = Duration::from_secs(10);
 /// The longest that an answer waits for the NameServers that answered last time.
-const TELL_MAX: Duration = Duration::from_secs(1);
+pub(crate) const TELL_MAX: Duration = Duration::from_secs(1);
 
 type SaverOf = fn(&Control) -> &Saver;
 type TextOf = fn(&Control) -> Vec<u8>;
@@ -476,7 +476,7 @@ pub async fn start(shard: &Rc<Shard>) {
     glommio::spawn_local(scan_periodically(shard.clone())).detach();
     glommio::spawn_local(keep_filters(shard.clone())).detach();
     registration::start(shard);
-    shard.get::<Control>().registration.first(TELL_MAX).await;
+    registration::wait_for_first(shard, TELL_MAX).await;
 }
 
 /// Tells the NameServers that the broker leaves and registers no more. Bounded in time.

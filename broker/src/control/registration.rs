@@ -4,20 +4,24 @@
 //! Each NameServer has its own task ([`server`]), so an unreachable one delays neither the others nor any client (known fault N06). A
 //! change is sent incrementally. A NameServer that missed one, because it was down or rejected it, gets the full table next time. A
 //! NameServer in the same process is contacted by its address like any other.
+mod address_server;
+pub(crate) mod discovery;
 mod payload;
 pub(crate) mod resolve;
 mod server;
+pub(crate) mod slaves;
 
 use crate::config::{BrokerConfig, HostPort};
 use crate::control::{Control, is_stopping};
 use crate::shard::Shard;
+use discovery::Discovery;
 use futures_lite::future;
 use glommio::timer::Timer;
 use hashbrown::HashMap;
 use payload::{PART_TOPICS, Parts};
 use server::{Health, LinkError, News, Server};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,10 +51,17 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A topic's route as it was asked for last, and when; `None` when there was none.
 type RouteSeen = (Instant, Option<Rc<TopicRouteData>>);
 
-/// All NameServers of the configuration.
+/// All NameServers in use.
 #[derive(Default)]
 pub struct Registration {
     servers: RefCell<Vec<Rc<Server>>>,
+    discovery: Discovery,
+    /// The NameServers are looked up, so an empty list means that none is known yet.
+    is_looked_up: Cell<bool>,
+    /// Nothing is registered before [`start`].
+    has_started: Cell<bool>,
+    /// How long the start has waited for NameServers before that.
+    waited: Cell<Duration>,
     conns: Rc<Conns>,
     /// Number of the last thing there was to tell.
     ticket: Cell<u64>,
@@ -123,10 +134,11 @@ impl Registration {
         wait_for(&all, self.ticket.get(), limit).await;
     }
 
-    /// NameServers that answered last time, and all of them.
+    /// NameServers that answered last time, and all of them. A lookup that has found none counts as one that is down.
     pub fn up(&self) -> (usize, usize) {
         let servers = self.servers.borrow();
-        (servers.iter().filter(|server| server.health.get() == Health::Up).count(), servers.len())
+        let all = servers.len().max(self.is_looked_up.get().into());
+        (servers.iter().filter(|server| server.health.get() == Health::Up).count(), all)
     }
 
     /// Where the master of that name is, as a NameServer said in the last few seconds. `None` when none answers, or knows it.
@@ -222,14 +234,16 @@ async fn wait_for(servers: &[Rc<Server>], ticket: u64, limit: Duration) {
     .await;
 }
 
-/// Starts a task for each NameServer of the configuration, and one that keeps to changes of it and of their addresses. On shard 0.
+/// Starts a task for each NameServer, and those that follow changes of the list and of the addresses. On shard 0.
 pub fn start(shard: &Rc<Shard>) {
-    reload(shard);
+    shard.get::<Control>().registration.has_started.set(true);
+    discovery::start(shard);
+    follow_list(shard);
     let shard = shard.clone();
     glommio::spawn_local(async move {
         while !is_stopping(&shard) {
-            Timer::new(Duration::from_millis(shard.config().namesrv_resolve_ms.max(1_000))).await;
-            reload(&shard);
+            Timer::new(resolve_period(&shard.config())).await;
+            follow_list(&shard);
             let servers = shard.get::<Control>().registration.servers.borrow().clone();
             // All at once: a name that the resolver is long about holds up no other.
             let check = |server: Rc<Server>| glommio::spawn_local(async move { server.check_address().await });
@@ -242,23 +256,52 @@ pub fn start(shard: &Rc<Shard>) {
     .detach();
 }
 
-/// Takes up the configuration's list of NameServers: new ones are told everything, the others of the old list are left. Also to be
-/// called after a run-time update of the configuration (namesrvAddr, brokerPermission).
+/// Waits until the NameServers are known and each was tried once. The whole start waits at most `limit` for NameServers.
+pub(super) async fn wait_for_first(shard: &Rc<Shard>, limit: Duration) {
+    let registration = &shard.get::<Control>().registration;
+    let tried = async {
+        discovery::first(shard).await;
+        registration.first(limit).await;
+    };
+    future::or(tried, shard.sleep(limit.saturating_sub(registration.waited.get()))).await;
+}
+
+fn resolve_period(config: &BrokerConfig) -> Duration {
+    Duration::from_millis(config.namesrv_resolve_ms.max(1_000))
+}
+
+/// The configuration, with the NameServers in use as its `namesrvAddr`. On shard 0.
+pub fn config_in_use(shard: &Shard) -> Arc<BrokerConfig> {
+    let mut config = shard.config();
+    if discovery::is_on(&config) {
+        Arc::make_mut(&mut config).namesrv_addr = discovery::name_servers(shard);
+    }
+    config
+}
+
+/// To be called after a run-time update of `namesrvAddr`.
 pub fn reload(shard: &Rc<Shard>) {
-    if is_stopping(shard) {
+    shard.get::<Control>().registration.discovery.changed.set();
+    follow_list(shard);
+}
+
+/// Registers with the NameServers that are new in the list, and unregisters from those that have left it.
+fn follow_list(shard: &Rc<Shard>) {
+    let registration = &shard.get::<Control>().registration;
+    if is_stopping(shard) || !registration.has_started.get() {
         return;
     }
-    let registration = &shard.get::<Control>().registration;
-    let wanted: BTreeSet<String> = shard.config().namesrv_addr.0.iter().map(HostPort::to_string).collect();
+    registration.is_looked_up.set(discovery::is_on(&shard.config()));
+    let wanted = discovery::name_servers(shard).0;
     let mut servers = registration.servers.borrow_mut();
     servers.retain(|server| {
-        let keep = wanted.contains(&server.at.to_string());
+        let keep = wanted.contains(&server.at);
         if !keep {
             server.remove();
         }
         keep
     });
-    for at in &shard.config().namesrv_addr.0 {
+    for at in &wanted {
         if servers.iter().any(|server| server.at == *at) {
             continue;
         }
@@ -325,6 +368,8 @@ async fn keep_told(shard: Rc<Shard>, server: Rc<Server>) {
         if server.is_removed() {
             if let Some(conn) = server.open_conn() {
                 leave(shard.clone(), conn).await;
+                // The list may still have that NameServer, under another name or address.
+                registration.announce_all();
             }
             server.done.raise(u64::MAX);
             return;

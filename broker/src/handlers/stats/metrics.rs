@@ -1,8 +1,9 @@
 //! Answers the HTTP port's questions about health and metrics, on shard 0. That port's thread does the joins and the encoding.
 use super::history::{History, pace};
-use super::{broker_addr, report, totals};
+use super::{Figures, broker_addr, report, totals};
 use crate::access::Access;
 use crate::control::Control;
+use crate::control::registration::discovery;
 use crate::delivery::timer::{self, Timers};
 use crate::shard::{Shard, stages};
 use hashbrown::{HashMap, HashSet};
@@ -15,6 +16,7 @@ use uringmq_monitor::watch::{Broker, Question, Seen};
 use uringmq_proto::body::route::BrokerData;
 use uringmq_proto::codes::request_name;
 use uringmq_proto::command::language_name;
+use uringmq_proto::settings::ConfigValue;
 use uringmq_remoting::turn::yield_to_io;
 
 pub(crate) async fn answer(shard: Rc<Shard>) {
@@ -34,10 +36,11 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         cluster: config.cluster_name.clone(),
         ..BrokerData::default()
     };
+    let namesrv = discovery::name_servers(&shard).show();
     let mut seen = Seen {
         unready: report::unready(&shard),
         transport: config.transport.clone(),
-        broker: Some(Broker { own, namesrv: config.to_namesrv_text(), users: shard.get::<Access>().keeper.clone() }),
+        broker: Some(Broker { own, namesrv, users: shard.get::<Access>().keeper.clone() }),
         metrics: Metrics::of_node(&config.cluster_name, "broker", &config.broker_name),
         survey: None,
     };

@@ -1,6 +1,7 @@
 //! Several independent NameServers and several masters. A dead or unresponsive server blocks no other, a NameServer's host name may resolve
 //! to a new address, and a dead master's routes are removed.
 pub mod acting;
+pub mod discovery;
 mod names;
 pub mod silent;
 

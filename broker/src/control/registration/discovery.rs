@@ -1,0 +1,156 @@
+//! Finds the NameServers by DNS (`fetchNameSrvAddrByDnsLookup`) or at an address server (`fetchNamesrvAddrByAddressServer`). As in the Apache
+//! broker, `namesrvAddr` takes precedence over the address server. A failed lookup keeps the last list. Runs on shard 0.
+use super::address_server;
+use super::resolve::resolve;
+use crate::base::event::Event;
+use crate::base::join::run_all;
+use crate::base::progress::Progress;
+use crate::config::{BrokerConfig, HostPort, NamesrvAddrs};
+use crate::control::{Control, is_stopping};
+use crate::shard::Shard;
+use futures_lite::future;
+use hashbrown::HashMap;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tracing::{debug, info, warn};
+use uringmq_proto::settings::ConfigValue;
+
+/// Each NameServer takes a connection, a task and every registration.
+const SERVERS_MAX: usize = 64;
+const FETCH_PERIOD_MIN: Duration = Duration::from_millis(100);
+/// The longest pause after a failure.
+const RETRY: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Configured,
+    Dns,
+    AddressServer,
+}
+
+impl Source {
+    fn of(config: &BrokerConfig) -> Self {
+        match config.namesrv_addr.0.is_empty() {
+            true if config.namesrv_by_address_server => Source::AddressServer,
+            false if config.namesrv_by_dns => Source::Dns,
+            _ => Source::Configured,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Discovery {
+    /// The last good result.
+    found: RefCell<Vec<HostPort>>,
+    /// Lookups that have ended.
+    rounds: Progress,
+    /// Set when `namesrvAddr` changes.
+    pub(super) changed: Event,
+    is_running: Cell<bool>,
+}
+
+/// Whether the NameServers are looked up, and not simply those of `namesrvAddr`.
+pub(super) fn is_on(config: &BrokerConfig) -> bool {
+    Source::of(config) != Source::Configured
+}
+
+fn state(shard: &Shard) -> &Discovery {
+    &shard.get::<Control>().registration.discovery
+}
+
+/// The NameServers in use.
+pub(crate) fn name_servers(shard: &Shard) -> NamesrvAddrs {
+    let config = shard.config();
+    if is_on(&config) { NamesrvAddrs(state(shard).found.borrow().clone()) } else { config.namesrv_addr.clone() }
+}
+
+/// Starts the lookups unless they run already, and waits for the first one. The caller limits the wait.
+pub(super) async fn first(shard: &Rc<Shard>) {
+    start(shard);
+    if is_on(&shard.config()) {
+        state(shard).rounds.reached(1).await;
+    }
+}
+
+pub(super) fn start(shard: &Rc<Shard>) {
+    let config = shard.config();
+    if (config.namesrv_by_address_server || config.namesrv_by_dns) && !state(shard).is_running.replace(true) {
+        glommio::spawn_local(run(shard.clone())).detach();
+    }
+}
+
+async fn run(shard: Rc<Shard>) {
+    let (state, mut resolved, mut failure) = (state(&shard), HashMap::new(), None);
+    while !is_stopping(&shard) {
+        let (config, mut period) = (shard.config(), super::resolve_period(&shard.config()));
+        let (list, mut why) = match Source::of(&config) {
+            Source::Configured => (config.namesrv_addr.0.clone(), None),
+            Source::Dns => by_dns(&config.namesrv_addr.0, &mut resolved).await,
+            Source::AddressServer => {
+                period = Duration::from_millis(config.namesrv_fetch_ms).max(FETCH_PERIOD_MIN);
+                by_address_server(&config).await.map_or_else(|why| (Vec::new(), Some(why)), |list| (list, None))
+            }
+        };
+        match list.len() {
+            0 => {}
+            1..=SERVERS_MAX => adopt(&shard, list),
+            count => why = Some(format!("{count} NameServers were found, and at most {SERVERS_MAX} are used")),
+        }
+        log_change(&shard, &mut failure, why);
+        state.rounds.raise(state.rounds.at() + 1);
+        let pause = if failure.is_some() { period.min(RETRY) } else { period };
+        future::or(shard.sleep(pause), state.changed.wait()).await;
+    }
+}
+
+fn adopt(shard: &Rc<Shard>, mut list: Vec<HostPort>) {
+    // Resolvers rotate their results.
+    list.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
+    list.dedup();
+    if state(shard).found.replace(list.clone()) != list && is_on(&shard.config()) {
+        info!(namesrv = NamesrvAddrs(list).show(), "NameServer list updated");
+        super::follow_list(shard);
+    }
+}
+
+/// A failure that repeats is a warning only the first time.
+fn log_change(shard: &Shard, last: &mut Option<String>, now: Option<String>) {
+    match &now {
+        Some(error) if *last == now => debug!(error, "failed to look up the NameServers"),
+        Some(error) => {
+            warn!(
+                error,
+                namesrv = name_servers(shard).show(),
+                "failed to look up the NameServers; keeping the last list"
+            )
+        }
+        None if last.is_some() => info!("NameServer lookup recovered"),
+        None => {}
+    }
+    *last = now;
+}
+
+async fn by_address_server(config: &BrokerConfig) -> Result<Vec<HostPort>, String> {
+    let (at, path) = config.address_server_url().map_err(|(key, why)| format!("{key} {why}"))?;
+    address_server::fetch(&at, &path).await.map_err(|why| format!("http://{at}{path}: {why}"))
+}
+
+/// The addresses of all names, and a failure if there was one. A name that fails keeps its addresses in `resolved`.
+async fn by_dns(
+    names: &[HostPort],
+    resolved: &mut HashMap<HostPort, Vec<HostPort>>,
+) -> (Vec<HostPort>, Option<String>) {
+    resolved.retain(|name, _| names.contains(name));
+    let mut failure = None;
+    for (name, result) in names.iter().zip(run_all(names.iter().map(resolve).collect()).await) {
+        match result {
+            Ok(addrs) => {
+                let addrs = addrs.iter().map(|addr| HostPort { host: addr.ip().to_string(), port: addr.port() });
+                resolved.insert(name.clone(), addrs.collect());
+            }
+            Err(why) => failure = Some(format!("{name} cannot be resolved: {why}")),
+        }
+    }
+    (resolved.values().flatten().cloned().collect(), failure)
+}

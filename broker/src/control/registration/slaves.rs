@@ -1,0 +1,62 @@
+//! Asks the NameServers for a master's slaves before the master registers, and so before routes lead clients to it.
+use super::discovery;
+use super::server::Server;
+use crate::base::event::Event;
+use crate::base::join::run_all;
+use crate::config::HostPort;
+use crate::control::Control;
+use crate::shard::Shard;
+use futures_lite::future;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tracing::debug;
+use uringmq_proto::body::route::ClusterInfo;
+use uringmq_proto::codes::request;
+use uringmq_proto::fastjson;
+use uringmq_remoting::Limits;
+use uringmq_remoting::connection::Conns;
+
+/// How long the other NameServers are waited for after one has responded. That one may have just restarted, and know no broker.
+const OTHERS_MAX: Duration = Duration::from_millis(200);
+
+/// The slaves' addresses. `None` if there are NameServers and none responds within `limit`. The time that this takes is deducted from the
+/// wait for the first registration.
+pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<String>> {
+    let (config, begun) = (shard.config(), Instant::now());
+    if config.namesrv_addr.0.is_empty() && !discovery::is_on(&config) {
+        return Some(BTreeSet::new());
+    }
+    let (conns, found, responded) = (Rc::new(Conns::default()), RefCell::new(None), Event::default());
+    conns.secure(&config.transport);
+    let ask_one = async |at: &HostPort| match ask(&conns, at, &config.broker_name, limit).await {
+        Ok(slaves) => {
+            found.borrow_mut().get_or_insert_with(BTreeSet::new).extend(slaves);
+            responded.set();
+        }
+        Err(error) => debug!(namesrv = %at, error, "failed to get the slaves from NameServer"),
+    };
+    let all = async {
+        discovery::first(shard).await;
+        run_all(discovery::name_servers(shard).0.iter().map(&ask_one).collect()).await;
+    };
+    let enough = async {
+        responded.wait().await;
+        shard.sleep(OTHERS_MAX).await;
+    };
+    future::or(all, future::or(enough, shard.sleep(limit))).await;
+    conns.close_all("the slaves are known");
+    shard.get::<Control>().registration.waited.set(begun.elapsed());
+    found.take()
+}
+
+/// By GET_BROKER_CLUSTER_INFO, because a NameServer of 4.x lacks GET_BROKER_MEMBER_GROUP.
+async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<String>, String> {
+    let conn = Server::new(at.clone()).connect(conns, &Limits::default(), limit).await.map_err(|e| e.to_string())?;
+    let answer = conn.call(request::GET_BROKER_CLUSTER_INFO, &[], &[], limit).await.map_err(|e| e.to_string())?;
+    let answer = super::expect_ok(answer).map_err(|e| e.to_string())?;
+    let cluster: ClusterInfo = fastjson::from_slice(&answer.body).map_err(|e| e.to_string())?;
+    let replicas = cluster.broker_addr_table.get(broker).into_iter().flat_map(|group| group.broker_addrs.iter());
+    Ok(replicas.filter(|(id, _)| **id > 0).map(|(_, addr)| addr.clone()).collect())
+}

@@ -1,0 +1,155 @@
+//! A broker finds its NameServers at an address server, or by DNS.
+use super::names::Hosts;
+use super::{TOPIC, brokers_of, master, name_server, name_servers, routed};
+use crate::common::{Node, Server, eventually, free_port, test_dir};
+use crate::operating::Http;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+/// Gives the same bytes to each request for `/rocketmq/tests`.
+pub struct AddressServer {
+    addr: SocketAddr,
+    /// Empty: it stays silent. `None` ends its thread.
+    response: Arc<Mutex<Option<String>>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+fn ok(body: &str) -> String {
+    format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+}
+
+impl AddressServer {
+    /// It lists no NameServer yet.
+    pub fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let (addr, response) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(Some(ok("")))));
+        let shared = response.clone();
+        let thread = std::thread::spawn(move || {
+            let mut unanswered = Vec::new();
+            for mut conn in listener.incoming().flatten() {
+                let Some(response) = shared.lock().unwrap().clone() else { return };
+                let lines = BufReader::new(&conn).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+                let head = Vec::from_iter(lines);
+                if response.is_empty() {
+                    unanswered.push(conn);
+                } else if head.starts_with(&["GET /rocketmq/tests HTTP/1.1".to_owned(), format!("Host: {addr}")]) {
+                    let _ = conn.write_all(response.as_bytes()); // the broker does not read a long one to its end
+                }
+            }
+        });
+        AddressServer { addr, response, thread: Some(thread) }
+    }
+
+    pub fn settings(&self) -> String {
+        format!(
+            "fetchNamesrvAddrByAddressServer=true\nrmqAddressServerDomain={}\nrmqAddressServerSubGroup=tests\n\
+             fetchNamesrvAddrInterval=100\n",
+            self.addr
+        )
+    }
+
+    fn respond(&self, response: String) {
+        *self.response.lock().unwrap() = Some(response);
+    }
+
+    pub fn list(&self, names: &Node) {
+        self.respond(ok(&format!("{}\n", names.addr)));
+    }
+}
+
+impl Drop for AddressServer {
+    fn drop(&mut self) {
+        *self.response.lock().unwrap() = None;
+        if TcpStream::connect(self.addr).is_ok() {
+            self.thread.take().map(JoinHandle::join);
+        }
+    }
+}
+
+#[track_caller]
+fn logs(node: &Node, text: &str) {
+    assert!(eventually(|| node.log().contains(text)), "{text} is not in {}", node.log());
+}
+
+#[test]
+fn the_address_servers_list_is_followed_and_a_bad_response_keeps_the_last() {
+    let dir = test_dir("several-address-server");
+    let ([first, second], server) = (name_servers(&dir), AddressServer::start());
+    let mut broker = master(&dir, "broker-a", &[], &format!("{}{}", server.settings(), crate::operating::PROM));
+    broker.start();
+    broker.client().create_topic(TOPIC, 1);
+    let http = Http::of(&broker);
+    logs(&broker, "the response is empty");
+    assert_eq!(http.get("/readyz").0, 503);
+    server.list(&first);
+    routed(&first, TOPIC, &["broker-a"]);
+
+    let other = second.addr.to_string();
+    for (response, logged) in [
+        (ok(&other).replace("200 OK", "503 Service Unavailable"), "status 503"),
+        (ok("<html>login</html>"), "not host:port"),
+        (format!("{other}\n"), "not HTTP"),
+        (ok(&format!("{other};{other}")).rsplit_once(';').unwrap().0.to_owned(), "closed before"),
+        (ok(&format!("{other};").repeat(5000)), "longer than 16384 bytes"),
+        (ok(&format!("{other};").repeat(65)), "at most 64"),
+        (String::new(), "no complete response within"),
+    ] {
+        server.respond(response);
+        logs(&broker, logged);
+        assert_eq!((brokers_of(&first, TOPIC).len(), brokers_of(&second, TOPIC).len()), (1, 0), "{logged}");
+    }
+
+    let chunk = format!("{:x}\r\n{other}\r\n", other.len());
+    server.respond(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunk}0\r\n\r\n"));
+    routed(&second, TOPIC, &["broker-a"]);
+    routed(&first, TOPIC, &[]);
+    let mut neighbour = master(&dir, "broker-b", &[other], "");
+    neighbour.start();
+    assert!(eventually(|| http.get("/api/overview").1.contains("broker-b")), "{:?}", http.get("/api/overview"));
+
+    broker.client().ok(25, &[], format!("namesrvAddr={}", first.addr).as_bytes());
+    routed(&first, TOPIC, &["broker-a"]);
+    routed(&second, TOPIC, &[]);
+}
+
+#[test]
+fn a_wrong_address_server_stops_the_start() {
+    for (lines, key) in [
+        ("rmqAddressServerDomain=http://127.0.0.1:1", "rmqAddressServerDomain"),
+        ("rmqAddressServerDomain=127.0.0.1:1\nrmqAddressServerSubGroup=a b", "rmqAddressServerSubGroup"),
+    ] {
+        let settings = format!("fetchNamesrvAddrByAddressServer=true\n{lines}");
+        let refusal = Server::stopped("several-wrong-address-server", &settings).refusal();
+        assert!(refusal.contains(key), "{refusal}");
+    }
+}
+
+#[test]
+fn every_address_of_a_name_is_a_name_server() {
+    let dir = test_dir("several-dns");
+    let (hosts, port) = (Hosts::new(&dir), free_port());
+    let [first, second, third] = [1, 2, 3].map(|last| {
+        let mut names = name_server(&dir, &format!("names-{last}"), [127, 0, 0, last], port);
+        names.start();
+        names
+    });
+    hosts.say("127.0.0.1 names.test\n127.0.0.2 names.test");
+    let settings = "fetchNameSrvAddrByDnsLookup=true\nupdateNameServerAddrPeriod=1000";
+    let mut broker = master(&dir, "broker-a", &[format!("names.test:{port}")], settings);
+    broker.through = hosts.seen_by();
+    broker.start();
+    broker.client().create_topic(TOPIC, 1);
+    [&first, &second].into_iter().for_each(|names| routed(names, TOPIC, &["broker-a"]));
+
+    hosts.say("");
+    logs(&broker, "cannot be resolved");
+    broker.client().create_topic("later", 1);
+    [&first, &second].into_iter().for_each(|names| routed(names, "later", &["broker-a"]));
+
+    hosts.say("127.0.0.3 names.test\n127.0.0.2 names.test");
+    routed(&third, TOPIC, &["broker-a"]);
+    routed(&first, TOPIC, &[]);
+    assert_eq!(brokers_of(&second, TOPIC), ["broker-a"]);
+}
