@@ -7,6 +7,8 @@ pub mod making;
 pub mod peers;
 pub mod persist;
 pub mod registration;
+pub(crate) mod resets;
+pub(crate) mod slave_commits;
 
 #[doc(hidden)]
 pub use crate::compat::in_control::*;
@@ -90,6 +92,8 @@ pub struct Control {
     pub deleted_turn: Turn,
     /// Of whoever makes a response that lists a large table.
     pub(crate) listing_turn: Turn,
+    pub(crate) resets: resets::Resets,
+    commits_file: slave_commits::CommitsFile,
     topics_file: JournaledFile,
     groups_file: JournaledFile,
     modes_file: Saver,
@@ -160,6 +164,8 @@ impl Control {
             deletions: Rc::default(),
             deleted_turn: Turn::default(),
             listing_turn: Turn::default(),
+            resets: Default::default(),
+            commits_file: Default::default(),
             topics_file,
             groups_file,
             modes_file: Saver::new("messageRequestMode.json"),

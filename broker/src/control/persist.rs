@@ -11,7 +11,7 @@ use crate::base::error::{BrokerError, stopping};
 use crate::base::event::Event;
 use crate::base::progress::Progress;
 use crate::config::BrokerConfig;
-use crate::control::{Control, is_stopping, make_lights};
+use crate::control::{Control, is_stopping, make_lights, resets, slave_commits};
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
 use futures_lite::future;
@@ -238,6 +238,8 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
 pub struct OffsetsFile {
     table: TableFile,
     version: Cell<DataVersion>,
+    /// Of the file at the start.
+    stored_version: Cell<DataVersion>,
     /// Changes counted into the version so far.
     counted: Cell<u64>,
 }
@@ -255,7 +257,9 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     };
     let file = &shard.get::<Control>().offsets_file;
     file.table.note(shard, name).await;
-    file.version.set(stored.data_version.next(stored.data_version.state_version, shard.now_ms()));
+    file.stored_version.set(stored.data_version);
+    file.version.set(stored.data_version);
+    step_offsets_version(shard);
     if config.light_queues() {
         // One without a message has no files, and its offsets count all the same.
         let topics = stored.rows().filter_map(|(name, ..)| Some(name.split_once('@')?.0));
@@ -276,7 +280,18 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
         return Err(stopping());
     }
     info!(entries = count, version = file.version.get().counter, "consumer offsets loaded");
-    Ok(())
+    resets::load(shard).await?;
+    slave_commits::load(shard).await
+}
+
+pub(crate) fn stored_offsets_version(shard: &Shard) -> DataVersion {
+    shard.get::<Control>().offsets_file.stored_version.get()
+}
+
+/// Makes the table newer than all copies of it.
+pub(super) fn step_offsets_version(shard: &Shard) {
+    let version = &shard.get::<Control>().offsets_file.version;
+    version.set(version.get().next(version.get().state_version, shard.now_ms()));
 }
 
 /// The table that was written later. Each start gives its table a new timestamp. Rows of light queues are kept from both.
@@ -298,8 +313,13 @@ pub async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if dirty.len() < shard.shards as usize || dirty.contains(&true) {
         file.table.mark_changed();
     }
+    resets::save(shard).await?;
     let mut counts = (0, 0);
-    if file.table.save(shard, name, offsets_text(shard, file, name, &mut counts)).await? {
+    let text = async {
+        let text = offsets_text(shard, file, name, &mut counts).await?;
+        slave_commits::save(shard).await.map(|()| text)
+    };
+    if file.table.save(shard, name, text).await? {
         let (entries, commits) = counts;
         info!(entries, version = file.version.get().counter, commits, "consumer offsets saved");
     }

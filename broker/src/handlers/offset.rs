@@ -6,7 +6,7 @@ use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::base::error::stopping;
 use crate::base::responses;
-use crate::control::{self, Control};
+use crate::control::{self, Control, persist, resets};
 use crate::handlers::relay;
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::ranges;
@@ -20,7 +20,7 @@ use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use tracing::info;
+use tracing::{info, warn};
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::offset::{CorrectionOffsetBody, QueueOffsets, ResetOffsetBody};
 use uringmq_proto::codes::response as code;
@@ -265,7 +265,7 @@ pub async fn search<E>(
     })
 }
 
-pub use super::listing::all_consumer_offsets;
+pub use super::replicas::all_consumer_offsets;
 
 /// Where a reset is to lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -291,6 +291,7 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         let remark = format!("Group {} does not exist", h.group);
         return Err(BrokerError::refused(code::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     }
+    resets::record(shard, Some(h.topic), h.group);
     if !shard.config().server_side_reset_offset {
         return relay::reset_by_clients(shard, &topic, &h, req.origin.language).await;
     }
@@ -313,6 +314,9 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         }
     }
     info!(topic = h.topic, group = h.group, queues = reset.len(), "consumer offsets were reset");
+    if let Err(e) = persist::save_offsets(shard).await {
+        warn!(error = %e, "failed to save consumer offsets; a restart would undo the reset");
+    }
     Ok(Response::ok().body(reset_body(shard, &topic, &reset)))
 }
 
@@ -469,6 +473,8 @@ pub async fn groups_of_topic(shard: &Rc<Shard>, topic: TopicId) -> Vec<Arc<str>>
 /// cleanOffset of 207: forgets a group's offsets on every queue.
 pub async fn clean_group(shard: &Rc<Shard>, group: &str) {
     let group: Arc<str> = group.into();
+    let name = group.clone();
+    shard.run_on(0, move |first| async move { resets::record(&first, None, &name) }).await;
     shard
         .run_on_all(move |owner| {
             let group = group.clone();

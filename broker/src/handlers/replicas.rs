@@ -1,20 +1,42 @@
 //! Requests about the broker's replica group, from controllers, NameServers, slaves and operators.
+use crate::base::aside::aside;
 use crate::base::error::{BrokerError, stopping};
-use crate::control::Control;
+use crate::control::{Control, slave_commits};
 use crate::delivery::escape::{self, Escape};
 use crate::handlers::request::{Answer, Request};
-use crate::replication::Replication;
+use crate::replication::acting::hand_over;
 use crate::replication::controller::Replicas;
+use crate::replication::{Replication, forward};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::body::controller::{EpochCache, EpochEntry};
+use uringmq_proto::body::large::{self, COMPRESSED};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::ExchangeHaInfo;
+
+/// Reserved for a slave's own commits, whose number only the shards know.
+const COMMITS_BYTES: usize = 1 << 20;
+
+/// 43, on control. With the field `handOver` (UringMQ only), a starting master asks a slave for what was committed there.
+pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let control = shard.get::<Control>();
+    if req.cmd.ext.get(hand_over::FIELD).is_none() || !slave_commits::are_recorded(shard) {
+        let response = super::listing::all_consumer_offsets(shard, req).await?;
+        // Only UringMQ's slaves and tools send that field.
+        let has_resets = req.cmd.ext.get(COMPRESSED).is_some() && !control.resets.is_empty();
+        return Ok(if has_resets { response.with(forward::HAS_RESETS, true) } else { response });
+    }
+    let _reserved = shard.reserve_response(req.origin, COMMITS_BYTES).await?;
+    let _turn = control.listing_turn.take().await;
+    let commits = slave_commits::gather(shard).await;
+    let body = aside(commits.len(), move || large::compress(&slave_commits::encode(&commits))).await;
+    Ok(Response::ok().with(hand_over::FIELD, true).with(COMPRESSED, true).body(body))
+}
 
 /// 1007: who wrote which part of this log.
 pub async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {

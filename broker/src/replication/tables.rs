@@ -9,6 +9,7 @@ use crate::delivery::delay::Delay;
 use crate::delivery::lite::expiry;
 use crate::delivery::timer;
 use crate::metadata::{groups, modes, topics};
+use crate::replication::forward;
 use crate::shard::Shard;
 use futures_lite::future;
 use glommio::timer::sleep;
@@ -40,7 +41,7 @@ const LOOK: Duration = Duration::from_millis(50);
 /// For one answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// For the table of all offsets.
-const OFFSETS_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const OFFSETS_TIMEOUT: Duration = Duration::from_secs(30);
 /// About what an entry takes in a response.
 const ENTRY_BYTES: usize = 100;
 /// Entries of a page; Apache's splitMetadataSize.
@@ -169,7 +170,10 @@ async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen, stored:
 
 /// How far consumers, delays and timers are, and how groups are served.
 async fn copy_progress(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
-    copy_offsets(shard, fetch_offsets(conn).await?).await;
+    let (offsets, has_resets) = fetch_offsets(conn).await?;
+    let forwarded = forward::commit_at_master(shard, conn, &offsets, has_resets).await?;
+    copy_offsets(shard, offsets).await;
+    forward::settle(shard, forwarded).await;
     let delays: DelayOffsetTable = ask(conn, request::GET_ALL_DELAY_OFFSET, &[]).await?;
     shard.get::<Delay>().copy(&delays);
     copy_timers(shard, conn).await?;
@@ -183,16 +187,18 @@ async fn copy_progress(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> 
     Ok(())
 }
 
-async fn fetch_offsets(conn: &Conn) -> Result<ConsumerOffsetTable, SyncError> {
+/// The table, and whether the master has reset offsets lately.
+async fn fetch_offsets(conn: &Conn) -> Result<(ConsumerOffsetTable, bool), SyncError> {
     let code = request::GET_ALL_CONSUMER_OFFSET;
     let answer = call_within(conn, code, &[(COMPRESSED, true.into())], OFFSETS_TIMEOUT).await?;
     let is_compressed = answer.get(COMPRESSED) == Some("true");
+    let has_resets = answer.get(forward::HAS_RESETS).is_some();
     let entries = if is_compressed { usize::MAX } else { answer.body.len() / ENTRY_BYTES };
     let parse = move || {
         let text = if is_compressed { large::decompress(&answer.body)? } else { answer.body };
         fastjson::from_slice(&text).map_err(|e| e.to_string())
     };
-    aside(entries, parse).await.map_err(|why| SyncError::Body { code, why })
+    Ok((aside(entries, parse).await.map_err(|why| SyncError::Body { code, why })?, has_resets))
 }
 
 /// How far the master's timers are, and what waits there; a master without timers refuses to say.
@@ -217,7 +223,7 @@ pub async fn call(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<O
     call_within(conn, code, ext, TIMEOUT).await
 }
 
-async fn call_within(
+pub(super) async fn call_within(
     conn: &Conn,
     code: i32,
     ext: &[(&str, Value<'_>)],
@@ -341,6 +347,11 @@ async fn fetch<T: Paged>(conn: &Conn, known: Option<Versions>, unpaged: &mut boo
         return Ok(Some(table));
     }
     Err(SyncError::Unsteady(T::CODE))
+}
+
+/// The groups of another broker.
+pub(super) async fn groups(conn: &Conn) -> Result<SubscriptionGroupWrapper, SyncError> {
+    Ok(fetch(conn, None, &mut false).await?.unwrap_or_default())
 }
 
 /// `stored`: the end of the log when the master was asked.

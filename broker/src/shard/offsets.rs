@@ -47,9 +47,23 @@ struct Tables {
     rows: HashMap<TopicId, usize>,
     /// Stored rows whose topic is not known here: written back as they were. Shard 0 only.
     ghosts: BTreeMap<String, BTreeMap<u32, i64>>,
+    /// On a slave: the rows that were committed here and that the master may lack, each with the master's offset before that.
+    own: Option<IndexMap<(QueueKey, GroupNo), i64, DefaultHashBuilder>>,
 }
 
 impl Tables {
+    /// A client has changed a row whose offset was `before`.
+    fn note_own(&mut self, key: QueueKey, group: &str, before: i64) {
+        if let Some(own) = &mut self.own {
+            own.entry((key, self.numbers[group])).or_insert(before);
+        }
+    }
+
+    fn is_own(&self, key: QueueKey, group: &str) -> bool {
+        let own = self.own.as_ref().filter(|own| !own.is_empty());
+        own.is_some_and(|own| self.numbers.get(group).is_some_and(|no| own.contains_key(&(key, *no))))
+    }
+
     fn group(&mut self, name: &str) -> GroupNo {
         if let Some(no) = self.numbers.get(name) {
             return *no;
@@ -88,6 +102,7 @@ impl Tables {
             keep
         });
         rows.retain(|_, count| *count > 0);
+        self.own.iter_mut().for_each(|own| own.retain(|row, _| self.progress.contains_key(row)));
         self.progress.len() < before
     }
 }
@@ -142,13 +157,15 @@ impl Offsets {
                 return false;
             }
             if is_possible && row.committed != offset {
-                row.committed = offset;
+                let before = std::mem::replace(&mut row.committed, offset);
+                tables.note_own(key, group, before);
                 self.note();
             }
             return true;
         }
         if is_possible {
             tables.row(key, group).committed = offset;
+            tables.note_own(key, group, NONE);
             self.note();
         }
         true
@@ -165,8 +182,40 @@ impl Offsets {
         let offset = offset.max(0);
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
+        let before = row.committed;
         (row.committed, row.reset) = (offset, offset);
+        tables.note_own(key, group, before);
         self.note();
+    }
+
+    /// Starts to record which rows clients change, as a slave does. `known` are those of the last run, each with the master's offset.
+    pub(crate) fn record_own_commits<'a>(&self, known: impl Iterator<Item = (QueueKey, &'a str, i64)>) {
+        let mut tables = self.tables.borrow_mut();
+        tables.own = Some(IndexMap::default());
+        for (key, group, copied) in known {
+            if tables.find(key, group).is_some() {
+                tables.note_own(key, group, copied);
+            }
+        }
+    }
+
+    /// The recorded row at an index: its queue, group and offset, and the master's offset.
+    pub(crate) fn own_commit(&self, index: usize) -> Option<(QueueKey, Arc<str>, i64, i64)> {
+        let tables = self.tables.borrow();
+        let (row @ (key, no), copied) = tables.own.as_ref()?.get_index(index)?;
+        Some((*key, tables.names[*no as usize].clone(), tables.progress[row].committed, *copied))
+    }
+
+    /// The master has taken or overruled `offset`, and is at `at_master`. A row that has changed since stays recorded.
+    pub(crate) fn settle_own_commit(&self, key: QueueKey, group: &str, offset: i64, at_master: i64) {
+        let Tables { own: Some(own), numbers, progress, .. } = &mut *self.tables.borrow_mut() else { return };
+        let Some(row) = numbers.get(group).map(|no| (key, *no)).filter(|row| own.contains_key(row)) else { return };
+        if progress[&row].committed == offset {
+            own.swap_remove(&row);
+        } else {
+            own.insert(row, at_master);
+        }
+        self.mark_dirty();
     }
 
     /// The target of a waiting reset, which this ends: the pull that takes it answers "moved" with it.
@@ -277,7 +326,7 @@ impl Offsets {
             match topic {
                 Some((topic, group)) => {
                     let key = QueueKey { topic, queue };
-                    if placement::owner(key, shards) == me {
+                    if placement::owner(key, shards) == me && !tables.is_own(key, group) {
                         tables.row(key, group).committed = offset;
                     }
                 }
@@ -287,7 +336,7 @@ impl Offsets {
         }
     }
 
-    /// A slave takes its master's table over: as `import`, and to be saved when it differs.
+    /// A slave takes its master's table over: as `import`, and to be saved when it differs. Its own recorded commits stay.
     pub fn copy<'a>(
         &self,
         me: ShardId,
@@ -528,6 +577,28 @@ mod tests {
         assert_eq!(all, [("T@g".to_owned(), 0, 8), ("T@h".to_owned(), 1, 2), ("T@mine".to_owned(), 0, 9)]);
         offsets.copy(0, 1, &topics, rows.into_iter());
         assert!(!offsets.dirty(), "the same again");
+    }
+
+    #[test]
+    fn a_slaves_own_commit_outlasts_copies_until_it_is_settled() {
+        let (offsets, topics) = (Offsets::default(), topic_table(&[Some("T")]));
+        offsets.record_own_commits([(key(0, 0), "deleted", 1)].into_iter());
+        let copy = |offset| {
+            offsets.copy(0, 1, &topics, [("T@g", 0, offset)].into_iter());
+            (offsets.get(key(0, 0), "g").unwrap(), offsets.own_commit(0).map(|(.., copied)| copied))
+        };
+        assert!(copy(5) == (5, None) && offsets.commit(key(0, 0), "g", 5));
+        assert_eq!(copy(6), (6, None), "a commit that changes nothing is not recorded");
+        assert!(offsets.commit(key(0, 0), "g", 8) && offsets.commit(key(0, 0), "g", 9));
+        assert_eq!(copy(7), (9, Some(6)));
+        offsets.settle_own_commit(key(0, 0), "g", 8, 8);
+        assert_eq!(copy(8), (9, Some(8)));
+        offsets.settle_own_commit(key(0, 0), "g", 9, 9);
+        assert_eq!(copy(2), (2, None));
+        offsets.reset(key(0, 0), "g", 0);
+        assert_eq!(copy(2), (0, Some(2)));
+        offsets.remove_group("g");
+        assert_eq!(copy(2), (2, None));
     }
 
     #[test]

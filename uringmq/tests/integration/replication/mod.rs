@@ -2,6 +2,7 @@
 //! killed, and the slave's log is byte-identical to the master's.
 mod known_faults;
 mod lives;
+mod offsets;
 pub mod truncation;
 
 use crate::common::{Client, Message, Node, Pair, Pull};

@@ -1,0 +1,115 @@
+//! The resets of consumer offsets that a master's slaves may not have copied yet, in `config/offsetResets.json`. Without this record, a master
+//! that restarts would take a slave's older and larger offset for progress.
+use super::Control;
+use super::persist::{self, TableFile};
+use crate::shard::Shard;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use uringmq_proto::names;
+use uringmq_store::StoreError;
+
+const FILE: &str = "offsetResets.json";
+/// How long a reset is kept while a slave is connected. An Apache slave copies offsets every 60 s.
+const KEPT: Duration = Duration::from_secs(120);
+/// Beyond this, the oldest is dropped.
+const RESETS_MAX: usize = 1000;
+
+#[derive(Default)]
+pub(crate) struct Resets {
+    /// By `topic@group`, or `@group` for all topics.
+    times: RefCell<BTreeMap<String, Instant>>,
+    /// When no slave was connected last.
+    alone_at: Cell<Option<Instant>>,
+    file: TableFile,
+}
+
+/// A copy for other shards.
+#[derive(Clone)]
+pub(crate) struct Recent(BTreeSet<String>);
+
+impl Recent {
+    pub fn has(&self, topic: &str, group: &str) -> bool {
+        !self.0.is_empty() && [topic, ""].iter().any(|topic| self.0.contains(&format!("{topic}@{group}")))
+    }
+}
+
+impl Resets {
+    pub fn is_empty(&self) -> bool {
+        self.times.borrow().is_empty()
+    }
+
+    pub fn recent(&self) -> Recent {
+        Recent(self.times.borrow().keys().cloned().collect())
+    }
+
+    fn add(&self, name: String, now: Instant) {
+        let mut times = self.times.borrow_mut();
+        times.insert(name, now);
+        if times.len() > RESETS_MAX {
+            let oldest = times.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone());
+            times.remove(&oldest.expect("there are many"));
+        }
+    }
+
+    /// Returns whether any has expired.
+    fn expire(&self, has_slaves: bool, now: Instant) -> bool {
+        if !has_slaves {
+            self.alone_at.set(Some(now));
+        }
+        let mut times = self.times.borrow_mut();
+        let before = times.len();
+        times.retain(|_, at| now - self.alone_at.get().map_or(*at, |alone_at| alone_at.max(*at)) < KEPT);
+        times.len() < before
+    }
+}
+
+/// Records a reset of a group on a topic, or on all. The next save of the offsets persists it. On shard 0.
+pub(crate) fn record(shard: &Shard, topic: Option<&str>, group: &str) {
+    if !shard.follows() && !shard.config().controller_mode && names::check_group(group).is_ok() {
+        let resets = &shard.get::<Control>().resets;
+        resets.add(format!("{}@{group}", topic.unwrap_or_default()), Instant::now());
+        resets.file.mark_changed();
+        persist::step_offsets_version(shard);
+    }
+}
+
+pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
+    let parse = |text: &[u8]| serde_json::from_slice::<Vec<String>>(text).map_err(|e| e.to_string());
+    let stored = persist::read_if_any(&shard.io, &shard.config(), FILE, parse).await?;
+    stored.into_iter().flatten().for_each(|name| shard.get::<Control>().resets.add(name, Instant::now()));
+    Ok(())
+}
+
+pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
+    let resets = &shard.get::<Control>().resets;
+    if resets.expire(shard.follows() || shard.marks.slaves.load(Ordering::Relaxed) > 0, Instant::now()) {
+        resets.file.mark_changed();
+    }
+    let text = async { Ok(serde_json::to_vec(&resets.recent().0).expect("texts")) };
+    resets.file.save(shard, FILE, text).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reset_is_kept_until_a_slave_had_time_to_copy_it() {
+        let (resets, start) = (Resets::default(), Instant::now());
+        resets.add("T@g".to_owned(), start);
+        resets.add("@h".to_owned(), start);
+        assert!(!resets.expire(false, start + KEPT * 5) && !resets.expire(true, start + KEPT * 11 / 2));
+        let recent = resets.recent();
+        assert!(recent.has("T", "g") && recent.has("U", "h") && !recent.has("U", "g"));
+        assert!(resets.expire(true, start + KEPT * 6) && resets.is_empty());
+    }
+
+    #[test]
+    fn the_oldest_reset_is_dropped_at_the_limit() {
+        let (resets, start) = (Resets::default(), Instant::now());
+        (0..=RESETS_MAX).for_each(|n| resets.add(format!("T@{}", RESETS_MAX - n), start + KEPT * n as u32));
+        assert!(resets.recent().has("T", "0") && !resets.recent().has("T", &RESETS_MAX.to_string()));
+    }
+}

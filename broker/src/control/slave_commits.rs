@@ -1,0 +1,162 @@
+//! The consumer offsets that were committed at a slave and that its master may lack. The slave keeps them in `config/slaveCommits.json`, and
+//! gives the same text to a master that starts.
+use super::Control;
+use super::persist::{self, TableFile};
+use crate::base::aside::{INLINE_ENTRIES_MAX, aside};
+use crate::shard::Shard;
+use serde::{Deserialize, Serialize};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use uringmq_proto::types::QueueKey;
+use uringmq_remoting::turn::yield_to_io;
+use uringmq_store::StoreError;
+
+const FILE: &str = "slaveCommits.json";
+
+/// An offset that a slave has for a group.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Commit {
+    pub topic: Arc<str>,
+    pub group: Arc<str>,
+    pub queue: u32,
+    pub offset: i64,
+    pub basis: Basis,
+}
+
+/// What is known about the origin of a slave's offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Basis {
+    /// It was committed at the slave, over this offset of the master, or over none (-1).
+    Copied(i64),
+    /// An Apache slave lists it, and the group has pulled the queue there.
+    Pulled,
+    /// An Apache slave lists it. Such a slave also keeps the offsets of deleted groups and topics.
+    Listed,
+}
+
+impl Commit {
+    /// Its key, if this shard owns its queue.
+    pub fn key_on(&self, shard: &Shard) -> Option<QueueKey> {
+        let key = QueueKey { topic: shard.topics.borrow().get(&self.topic)?.id, queue: self.queue };
+        (shard.owner(key) == shard.id).then_some(key)
+    }
+
+    /// Whether it replaces the master's offset (-1: none). `was_reset`: that offset may come from a reset which the slave has not
+    /// copied. In doubt the master's offset stays, which at worst repeats messages.
+    pub fn replaces(&self, at_master: i64, was_reset: bool) -> bool {
+        match self.basis {
+            // Reset at the slave.
+            Basis::Copied(copied) if self.offset < at_master => at_master <= copied,
+            _ if self.offset <= at_master => false,
+            Basis::Copied(copied) => copied == at_master || !was_reset,
+            Basis::Pulled => !was_reset,
+            Basis::Listed => !was_reset && at_master >= 0,
+        }
+    }
+}
+
+/// Yields now and then in a walk over commits.
+pub(crate) async fn pace(index: usize) {
+    if index % INLINE_ENTRIES_MAX == INLINE_ENTRIES_MAX - 1 {
+        yield_to_io().await;
+    }
+}
+
+/// Whether this broker records them. In controller mode a slave becomes the master, with all its offsets.
+pub(crate) fn are_recorded(shard: &Shard) -> bool {
+    shard.follows() && !shard.config.borrow().controller_mode
+}
+
+/// Of all shards.
+pub(crate) async fn gather(shard: &Rc<Shard>) -> Vec<Commit> {
+    let of_shard = |owner: Rc<Shard>| async move {
+        let mut commits = Vec::new();
+        for index in 0.. {
+            pace(index).await;
+            let Some((key, group, offset, copied)) = owner.offsets.own_commit(index) else { break };
+            let Some(topic) = owner.topics.borrow().by_id(key.topic).map(|topic| topic.name.clone()) else { continue };
+            commits.push(Commit { topic, group, queue: key.queue, offset, basis: Basis::Copied(copied) });
+        }
+        commits
+    };
+    let parts = shard.run_on_all(of_shard).await;
+    aside(parts.iter().map(Vec::len).sum(), move || parts.into_iter().flatten().collect()).await
+}
+
+pub(crate) fn encode(commits: &[Commit]) -> Vec<u8> {
+    serde_json::to_vec(commits).expect("numbers and texts")
+}
+
+pub(crate) fn parse(text: &[u8]) -> Result<Vec<Commit>, String> {
+    serde_json::from_slice(text).map_err(|e| e.to_string())
+}
+
+#[derive(Default)]
+pub(super) struct CommitsFile {
+    table: TableFile,
+    has_rows: Cell<bool>,
+}
+
+/// After the offsets are loaded. A broker that is no longer a slave empties the file.
+pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let stored = persist::read_if_any(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
+    shard.get::<Control>().commits_file.has_rows.set(!stored.is_empty());
+    if !are_recorded(shard) {
+        return save(shard).await;
+    }
+    let stored = Arc::new(stored);
+    let record = move |owner: Rc<Shard>| {
+        let known = stored.iter().filter_map(|commit| match commit.basis {
+            Basis::Copied(copied) => Some((commit.key_on(&owner)?, &*commit.group, copied)),
+            _ => None,
+        });
+        owner.offsets.record_own_commits(known);
+        async {}
+    };
+    shard.run_on_all(record).await;
+    Ok(())
+}
+
+/// Before the offsets are saved, so that a stored commit never passes for a copy.
+pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let (file, commits) = (&shard.get::<Control>().commits_file, gather(shard).await);
+    if file.has_rows.replace(!commits.is_empty()) || !commits.is_empty() {
+        file.table.mark_changed();
+    }
+    let text = async { Ok(aside(commits.len(), move || encode(&commits)).await) };
+    file.table.save(shard, FILE, text).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Without and with a reset at the master.
+    fn replaces(offset: i64, basis: Basis, at_master: i64) -> [bool; 2] {
+        let commit = Commit { topic: "T".into(), group: "g".into(), queue: 0, offset, basis };
+        [false, true].map(|was_reset| commit.replaces(at_master, was_reset))
+    }
+
+    #[test]
+    fn a_commit_replaces_the_masters_offset_unless_that_is_newer() {
+        assert_eq!(replaces(90, Basis::Copied(10), 10), [true, true]);
+        assert_eq!(replaces(90, Basis::Copied(10), 20), [true, false]);
+        assert_eq!(replaces(90, Basis::Copied(10), 5), [true, false]);
+        assert_eq!(replaces(90, Basis::Copied(10), -1), [true, false]);
+        assert_eq!(replaces(90, Basis::Copied(-1), -1), [true, true]);
+        assert_eq!(replaces(15, Basis::Copied(10), 20), [false, false]);
+        assert_eq!(replaces(20, Basis::Copied(10), 20), [false, false]);
+        assert_eq!(replaces(0, Basis::Copied(10), 10), [true, true], "reset at the slave");
+        assert_eq!(replaces(0, Basis::Copied(10), 20), [false, false], "the group has moved on at the master");
+    }
+
+    #[test]
+    fn an_offset_of_an_apache_slave_only_moves_a_group_forward() {
+        for basis in [Basis::Pulled, Basis::Listed] {
+            assert_eq!((replaces(90, basis, 20), replaces(10, basis, 20)), ([true, false], [false, false]));
+        }
+        assert_eq!([Basis::Pulled, Basis::Listed].map(|basis| replaces(90, basis, -1)[0]), [true, false]);
+    }
+}

@@ -1,0 +1,97 @@
+//! Before a slave copies its master's consumer offsets, it commits there what was committed here. This covers what
+//! [`super::pre_online`] cannot: clients that keep an old route after the master's start, a master that was only cut off or could not reach
+//! this slave, and an Apache master. Runs on shard 0.
+use super::tables::{self, SyncError};
+use crate::base::aside::aside;
+use crate::base::join::run_all;
+use crate::control::slave_commits::{self, Commit, pace};
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::sync::Arc;
+use tracing::{debug, info};
+use uringmq_proto::body::offset::ConsumerOffsetTable;
+use uringmq_proto::codes::{request, response};
+use uringmq_remoting::connection::Conn;
+
+/// The field by which a UringMQ master says, with its offsets, that it has reset some lately.
+pub(crate) const HAS_RESETS: &str = "hasResets";
+/// Commits in flight.
+const AT_ONCE: usize = 32;
+
+/// Commits that are dealt with, each with the offset that the master has now.
+pub(super) type Settled = Vec<(Commit, i64)>;
+
+/// Returns the commits that the master has taken, to be [`settle`]d once `table` is copied. The others yield to `table`.
+pub(super) async fn commit_at_master(
+    shard: &Rc<Shard>,
+    conn: &Conn,
+    table: &ConsumerOffsetTable,
+    has_resets: bool,
+) -> Result<Settled, SyncError> {
+    let (mut newer, mut older, mut taken) = (Vec::new(), Settled::new(), Settled::new());
+    for (index, commit) in slave_commits::gather(shard).await.into_iter().enumerate() {
+        pace(index).await;
+        let at_master = offset_in(table, &commit).unwrap_or(-1);
+        // A request would name a static topic's logical queue, and these are physical ones.
+        let may_send = !shard.config.borrow().skip_pre_online && !shard.mappings.borrow().contains_key(&*commit.topic);
+        let list = if may_send && commit.replaces(at_master, has_resets) { &mut newer } else { &mut older };
+        list.push((commit, at_master));
+    }
+    while !newer.is_empty() {
+        let batch = newer.split_off(newer.len().saturating_sub(AT_ONCE));
+        let outcomes = run_all(batch.iter().map(|(commit, _)| send(conn, commit)).collect()).await;
+        for ((commit, at_master), is_taken) in batch.into_iter().zip(outcomes) {
+            let (list, at_master) = if is_taken? { (&mut taken, commit.offset) } else { (&mut older, at_master) };
+            list.push((commit, at_master));
+        }
+    }
+    if !taken.is_empty() {
+        info!(offsets = taken.len(), "forwarded consumer offsets to the master");
+    }
+    settle(shard, older).await;
+    Ok(taken)
+}
+
+fn offset_in(table: &ConsumerOffsetTable, commit: &Commit) -> Option<i64> {
+    let name = format!("{}@{}", commit.topic, commit.group);
+    let plain = table.offset_table.get(&name).and_then(|queues| queues.get(&(commit.queue as i32)));
+    plain.or_else(|| table.lmq_offset_table.get(&name)).copied()
+}
+
+/// Whether the master took it. It refuses, for example, a group or a topic that it does not have.
+async fn send(conn: &Conn, commit: &Commit) -> Result<bool, SyncError> {
+    let ext = [
+        ("consumerGroup", (&*commit.group).into()),
+        ("topic", (&*commit.topic).into()),
+        ("queueId", i64::from(commit.queue).into()),
+        ("commitOffset", commit.offset.into()),
+    ];
+    match tables::call(conn, request::UPDATE_CONSUMER_OFFSET, &ext).await {
+        Err(error @ SyncError::Refused { answered, .. }) if answered != response::SYSTEM_BUSY => {
+            debug!(topic = %commit.topic, group = %commit.group, %error, "the master refused a consumer offset");
+            Ok(false)
+        }
+        outcome => outcome.map(|_| true),
+    }
+}
+
+/// Lets the master's offsets replace these commits from now on.
+pub(super) async fn settle(shard: &Rc<Shard>, settled: Settled) {
+    if settled.is_empty() {
+        return;
+    }
+    let settled = Arc::new(settled);
+    let shared = settled.clone();
+    let on_owner = move |owner: Rc<Shard>| {
+        let settled = shared.clone();
+        async move {
+            for (index, (commit, at_master)) in settled.iter().enumerate() {
+                pace(index).await;
+                let Some(key) = commit.key_on(&owner) else { continue };
+                owner.offsets.settle_own_commit(key, &commit.group, commit.offset, *at_master);
+            }
+        }
+    };
+    shard.run_on_all(on_owner).await;
+    aside(settled.len(), move || drop(settled)).await;
+}

@@ -1,0 +1,206 @@
+//! A starting master takes the consumer offsets that were committed at its slaves, like Apache's `BrokerPreOnlineService`. It runs on shard 0
+//! before the broker accepts connections, so no client reads an old offset, and no slave copies one over its own.
+use super::acting::hand_over::FIELD;
+use super::agree::{Asked, Bounds};
+use super::tables::{self, SyncError};
+use crate::base::aside::aside;
+use crate::base::join::run_all;
+use crate::control::peers::PeerError;
+use crate::control::registration::{Master, slaves};
+use crate::control::resets::Recent;
+use crate::control::slave_commits::{self, Basis, Commit, pace};
+use crate::control::{Control, TELL_MAX, persist};
+use crate::delivery::pop::REVIVE_GROUP;
+use crate::shard::Shard;
+use crate::shard::queue_info::entry_at;
+use futures_lite::future;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{info, warn};
+use uringmq_proto::body::large::{self, COMPRESSED};
+use uringmq_proto::body::offset::ConsumerOffsetTable;
+use uringmq_proto::body::topic::DataVersion;
+use uringmq_proto::codes::request;
+use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_proto::{fastjson, names};
+use uringmq_remoting::connection::Conn;
+use uringmq_store::StoreError;
+
+/// For a slave's first response, and for a NameServer's if the configuration counts on slaves.
+const ASK_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+enum Untaken {
+    #[error("no response within {ASK_MAX:?}")]
+    Silent,
+    #[error("its commit log differs from this one at {0}, so its offsets name other messages")]
+    Diverged(PhyOffset),
+    #[error("{0}")]
+    Slave(#[from] SyncError),
+    #[error("{0}")]
+    Peer(#[from] PeerError),
+    #[error("{0}")]
+    Store(#[from] StoreError),
+}
+
+/// What a slave has reported.
+struct Offer<'a> {
+    slave: Asked<'a>,
+    conn: Rc<Conn>,
+    log: Bounds,
+    commits: Arc<Vec<Commit>>,
+}
+
+/// A commit that is to replace this master's offset.
+struct Accepted {
+    key: QueueKey,
+    group: Arc<str>,
+    offset: i64,
+    /// Where the last message before `offset` is, if both logs still reach back so far.
+    last: Option<PhyOffset>,
+}
+
+/// A failure is logged, and the start continues: it only repeats messages.
+pub async fn take_offsets(shard: &Rc<Shard>) {
+    let config = shard.config();
+    if shard.follows() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
+        return;
+    }
+    let expects_slaves = config.total_replicas > 1 || config.in_sync_replicas > 1 || config.slave_acting_master;
+    let Some(found) = slaves::find(shard, if expects_slaves { ASK_MAX } else { TELL_MAX }).await else {
+        return warn!("no NameServer returned the slave list; starting without the consumer offsets of any slave");
+    };
+    // The NameServers may still list this address from a time when it was a slave's.
+    let own = shard.store_host.to_string();
+    let slaves = found.into_iter().filter(|addr| *addr != own).map(|broker| Master { ha: String::new(), broker });
+    let slaves = Vec::from_iter(slaves);
+    for (slave, offer) in slaves.iter().zip(run_all(slaves.iter().map(|slave| ask(shard, slave)).collect()).await) {
+        let addr = &slave.broker;
+        match async { take(shard, offer?).await }.await {
+            Ok(taken) => info!(addr, taken, "took consumer offsets from a slave"),
+            Err(why) => warn!(addr, %why, "failed to take a slave's consumer offsets; messages may be consumed again"),
+        }
+    }
+    if !slaves.is_empty()
+        && let Err(error) = persist::save_offsets(shard).await
+    {
+        warn!(%error, "failed to save the consumer offsets of the slaves; retrying");
+    }
+}
+
+async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, Untaken> {
+    let reached = async {
+        let slave = Asked::connect(shard, at).await?;
+        let log = slave.bounds().await?;
+        Ok((log, slave, shard.get::<Control>().peers.connect("slave", &at.broker, ASK_MAX).await?))
+    };
+    let late = async {
+        shard.sleep(ASK_MAX).await;
+        Err(Untaken::Silent)
+    };
+    let (log, slave, conn) = future::or(reached, late).await?;
+    let code = request::GET_ALL_CONSUMER_OFFSET;
+    let ext = [(FIELD, true.into()), (COMPRESSED, true.into())];
+    let answer = tables::call_within(&conn, code, &ext, tables::OFFSETS_TIMEOUT).await?;
+    let stored = persist::stored_offsets_version(shard);
+    let commits = aside(usize::MAX, move || commits_of(answer, stored)).await;
+    Ok(Offer { slave, conn, log, commits: Arc::new(commits.map_err(|why| SyncError::Body { code, why })?) })
+}
+
+/// A UringMQ slave returns its own commits, and an Apache slave its whole table. Of that table count the queues that were pulled there; the
+/// rest counts only if its version is not older than the master's, as in the Apache broker.
+fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, String> {
+    let (is_own, is_compressed) = (answer.get(FIELD).is_some(), answer.get(COMPRESSED) == Some("true"));
+    let text = if is_compressed { large::decompress(&answer.body)? } else { answer.body };
+    if is_own {
+        return slave_commits::parse(&text);
+    }
+    let table: ConsumerOffsetTable = fastjson::from_slice(&text).map_err(|e| e.to_string())?;
+    let commit = |(name, queue, offset): (&str, u32, i64)| {
+        let was_pulled = table.pull_offset_table.get(name).is_some_and(|queues| queues.contains_key(&(queue as i32)));
+        let basis = if was_pulled { Basis::Pulled } else { (table.data_version >= stored).then_some(Basis::Listed)? };
+        let (topic, group) = name.split_once('@')?;
+        Some(Commit { topic: topic.into(), group: group.into(), queue, offset, basis })
+    };
+    Ok(table.rows().filter_map(commit).collect())
+}
+
+/// Returns how many offsets it changed.
+async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>) -> Result<usize, Untaken> {
+    let resets = shard.get::<Control>().resets.recent();
+    let parts = shard.run_on_all(move |owner| select(owner, commits.clone(), resets.clone(), log)).await;
+    let mut accepted = Vec::from_iter(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten());
+    // Logs diverge only once, so the newest message speaks for all.
+    if let Some(newest) = accepted.iter().filter_map(|row| row.last).max()
+        && let Some(record) = shard.stored_record(newest, 0).await?
+        && !slave.has(newest.0, &record).await?
+    {
+        return Err(Untaken::Diverged(newest));
+    }
+    // A group that only the slave has was created there. One that neither has was deleted.
+    let is_known =
+        |row: &Accepted| shard.groups.borrow().get(&row.group).is_some() || names::is_light_queue(&row.group);
+    if !accepted.iter().all(is_known) {
+        let theirs = tables::groups(&conn).await?.subscription_group_table;
+        accepted.retain(|row| is_known(row) || theirs.contains_key(&*row.group));
+    }
+    let (count, accepted) = (accepted.len(), Arc::new(accepted));
+    let apply = move |owner: Rc<Shard>| {
+        let own = accepted.iter().filter(|row| owner.owner(row.key) == owner.id);
+        own.for_each(|row| owner.offsets.set(row.key, &row.group, row.offset));
+        async {}
+    };
+    shard.run_on_all(apply).await;
+    Ok(count)
+}
+
+/// The commits on this shard's queues that replace its offsets. `log` is the slave's.
+async fn select(
+    owner: Rc<Shard>,
+    commits: Arc<Vec<Commit>>,
+    resets: Recent,
+    log: Bounds,
+) -> Result<Vec<Accepted>, StoreError> {
+    let mut accepted = Vec::new();
+    for (index, commit) in commits.iter().enumerate() {
+        pace(index).await;
+        let Some(queue) = commit.key_on(&owner).and_then(|key| owner.queues.get(key)) else { continue };
+        // The master's transaction checks and POP revival keep their own progress.
+        if commit.offset < 0 || [names::TRANS_CONSUMER, REVIVE_GROUP].contains(&&*commit.group) {
+            continue;
+        }
+        // A master that has lost the end of its log gives those offsets to new messages.
+        let offset = commit.offset.min(queue.cq.max().0 as i64);
+        let at_master = owner.offsets.get(queue.key, &commit.group).unwrap_or(-1);
+        if offset == at_master || !commit.replaces(at_master, resets.has(&commit.topic, &commit.group)) {
+            continue;
+        }
+        let last = if offset > 0 { entry_at(&queue, offset as u64 - 1).await? } else { None };
+        let last = last.map(|entry| entry.phy).filter(|phy| phy.0 >= log.min.max(owner.marks.min().0));
+        // Nobody consumed at the slave what it never had.
+        if last.is_none_or(|phy| phy.0 < log.max) {
+            accepted.push(Accepted { key: queue.key, group: commit.group.clone(), offset, last });
+        }
+    }
+    Ok(accepted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_table_of_an_apache_slave_counts_only_where_it_was_pulled() {
+        let bases = |stored_counter| {
+            let body = r#"{"dataVersion":{"counter":5,"stateVersion":0,"timestamp":1},
+                "offsetTable":{"T@g":{0:7,1:8},"odd":{0:1}},"pullOffsetTable":{"T@g":{1:9}}}"#;
+            let answer = OwnedCommand { body: body.into(), ..OwnedCommand::default() };
+            let commits = commits_of(answer, DataVersion { counter: stored_counter, state_version: 0, timestamp: 1 });
+            Vec::from_iter(commits.unwrap().iter().map(|commit| (commit.offset, commit.basis)))
+        };
+        assert_eq!(bases(5), [(7, Basis::Listed), (8, Basis::Pulled)]);
+        assert_eq!(bases(6), [(8, Basis::Pulled)]);
+    }
+}
