@@ -37,6 +37,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer_group }} is over ten minutes behind on {{ $labels.topic }}; run uringmq admin lag -g {{ $labels.consumer_group }}."
+      - alert: UringMQUnconsumedExpiring
+        expr: uringmq_consumer_expiring_messages > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} messages of {{ $labels.topic }} on {{ $labels.node_id }} are about to expire before {{ $labels.consumer_group }} has consumed them."
       - alert: UringMQDeadLetters
         expr: sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[10m])) > 0 or sum by (cluster, consumer_group) (rocketmq_send_to_dlq_messages_total unless rocketmq_send_to_dlq_messages_total offset 10m) > 0
         labels: {severity: warning}

@@ -1,10 +1,13 @@
 //! Topic and group statistics for operators (202, 208, 300, 303, 315, 317, 343, 345). See known faults F05, S16.
+mod expiring;
 mod figures;
+mod forecast;
 pub(crate) mod history;
 pub(crate) mod metrics;
 pub(crate) mod report;
 mod survey;
 
+pub use expiring::unconsumed_expiry;
 pub use figures::{Figures, Totals, sample, totals};
 
 use crate::base::error::BrokerError;

@@ -22,6 +22,8 @@ metrics! {
     READY_MESSAGES = Gauge "rocketmq_consumer_ready_messages" [topic consumer_group is_retry is_system] "The part of the lag that was not pulled";
     LAG_AGE = Gauge "rocketmq_consumer_lag_latency" [topic consumer_group is_retry is_system] "Age of the oldest message of the lag, in ms";
     QUEUE_LAG = Gauge "uringmq_consumer_queue_lag_messages" [topic consumer_group queue_id] "Lag of each queue that has one";
+    EXPIRING = Gauge "uringmq_consumer_expiring_messages" [topic consumer_group] "The part of the lag that expires within unconsumedExpiryWarningHours";
+    EXPIRES_IN = Gauge "uringmq_consumer_expiry_seconds" [topic consumer_group cause] "Time until the first of those is removed, by age, size or disk";
     SENT_BACK = Counter "uringmq_send_back_messages_total" [topic consumer_group is_retry is_system] "Messages that consumers sent back";
     DEAD_LETTERS = Counter "rocketmq_send_to_dlq_messages_total" [consumer_group] "Messages stored as dead letters";
     COMMITS = Counter "rocketmq_commit_messages_total" [topic] "Transactions committed";

@@ -1,4 +1,5 @@
 //! The totals of all shards, and the samples from which the rates of the runtime info are computed.
+use super::expiring::{self, Risks};
 use super::history::History;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
@@ -108,6 +109,8 @@ pub struct Figures {
     pub config_version: Cell<DataVersion>,
     /// A code 25 is being written.
     pub config_saving: Cell<bool>,
+    /// As of the last check.
+    pub(super) expiring: RefCell<Risks>,
 }
 
 impl Component for Figures {
@@ -122,6 +125,7 @@ impl Default for Figures {
             started_ms: Cell::new(0),
             config_version: Cell::default(),
             config_saving: Cell::new(false),
+            expiring: RefCell::default(),
         }
     }
 }
@@ -150,8 +154,11 @@ impl Figures {
     }
 }
 
-/// Reads the counters every 10 s until the doors close; on shard 0.
+/// Reads the counters every 10 s until the doors close, and starts a master's check for expiring messages; on shard 0.
 pub async fn sample(shard: Rc<Shard>) {
+    if !shard.follows() {
+        glommio::spawn_local(expiring::watch(shard.clone())).detach();
+    }
     while !shard.doors.is_closed() {
         let totals = totals(&shard).await;
         let now_ms = shard.now_ms();

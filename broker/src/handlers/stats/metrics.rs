@@ -48,6 +48,7 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         let _turn = shard.get::<History>().surveying.take().await;
         seen.survey = Some(report::gather(&shard, &Scope::All).await);
         add_figures(&shard, &mut seen.metrics).await;
+        shard.get::<Figures>().expiring.borrow().add_metrics(&mut seen.metrics);
         add_spreads(&shard, &mut seen.metrics).await;
         add_producers(&shard, &mut seen.metrics).await;
     }

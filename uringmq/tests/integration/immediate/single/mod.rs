@@ -5,6 +5,7 @@ use crate::faults::restart::wait_for_end;
 use std::time::Duration;
 
 mod consumers;
+mod expiry;
 mod filters;
 mod pop;
 mod reading;
@@ -12,8 +13,16 @@ mod timers;
 mod topics;
 mod transactions;
 
-pub const KEYS: &[&[&str]] =
-    &[consumers::KEYS, filters::KEYS, pop::KEYS, reading::KEYS, timers::KEYS, topics::KEYS, transactions::KEYS];
+pub const KEYS: &[&[&str]] = &[
+    consumers::KEYS,
+    expiry::KEYS,
+    filters::KEYS,
+    pop::KEYS,
+    reading::KEYS,
+    timers::KEYS,
+    topics::KEYS,
+    transactions::KEYS,
+];
 
 /// With two shards, a change must also reach a shard other than the one that received it.
 const SETTINGS: &str = "brokerName=broker-a\nshards=2";

@@ -1,0 +1,242 @@
+//! Finds the messages that retention will remove within `unconsumedExpiryWarningHours` and that a group has not consumed. Runs on shard 0 of
+//! a master, whether or not metrics are exported.
+use super::Figures;
+use super::forecast::{HOUR_MS, Outlook, Removal};
+use super::history::pace;
+use crate::metadata::attributes;
+use crate::shard::Shard;
+use crate::shard::queue_info::entry_at;
+use crate::shard::queues::Queue;
+use crate::writer::Writer;
+use chrono::{Local, TimeZone, Timelike};
+use hashbrown::HashMap;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tracing::{debug, warn};
+use uringmq_monitor::metrics::{Metrics, names as m};
+use uringmq_monitor::survey::Offset;
+use uringmq_proto::names;
+use uringmq_proto::types::QueueKey;
+use uringmq_store::StoreError;
+use uringmq_store::io::Io as _;
+use uringmq_store::retention::FillRate;
+
+/// The check runs once in so many `cleanResourceInterval`s.
+const INTERVALS: u64 = 6;
+/// A group that keeps up may still be in a segment that has just closed.
+const CLOSED_MIN_MS: i64 = 30_000;
+/// Pairs of topic and group that are reported: those that lose messages first.
+const PAIRS_MAX: usize = 500;
+const WARNINGS_A_CHECK: usize = 10;
+const WARN_AGAIN: Duration = Duration::from_secs(3600);
+
+/// A topic and a group.
+type Pair = (Arc<str>, Arc<str>);
+
+/// What a group is about to lose on a topic.
+#[derive(Clone, Copy)]
+struct Risk {
+    /// Of the first message.
+    removal: Removal,
+    messages: u64,
+}
+
+/// Holds up to twice [`PAIRS_MAX`] pairs while it is filled.
+#[derive(Default)]
+pub(super) struct Risks(HashMap<Pair, Risk>);
+
+impl Risks {
+    fn add(&mut self, pair: Pair, risk: Risk) {
+        let known = self.0.entry(pair).or_insert(Risk { messages: 0, ..risk });
+        *known = Risk { removal: known.removal.min(risk.removal), messages: known.messages + risk.messages };
+        if self.0.len() >= 2 * PAIRS_MAX {
+            self.0 = self.first().into_iter().collect();
+        }
+    }
+
+    /// The earliest first.
+    fn first(&self) -> Vec<(Pair, Risk)> {
+        let mut all = Vec::from_iter(&self.0);
+        all.sort_unstable_by_key(|(pair, risk)| (risk.removal, *pair));
+        all.into_iter().take(PAIRS_MAX).map(|(pair, risk)| (pair.clone(), *risk)).collect()
+    }
+
+    pub fn add_metrics(&self, out: &mut Metrics) {
+        for ((topic, group), Risk { removal, messages }) in self.first() {
+            out.add(m::EXPIRING, &[&topic, &group], messages as f64);
+            out.add(m::EXPIRES_IN, &[&topic, &group, removal.cause.name()], (removal.in_ms / 1000) as f64);
+        }
+    }
+}
+
+/// The earliest loss in a sentence, for the runtime info. On shard 0.
+pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
+    let all = shard.get::<Figures>().expiring.borrow().first();
+    let ((topic, group), Risk { removal, messages }) = all.first()?;
+    let (minutes, cause, others) = (removal.in_ms / 60_000, removal.cause.name(), all.len() - 1);
+    let more = if others > 0 { format!("; other groups or topics affected: {others}") } else { String::new() };
+    Some(format!(
+        "{group} has not consumed {messages} messages of {topic} that expire by {cause}, the first in {minutes} minutes{more}"
+    ))
+}
+
+/// Until the shard's doors close.
+pub(super) async fn watch(shard: Rc<Shard>) {
+    let (mut growth, mut warned) = (Growth::default(), HashMap::new());
+    while !shard.doors.is_closed() {
+        match check(&shard, &mut growth).await {
+            Ok(risks) => {
+                warn_of(&risks, &mut warned);
+                shard.get::<Figures>().expiring.replace(risks);
+            }
+            Err(error) if shard.doors.is_closed() => debug!(%error, "expiry check abandoned: shutting down"),
+            Err(error) => warn!(%error, "failed to check for unconsumed messages that are about to expire"),
+        }
+        shard.sleep(Duration::from_millis(shard.config().clean_interval_ms.max(100).saturating_mul(INTERVALS))).await;
+    }
+}
+
+fn warn_of(risks: &Risks, warned: &mut HashMap<Pair, Instant>) {
+    warned.retain(|_, at| at.elapsed() < WARN_AGAIN);
+    let new = Vec::from_iter(risks.first().into_iter().filter(|(pair, _)| !warned.contains_key(pair)));
+    for ((topic, group), Risk { removal, messages }) in new.into_iter().take(WARNINGS_A_CHECK) {
+        let (minutes, cause) = (removal.in_ms / 60_000, removal.cause.name());
+        warn!(%group, %topic, messages, minutes, cause, "unconsumed messages are about to expire");
+        warned.insert((topic, group), Instant::now());
+    }
+}
+
+/// Of the log's end, and of the disk's usage.
+#[derive(Default)]
+struct Growth {
+    log: FillRate,
+    disk: FillRate,
+}
+
+/// Adds a sample, and returns the growth in bytes an hour.
+fn rate_with(samples: &mut FillRate, now_ms: i64, bytes: u64) -> f64 {
+    samples.sample(now_ms, bytes);
+    samples.hours_to(bytes + 1).map_or(0.0, f64::recip)
+}
+
+/// The segments that go within the warning time, by their ends.
+type Doomed = BTreeMap<u64, Removal>;
+
+async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreError> {
+    let (doomed, mut risks) = (Arc::new(doomed(shard, growth).await?), Risks::default());
+    if !doomed.is_empty() {
+        for part in shard.run_on_all(move |owner| risks_on(owner, doomed.clone())).await {
+            part?.0.into_iter().for_each(|(pair, risk)| risks.add(pair, risk));
+            uringmq_remoting::turn::yield_to_io().await;
+        }
+    }
+    Ok(risks)
+}
+
+async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreError> {
+    let (config, mut doomed) = (shard.config(), Doomed::new());
+    if config.expiry_warning_hours == 0 {
+        return Ok(doomed);
+    }
+    let path = config.commit_log_dir.clone();
+    let space = shard.io.space(&path).await.map_err(|source| StoreError::File { op: "statfs", path, source })?;
+    let closed = |writer: Rc<Shard>| async move { writer.get::<Writer>().keeper.closed_segments().await };
+    let closed = shard.run_on(shard.writer_shard, closed).await.transpose()?.unwrap_or_default();
+    let (now_ms, log) = (shard.now_ms(), (shard.marks.min().0, shard.marks.readable().0));
+    let clock = Local.timestamp_millis_opt(now_ms).single().map_or(0, |now| now.num_seconds_from_midnight());
+    let outlook = Outlook {
+        policy: config.retention_policy(),
+        segment_bytes: config.segment_bytes,
+        now_ms,
+        clock_ms: i64::from(clock) * 1000,
+        log,
+        space,
+        log_rate: rate_with(&mut growth.log, now_ms, log.1),
+        disk_rate: rate_with(&mut growth.disk, now_ms, space.total_bytes.saturating_sub(space.free_bytes)),
+    };
+    let (limit_ms, mut earliest_ms) = (i64::from(config.expiry_warning_hours) * HOUR_MS, 0);
+    for (index, (start, modified_ms)) in closed.into_iter().enumerate() {
+        pace(index).await;
+        let is_near = |removal: &Removal| removal.in_ms < limit_ms && now_ms - modified_ms >= CLOSED_MIN_MS;
+        let Some(removal) = outlook.removal((start, modified_ms)).filter(is_near) else { break };
+        // No segment goes before an older one.
+        earliest_ms = removal.in_ms.max(earliest_ms);
+        doomed.insert(start.0 + config.segment_bytes, Removal { in_ms: earliest_ms, ..removal });
+    }
+    Ok(doomed)
+}
+
+async fn risks_on(owner: Rc<Shard>, doomed: Arc<Doomed>) -> Result<Risks, StoreError> {
+    let (mut risks, mut first_safe) = (Risks::default(), HashMap::<QueueKey, u64>::new());
+    let horizon = doomed.last_key_value().map_or(0, |(end, _)| *end);
+    for index in 0.. {
+        pace(index).await;
+        let Some((row, _)) = owner.offsets.surveyed(index) else { break };
+        let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
+        let first = committed.max(queue.cq.min().0);
+        let is_safe = first >= first_safe.get(&row.key).copied().unwrap_or(queue.cq.max().0);
+        let Some(topic) = topic_at_stake(&owner, &row).filter(|_| !is_safe) else { continue };
+        let Some(entry) = entry_at(&queue, first).await? else { continue };
+        let Some((_, removal)) = doomed.range(entry.phy.0 + 1..).next() else { continue };
+        let safe = match first_safe.get(&row.key) {
+            Some(safe) => *safe,
+            None => first_from(&queue, first, horizon).await?,
+        };
+        first_safe.insert(row.key, safe);
+        risks.add((topic, row.group), Risk { removal: *removal, messages: safe - first });
+    }
+    Ok(risks)
+}
+
+/// The topic's name, if the group still consumes the queue by this offset and the queue's messages expire.
+fn topic_at_stake(owner: &Shard, row: &Offset) -> Option<Arc<str>> {
+    let (topics, groups) = (owner.topics.borrow(), owner.groups.borrow());
+    let (topic, group) = (topics.by_id(row.key.topic)?, groups.get(&row.group)?);
+    let has_left = group.online.as_ref().is_some_and(|online| {
+        online.broadcasting || !(online.subscriptions.is_empty() || online.subscriptions.contains_key(&topic.name))
+    });
+    let is_exempt = attributes::is_compaction(&topic.config) || names::is_light_queue(&topic.name);
+    let is_readable = i64::from(row.key.queue) < topic.config.read_queue_nums.into();
+    (is_readable && !has_left && !is_exempt).then(|| topic.name.clone())
+}
+
+/// The first offset from `low` on whose message starts at or after the log offset `phy`.
+async fn first_from(queue: &Queue, mut low: u64, phy: u64) -> Result<u64, StoreError> {
+    let mut high = queue.cq.max().0;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match entry_at(queue, middle).await? {
+            Some(entry) if entry.phy.0 >= phy => high = middle,
+            _ => low = middle + 1,
+        }
+    }
+    Ok(low)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::forecast::Cause;
+    use super::*;
+
+    #[test]
+    fn the_pairs_that_lose_messages_first_are_kept() {
+        let mut risks = Risks::default();
+        for in_ms in (0..5 * PAIRS_MAX as i64).rev().chain([0]) {
+            let risk = Risk { removal: Removal { in_ms, cause: Cause::Age }, messages: 3 };
+            risks.add(("T".into(), in_ms.to_string().into()), risk);
+            assert!(risks.0.len() < 2 * PAIRS_MAX);
+        }
+        let first = risks.first();
+        assert!(first.iter().map(|(_, risk)| risk.removal.in_ms).eq(0..PAIRS_MAX as i64));
+        assert_eq!((first[0].1.messages, first[1].1.messages), (6, 3));
+    }
+
+    #[test]
+    fn growth_is_known_after_some_minutes() {
+        let mut samples = FillRate::default();
+        assert_eq!(rate_with(&mut samples, 0, 1000), 0.0);
+        assert_eq!(rate_with(&mut samples, HOUR_MS / 2, 1512), 1024.0);
+    }
+}

@@ -1,0 +1,162 @@
+//! Predicts when retention will remove each closed segment: by age, by `commitLogBytesMax`, or by disk usage at the last hour's growth.
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::io::Space;
+use uringmq_store::retention::Policy;
+
+pub(super) const HOUR_MS: i64 = 3_600_000;
+
+/// The rule that will remove a segment first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    Age,
+    Size,
+    Disk,
+}
+
+impl Cause {
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::Age => "age",
+            Cause::Size => "size",
+            Cause::Disk => "disk",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Removal {
+    pub in_ms: i64,
+    pub cause: Cause,
+}
+
+pub(super) struct Outlook {
+    pub policy: Policy,
+    pub segment_bytes: u64,
+    pub now_ms: i64,
+    /// The local time, in ms since midnight.
+    pub clock_ms: i64,
+    /// The start and the end of the log.
+    pub log: (u64, u64),
+    pub space: Space,
+    /// Growth in bytes an hour; 0 if there is none, or it is not known yet.
+    pub log_rate: f64,
+    pub disk_rate: f64,
+}
+
+impl Outlook {
+    /// Of a closed segment, by its start and the time of its last write. `None` if nothing will remove it.
+    pub fn removal(&self, (start, modified_ms): (PhyOffset, i64)) -> Option<Removal> {
+        let all = [
+            (self.by_age(start.0, modified_ms), Cause::Age),
+            (self.by_size(start.0), Cause::Size),
+            (self.by_force(start.0), Cause::Disk),
+        ];
+        all.into_iter().filter_map(|(in_ms, cause)| Some(Removal { in_ms: in_ms?, cause })).min()
+    }
+
+    /// An expired segment waits for `deleteWhen`, or for `diskMaxUsedSpaceRatio`.
+    fn by_age(&self, start: u64, modified_ms: i64) -> Option<i64> {
+        let expires_in_ms = modified_ms.saturating_add(self.policy.reserved_ms).saturating_sub(self.now_ms).max(0);
+        let clock_ms = self.clock_ms.checked_add(expires_in_ms)?;
+        let hours = (0..24).find(|hours| self.policy.hours.contains(&(((clock_ms / HOUR_MS + hours) % 24) as u8)));
+        let at_hour = hours.map(|hours| expires_in_ms.saturating_add((hours * HOUR_MS - clock_ms % HOUR_MS).max(0)));
+        let at_usage = self.until_used(self.share(self.policy.max_used_percent), start);
+        at_hour.into_iter().chain(at_usage.map(|in_ms| in_ms.max(expires_in_ms))).min()
+    }
+
+    fn by_size(&self, start: u64) -> Option<i64> {
+        let segments =
+            (self.policy.log_bytes_max > 0).then(|| (self.policy.log_bytes_max / self.segment_bytes).max(1))?;
+        time_for(start.saturating_add(segments * self.segment_bytes).saturating_sub(self.log.1), self.log_rate)
+    }
+
+    fn by_force(&self, start: u64) -> Option<i64> {
+        let policy = Some(&self.policy).filter(|policy| policy.force_enabled)?;
+        let by_free = self.space.total_bytes.saturating_sub(policy.force_free_bytes);
+        self.until_used(self.share(policy.force_percent).min(by_free).min(policy.full_at(self.space)), start)
+    }
+
+    fn share(&self, percent: u8) -> u64 {
+        (u128::from(self.space.total_bytes) * u128::from(percent) / 100) as u64
+    }
+
+    /// Until the disk's usage is at `limit` although the older segments are gone, apart from those in the same batch.
+    fn until_used(&self, limit: u64, start: u64) -> Option<i64> {
+        let batch = self.segment_bytes.saturating_mul(self.policy.files_max.saturating_sub(1) as u64);
+        let freed = start.saturating_sub(self.log.0).saturating_sub(batch);
+        let used = self.space.total_bytes.saturating_sub(self.space.free_bytes);
+        time_for(limit.saturating_add(freed).saturating_sub(used), self.log_rate.max(self.disk_rate))
+    }
+}
+
+fn time_for(bytes: u64, bytes_an_hour: f64) -> Option<i64> {
+    match bytes {
+        0 => Some(0),
+        _ => (bytes_an_hour > 0.0).then(|| (bytes as f64 / bytes_an_hour * HOUR_MS as f64).round() as i64),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uringmq_store::retention::{Situation, decide};
+
+    /// At 01:30, with 20 closed segments of 10 bytes, on a disk of 1000 that is half full.
+    fn outlook() -> Outlook {
+        Outlook {
+            policy: crate::config::BrokerConfig::default().retention_policy(),
+            segment_bytes: 10,
+            now_ms: 0,
+            clock_ms: HOUR_MS * 3 / 2,
+            log: (0, 205),
+            space: Space { total_bytes: 1000, free_bytes: 500 },
+            log_rate: 0.0,
+            disk_rate: 0.0,
+        }
+    }
+
+    fn hours(outlook: &Outlook, segment: u64, age_hours: i64) -> Option<(f64, Cause)> {
+        let removal = outlook.removal((PhyOffset(segment * 10), -age_hours * HOUR_MS))?;
+        Some((removal.in_ms as f64 / HOUR_MS as f64, removal.cause))
+    }
+
+    #[test]
+    fn an_expired_segment_waits_for_the_hour_or_the_disk() {
+        let mut outlook = outlook();
+        let by_age = [100, 69, 68].map(|age| hours(&outlook, 0, age).unwrap());
+        assert_eq!(by_age, [2.5, 3.0, 26.5].map(|left| (left, Cause::Age)), "deleteWhen is 04");
+        outlook.policy.hours.clear();
+        assert_eq!(hours(&outlook, 0, 100), None);
+        outlook.space.free_bytes = 200;
+        assert_eq!(hours(&outlook, 0, 68), Some((4.0, Cause::Age)));
+    }
+
+    #[test]
+    fn growth_removes_young_segments() {
+        let mut outlook = Outlook { log_rate: 50.0, ..outlook() };
+        assert_eq!(
+            [0, 9, 14].map(|at| hours(&outlook, at, 1).unwrap()),
+            [7.0, 7.0, 8.0].map(|left| (left, Cause::Disk))
+        );
+        outlook.disk_rate = 350.0;
+        assert_eq!(hours(&outlook, 0, 1), Some((1.0, Cause::Disk)));
+        outlook.policy.force_enabled = false;
+        assert_eq!(hours(&outlook, 0, 1), Some((71.0, Cause::Age)));
+        outlook.policy.log_bytes_max = 305;
+        assert_eq!(hours(&outlook, 3, 1), Some((2.5, Cause::Size)));
+    }
+
+    #[test]
+    fn what_is_due_now_is_what_retention_removes() {
+        let closed = Vec::from_iter((0..20).map(|at| (PhyOffset(at * 10), (at as i64 - 75) * HOUR_MS)));
+        for (free_bytes, log_bytes_max, removed) in [(500, 0, 0), (500, 155, 6), (200, 0, 4), (149, 0, 10)] {
+            let mut outlook = outlook();
+            (outlook.space.free_bytes, outlook.policy.log_bytes_max) = (free_bytes, log_bytes_max);
+            let (space, no_space, manual) = (outlook.space, false, false);
+            let now =
+                Situation { closed: &closed, segment_bytes: 10, now_ms: 0, local_hour: 1, space, no_space, manual };
+            let due = closed.iter().filter(|segment| outlook.removal(**segment).unwrap().in_ms == 0).count();
+            assert_eq!((due, decide(&outlook.policy, &now).remove), (removed, removed));
+        }
+    }
+}
