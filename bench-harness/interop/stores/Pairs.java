@@ -8,13 +8,19 @@ import java.util.Arrays;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.stream.Stream;
+import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
+import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
+import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.client.producer.SendStatus;
+import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.remoting.protocol.body.HARuntimeInfo;
@@ -37,6 +43,9 @@ public final class Pairs {
     private static final int SEGMENT_BYTES = 262_144;
     /** Of a part; with bodies of 1 KiB on average it rolls over a segment. */
     private static final int MESSAGES = 400;
+    /** More messages, which a group consumes at the slave. */
+    private static final int BACKLOG = 10_000;
+    private static final int BATCH = 100;
 
     private final Broker.Programs programs;
     private final Path work;
@@ -135,6 +144,7 @@ public final class Pairs {
             master = start(pair.master, true);
             slave = start(pair.slave, false);
             must("after the master's death and the slave's stop", () -> send(producer, "third"));
+            must("a backlog", () -> backlog(producer));
             must("the slave has all", this::same);
             must("tables at the slave", this::tables);
             must("the slave refuses sends", () -> {
@@ -152,9 +162,63 @@ public final class Pairs {
                 }
                 return ends.toString();
             });
+            must("a group consumes at the slave", this::consume);
+            master = start(pair.master, true);
+            must("the returned master has the group's offsets", () -> {
+                // An Apache master serves first, and gets them from the slave afterwards.
+                if (pair.master == Broker.Make.APACHE) {
+                    Checks.await("forwarded offsets", 90, () -> committed(atMaster).equals(ends));
+                }
+                Checks.equal(ends, committed(atMaster), () -> "offsets");
+                return ends.toString();
+            });
+            master.kill();
+            master = null;
             if (pair.slave == Broker.Make.OURS) {
                 lostEnd(producer, older);
             }
+        }
+
+        private String backlog(DefaultMQProducer producer) throws Exception {
+            for (int n = 0; n < BACKLOG / BATCH; n++) {
+                List<Message> batch = Stream.generate(() -> new Message(TOPIC, new byte[1])).limit(BATCH).toList();
+                SendResult sent = producer.send(batch, new MessageQueue(TOPIC, BROKER_NAME, n % QUEUES));
+                Checks.equal(SendStatus.SEND_OK, sent.getSendStatus(), () -> "a batch");
+                ends.merge(n % QUEUES, (long) BATCH, Long::sum);
+            }
+            return BACKLOG + " messages";
+        }
+
+        private Map<Integer, Long> committed(Wire at) throws Exception {
+            Map<Integer, Long> offsets = new LinkedHashMap<>();
+            for (int queue = 0; queue < QUEUES; queue++) {
+                offsets.put(queue, at.committedOr(GROUP, TOPIC, queue, 0));
+            }
+            return offsets;
+        }
+
+        /** A push consumer reads the topic to its end while the master is dead, and stops. */
+        private String consume() throws Exception {
+            Set<String> seen = ConcurrentHashMap.newKeySet();
+            long lag = ends.values().stream().mapToLong(end -> end).sum() - committed(atSlave).values().stream().mapToLong(at -> at).sum();
+            DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(GROUP);
+            consumer.setNamesrvAddr(nameServer);
+            consumer.setInstanceName(pair.name + "-consumer");
+            consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+            consumer.setAwaitTerminationMillisWhenShutdown(60_000);
+            consumer.subscribe(TOPIC, "*");
+            consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+                messages.forEach(message -> seen.add(message.getQueueId() + "/" + message.getQueueOffset()));
+                return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+            });
+            consumer.start();
+            try {
+                Checks.await(lag + " messages from the slave", 120, () -> seen.size() == lag);
+            } finally {
+                consumer.shutdown();
+            }
+            Checks.await("the commits at the slave", 60, () -> committed(atSlave).equals(ends));
+            return lag + " messages";
         }
 
         /** The master comes back as it was before the third part: our slave is ahead of it, and is cut back (slaveTruncateBytesMax). */
