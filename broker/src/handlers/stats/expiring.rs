@@ -20,7 +20,9 @@ use uringmq_monitor::survey::Offset;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
-use uringmq_store::io::Io as _;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::places;
+use uringmq_store::io::Space;
 use uringmq_store::retention::FillRate;
 
 /// The check runs once in so many `cleanResourceInterval`s.
@@ -140,8 +142,8 @@ async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreE
     if config.expiry_warning_hours == 0 {
         return Ok(doomed);
     }
-    let path = config.commit_log_dir.clone();
-    let space = shard.io.space(&path).await.map_err(|source| StoreError::File { op: "statfs", path, source })?;
+    // Retention has logged that no disk is available, and removes nothing.
+    let Some(space) = writable_space(shard, &config.log_dirs()).await else { return Ok(doomed) };
     let closed = |writer: Rc<Shard>| async move { writer.get::<Writer>().keeper.closed_segments().await };
     let closed = shard.run_on(shard.writer_shard, closed).await.transpose()?.unwrap_or_default();
     let (now_ms, log) = (shard.now_ms(), (shard.marks.min().0, shard.marks.readable().0));
@@ -166,6 +168,12 @@ async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreE
         doomed.insert(start.0 + config.segment_bytes, Removal { in_ms: earliest_ms, ..removal });
     }
     Ok(doomed)
+}
+
+/// Of all writable directories together, since segments go to those that have room.
+async fn writable_space(shard: &Shard, dirs: &LogDirs) -> Option<Space> {
+    let spaces = places::spaces(&shard.io, dirs).await.into_iter().take(dirs.writable().len()).flatten();
+    spaces.reduce(|a, b| Space { total_bytes: a.total_bytes + b.total_bytes, free_bytes: a.free_bytes + b.free_bytes })
 }
 
 async fn risks_on(owner: Rc<Shard>, doomed: Arc<Doomed>) -> Result<Risks, StoreError> {
