@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use uringmq_monitor::report::{Node, Scope};
 use uringmq_proto::body::route::ClusterInfo;
+use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::codes::{request, response};
 
 const OPEN_FILES_MIN: u64 = 16_384;
@@ -103,7 +104,10 @@ fn of_cluster(cluster: &Cluster) -> Vec<Check> {
             ));
         }
         match cluster.report(broker, &Scope::Node) {
-            Ok(report) => checks.extend(of_broker(&subject, &report.node, (asked_ms, now_ms()))),
+            Ok(report) => {
+                checks.extend(of_broker(&subject, &report.node, (asked_ms, now_ms())));
+                checks.extend(of_expiry(cluster, broker, &subject));
+            }
             Err(failure) if failure.code == Some(response::NO_PERMISSION) => {
                 checks.push(Check::fail(&subject, failure.text, "Use a user with Get on the cluster."))
             }
@@ -115,6 +119,16 @@ fn of_cluster(cluster: &Cluster) -> Vec<Check> {
         }
     }
     checks
+}
+
+fn of_expiry(cluster: &Cluster, broker: &Broker, subject: &str) -> Option<Check> {
+    let answer = cluster.ok(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[], b"").ok()?;
+    let finding = parse::<KvTable>(&answer).ok()?.table.remove("unconsumedExpiry")?;
+    Some(Check::warn(
+        subject,
+        finding,
+        "Start or add consumers, keep the log longer, or delete the group if it is unused.",
+    ))
 }
 
 /// The broker read its clock between the two times of `asked`.

@@ -223,6 +223,7 @@ pub async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     add_delay(&mut table, shard).await;
     add_pools(&mut table, shard);
     add_timers(&mut table, shard).await;
+    table.extend(stats::unconsumed_expiry(shard).map(|finding| ("unconsumedExpiry".to_owned(), finding)));
     Ok(Response::ok().body(fastjson::to_vec(&KvTable { table })))
 }
 

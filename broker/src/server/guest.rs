@@ -1,6 +1,7 @@
 //! Lets a service on other threads of the process, the gRPC gateway, be a client of the shards.
 use crate::base::aside::aside_at;
 use crate::config::BrokerConfig;
+use crate::control::registration;
 use crate::shard::Shard;
 use arc_swap::ArcSwap;
 use std::rc::Rc;
@@ -22,7 +23,7 @@ pub struct Host {
     pub entrance: Entrance,
     /// As routes have it.
     pub address: String,
-    /// Follows changes at run time within a second.
+    /// Follows changes at run time within a second. Its `namesrv_addr` has the NameServers in use, also where they are looked up.
     pub config: Arc<ArcSwap<BrokerConfig>>,
     pub transport: Arc<Transport>,
     pub users: Arc<Keeper>,
@@ -44,7 +45,7 @@ pub(super) async fn welcome(shard: &Rc<Shard>, guest: Guest, host: Host) -> Resu
     aside_at(|| (), usize::MAX, move || guest(host)).await?;
     glommio::spawn_local(async move {
         while let Some(config) = config.upgrade() {
-            config.store(watched.config());
+            config.store(registration::config_in_use(&watched));
             glommio::timer::sleep(CONFIG_PERIOD).await;
         }
     })

@@ -691,6 +691,7 @@ async fn open_doors(
     if let Some(beside) = beside {
         beside(shard.gate.clone()).await?;
     }
+    replication::pre_online::take_offsets(shard).await;
     let addr = bound.addr;
     glommio::spawn_local(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
     if let Some(fast) = fast {

@@ -2,6 +2,7 @@
 use super::*;
 use crate::common::test_dir;
 use crate::failover::group::Group;
+use crate::several::discovery::AddressServer;
 use crate::several::{master, name_servers};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -33,6 +34,21 @@ fn a_queue_of_another_broker_is_served_and_a_dead_broker_is_avoided() {
     assert!(eventually(|| grpc.try_receive(&of(&queues[2])).0.message.starts_with("cannot connect")));
     (0..8).for_each(|_| drop(grpc.send(&message("t", "x", |_| {}))));
     grpc.receive_all(&of(&queues[0]), 8);
+}
+
+#[test]
+fn routes_come_from_the_name_servers_of_an_address_server() {
+    let dir = test_dir("grpc-address-server");
+    let (mut names, server) = (name_servers(&dir), AddressServer::start());
+    let mut broker = master(&dir, "a", &[], &format!("{ON}{}", server.settings()));
+    broker.start();
+    let grpc = Grpc::connect(&broker);
+    for (node, topic) in names.iter_mut().zip(["t", "u"]) {
+        server.list(node);
+        broker.client().create_topic(topic, 2);
+        grpc.await_route(topic, 2);
+        node.kill();
+    }
 }
 
 /// Sends from several threads while `work` runs, to whichever port `port` names. `work` is given the number of acknowledged messages so

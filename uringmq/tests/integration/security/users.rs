@@ -142,3 +142,24 @@ fn a_slave_gets_users_and_loses_them() {
     login(pair.master.addr, "root").ok(3003, &[("username", "app")], b"");
     assert!(slave_says(NO_PERMISSION), "{}", pair.slave.log());
 }
+
+#[test]
+fn a_returning_master_takes_its_slaves_offsets_with_credentials_over_tls() {
+    let mut pair = Pair::new("security-offsets", &format!("{ACL}tls.server.mode=enforcing\ntls.enable=true"), "");
+    pair.master.start();
+    pair.slave.start();
+    let transport = super::Transport::client(Some(super::Credentials::new("root", "root-s3cret")), true).unwrap();
+    let root = |addr| super::Client::through(addr, &transport).unwrap();
+    (0..3).for_each(|_| drop(root(pair.master.addr).sent("T", 0, "", b"x")));
+    let mut slave = root(pair.slave.addr);
+    assert!(eventually(|| slave.bounds("T", 0).1 == 3), "{}", pair.slave.log());
+    pair.master.kill();
+    slave.ok(352, &[("group", "g")], b"");
+    assert_eq!(slave.commit("g", "T", 0, 2).code, 0);
+    pair.master.start();
+    assert_eq!(root(pair.master.addr).committed("g", "T", 0), Some(2), "{}", pair.master.log());
+    root(pair.master.addr).ok(352, &[("group", "g")], b"");
+    assert!(eventually(
+        || slave.commit("g", "T", 0, 3).code == 0 && root(pair.master.addr).committed("g", "T", 0) == Some(3)
+    ));
+}
