@@ -6,6 +6,7 @@
 //! 2. The commit log is synced.
 //! 3. [`advance`] raises the checkpoint's `index_ms`, and only then writes the index headers, because the Apache broker deletes index files
 //!    newer than that time. Finally it advances the checkpoint to the last record that all shards and the log have synced.
+pub mod compaction;
 pub mod consume_queue;
 pub mod dispatch;
 pub mod index;

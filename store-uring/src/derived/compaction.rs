@@ -1,0 +1,276 @@
+//! The messages of a compaction topic's queue that outlive the commit log. They are copied here before their segment is deleted, and keep
+//! their offsets. Compaction then removes each message whose key has a newer message here.
+//!
+//! `<root>/compacted/<topic>/<queue>/` holds runs: immutable files for disjoint ranges of offsets. A run appears by a rename, once it is
+//! synced, and only then are the runs that it replaces removed. A start removes what a crash left of those.
+mod apache;
+mod pass;
+mod run;
+#[cfg(test)]
+mod tests;
+
+use crate::derived::consume_queue::{Entry, Form};
+use crate::io::Io;
+use crate::io::turn::Turn;
+use crate::{StoreError, file_failed};
+pub use run::Draft;
+use run::{Block, Run};
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
+use std::io::ErrorKind::NotFound;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+const DIR: &str = "compacted";
+/// A larger block holds a large message, and is not cached.
+const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
+
+pub struct Kept<I: Io> {
+    io: I,
+    dir: PathBuf,
+    form: Form,
+    /// In the order of their offsets.
+    runs: RefCell<Vec<Rc<Run>>>,
+    /// Held to read a run and to change the list, since a run may replace another under the same name.
+    turn: Turn,
+    /// The block that was read last.
+    cached: RefCell<Option<(Rc<Run>, usize, Rc<Block>)>>,
+    destroyed: Cell<bool>,
+}
+
+/// The queues that have a directory in the store at `root`.
+pub async fn stored_queues<I: Io>(io: &I, root: &Path) -> Result<Vec<(String, u32)>, StoreError> {
+    queues_in(io, &root.join(DIR)).await
+}
+
+/// The queues for which an Apache broker has left a compaction log.
+pub async fn apache_queues<I: Io>(io: &I, root: &Path) -> Result<Vec<(String, u32)>, StoreError> {
+    queues_in(io, &root.join(apache::DIR)).await
+}
+
+async fn queues_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<(String, u32)>, StoreError> {
+    let mut queues = Vec::new();
+    for topic in names_in(io, dir).await? {
+        let ids = names_in(io, &dir.join(&topic)).await?;
+        queues.extend(ids.iter().filter_map(|id| Some((topic.clone(), id.parse().ok()?))));
+    }
+    Ok(queues)
+}
+
+/// None if `dir` is missing or is a file.
+async fn names_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<String>, StoreError> {
+    match io.list(dir).await {
+        Ok(paths) => Ok(paths.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()),
+        Err(e) if matches!(e.kind(), NotFound | std::io::ErrorKind::NotADirectory) => Ok(Vec::new()),
+        Err(e) => Err(file_failed("list", dir, e)),
+    }
+}
+
+impl<I: Io> Kept<I> {
+    /// Without messages; [`Kept::load`] finds those on the disk.
+    pub fn new(io: I, root: &Path, topic: &str, queue: u32, form: Form) -> Self {
+        Kept {
+            io,
+            dir: root.join(DIR).join(topic).join(queue.to_string()),
+            form,
+            runs: RefCell::default(),
+            turn: Turn::default(),
+            cached: RefCell::default(),
+            destroyed: Cell::new(false),
+        }
+    }
+
+    /// Reads the list of runs, and removes unfinished and replaced ones. Nothing else may be under way.
+    pub async fn load(&self) -> Result<(), StoreError> {
+        let names = names_in(&self.io, &self.dir).await?;
+        if names.is_empty() {
+            return Ok(());
+        }
+        self.sync_dir().await?; // a killed process may have left its last rename in the page cache
+        let mut spans: Vec<_> = names.iter().filter_map(|name| run::Span::of_name(name)).collect();
+        spans.sort_by_key(|span| (span.from, Reverse(span.to), span.is_new));
+        let mut runs: Vec<Rc<Run>> = Vec::new();
+        let mut spare: Vec<String> = names.into_iter().filter(|name| name.ends_with(run::UNFINISHED)).collect();
+        for span in spans {
+            match runs.last().is_some_and(|last| span.to <= last.span.to) {
+                true => spare.push(span.name()),
+                false => runs.push(Rc::new(Run::open(&self.io, &self.dir, span).await?)),
+            }
+        }
+        for name in spare {
+            self.remove(&name).await?;
+        }
+        self.runs.replace(runs);
+        Ok(())
+    }
+
+    /// The first offset that a run covers.
+    pub fn start(&self) -> Option<u64> {
+        self.runs.borrow().first().map(|run| run.span.from)
+    }
+
+    /// Behind the last offset that a run covers.
+    pub fn end(&self) -> u64 {
+        self.runs.borrow().last().map_or(0, |run| run.span.to)
+    }
+
+    /// The first range below `limit` that no run covers.
+    pub fn gap_below(&self, limit: u64) -> Option<Range<u64>> {
+        let mut gap = 0..limit;
+        for run in self.runs.borrow().iter() {
+            if run.span.from > gap.start {
+                gap.end = run.span.from.min(limit);
+                break;
+            }
+            gap.start = run.span.to;
+        }
+        (!gap.is_empty()).then_some(gap)
+    }
+
+    /// Appends up to `count` entries to `out`, from the first one that holds `from` or a later offset. Their `phy` is where the record
+    /// stood in the commit log.
+    pub async fn entries(&self, mut from: u64, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
+        let wanted = out.len() + count;
+        while out.len() < wanted
+            && let Some(block) = self.block_from(from).await?
+        {
+            let entries = block.messages(self.form).map(|message| message.entry);
+            out.extend(entries.filter(|entry| entry.end() > from).take(wanted - out.len()));
+            from = block.end;
+        }
+        Ok(())
+    }
+
+    /// Appends the record whose first message has this offset to `out`; false if there is none.
+    pub async fn record(&self, offset: u64, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+        let Some(block) = self.block_from(offset).await? else { return Ok(false) };
+        let found = block.record(offset);
+        out.extend_from_slice(found.unwrap_or_default());
+        Ok(found.is_some())
+    }
+
+    /// The first block with a message at or after `offset`.
+    async fn block_from(&self, offset: u64) -> Result<Option<Rc<Block>>, StoreError> {
+        let _turn = self.turn.take().await;
+        let found = {
+            let runs = self.runs.borrow();
+            let later = &runs[runs.partition_point(|run| run.span.to <= offset)..];
+            later.iter().find_map(|run| Some((run.clone(), run.block_from(offset)?)))
+        };
+        let Some((run, index)) = found else { return Ok(None) };
+        if let Some((of, at, block)) = &*self.cached.borrow()
+            && Rc::ptr_eq(of, &run)
+            && *at == index
+        {
+            return Ok(Some(block.clone()));
+        }
+        let block = Rc::new(run.reader(&self.io, &self.dir).await?.block(index).await?);
+        self.cached.replace((block.bytes() <= CACHED_BYTES_MAX).then(|| (run, index, block.clone())));
+        Ok(Some(block))
+    }
+
+    /// Gives back the cached block.
+    pub fn rest(&self) {
+        self.cached.take();
+    }
+
+    /// Begins a run at the offset `from`, which no run covers.
+    pub async fn draft(&self, from: u64) -> Result<Draft<I>, StoreError> {
+        if self.runs.borrow().is_empty() {
+            self.io.create_dir(&self.dir).await.map_err(|e| file_failed("create", &self.dir, e))?;
+            for parent in self.dir.ancestors().skip(1).take(3) {
+                self.io.sync_dir(parent).await.map_err(|e| file_failed("sync", parent, e))?;
+            }
+        }
+        Draft::create(&self.io, &self.dir, self.form, from).await
+    }
+
+    /// Makes a draft the durable run for its offsets up to `to`. Offsets without a message in it have none.
+    pub async fn add(&self, draft: Draft<I>, to: u64) -> Result<(), StoreError> {
+        let (unfinished, run) = draft.finish(to, true).await?;
+        let _turn = self.turn.take().await;
+        let name = run.span.name();
+        self.rename(&unfinished, &name).await?;
+        if let Err(e) = self.sync_dir().await {
+            self.remove(&name).await?;
+            return Err(e);
+        }
+        self.list(run);
+        Ok(())
+    }
+
+    /// Puts the file `name` in the place of the runs that `run` covers.
+    async fn replace(&self, name: &str, run: Run) -> Result<(), StoreError> {
+        let new_name = run.span.name();
+        let replaced = {
+            let _turn = self.turn.take().await;
+            self.rename(name, &new_name).await?;
+            self.list(run)
+        };
+        self.sync_dir().await?;
+        for old in replaced.iter().map(|old| old.span.name()).filter(|old| *old != new_name) {
+            self.remove(&old).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the runs that it covers.
+    fn list(&self, run: Run) -> Vec<Rc<Run>> {
+        let mut runs = self.runs.borrow_mut();
+        let covered = runs.partition_point(|old| old.span.from < run.span.from)
+            ..runs.partition_point(|old| old.span.from < run.span.to);
+        runs.splice(covered, [Rc::new(run)]).collect()
+    }
+
+    async fn rename(&self, from: &str, to: &str) -> Result<(), StoreError> {
+        if self.destroyed.get() {
+            self.remove(from).await?;
+            return Err(StoreError::Refused { path: self.dir.clone(), what: "the topic was deleted".into() });
+        }
+        let from = self.dir.join(from);
+        self.io.rename(&from, &self.dir.join(to)).await.map_err(|e| file_failed("rename", &from, e))
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), StoreError> {
+        let path = self.dir.join(name);
+        match self.io.remove(&path).await {
+            Err(e) if e.kind() != NotFound => Err(file_failed("remove", &path, e)),
+            _ => Ok(()),
+        }
+    }
+
+    async fn sync_dir(&self) -> Result<(), StoreError> {
+        self.io.sync_dir(&self.dir).await.map_err(|e| file_failed("sync", &self.dir, e))
+    }
+
+    pub fn is_destroyed(&self) -> bool {
+        self.destroyed.get()
+    }
+
+    /// Removes all files, because the topic is deleted. Nothing can be added afterwards.
+    pub async fn destroy(&self) -> Result<(), StoreError> {
+        self.destroyed.set(true);
+        let _turn = self.turn.take().await;
+        self.runs.take();
+        let names = names_in(&self.io, &self.dir).await?;
+        for name in &names {
+            self.remove(name).await?;
+        }
+        if !names.is_empty() {
+            self.sync_dir().await?;
+        }
+        for dir in self.dir.ancestors().take(2) {
+            let _ = self.io.remove_dir(dir).await; // the topic's stays while it has other queues
+        }
+        Ok(())
+    }
+
+    /// Renames the directory so that it is no longer read, and returns its new path. Nothing else may be under way.
+    pub async fn set_aside(&self) -> Result<PathBuf, StoreError> {
+        let aside = self.dir.with_extension(format!("stale-{}", self.io.now_ms()));
+        self.io.rename(&self.dir, &aside).await.map_err(|e| file_failed("rename", &self.dir, e))?;
+        self.runs.take();
+        Ok(aside)
+    }
+}

@@ -1,0 +1,296 @@
+//! The file of a run, format 1. Its name is `<from>-<to>`, the offsets that it covers, with `.new` until it has been compacted.
+//!
+//! | bytes | contents, big-endian |
+//! | n     | records as in the commit log, in ascending order of queue offset, in blocks of about 32 KiB |
+//! | 16 each | for each block: the offset behind its last message (8), its length (4), its CRC-32 (4) |
+//! | 4     | the number of blocks |
+//! | 4     | CRC-32 of the list of blocks and their number |
+//! | 4     | `UMC1` |
+use crate::derived::consume_queue::{Entry, Form};
+use crate::derived::dispatch;
+use crate::io::{Access, File, Io, Open, write_all};
+use crate::{StoreError, UNSYNCED_BYTES_MAX, file_failed};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::PhyOffset;
+
+pub(super) const BLOCK_BYTES: usize = 32 << 10;
+/// A run ends with the record that takes it to this size. Compaction rewrites whole runs.
+pub(super) const RUN_BYTES: u64 = if cfg!(test) { 96 << 10 } else { 16 << 20 };
+/// The ending of a file that is being written.
+pub(super) const UNFINISHED: &str = ".tmp";
+const NEW: &str = ".new";
+const MAGIC: &[u8; 4] = b"UMC1";
+const FENCE_BYTES: usize = 16;
+const TRAILER_BYTES: usize = 12;
+
+/// What a run's name tells.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Span {
+    pub from: u64,
+    pub to: u64,
+    /// Older messages of its keys may still be there.
+    pub is_new: bool,
+}
+
+impl Span {
+    pub fn of_name(name: &str) -> Option<Span> {
+        let (from, to) = name.strip_suffix(NEW).unwrap_or(name).split_once('-')?;
+        let span = Span { from: from.parse().ok()?, to: to.parse().ok()?, is_new: name.ends_with(NEW) };
+        (span.from < span.to && span.name() == name).then_some(span)
+    }
+
+    pub fn name(&self) -> String {
+        format!("{:020}-{:020}{}", self.from, self.to, if self.is_new { NEW } else { "" })
+    }
+}
+
+/// Where a block is.
+#[derive(Clone, Copy)]
+struct Fence {
+    /// Behind the offset of its last message.
+    end: u64,
+    at: u64,
+    bytes: u32,
+    crc: u32,
+}
+
+pub(super) struct Run {
+    pub span: Span,
+    fences: Rc<[Fence]>,
+}
+
+fn damaged(path: &Path) -> StoreError {
+    let what = "damaged, or of a newer format; restore it from a replica, or stop the broker and remove it to go on \
+                without its messages";
+    StoreError::Refused { path: path.to_owned(), what: what.into() }
+}
+
+/// Reads `bytes` at `at`, or what the file has from there on.
+pub(super) async fn read_at<F: File>(file: &F, path: &Path, at: u64, bytes: usize) -> Result<Vec<u8>, StoreError> {
+    let mut all = Vec::with_capacity(bytes);
+    while all.len() < bytes {
+        let read = file.read_at(at + all.len() as u64, (bytes - all.len()).min(UNSYNCED_BYTES_MAX as usize)).await;
+        match read.map_err(|e| file_failed("read", path, e))?.as_ref() {
+            [] => break,
+            piece => all.extend_from_slice(piece),
+        }
+    }
+    Ok(all)
+}
+
+pub(super) async fn open<I: Io>(io: &I, path: &Path, access: Access) -> Result<I::File, StoreError> {
+    io.open(path, Open { access, direct: false }).await.map_err(|e| file_failed("open", path, e))
+}
+
+fn number<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+    *bytes[at..].first_chunk().expect("the caller has checked the length")
+}
+
+impl Run {
+    pub async fn open<I: Io>(io: &I, dir: &Path, span: Span) -> Result<Run, StoreError> {
+        let path = dir.join(span.name());
+        let file = open(io, &path, Access::Read).await?;
+        let length = file.len().await.map_err(|e| file_failed("stat", &path, e))?;
+        let trailer = read_at(&file, &path, length.saturating_sub(TRAILER_BYTES as u64), TRAILER_BYTES).await?;
+        if trailer.len() < TRAILER_BYTES || !trailer.ends_with(MAGIC) {
+            return Err(damaged(&path));
+        }
+        let list_bytes = u32::from_be_bytes(number(&trailer, 0)) as usize * FENCE_BYTES;
+        let list_at = length.checked_sub((list_bytes + TRAILER_BYTES) as u64).ok_or_else(|| damaged(&path))?;
+        let list = read_at(&file, &path, list_at, list_bytes + 4).await?;
+        let mut at = 0;
+        let fences = list.chunks_exact(FENCE_BYTES).map(|fence| {
+            let bytes = u32::from_be_bytes(number(fence, 8));
+            let (end, crc) = (u64::from_be_bytes(number(fence, 0)), u32::from_be_bytes(number(fence, 12)));
+            at += u64::from(bytes);
+            Fence { end, at: at - u64::from(bytes), bytes, crc }
+        });
+        let fences = fences.collect();
+        match crc32fast::hash(&list) == u32::from_be_bytes(number(&trailer, 4)) && at == list_at {
+            true => Ok(Run { span, fences }),
+            false => Err(damaged(&path)),
+        }
+    }
+
+    /// The same contents, once no older message of its keys is left.
+    pub fn compacted(&self) -> Run {
+        Run { span: Span { is_new: false, ..self.span }, fences: self.fences.clone() }
+    }
+
+    /// Of its records.
+    pub fn bytes(&self) -> u64 {
+        self.fences.last().map_or(0, |last| last.at + u64::from(last.bytes))
+    }
+
+    pub fn blocks(&self) -> usize {
+        self.fences.len()
+    }
+
+    /// The first block with a message at or after `offset`.
+    pub fn block_from(&self, offset: u64) -> Option<usize> {
+        Some(self.fences.partition_point(|fence| fence.end <= offset)).filter(|index| *index < self.fences.len())
+    }
+
+    pub async fn reader<I: Io>(&self, io: &I, dir: &Path) -> Result<Reader<'_, I::File>, StoreError> {
+        let path = dir.join(self.span.name());
+        Ok(Reader { file: open(io, &path, Access::Read).await?, path, fences: &self.fences })
+    }
+}
+
+pub(super) struct Reader<'a, F> {
+    file: F,
+    path: PathBuf,
+    fences: &'a [Fence],
+}
+
+impl<F: File> Reader<'_, F> {
+    pub async fn block(&self, index: usize) -> Result<Block, StoreError> {
+        let fence = self.fences[index];
+        let records = read_at(&self.file, &self.path, fence.at, fence.bytes as usize).await?;
+        if crc32fast::hash(&records) != fence.crc {
+            return Err(damaged(&self.path));
+        }
+        let (mut starts, mut at) = (Vec::new(), 0);
+        while at < records.len() {
+            let Ok(Found::Record(record)) = record::parse(&records[at..], false) else {
+                return Err(damaged(&self.path));
+            };
+            starts.push((record.queue_offset as u64, at..at + record.bytes));
+            at += record.bytes;
+        }
+        Ok(Block { end: fence.end, records, starts })
+    }
+}
+
+pub(super) struct Block {
+    /// Behind the offset of its last message.
+    pub end: u64,
+    records: Vec<u8>,
+    /// Each record's queue offset and bytes.
+    starts: Vec<(u64, std::ops::Range<usize>)>,
+}
+
+pub(super) struct Message<'a> {
+    pub entry: Entry,
+    pub record: Record<'a>,
+    pub stored: &'a [u8],
+}
+
+impl<'a> Message<'a> {
+    /// Of the record at the start of `bytes`.
+    fn parse(bytes: &'a [u8], form: Form) -> Option<Self> {
+        let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
+        let found = dispatch::of_record(&record, PhyOffset(record.phy_offset as u64), &[]);
+        let entry = Entry { base: found.queue_offset, ..found.entry(form) };
+        found.queued.then_some(Message { entry, record, stored: &bytes[..record.bytes] })
+    }
+}
+
+impl Block {
+    pub fn bytes(&self) -> usize {
+        self.records.len()
+    }
+
+    pub fn messages(&self, form: Form) -> impl Iterator<Item = Message<'_>> {
+        self.starts.iter().filter_map(move |(_, bytes)| Message::parse(&self.records[bytes.clone()], form))
+    }
+
+    pub fn record(&self, offset: u64) -> Option<&[u8]> {
+        let index = self.starts.binary_search_by_key(&offset, |(offset, _)| *offset).ok()?;
+        Some(&self.records[self.starts[index].1.clone()])
+    }
+}
+
+/// A run that is being written. If it is dropped, the next draft from the same offset or the next start removes its file.
+pub struct Draft<I: Io> {
+    file: I::File,
+    path: PathBuf,
+    form: Form,
+    from: u64,
+    end: u64,
+    block: Vec<u8>,
+    fences: Vec<Fence>,
+    written: u64,
+    synced: u64,
+}
+
+impl<I: Io> Draft<I> {
+    pub(super) async fn create(io: &I, dir: &Path, form: Form, from: u64) -> Result<Self, StoreError> {
+        let path = dir.join(format!("{from:020}{UNFINISHED}"));
+        let file = open(io, &path, Access::Create).await?;
+        file.set_len(0).await.map_err(|e| file_failed("truncate", &path, e))?;
+        Ok(Draft { file, path, form, from, end: from, block: Vec::new(), fences: Vec::new(), written: 0, synced: 0 })
+    }
+
+    /// Behind the offset of its last message.
+    pub fn end(&self) -> u64 {
+        self.end
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.written + self.block.len() as u64 >= RUN_BYTES
+    }
+
+    /// Adds the record at the start of `stored`. False, and nothing added, unless it has this offset, at or after [`Draft::end`].
+    pub async fn push(&mut self, offset: u64, stored: &[u8]) -> Result<bool, StoreError> {
+        let fits = |next: &Message<'_>| next.entry.base == offset && offset >= self.end;
+        let Some(message) = Message::parse(stored, self.form).filter(fits) else { return Ok(false) };
+        self.end = message.entry.end();
+        self.block.extend_from_slice(message.stored);
+        if self.block.len() >= BLOCK_BYTES {
+            self.end_block().await?;
+        }
+        Ok(true)
+    }
+
+    async fn end_block(&mut self) -> Result<(), StoreError> {
+        let block = std::mem::take(&mut self.block);
+        if !block.is_empty() {
+            let (bytes, crc) = (block.len() as u32, crc32fast::hash(&block));
+            self.fences.push(Fence { end: self.end, at: self.written, bytes, crc });
+        }
+        self.write(&block).await
+    }
+
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        for piece in bytes.chunks(UNSYNCED_BYTES_MAX as usize) {
+            let mut buf = self.file.buffer_unzeroed(piece.len());
+            buf.as_mut().copy_from_slice(piece);
+            if let Err(e) = write_all(&self.file, self.written, buf).await.0 {
+                let _ = self.file.set_len(0).await; // a full disk gets its room back; the first error is the one to tell
+                return Err(file_failed("write", &self.path, e));
+            }
+            self.written += piece.len() as u64;
+            if self.written - self.synced >= UNSYNCED_BYTES_MAX {
+                self.sync().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn sync(&mut self) -> Result<(), StoreError> {
+        self.synced = self.written;
+        self.file.datasync().await.map_err(|e| file_failed("sync", &self.path, e))
+    }
+
+    /// Completes and syncs the file. Returns its present name, and the run that it is under the run's name.
+    pub(super) async fn finish(mut self, to: u64, is_new: bool) -> Result<(String, Run), StoreError> {
+        self.end_block().await?;
+        let mut list = Vec::with_capacity(self.fences.len() * FENCE_BYTES + TRAILER_BYTES);
+        for fence in &self.fences {
+            list.extend(fence.end.to_be_bytes());
+            list.extend(fence.bytes.to_be_bytes());
+            list.extend(fence.crc.to_be_bytes());
+        }
+        list.extend((self.fences.len() as u32).to_be_bytes());
+        list.extend(crc32fast::hash(&list).to_be_bytes());
+        list.extend(MAGIC);
+        self.write(&list).await?;
+        self.sync().await?;
+        let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let span = Span { from: self.from, to: to.max(self.end), is_new };
+        Ok((name, Run { span, fences: self.fences.into() }))
+    }
+}
