@@ -91,6 +91,7 @@ pub const ACCEPTED: &[(&str, &str)] = &[
     ("commitLogSwapMapReserveFileNum", "100"),
     ("compactionCqMappedFileSize", "10485760"),
     ("compactionMappedFileSize", "104857600"),
+    ("compactionScheduleInternal", "900000"),
     ("compactionThreadNum", "6"),
     ("compatibleWithOldNameSrv", "true"),
     ("configManagerVersion", "v1"),

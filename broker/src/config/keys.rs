@@ -358,8 +358,6 @@ listed_config! {
     "diskFullWarningHours" => disk_warning_hours: u32 = 24, AtOnce;
     /// UringMQ only. Warns when messages that a group has not consumed expire in fewer hours. 0: never.
     "unconsumedExpiryWarningHours" => expiry_warning_hours: u32 = 12, AtOnce;
-    /// How often the queues of compaction topics are checked for messages to compact, in ms.
-    "compactionScheduleInternal" => compaction_interval_ms: u64 = 900_000, AtOnce, 1..;
 
     ["Reading"]
     /// The most bytes of recent messages in a pull response; used up to 15 MiB. One message is always returned.

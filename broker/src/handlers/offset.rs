@@ -13,6 +13,7 @@ use crate::metadata::ranges;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
+use crate::shard::queue_info::entry_from;
 #[doc(hidden)]
 pub use crate::shard::queue_info::{base_at, bounds, entry_at, store_time_at};
 use crate::shard::queues::Queue;
@@ -64,7 +65,7 @@ pub fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Ans
     let remark = if h.set_zero_if_not_found == Some(false) {
         "Not found, do not set to zero, maybe this group boot first"
     } else {
-        match key.map(|key| bounds(shard, key)) {
+        match key.and_then(|key| shard.queues.get(key)).map(|queue| (queue.cq.min().0, queue.cq.max().0)) {
             Some((0, max)) if max > 0 => return Ok(offset_answer(0).into()),
             _ => "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first",
         }
@@ -159,7 +160,7 @@ pub fn max_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
 /// 31, on the owner.
 pub fn min_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetMinOffset::decode(req.cmd)?;
-    let min = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.cq.min().0);
+    let min = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.min());
     Ok(offset_answer(min).into())
 }
 
@@ -168,7 +169,7 @@ pub async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     let h = GetEarliestMsgStoretime::decode(req.cmd)?;
     let mut time_ms = -1;
     if let Some(queue) = find_queue(shard, h.topic, h.queue_id) {
-        time_ms = store_time_at(shard, &queue, queue.cq.min().0).await?.unwrap_or(-1);
+        time_ms = store_time_at(shard, &queue, queue.min()).await?.unwrap_or(-1);
     }
     Ok(Response::ok().with("timestamp", time_ms))
 }
@@ -221,14 +222,14 @@ pub async fn offset_by_time(
     timestamp_ms: i64,
     boundary: Boundary,
 ) -> Result<u64, StoreError> {
-    let (min, max) = (queue.cq.min().0, queue.cq.max().0);
+    let (min, max) = (queue.min(), queue.cq.max().0);
     let found =
         search(min, max, timestamp_ms, boundary, async |offset| store_time_at(shard, queue, offset).await).await?;
     if queue.cq.form() == Form::Plain || min == max {
         return Ok(found);
     }
     // Return the start of a record, or of the last one if all are older, as Apache's broker does for batch queues.
-    Ok(base_at(queue, found.min(max - 1)).await?.unwrap_or(found))
+    Ok(entry_from(shard, queue, found.min(max - 1)).await?.map_or(found, |entry| entry.base))
 }
 
 /// The offset in `min..=max` that `boundary` asks for. `time_at` gives the store time of an offset, `None` where the message is gone

@@ -59,7 +59,7 @@ impl<'a> Asked<'a> {
         Ok(Asked { shard, master, conns, conn })
     }
 
-    fn conn(&self) -> Rc<Conn> {
+    pub(super) fn conn(&self) -> Rc<Conn> {
         self.conn.borrow().clone()
     }
 

@@ -4,6 +4,7 @@
 pub mod acting;
 pub mod agree;
 mod backlog;
+pub(crate) mod compacted;
 pub mod controller;
 pub mod epoch_file;
 pub(crate) mod forward;

@@ -33,7 +33,7 @@ use crate::shard::stages::Stages;
 use crate::shard::{self, Marks, Shard};
 use crate::writer::checkpoint::checkpoint_periodically;
 use crate::writer::copy::Copier;
-use crate::writer::{self, Writer, held, upkeep};
+use crate::writer::{self, Writer, compaction, held, upkeep};
 use crate::{Index, Io, Log, LogReader};
 use arc_swap::ArcSwap;
 use glommio::{Latency, LocalExecutorBuilder, Placement, Shares};
@@ -576,6 +576,7 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     // Background work gets a small share of the core when requests want it.
     let background = glommio::executor().create_task_queue(Shares::Static(100), Latency::NotImportant, "background");
     let _ = glommio::spawn_local_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
+    let _ = glommio::spawn_local_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     if sync_flush {
         glommio::spawn_local(watch_flushes(shard.clone())).detach();
@@ -677,6 +678,7 @@ async fn open_doors(
             }
         })
         .await;
+    compaction::load(shard).await.map_err(|e| e.to_string())?;
     set_next_offsets(shard).await;
     control::load_offsets(shard).await.map_err(|e| e.to_string())?;
     pop::load_orders(shard).await.map_err(|e| e.to_string())?;
@@ -708,6 +710,7 @@ async fn open_doors(
             |s: Rc<Shard>| async move { drop(glommio::spawn_local(replication::slave::follow(s)).detach()) };
         shard.run_on(shard.ha_shard, following).await;
         glommio::spawn_local(replication::tables::follow(shard.clone())).detach();
+        glommio::spawn_local(replication::compacted::follow(shard.clone())).detach();
         if escape::may_act(shard) {
             glommio::spawn_local(follow(shard.clone())).detach();
         }

@@ -3,6 +3,7 @@
 pub mod appends;
 pub mod clients;
 pub mod committed;
+pub(crate) mod compacted;
 pub mod components;
 pub mod dispatch;
 pub mod events;
@@ -212,6 +213,16 @@ impl Shard {
             self.take_quiet_hints();
             return Some(job(self.clone()).await);
         }
+        self.run_boxed(to, job).await
+    }
+
+    /// As `run_on`, always through the mesh.
+    async fn run_boxed<T, F, Fut>(&self, to: ShardId, job: F) -> Option<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
+        Fut: Future<Output = T> + 'static,
+    {
         let result =
             self.run_remote(to, Box::new(|shard| Box::pin(async move { Box::new(job(shard).await) as AnyResult })));
         Some(*result.await?.downcast().expect("the job's own result type"))

@@ -179,7 +179,7 @@ impl Shard {
                 let (shard, task) = (self.clone(), self.memory.task(0));
                 glommio::spawn_local(async move {
                     let _task = task;
-                    let outcome = shard.look_cold(&ask).await;
+                    let outcome = shard.look_cold(&ask, u32::MAX.into()).await;
                     if first {
                         shard.commit_of(&mut ask);
                     }
@@ -205,7 +205,7 @@ impl Shard {
     fn bounds(&self, key: QueueKey) -> (Option<Rc<Queue>>, i64, i64) {
         match self.queues.get(key) {
             Some(q) => {
-                let (min, max) = (q.cq.min().0 as i64, q.cq.max().0 as i64);
+                let (min, max) = (q.min() as i64, q.cq.max().0 as i64);
                 (Some(q), min, max)
             }
             None => (None, 0, 0),
@@ -239,11 +239,11 @@ impl Shard {
         most.min((max - from).max(0) as usize)
     }
 
-    /// Looks from the asked offset on.
+    /// Looks from the asked offset on, for a pop: an acknowledgement names its messages by their distance from there, which is limited.
     pub async fn look(&self, ask: &PullAsk) -> Result<Look, StoreError> {
         match self.look_hot(ask, ask.offset) {
             Some(look) => Ok(look),
-            None => self.look_cold(ask).await,
+            None => self.look_cold(ask, FILTERED_ENTRIES as u64).await,
         }
     }
 
@@ -253,7 +253,7 @@ impl Shard {
         if let Some(look) = self.outside(ask.offset, min, max) {
             return Some(look);
         }
-        let queue = queue?;
+        let queue = queue.filter(|queue| queue.compacted().is_none())?;
         let mut entries = Vec::new();
         if !queue.cq.read_hot(QueueOffset(from as u64), Self::wanted(ask, from, max), &mut entries) {
             return None;
@@ -268,7 +268,8 @@ impl Shard {
         Some(look)
     }
 
-    async fn look_cold(&self, ask: &PullAsk) -> Result<Look, StoreError> {
+    /// Looks at no more than `span` offsets of a compaction topic, whose entries may be far apart.
+    async fn look_cold(&self, ask: &PullAsk, span: u64) -> Result<Look, StoreError> {
         thread_local!(static LOOKS: Rc<Semaphore> = Rc::new(Semaphore::new(descriptors::COLD_LOOKS_MAX as u64)));
         let looks = LOOKS.with(Rc::clone);
         let _permit = looks.acquire_permit(1).await; // never closed
@@ -278,7 +279,14 @@ impl Shard {
         }
         let Some(queue) = queue else { return Ok(Look::nothing(PullStatus::NoMessageInQueue, 0)) };
         let mut entries = Vec::new();
-        queue.cq.read(QueueOffset(ask.offset as u64), Self::wanted(ask, ask.offset, max), &mut entries).await?;
+        self.entries(&queue, ask.offset as u64, Self::wanted(ask, ask.offset, max), &mut entries).await?;
+        if queue.compacted().is_some() {
+            let next = entries.first().map_or(max, |first| first.base as i64);
+            entries.retain(|entry| entry.base < ask.offset as u64 + span);
+            if entries.is_empty() {
+                return Ok(Look::nothing(PullStatus::NoMatchedMessage, next));
+            }
+        }
         if entries.is_empty() {
             return Ok(Look::nothing(PullStatus::OffsetFoundNull, queue.cq.min().0.max(ask.offset as u64) as i64));
         }

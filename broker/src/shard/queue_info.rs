@@ -13,7 +13,7 @@ use uringmq_store::consume_queue::Entry;
 
 /// First offset and next offset of a queue of this shard.
 pub fn bounds(shard: &Shard, key: QueueKey) -> (u64, u64) {
-    shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0))
+    shard.queues.get(key).map_or((0, 0), |queue| (queue.min(), queue.cq.max().0))
 }
 
 /// The entry at one offset of a queue; `None` outside its bounds.
@@ -30,9 +30,19 @@ pub async fn base_at(queue: &Queue, offset: u64) -> Result<Option<u64>, StoreErr
     Ok(entry_at(queue, offset).await?.map(|entry| entry.base))
 }
 
-/// Store time (ms) of the message at one offset of a queue; `None` when it is not there (any more), or damaged.
+/// As [`entry_at`]; in a compaction topic, the next entry where that of `offset` was removed.
+pub(crate) async fn entry_from(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<Entry>, StoreError> {
+    let mut entries = Vec::with_capacity(1);
+    if (queue.min()..queue.cq.max().0).contains(&offset) {
+        shard.entries(queue, offset, 1, &mut entries).await?;
+    }
+    Ok(entries.first().copied())
+}
+
+/// Store time (ms) of the message at one offset of a queue, or of the next one where compaction has removed it; `None` when it has
+/// expired, or is damaged.
 pub async fn store_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<i64>, StoreError> {
-    let Some(entry) = entry_at(queue, offset).await? else { return Ok(None) };
+    let Some(entry) = entry_from(shard, queue, offset).await? else { return Ok(None) };
     if entry.phy < shard.marks.min() {
         return Ok(None);
     }

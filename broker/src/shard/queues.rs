@@ -1,12 +1,16 @@
 //! The queues that this shard owns: consume-queue tails and held pulls.
+use crate::base::event::Event;
 use crate::base::placement;
 use crate::base::progress::Progress;
+use crate::metadata::attributes;
 use crate::metadata::snapshot::{Topic, TopicTable};
+use crate::shard::compacted::{Compacted, Numbers};
 use crate::shard::pulls::Held;
-use crate::{ConsumeQueue, Io};
+use crate::{ConsumeQueue, Io, Kept};
+use futures_lite::future;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,9 +18,9 @@ use std::sync::atomic::AtomicBool;
 use tracing::warn;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
-use uringmq_store::StoreConfig;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
+use uringmq_store::{StoreConfig, StoreError};
 
 /// About so many queues stay in a core's cache while they are sent to.
 const CACHED_QUEUES_MAX: usize = 256;
@@ -32,6 +36,8 @@ pub struct Queue {
     pub pollers: RefCell<SmallVec<[placement::ShardId; 2]>>,
     /// Of a lite topic: whether a notice to its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
+    /// Of a compaction topic.
+    compacted: OnceCell<Box<Compacted>>,
     /// In the list of queues to wake already.
     touched: Cell<bool>,
     /// When its held pulls are checked next.
@@ -39,6 +45,29 @@ pub struct Queue {
 }
 
 impl Queue {
+    pub(crate) fn compacted(&self) -> Option<&Compacted> {
+        self.compacted.get().map(|compacted| &**compacted)
+    }
+
+    /// The first offset that consumers may ask for: below the consume queue's where a compaction topic has kept messages.
+    pub(crate) fn min(&self) -> u64 {
+        let min = self.cq.min().0;
+        self.compacted().and_then(|of| of.kept.start()).map_or(min, |start| start.min(min))
+    }
+
+    /// Gives back files and memory that nobody has used lately.
+    pub(super) fn rest(&self) {
+        self.cq.rest();
+        self.compacted().inspect(|of| of.kept.rest());
+    }
+
+    async fn destroy_kept(&self) -> Result<(), StoreError> {
+        match self.compacted() {
+            Some(of) => of.kept.destroy().await,
+            None => Ok(()),
+        }
+    }
+
     /// Notes that entries came, when someone waits for them.
     pub fn touch(&self, woken: &mut Vec<QueueKey>) {
         let awaited =
@@ -65,6 +94,9 @@ pub struct Queues {
     /// Queues of deleted topics so far, and those of them whose files are gone.
     dropped: Cell<u64>,
     removed: Rc<Progress>,
+    pub(super) numbers: Numbers,
+    /// Set when the queue of a compaction topic has got kept messages.
+    pub(crate) compaction_due: Event,
 }
 
 impl Queues {
@@ -78,6 +110,8 @@ impl Queues {
             due: RefCell::default(),
             dropped: Cell::new(0),
             removed: Rc::default(),
+            numbers: Numbers::default(),
+            compaction_due: Event::default(),
         }
     }
 
@@ -108,7 +142,7 @@ impl Queues {
     fn make(&self, key: QueueKey, topic: Arc<Topic>, form: Form, bounds: Bounds, pending: &[Entry]) -> Queue {
         let cq = self.store.queue(self.io.clone(), form, &topic.name, key.queue, bounds, pending);
         let lite_notice = names::lite_parts(&topic.name).map(|_| Arc::default());
-        Queue {
+        let queue = Queue {
             key,
             topic,
             cq,
@@ -116,9 +150,20 @@ impl Queues {
             known_to: Cell::new(PhyOffset(0)),
             held: RefCell::default(),
             pollers: RefCell::default(),
+            compacted: OnceCell::new(),
             touched: Cell::new(false),
             due_ms: Cell::new(i64::MAX),
+        };
+        if attributes::is_compaction(&queue.topic.config) {
+            self.kept_of(&queue);
         }
+        queue
+    }
+
+    /// The kept messages of a queue, which from now on is that of a compaction topic.
+    pub(crate) fn kept_of<'q>(&self, queue: &'q Queue) -> &'q Kept {
+        let kept = || Kept::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form());
+        &queue.compacted.get_or_init(|| Compacted::new(kept())).kept
     }
 
     /// A queue that has, or had, entries; reads never make one (known fault S16).
@@ -161,10 +206,11 @@ impl Queues {
         queue.held.swap(&former.held);
         queue.due_ms.swap(&former.due_ms);
         queue.pollers.swap(&former.pollers);
+        former.compacted().inspect(|of| self.numbers.forget(of));
         let next = queue.clone();
         // A task runs up to its first wait when it is spawned, so no flush comes before it.
         glommio::spawn_local(async move {
-            if let Err(e) = next.cq.succeed(&former.cq).await {
+            if let (Err(e), _) | (_, Err(e)) = future::zip(next.cq.succeed(&former.cq), former.destroy_kept()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
             }
         })
@@ -233,8 +279,9 @@ impl Queues {
         self.dropped.set(self.dropped.get() + gone.len() as u64);
         for queue in gone.iter().cloned() {
             let removed = self.removed.clone();
+            queue.compacted().inspect(|of| self.numbers.forget(of));
             glommio::spawn_local(async move {
-                if let Err(e) = queue.cq.destroy().await {
+                if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_kept()).await {
                     warn!(
                         topic = %queue.topic.name, queue = queue.key.queue, error = %e,
                         "failed to delete queue files of a deleted topic"

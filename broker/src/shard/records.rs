@@ -2,6 +2,7 @@
 //! readable before they are on the disk; one that the tail cache lacks is waited for.
 use crate::Io;
 use crate::shard::Shard;
+use crate::shard::compacted::is_address;
 use futures_lite::future::poll_once;
 use glommio::timer::sleep;
 use smallvec::SmallVec;
@@ -74,6 +75,16 @@ impl Shard {
 
     /// Appends the stored bytes of one record to `out`: tail cache first, then the log. `bytes` 0 = unknown.
     pub async fn read_record(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
+        if !is_address(phy) {
+            return self.read_logged(phy, bytes, out).await;
+        }
+        let record = Box::pin(self.read_addressed(vec![phy])).await?;
+        out.extend_from_slice(&record);
+        if record.is_empty() { Err(StoreError::OutOfRange(phy)) } else { Ok(()) }
+    }
+
+    /// As `read_record`, for a position in the log.
+    pub(super) async fn read_logged(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         self.take_quiet_hints();
         if let Some(chunk) = self.tail.borrow().get(phy, bytes) {
             out.extend_from_slice(chunk);
@@ -132,6 +143,11 @@ impl Shard {
         mut positions: &[(PhyOffset, u32, u32)],
         records: &mut Records,
     ) -> Result<(), StoreError> {
+        if positions.first().is_some_and(|(phy, ..)| is_address(*phy)) {
+            let read = Box::pin(self.read_addressed(positions.iter().map(|(phy, ..)| *phy).collect())).await?;
+            records.0.extend((!read.is_empty()).then_some(Stored::Copied(read)));
+            return Ok(());
+        }
         while let Some((&(phy, bytes, _), rest)) = positions[self.gather_cached(positions, records)..].split_first() {
             positions = rest;
             self.read_ahead();

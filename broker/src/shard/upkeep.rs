@@ -54,7 +54,7 @@ pub async fn tick(shard: Rc<Shard>) {
         }
         if now - rested_ms >= REST_MS {
             rested_ms = now;
-            shard.queues.all().iter().for_each(|queue| queue.cq.rest());
+            shard.queues.all().iter().for_each(|queue| queue.rest());
             reads = shard.reader.rest(reads);
             shard.events.rested(&shard, now);
         }

@@ -2,6 +2,7 @@
 //! the tail of the commit log. Its loop is in [`pipeline`], and for `asyncFlushAck=MEMORY` in [`memory`].
 pub mod checkpoint;
 mod commit;
+pub(crate) mod compaction;
 pub mod copy;
 pub mod held;
 mod hints;

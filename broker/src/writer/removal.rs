@@ -3,15 +3,18 @@ use crate::config::BrokerConfig;
 use crate::shard::Shard;
 use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
+use crate::writer::compaction;
 use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
+use uringmq_proto::types::PhyOffset;
 use uringmq_store::retention::Decision;
 use uringmq_store::{StoreError, checkpoint};
 
-/// Removes what was decided on, one by one; how many went. A segment stays until the checkpoint is past it; by force, one is written.
+/// Removes what was decided on, one by one; how many went. A segment stays until the checkpoint is past it (by force, one is written), and
+/// until its messages of compaction topics are kept.
 pub(super) async fn remove_oldest(
     shard: &Rc<Shard>,
     config: &BrokerConfig,
@@ -22,6 +25,15 @@ pub(super) async fn remove_oldest(
     while removed < decision.remove {
         let synced = checkpoint::read(&shard.io, &config.store_root).await?.logics_phy;
         let before = keeper.min();
+        let next = PhyOffset((before.0 / config.segment_bytes + 1) * config.segment_bytes);
+        if next <= synced
+            && let Err(e) = compaction::keep_below(shard, next).await
+        {
+            if !shard.doors.is_closed() {
+                error!(error = %e, "failed to keep the messages of compaction topics; the oldest segment is not deleted");
+            }
+            break;
+        }
         let min = keeper.remove_oldest(synced).await?;
         if min > before {
             shard.marks.min.store(min.0, Ordering::Release);

@@ -14,7 +14,7 @@ const REASONS: &[(&[&str], &str)] = &[
         "it tunes Apache's statistics and exporters",
     ),
     (&["cold"], "reads of cold data are not limited"),
-    (&["compaction", "offsetmapsize"], "it tunes Apache's implementation of compaction"),
+    (&["compaction", "offsetmapsize"], "compaction topics are always compacted, when their segments are deleted"),
     (&["plugin"], "store plug-ins, such as tiered storage, are not loaded"),
     (&["path"], "the store has a fixed layout below its directory"),
     (&["propcrc"], "properties get no checksum"),

@@ -1,6 +1,7 @@
 //! Tests of the `uringmq` binary: each starts its own server processes. They form one binary, so that shared code is compiled and linked once.
 mod commands;
 mod common;
+mod compaction;
 mod controllers;
 mod differential;
 mod failover;

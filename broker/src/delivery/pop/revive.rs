@@ -17,6 +17,7 @@ use crate::delivery::{append, timer};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage};
+use crate::shard::queue_info::entry_from;
 use hashbrown::{HashMap, HashSet};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,7 +28,7 @@ use uringmq_proto::body::pop::{AckBody, CheckPoint};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_proto::types::{QueueKey, QueueOffset};
+use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry as QueueEntry;
 
@@ -399,9 +400,7 @@ async fn entries_at(owner: Rc<Shard>, key: QueueKey, offsets: Vec<i64>) -> Resul
     let mut found = Vec::with_capacity(offsets.len());
     let Some(queue) = owner.queues.get(key) else { return Ok(found) };
     for offset in offsets.iter().filter_map(|offset| u64::try_from(*offset).ok()) {
-        if (queue.cq.min().0..queue.cq.max().0).contains(&offset) {
-            queue.cq.read(QueueOffset(offset), 1, &mut found).await?;
-        }
+        found.extend(entry_from(&owner, &queue, offset).await?.filter(|entry| entry.base <= offset));
     }
     found.retain(|entry| !entry.is_hole());
     Ok(found)

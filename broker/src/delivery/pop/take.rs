@@ -9,7 +9,7 @@ use crate::shard::clients::Origin;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::pulls::bytes_of;
 use crate::shard::pulls::{Look, Positions, PullAsk, PullStatus, SysFlags};
-use crate::shard::queue_info::base_at;
+use crate::shard::queue_info::entry_from;
 use crate::shard::traffic::Count;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -297,10 +297,10 @@ async fn note_taken(
     Ok(())
 }
 
-/// The offset where the record begins that holds this one.
+/// The offset where the record begins that holds this one, or the next record of a compaction topic.
 async fn whole(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerError> {
-    match shard.queues.get(key).filter(|queue| queue.cq.form() == Form::Batch) {
-        Some(queue) => Ok(base_at(&queue, offset.max(0) as u64).await?.map_or(offset, |base| base as i64)),
+    match shard.queues.get(key).filter(|queue| queue.cq.form() == Form::Batch || queue.compacted().is_some()) {
+        Some(queue) => Ok(entry_from(shard, &queue, offset.max(0) as u64).await?.map_or(offset, |at| at.base as i64)),
         None => Ok(offset),
     }
 }
@@ -314,7 +314,7 @@ async fn pop_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, Br
     let Some(queue) = shard.queues.get(key) else { return Ok(0) };
     let (min, max) = (queue.cq.min().0, queue.cq.max().0);
     if ask.from_min || target.source != Source::Topic {
-        return Ok(min as i64);
+        return Ok(queue.min() as i64);
     }
     // The last message, unless the queue is young: its first one is in memory, by Java's measure.
     let mut first = Vec::new();

@@ -57,7 +57,7 @@ fn tar(dir: &Path, action: &str, archive: &Path, more: &[&str]) {
 }
 
 /// The files keep their modification times, by which the broker tells a table that was edited from one that decayed.
-fn unpack(archive: &Path, into: &Path) {
+pub fn unpack(archive: &Path, into: &Path) {
     tar(into, "-xzf", archive, &["--no-same-owner", "--warning=no-timestamp"]);
 }
 

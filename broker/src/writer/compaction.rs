@@ -1,0 +1,158 @@
+//! Keeps the messages of compaction topics beyond the commit log. Each shard loads, fills and compacts the files of its own queues.
+use crate::base::error::stopping;
+use crate::metadata::attributes;
+use crate::shard::Shard;
+use crate::shard::queues::Queue;
+use crate::{Io, Kept};
+use std::path::Path;
+use std::rc::Rc;
+use tracing::{error, info, warn};
+use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
+use uringmq_remoting::turn::yield_to_io;
+use uringmq_store::StoreError;
+use uringmq_store::consume_queue::{Entry, Form};
+use uringmq_store::derived::compaction::{self, Draft};
+
+/// Entries that are copied without a pause for other work.
+const STEP_ENTRIES: usize = 64;
+/// A tombstone stays so much longer than the log, for a consumer that has just read an older message of its key.
+const TOMBSTONE_HOURS: i64 = 24;
+
+/// At the start, once the shards have their queues and before the writer learns where these go on.
+pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let root = shard.config().store_root.clone();
+    let key_of =
+        |name: &str, queue| shard.topics.borrow().stored(name).map(|topic| QueueKey { topic: topic.id, queue });
+    for (name, id) in compaction::stored_queues(&shard.io, &root).await? {
+        match key_of(&name, id) {
+            Some(key) => {
+                shard.run_on(shard.owner(key), move |owner| load_own(owner, key)).await.ok_or_else(stopping)??
+            }
+            None => set_aside(&Kept::new(shard.io.clone(), &root, &name, id, Form::Plain)).await?,
+        }
+    }
+    for (name, id) in compaction::apache_queues(&shard.io, &root).await? {
+        if let Some(key) = key_of(&name, id) {
+            let root = root.clone();
+            let taken = shard.run_on(shard.owner(key), move |owner| async move { import(&owner, key, &root).await });
+            taken.await.ok_or_else(stopping)??;
+        }
+    }
+    Ok(())
+}
+
+async fn load_own(shard: Rc<Shard>, key: QueueKey) -> Result<(), StoreError> {
+    let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
+    let kept = shard.queues.kept_of(&queue);
+    kept.load().await?;
+    // A queue without files of its own goes on behind the kept messages.
+    queue.cq.begin_at(QueueOffset(kept.end()));
+    if kept.end() > queue.cq.max().0 {
+        set_aside(kept).await?;
+    }
+    shard.queues.compaction_due.set();
+    Ok(())
+}
+
+async fn set_aside(kept: &Kept) -> Result<(), StoreError> {
+    let path = kept.set_aside().await?;
+    warn!(path = %path.display(), "compacted messages belong to a deleted topic; their directory was renamed and can be removed");
+    Ok(())
+}
+
+async fn import(shard: &Shard, key: QueueKey, root: &Path) -> Result<(), StoreError> {
+    let Some(queue) = shard.queues.get(key).filter(|queue| compacts(shard, queue)) else { return Ok(()) };
+    queue.cq.trim(shard.marks.min()).await?;
+    let records = shard.queues.kept_of(&queue).import(root, &queue.topic.name, key.queue, queue.cq.min().0).await?;
+    if records > 0 {
+        info!(topic = %queue.topic.name, queue = key.queue, records, "took over messages from Apache's compaction log");
+        shard.queues.compaction_due.set();
+    }
+    Ok(())
+}
+
+/// A slave may have made the queue before it had the topic's configuration.
+fn compacts(shard: &Shard, queue: &Queue) -> bool {
+    queue.compacted().is_some()
+        || shard.topics.borrow().by_id(queue.key.topic).is_some_and(|topic| attributes::is_compaction(&topic.config))
+}
+
+/// Copies the messages that stand below `below` in the log, all of which are dispatched. When this succeeds, the copies are durable.
+pub(super) async fn keep_below(shard: &Rc<Shard>, below: PhyOffset) -> Result<(), StoreError> {
+    let kept = shard.run_on_all(move |owner| async move {
+        for queue in owner.queues.all() {
+            if compacts(&owner, &queue) {
+                let kept = owner.queues.kept_of(&queue);
+                let copied = copy(&owner, &queue, kept, below).await;
+                owner.queues.compaction_due.set(); // after an error too: a pass may make room
+                if !kept.is_destroyed() {
+                    copied?;
+                }
+            }
+            glommio::yield_if_needed().await;
+        }
+        Ok(())
+    });
+    let kept = kept.await;
+    if kept.len() < usize::from(shard.shards) {
+        return Err(stopping());
+    }
+    kept.into_iter().collect()
+}
+
+async fn copy(shard: &Rc<Shard>, queue: &Queue, kept: &Kept, below: PhyOffset) -> Result<(), StoreError> {
+    let (mut at, mut draft) = (kept.end().max(queue.cq.min().0), None::<Draft<Io>>);
+    let (mut entries, mut stored) = (Vec::<Entry>::new(), Vec::new());
+    loop {
+        entries.clear();
+        queue.cq.read(QueueOffset(at), STEP_ENTRIES, &mut entries).await?;
+        entries.retain(|entry| entry.phy < below);
+        for entry in &entries {
+            let open = match &mut draft {
+                Some(open) => open,
+                None => draft.insert(kept.draft(at).await?),
+            };
+            stored.clear();
+            if shard.read_entry(entry, &mut stored).await? && !open.push(entry.base, &stored).await? {
+                error!(at = %entry.phy, "skipped a record that does not match its queue entry");
+            }
+            shard.read_ahead();
+            at = entry.end();
+            if let Some(full) = draft.take_if(|open| open.is_full()) {
+                kept.add(full, at).await?;
+            }
+        }
+        if entries.is_empty() {
+            break;
+        }
+        yield_to_io().await;
+    }
+    match draft {
+        Some(draft) => kept.add(draft, at).await,
+        None => Ok(()),
+    }
+}
+
+/// A shard's task: compacts its queues, one at a time, after messages were added to them.
+pub(crate) async fn compact(shard: Rc<Shard>) {
+    loop {
+        shard.queues.compaction_due.wait().await;
+        for queue in shard.queues.all() {
+            while let Some(kept) = queue.compacted().map(|of| &of.kept).filter(|kept| kept.wants_pass())
+                && !shard.doors.is_closed()
+            {
+                let (topic, id) = (&queue.topic.name, queue.key.queue);
+                let hours = i64::from(shard.config().file_reserved_hours) + TOMBSTONE_HOURS;
+                match kept.compact(shard.now_ms() - hours * 3_600_000).await {
+                    Ok(removed_bytes) => info!(%topic, queue = id, removed_bytes, "compacted a queue"),
+                    Err(_) if kept.is_destroyed() => break,
+                    Err(e) => {
+                        error!(%topic, queue = id, error = %e, "failed to compact a queue; it keeps its older messages");
+                        break;
+                    }
+                }
+            }
+            glommio::yield_if_needed().await;
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Compaction topics: what consumers get once the log's segments are deleted, after kills, on a new slave and from other stores.
+use crate::common::{Client, Message, Pair, Pop, Pull, Server, eventually, props, send_ext};
+use crate::release::unpack;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use uringmq_proto::codes::response;
+
+const TOPIC: &str = "State";
+const SEGMENT_BYTES: usize = 1 << 20;
+/// Retention runs often, and deletes nothing before [`expire`].
+const SETTINGS: &str = "brokerName=broker-a\nshards=2\nmappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\ndeleteWhen=;\n\
+                        deleteCommitLogFilesInterval=0\ndiskMaxUsedSpaceRatio=95\nenablePropertyFilter=true";
+
+fn create(client: &mut Client, queues: &str) {
+    client.create_topic_with(TOPIC, queues, "+cleanup.policy=COMPACTION");
+    client.create_topic("Filler", 1);
+}
+
+fn started(name: &str, queues: &str) -> Server {
+    let server = Server::start(name, SETTINGS);
+    create(&mut server.client(), queues);
+    server
+}
+
+fn put(client: &mut Client, queue: i32, key: &str, body: &str) {
+    client.sent(TOPIC, queue, &props(&[("KEYS", key), ("TAGS", key), ("value", body)]), body.as_bytes());
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
+
+fn is_named(dir: &Path, ending: &str) -> bool {
+    files(dir).iter().any(|path| path.to_string_lossy().ends_with(ending))
+}
+
+/// Lets every segment go that holds a message now.
+fn begin_expiry(client: &mut Client) {
+    (0..4).for_each(|_| drop(client.sent("Filler", 0, "", &vec![7; SEGMENT_BYTES / 2])));
+    client.ok(25, &[], format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES).as_bytes());
+}
+
+/// Whether the log begins among the last messages of [`begin_expiry`], and no pass is left to do.
+fn is_expired(client: &mut Client, store: &Path) -> bool {
+    let (min, max) = client.bounds("Filler", 0);
+    let is_compacted = |queue: &PathBuf| !is_named(queue, ".new") && files(queue).len() == 1;
+    min > 0 && min >= max - 3 && files(&store.join("compacted").join(TOPIC)).iter().all(is_compacted)
+}
+
+/// Waits until the log has no message of [`TOPIC`] any more, and these are compacted.
+fn expire(client: &mut Client, store: &Path) {
+    begin_expiry(client);
+    assert!(eventually(|| is_expired(client, store)), "{:?}", client.bounds("Filler", 0));
+    client.ok(25, &[], b"commitLogBytesMax=0");
+}
+
+/// As a new consumer gets them.
+fn read_by(client: &mut Client, queue: i32, filter: impl Fn(Pull<'static>) -> Pull<'static>) -> Vec<Message> {
+    let (mut at, max) = client.bounds(TOPIC, queue);
+    let mut messages = Vec::new();
+    while at < max {
+        let pulled = client.pull(&filter(Pull::at(TOPIC, queue, at).now()));
+        assert!(pulled.next > at && pulled.code != response::PULL_OFFSET_MOVED, "at {at}: {pulled:?}");
+        at = pulled.next;
+        messages.extend(pulled.messages);
+    }
+    messages
+}
+
+fn shown(messages: &[Message]) -> Vec<String> {
+    let text = |m: &Message| {
+        format!("{} {}={}", m.queue_offset, m.prop("KEYS").unwrap_or(""), String::from_utf8_lossy(&m.body))
+    };
+    messages.iter().map(text).collect()
+}
+
+fn read(client: &mut Client, queue: i32) -> Vec<String> {
+    shown(&read_by(client, queue, |pull| pull))
+}
+
+/// Five messages, of which [`NEWEST`] are the newest of their keys.
+fn put_some(client: &mut Client) {
+    [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4"), ("a", "5")]
+        .iter()
+        .for_each(|(key, body)| put(client, 0, key, body));
+}
+
+const NEWEST: [&str; 3] = ["1 b=2", "3 c=4", "4 a=5"];
+
+const KEYS: usize = 1000;
+
+/// Update `n` has the key `n % KEYS`, the queue `n % 4` and the body `n`.
+fn update(client: &mut Client, numbers: std::ops::Range<usize>) {
+    for portion in numbers.collect::<Vec<_>>().chunks(250) {
+        for n in portion {
+            let (queue, properties) = ((n % 4).to_string(), props(&[("KEYS", &format!("k{}", n % KEYS))]));
+            client.ask(310, 0, &send_ext(TOPIC, &queue, &properties, "0"), n.to_string().as_bytes());
+        }
+        portion.iter().for_each(|_| assert_eq!(client.receive().expect("a response").code, 0));
+    }
+}
+
+/// Asserts that a new consumer ends with the newest value of every key after so many updates. Returns how many messages it got.
+fn check_values(client: &mut Client, updates: usize) -> usize {
+    assert!(eventually(|| (0..4).all(|queue| client.bounds(TOPIC, queue) == (0, updates as i64 / 4))));
+    let messages: Vec<_> = (0..4).flat_map(|queue| read_by(client, queue, |pull| pull)).collect();
+    let value = |m: &Message| (m.prop("KEYS").unwrap().to_owned(), String::from_utf8(m.body.clone()).unwrap());
+    let newest: BTreeMap<_, _> = (updates - KEYS..updates).map(|n| (format!("k{}", n % KEYS), n.to_string())).collect();
+    let mut values = BTreeMap::new();
+    values.extend(messages.iter().map(value));
+    assert_eq!(values, newest);
+    messages.len()
+}
+
+#[test]
+fn a_new_consumer_gets_the_newest_of_100_000_updates_after_kills_during_compaction() {
+    let mut server = started("compaction-kills", "4");
+    update(&mut server.client(), 0..100_000);
+    begin_expiry(&mut server.client());
+    let queues = server.store().join("compacted").join(TOPIC);
+    // A pass writes its run under the first offset of the queue; the copy from the log does that only once.
+    let is_compacting = |queue: &PathBuf| is_named(queue, ".new") && is_named(queue, &format!("/{:020}.tmp", 0));
+    let (mut updates, mut kills) = (100_000, 0);
+    for attempt in 0.. {
+        assert!(attempt < 50, "only {kills} kills came during a pass");
+        // A pass takes milliseconds, so this does not pause.
+        let deadline = Instant::now() + Duration::from_secs(2);
+        while Instant::now() < deadline && !files(&queues).iter().any(is_compacting) {}
+        server.kill();
+        kills += usize::from(files(&queues).iter().any(is_compacting));
+        server.settings = format!("{SETTINGS}\ncommitLogBytesMax={}\nshards={}", 2 * SEGMENT_BYTES, 1 + kills % 2);
+        server.start_again();
+        if kills == 3 {
+            break;
+        }
+        if is_expired(&mut server.client(), &server.store()) {
+            server.client().ok(25, &[], b"commitLogBytesMax=0");
+            update(&mut server.client(), updates..updates + 20_000);
+            updates += 20_000;
+            begin_expiry(&mut server.client());
+        }
+    }
+    let mut client = server.client();
+    check_values(&mut client, updates);
+    assert!(eventually(|| is_expired(&mut client, &server.store())));
+    assert_eq!(check_values(&mut client, updates), KEYS);
+}
+
+#[test]
+fn a_consumer_misses_no_key_while_its_messages_move() {
+    let server = started("compaction-moving", "4");
+    let mut client = server.client();
+    update(&mut client, 0..KEYS);
+    (0..6).for_each(|_| drop(client.sent("Filler", 0, "", &vec![7; SEGMENT_BYTES / 2])));
+    assert_eq!(check_values(&mut client, KEYS), KEYS);
+    begin_expiry(&mut client);
+    assert!(eventually(|| check_values(&mut client, KEYS) == KEYS && is_expired(&mut client, &server.store())));
+    assert_eq!(check_values(&mut client, KEYS), KEYS);
+}
+
+#[test]
+fn kept_messages_are_filtered_searched_and_followed_by_the_log() {
+    let server = started("compaction-reads", "1");
+    let mut client = server.client();
+    put_some(&mut client);
+    assert_eq!(client.pull_all(TOPIC, 0, 0, 5).len(), 5, "the log has all messages");
+    expire(&mut client, &server.store());
+    put(&mut client, 0, "b", "6");
+    let last = client.pull_all(TOPIC, 0, 5, 1);
+    assert_eq!(read(&mut client, 0), [&NEWEST[..], &["5 b=6"]].concat());
+    assert_eq!(shown(&read_by(&mut client, 0, |pull| pull.of("b"))), ["1 b=2", "5 b=6"]);
+    assert_eq!(shown(&read_by(&mut client, 0, |pull| pull.sql("value > 4"))), ["4 a=5", "5 b=6"]);
+    assert_eq!((client.search(TOPIC, 0, 0, ""), client.search(TOPIC, 0, last[0].store_timestamp_ms, "")), (0, 5));
+    assert_eq!(client.committed("new", TOPIC, 0), None, "a new group's consumeFromWhere counts");
+}
+
+#[test]
+fn a_kept_message_is_popped_and_comes_again_until_it_is_acknowledged() {
+    let server = started("compaction-pop", "1");
+    let mut client = server.client();
+    put(&mut client, 0, "first", "first");
+    client.send_many(TOPIC, 0, &props(&[("KEYS", "k")]), 3000);
+    expire(&mut client, &server.store());
+    let pop = Pop { invisible_ms: 1000, init_mode: 0, ..Pop::of(TOPIC, "g").held() };
+    let first = client.pop_all(&Pop { invisible_ms: 600_000, ..pop }, 1);
+    assert_eq!((first.len(), first[0].body(), first[0].offset), (1, "first".into(), 0));
+    client.batch_ack("g", &first);
+    let second = client.pop_all(&pop, 1);
+    assert_eq!((second[0].body(), second[0].offset), ("2999".into(), 3000));
+    let again = client.pop_all(&pop, 1);
+    assert_eq!((again[0].body(), again[0].message.reconsume_times), ("2999".into(), 1));
+}
+
+#[test]
+fn a_tombstone_in_a_batch_removes_the_older_messages_of_its_key() {
+    let server = started("compaction-tombstone", "1");
+    let mut client = server.client();
+    put_some(&mut client);
+    assert_eq!(client.send_batch(TOPIC, 0, &[(b"", &props(&[("KEYS", "b")])), (b"keyless", "")]).code, 0);
+    expire(&mut client, &server.store());
+    assert_eq!(read(&mut client, 0), ["3 c=4", "4 a=5", "5 b=", "6 =keyless"]);
+}
+
+#[test]
+fn a_deleted_topic_leaves_nothing_to_its_successor() {
+    let mut server = started("compaction-deleted", "1");
+    let (mut client, compacted) = (server.client(), server.store().join("compacted"));
+    put_some(&mut client);
+    expire(&mut client, &server.store());
+    let run = files(&compacted.join("State/0")).remove(0);
+    let bytes = fs::read(&run).unwrap();
+    client.delete_topic(TOPIC);
+    assert_eq!(files(&compacted), [] as [PathBuf; 0]);
+    create(&mut client, "1");
+    put(&mut client, 0, "z", "9");
+    assert!(server.stop().success());
+    // As if an Apache broker, which leaves these files alone, had deleted and recreated the topic.
+    fs::create_dir_all(compacted.join("State/0")).unwrap();
+    fs::write(run, bytes).unwrap();
+    server.start_again();
+    assert_eq!(read(&mut server.client(), 0), ["0 z=9"]);
+    assert!(server.log().contains("State/0.stale-"), "{}", server.log());
+}
+
+#[test]
+fn a_queue_that_lost_its_files_goes_on_behind_its_kept_messages() {
+    let mut server = started("compaction-rebuilt", "1");
+    put_some(&mut server.client());
+    expire(&mut server.client(), &server.store());
+    server.kill();
+    fs::remove_dir_all(server.store().join("consumequeue")).unwrap();
+    server.start_again();
+    put(&mut server.client(), 0, "d", "6");
+    server.kill();
+    server.start_again();
+    assert_eq!(read(&mut server.client(), 0), [&NEWEST[..], &["5 d=6"]].concat());
+}
+
+#[test]
+fn a_segment_stays_while_its_messages_cannot_be_kept() {
+    let server = started("compaction-blocked", "1");
+    let (mut client, obstacle) = (server.client(), server.store().join("compacted"));
+    fs::write(&obstacle, "not a directory").unwrap();
+    put_some(&mut client);
+    begin_expiry(&mut client);
+    assert!(eventually(|| server.log().contains("the oldest segment is not deleted")));
+    assert_eq!(read(&mut client, 0).len(), 5);
+    fs::remove_file(obstacle).unwrap();
+    assert!(eventually(|| is_expired(&mut client, &server.store())));
+    assert_eq!(read(&mut client, 0), NEWEST);
+}
+
+#[test]
+fn a_new_slave_copies_what_is_older_than_its_log() {
+    let mut pair = Pair::new("compaction-slave", SETTINGS, "");
+    pair.master.start();
+    let mut master = pair.master.client();
+    create(&mut master, "3");
+    put_some(&mut master);
+    put(&mut master, 1, "x", "1");
+    expire(&mut master, &pair.master.store());
+    put(&mut master, 1, "y", "2");
+    pair.slave.start();
+    let queues = |client: &mut Client| [0, 1, 2].map(|queue| read(client, queue).join(", "));
+    let expected = [&NEWEST.join(", "), "0 x=1, 1 y=2", ""];
+    assert!(eventually(|| pair.slave.log().matches("copied compacted messages").count() == 2), "{}", pair.slave.log());
+    assert_eq!(queues(&mut pair.slave.client()), expected);
+    pair.master.kill();
+    assert!(pair.slave.stop().success());
+    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
+    pair.slave.start();
+    let mut promoted = pair.slave.client();
+    assert_eq!(queues(&mut promoted), expected);
+    assert_eq!(promoted.sent(TOPIC, 0, &props(&[("KEYS", "d")]), b"6").queue_offset, 5);
+}
+
+fn from_fixture(name: &str, settings: &str) -> Server {
+    let mut server = Server::stopped(&format!("compaction-{name}"), settings);
+    let fixture = format!("{}/tests/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    unpack(Path::new(&fixture), &server.dir);
+    server.start_again();
+    server
+}
+
+#[test]
+fn runs_of_format_1_are_read() {
+    assert_eq!(read(&mut from_fixture("compacted-format-1", SETTINGS).client(), 0), NEWEST);
+}
+
+/// Apache 5.5.0 stored 4,000 updates, compacted some of them and deleted the segments of the first 3,000.
+#[test]
+fn apaches_compaction_log_is_taken_over() {
+    let mut server = from_fixture("apache-compaction", &format!("{SETTINGS}\nmappedFileSizeConsumeQueue=20000"));
+    assert!(!server.store().join(format!("commitlog/{:020}", 0)).exists());
+    let first = |client: &mut Client| read(client, 0).remove(0);
+    assert_eq!(first(&mut server.client()), "0 once=0");
+    fs::remove_dir_all(server.store().join("compaction")).unwrap();
+    server.kill();
+    server.start_again();
+    let mut client = server.client();
+    expire(&mut client, &server.store());
+    let newest = (3900..4000).map(|n| format!("{n} k{}={n}", n % 100));
+    assert_eq!(read(&mut client, 0), ["0 once=0".to_owned()].into_iter().chain(newest).collect::<Vec<_>>());
+}
