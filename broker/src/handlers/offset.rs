@@ -292,9 +292,9 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         let remark = format!("Group {} does not exist", h.group);
         return Err(BrokerError::refused(code::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     }
-    resets::record(shard, Some(h.topic), h.group);
     if !shard.config().server_side_reset_offset {
-        return relay::reset_by_clients(shard, &topic, &h, req.origin.language).await;
+        let relayed = relay::reset_by_clients(shard, &topic, &h, req.origin.language).await;
+        return relayed.inspect(|_| resets::record(shard, Some(h.topic), h.group));
     }
     let target = match u64::try_from(h.offset) {
         Ok(offset) if h.queue_id >= 0 => Target::Offset(offset),
@@ -312,6 +312,9 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         match done.unwrap_or_else(|| Err(stopping())).map_err(BrokerError::Store)? {
             Reset::To(offset) => drop(reset.insert(queue, offset)),
             Reset::Refused(remark) => return Err(BrokerError::refused(code::SYSTEM_ERROR, remark)),
+        }
+        if reset.len() == 1 {
+            resets::record(shard, Some(h.topic), h.group);
         }
     }
     info!(topic = h.topic, group = h.group, queues = reset.len(), "consumer offsets were reset");

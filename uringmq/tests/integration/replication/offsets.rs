@@ -139,7 +139,7 @@ fn a_master_that_lost_its_end_takes_offsets_only_for_messages_that_both_have() {
 fn a_silent_slave_or_name_server_does_not_stop_the_start_and_the_slave_forwards_later() {
     let mut pair = pair("offsets-silent", COPIES_OFTEN, MESSAGES, &[GROUP]);
     for (offset, is_slave, warning) in
-        [(20, true, "no response within"), (30, false, "no NameServer returned the slave")]
+        [(20, true, "failed to take a slave's"), (30, false, "no NameServer returned the slave")]
     {
         pair.master.kill();
         commit(&pair.slave, GROUP, offset);
