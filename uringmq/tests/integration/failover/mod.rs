@@ -4,7 +4,7 @@ pub mod group;
 mod known_faults;
 mod replacing;
 
-use crate::common::{Client, Pull, props};
+use crate::common::{Client, Pull, props, stays};
 use group::{Group, until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -151,6 +151,38 @@ fn what_only_the_old_master_has_is_not_served_and_is_cut_off() {
         assert!(served.iter().all(|body| !body.starts_with(b"only here")), "queue {queue}");
         assert_eq!(served.iter().filter(|body| body.starts_with(b"before")).count(), 10);
     }
+    group.no_panic();
+}
+
+#[test]
+fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() {
+    let more = format!("{ALL_ACK}\ncheckSyncStateSetPeriod=600000\nflushDiskType=SYNC_FLUSH");
+    let mut group = Group::start("failover-unconfirmed", 3, &more);
+    group.in_sync(&[1, 2, 3]);
+    let mut client = group.client_of_master();
+    client.create_topic(TOPIC, QUEUES);
+    client.sent(TOPIC, 0, "", b"confirmed");
+    let (master, _) = group.master();
+    let (slave, away) = ((master + 1) % 3, (master + 2) % 3);
+    let pull = |group: &Group| group.brokers[slave].client().pull(&Pull::at(TOPIC, 0, 0).now());
+    until("the slave serves", || (pull(&group).messages.len() == 1).then_some(()));
+
+    group.brokers[away].kill();
+    client.ok(25, &[], b"slaveTimeout=300");
+    let offset = group.written(master).to_string();
+    assert_eq!(client.send(TOPIC, 0, &props(&[("KEYS", "open")]), b"unconfirmed").code, FLUSH_SLAVE_TIMEOUT);
+    until("the slave has it", || (group.written(slave) == group.written(master)).then_some(()));
+    group.brokers[slave].stop();
+    group.brokers[slave].start();
+    let shows_it = |group: &Group| {
+        let mut client = group.brokers[slave].client();
+        let by_offset = client.call(33, &[("topic", TOPIC), ("offset", &offset)], b"").code == 0;
+        [pull(group).messages.len() > 1, by_offset, client.query(TOPIC, "open", &[]).0 == 0]
+    };
+    assert!(stays(|| shows_it(&group) == [false; 3]), "{:?}", shows_it(&group));
+
+    group.brokers[away].start();
+    until("the confirmed message", || (shows_it(&group) == [true; 3]).then_some(()));
     group.no_panic();
 }
 
