@@ -138,6 +138,18 @@ fn all_controllers_are_replaced_and_stale_configurations_do_not_undo_it() {
 }
 
 #[test]
+fn a_replacement_may_take_the_address_of_the_dead_controller() {
+    let mut all = Controllers::three("members-same-address", "");
+    apply_id(&mut all.client_of_leader(&[0, 1, 2]), "before", 1, "h:1");
+    all.kill(0);
+    all.addrs.insert(3, all.addrs[&0]);
+    all.join(3, &[1, 2], Some(0));
+    all.kill(1);
+    assert_eq!(all.members(3), [1, 2, 3]);
+    assert!(all.knows(&[2, 3], "before"));
+}
+
+#[test]
 fn a_change_that_would_lose_the_majority_is_refused() {
     let mut all = Controllers::three("members-majority", "");
     let leader = all.leader(&[0, 1, 2]);
