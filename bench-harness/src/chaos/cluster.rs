@@ -1,6 +1,6 @@
 //! `bench cluster`: injects faults into a group of three brokers, three controllers and two NameServers. Each node runs in its own network
-//! namespace on this machine. Nodes are killed, paused, partitioned and slowed down, and their clocks are stepped. Producers and consumers
-//! record a history, which [`check`] verifies. Requires root and iproute2; some faults also need mkfs.ext4 and loop devices, or a C
+//! namespace on this machine. Nodes are killed, paused, partitioned, slowed down and replaced, and their clocks are stepped. Producers and
+//! consumers record a history, which [`check`] verifies. Requires root and iproute2; some faults also need mkfs.ext4 and loop devices, or a C
 //! compiler.
 //!
 //! The main thread injects the faults one at a time. All clients run on one executor. The seed determines which faults occur, but not the
@@ -14,6 +14,7 @@ mod nemesis;
 mod net;
 mod nodes;
 mod readback;
+mod replace;
 mod report;
 
 use crate::on_executor;
@@ -115,7 +116,7 @@ fn prefix(text: &str) -> Result<String, String> {
 pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     catch_signals();
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
-    println!("seed {seed}, {} nodes below {}", NodeId::everybody().len(), args.dir.display());
+    println!("seed {seed}, {} nodes below {}", NodeId::founders().len(), args.dir.display());
     let nodes = prepare(&args)?;
     let history = Arc::new(History::create(&args.dir.join("history.jsonl"))?);
     let mut run = Run::start(args, nodes, history)?;
@@ -189,7 +190,7 @@ struct Run {
 impl Run {
     /// Starts nodes and clients; the clients only watch.
     fn start(args: ClusterArgs, mut nodes: Nodes, history: Arc<History>) -> Result<Run, BenchError> {
-        for id in NodeId::everybody() {
+        for id in NodeId::founders() {
             nodes.start(id)?;
         }
         let orders = Arc::new(Orders::default());
@@ -261,7 +262,8 @@ impl Run {
             let Some(master) = self.history.live().master else { continue };
             // A short run has each kind at the master once.
             let masters_only = self.args.failovers.is_some() || round < kinds.len();
-            let fault = Fault::choose(&mut dice, kinds[round % kinds.len()], master, masters_only);
+            let mut fault = Fault::choose(&mut dice, kinds[round % kinds.len()], master, masters_only);
+            fault.target = self.nodes.successor(fault.target);
             round += 1;
             self.one(&fault, &mut wrong)?;
         }

@@ -1,7 +1,7 @@
 //! Chooses faults from the seed: the kind, the target node and the duration.
-use super::clocks;
 use super::net::{Cut, HOST};
 use super::nodes::{BROKERS, NodeId, Nodes, Role};
+use super::{clocks, replace};
 use crate::support::error::BenchError;
 use crate::support::peer::mix;
 use clap::ValueEnum;
@@ -27,6 +27,10 @@ pub(crate) enum Kind {
     SlowDisk,
     /// All clocks are stepped, some forward and some back, then in the opposite direction, and are not reset
     Clock,
+    /// The oldest controller, running or killed, is replaced by a new one at another address
+    ReplaceController,
+    /// A broker is killed and loses its store; an empty one takes its place under a new id
+    ReplaceBroker,
 }
 
 impl Kind {
@@ -40,6 +44,8 @@ impl Kind {
             Kind::DiskFull => "disk-full",
             Kind::SlowDisk => "slow-disk",
             Kind::Clock => "clock",
+            Kind::ReplaceController => "replace-controller",
+            Kind::ReplaceBroker => "replace-broker",
         }
     }
 
@@ -67,6 +73,8 @@ enum What {
     DiskFull,
     SlowDisk { bytes: u64 },
     Clock { seconds: i64 },
+    ReplaceController { killed: bool },
+    ReplaceBroker,
 }
 
 /// A fault that was chosen.
@@ -99,12 +107,13 @@ impl Fault {
     /// master where the kind can.
     pub(super) fn choose(dice: &mut Dice, kind: Kind, master: usize, masters_only: bool) -> Fault {
         let target = match dice.below(10) {
+            _ if kind == Kind::ReplaceController => NodeId::controller(0),
             _ if masters_only => NodeId::broker(master),
             0..=6 => NodeId::broker(master),
             7 | 8 => NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS),
-            _ if kind.needs_disk() => NodeId::broker(master),
+            _ if kind.needs_disk() || kind == Kind::ReplaceBroker => NodeId::broker(master),
             _ => {
-                let others: Vec<NodeId> = [Role::Controller, Role::Namesrv].into_iter().flat_map(NodeId::all).collect();
+                let others: Vec<NodeId> = NodeId::founders().into_iter().filter(|id| id.role != Role::Broker).collect();
                 dice.pick(&others)
             }
         };
@@ -129,10 +138,12 @@ impl Fault {
             Kind::SlowDisk => (What::SlowDisk { bytes: dice.pick(&[64 << 10, 512 << 10]) }, false),
             // Beyond a heartbeat's time; beyond every time limit; a day, so that both ways together stay within fileReservedTime.
             Kind::Clock => (What::Clock { seconds: dice.pick(&[30, 3600, 86_400]) * dice.pick(&[1, -1]) }, false),
+            Kind::ReplaceController => (What::ReplaceController { killed: dice.below(2) == 0 }, false),
+            Kind::ReplaceBroker => (What::ReplaceBroker, true),
         };
         let of_master = costs && target == NodeId::broker(master);
         let hold = match (kind, of_master) {
-            (Kind::Kill, _) | (_, true) => dice.below(3000),
+            (Kind::Kill | Kind::ReplaceController | Kind::ReplaceBroker, _) | (_, true) => dice.below(3000),
             (Kind::Pause, _) => 2000 + dice.below(5000),
             (Kind::Clock, _) => 6000 + dice.below(2000), // controllers and NameServers look for the dead every 5 s
             _ => 6000 + dice.below(14_000),
@@ -142,7 +153,8 @@ impl Fault {
 
     pub(super) fn begin(&self, nodes: &mut Nodes) -> Result<(), BenchError> {
         match self.what {
-            What::Kill => nodes.kill(self.target),
+            What::Kill | What::ReplaceBroker | What::ReplaceController { killed: true } => nodes.kill(self.target),
+            What::ReplaceController { killed: false } => {}
             What::Pause => nodes.signal(self.target, Signal::SIGSTOP),
             What::Cut { .. } => nodes.net.cut(&self.cuts())?,
             What::Slow { kbit } => nodes.net.slow(self.target.host(), Some(kbit))?,
@@ -162,6 +174,8 @@ impl Fault {
             What::DiskFull => nodes.disks[self.target.index].empty(),
             What::SlowDisk { .. } => nodes.disks[self.target.index].slow(None)?,
             What::Clock { seconds } => clocks::step(nodes, self.target, -seconds)?,
+            What::ReplaceController { .. } => replace::oldest_controller(nodes)?,
+            What::ReplaceBroker => replace::broker(nodes, self.target)?,
         }
         Ok(())
     }
@@ -197,6 +211,7 @@ impl fmt::Display for Fault {
             What::Slow { kbit } => write!(f, ", {kbit} kbit/s"),
             What::SlowDisk { bytes } => write!(f, ", {} KiB/s", bytes >> 10),
             What::Clock { seconds } => write!(f, " and all others, {seconds:+} s"),
+            What::ReplaceController { killed: true } => write!(f, ", killed first"),
             _ => Ok(()),
         }
     }
@@ -232,9 +247,9 @@ mod tests {
         let both = fault(What::Cut { from: From::Brokers, out: true, into: true }).cuts();
         assert_eq!(both, [(11, 12), (12, 11), (11, 13), (13, 11)]);
         let out = fault(What::Cut { from: From::Controllers, out: true, into: false }).cuts();
-        assert_eq!(out, [(11, 21), (11, 22), (11, 23)]);
+        assert_eq!(out, [21, 22, 23, 24, 25, 26].map(|controller| (11, controller)));
         let all = fault(What::Cut { from: From::Everybody, out: false, into: true }).cuts();
-        assert_eq!(all.len(), 8);
+        assert_eq!(all.len(), 11);
         assert!(all.contains(&(HOST, 11)) && !all.contains(&(11, 11)));
         assert!(!fault(What::Cut { from: From::Nodes, out: true, into: true }).cuts().contains(&(11, HOST)));
     }

@@ -6,12 +6,15 @@ use crate::support::error::BenchError;
 use crate::support::process::{Server, shown};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 pub(super) const GROUP_NAME: &str = "chaos";
 pub(super) const BROKERS: usize = 3;
 const CONTROLLERS: usize = 3;
+/// Addresses for controllers. Replacements use them in turn, so that at times none of the brokers' `controllerAddr` is a member.
+const CONTROLLER_PLACES: usize = 2 * CONTROLLERS;
 const NAMESRVS: usize = 2;
 const BROKER_PORT: u16 = 10911;
 const CONTROLLER_PORT: u16 = 9877;
@@ -66,13 +69,25 @@ impl NodeId {
         NodeId { role: Role::Broker, index }
     }
 
+    /// The place of the controller whose id is `n{number}`.
+    pub(super) fn controller(number: usize) -> NodeId {
+        NodeId { role: Role::Controller, index: number % CONTROLLER_PLACES }
+    }
+
+    /// With the places of controllers that are no members.
     pub(super) fn all(role: Role) -> impl Iterator<Item = NodeId> {
         let count = match role {
             Role::Broker => BROKERS,
-            Role::Controller => CONTROLLERS,
+            Role::Controller => CONTROLLER_PLACES,
             Role::Namesrv => NAMESRVS,
         };
         (0..count).map(move |index| NodeId { role, index })
+    }
+
+    /// Those that a run starts with.
+    pub(super) fn founders() -> Vec<NodeId> {
+        let founds = |id: &NodeId| id.role != Role::Controller || id.index < CONTROLLERS;
+        NodeId::everybody().into_iter().filter(founds).collect()
     }
 
     pub(super) fn everybody() -> Vec<NodeId> {
@@ -105,6 +120,8 @@ struct Node {
 pub(super) struct Nodes {
     nodes: Vec<Node>,
     setting: Setting,
+    /// The numbers in the ids of the controllers that are members.
+    pub(super) members: Range<usize>,
     pub(super) net: Net,
     /// Of the brokers, where a fault of the disk is among the faults.
     pub(super) disks: Vec<Disk>,
@@ -116,18 +133,42 @@ impl Nodes {
     /// Writes the configurations; starts nothing.
     pub(super) fn new(setting: Setting, net: Net, disks: Vec<Disk>) -> Result<Nodes, BenchError> {
         let nodes = NodeId::everybody().into_iter().map(|id| Node { id, server: None }).collect();
-        let mut nodes = Nodes { nodes, setting, net, disks, clocks: Vec::new() };
+        let mut nodes = Nodes { nodes, setting, members: 0..CONTROLLERS, net, disks, clocks: Vec::new() };
         for node in &nodes.nodes {
             let dir = nodes.dir(node.id);
             fs::create_dir_all(&dir).map_err(BenchError::io(dir.display().to_string()))?;
-            let path = nodes.conf(node.id);
-            fs::write(&path, nodes.configuration(node.id)).map_err(BenchError::io(path.display().to_string()))?;
+            if NodeId::founders().contains(&node.id) {
+                nodes.configure(node.id)?;
+            }
             if nodes.setting.clocks {
                 let clock = Clock::make(&dir.with_extension("clock"));
                 nodes.clocks.push((node.id, clock.map_err(BenchError::io(format!("the clock of {}", node.id)))?));
             }
         }
         Ok(nodes)
+    }
+
+    /// Writes a node's configuration. It lists the present controllers, and is not updated when they change.
+    pub(super) fn configure(&self, id: NodeId) -> Result<(), BenchError> {
+        let path = self.conf(id);
+        fs::write(&path, self.configuration(id)).map_err(BenchError::io(path.display().to_string()))
+    }
+
+    /// As in `controllerDLegerPeers`.
+    pub(super) fn peer(&self, number: usize) -> String {
+        format!("n{number}-{}", self.at(NodeId::controller(number)))
+    }
+
+    /// The node that has the part of a founder now.
+    pub(super) fn successor(&self, founder: NodeId) -> NodeId {
+        match founder.role {
+            Role::Controller => NodeId::controller(self.members.start + founder.index),
+            _ => founder,
+        }
+    }
+
+    pub(super) fn bin(&self) -> &Path {
+        &self.setting.bin
     }
 
     pub(super) fn dir(&self, id: NodeId) -> PathBuf {
@@ -147,7 +188,8 @@ impl Nodes {
     }
 
     fn list(&self, role: Role, joined: &str) -> String {
-        let addresses: Vec<String> = NodeId::all(role).map(|id| self.at(id).to_string()).collect();
+        let founders = NodeId::founders().into_iter().filter(|id| id.role == role);
+        let addresses: Vec<String> = founders.map(|id| self.at(self.successor(id)).to_string()).collect();
         addresses.join(joined)
     }
 
@@ -156,12 +198,12 @@ impl Nodes {
         match id.role {
             Role::Namesrv => format!("listenPort={NAMESRV_PORT}\n"),
             Role::Controller => {
-                let peers: Vec<String> =
-                    NodeId::all(Role::Controller).map(|one| format!("n{}-{}", one.index, self.at(one))).collect();
+                let peers: Vec<String> = self.members.clone().map(|number| self.peer(number)).collect();
+                let own = self.members.clone().find(|number| NodeId::controller(*number) == id);
                 format!(
                     "controllerDLegerGroup=chaos\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{}\ncontrollerStorePath={}\n",
                     peers.join(";"),
-                    id.index,
+                    own.expect("only members are configured"),
                     dir.join("store").display()
                 )
             }

@@ -1,0 +1,65 @@
+//! Replaces controllers and brokers by the steps of docs/controller.md, with `uringmq admin`.
+use super::nodes::{GROUP_NAME, NodeId, Nodes};
+use crate::support::error::BenchError;
+use serde_json::Value;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+/// Longest time in which a command is repeated. A killed broker counts as alive until the leader has seen its connection close.
+const PATIENCE: Duration = Duration::from_secs(60);
+const AGAIN: Duration = Duration::from_millis(500);
+
+/// Adds a controller with the next id in place of the oldest one, and then kills that one.
+pub(super) fn oldest_controller(nodes: &mut Nodes) -> Result<(), BenchError> {
+    let (old, new) = (nodes.members.start, nodes.members.end);
+    nodes.members = old + 1..new + 1;
+    let place = NodeId::controller(new);
+    remove_store(nodes, place)?;
+    nodes.configure(place)?;
+    nodes.start(place)?;
+    admin(nodes, &["replaceController", "-i", &format!("n{old}"), "-p", &nodes.peer(new)])?;
+    nodes.kill(NodeId::controller(old));
+    Ok(())
+}
+
+/// Removes a killed broker's store and id, and starts an empty broker at its address.
+pub(super) fn broker(nodes: &mut Nodes, id: NodeId) -> Result<(), BenchError> {
+    let (replicas, address) = (admin(nodes, &["getSyncStateSet", "-b", GROUP_NAME])?, nodes.at(id).to_string());
+    let old = replicas.as_array().into_iter().flatten().find(|replica| replica["address"] == address.as_str());
+    let old = old.ok_or_else(|| BenchError::Wrong(format!("the controllers do not know {id}: {replicas}")))?;
+    admin(nodes, &["cleanBrokerMetadata", "--brokerName", GROUP_NAME, "-b", &old["id"].to_string()])?;
+    remove_store(nodes, id)?;
+    nodes.configure(id)?;
+    nodes.start(id)
+}
+
+fn remove_store(nodes: &Nodes, id: NodeId) -> Result<(), BenchError> {
+    let store = nodes.dir(id).join("store");
+    match fs::remove_dir_all(&store) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(BenchError::io(store.display().to_string())(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Repeats a subcommand until it succeeds, and prints each failure.
+fn admin(nodes: &Nodes, words: &[&str]) -> Result<Value, BenchError> {
+    let (controller, until) = (nodes.at(NodeId::controller(nodes.members.start)), Instant::now() + PATIENCE);
+    loop {
+        let mut command = Command::new(nodes.bin());
+        command.arg("admin").args(words).args(["--json", "-a", &controller.to_string()]).stdin(Stdio::null());
+        let output = command.output().map_err(BenchError::io("running uringmq admin"))?;
+        if output.status.success() {
+            let unreadable = |error: serde_json::Error| BenchError::Process(format!("{}: {error}", words[0]));
+            return serde_json::from_slice(&output.stdout).map_err(unreadable);
+        }
+        let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        if Instant::now() > until {
+            return Err(BenchError::Wrong(why));
+        }
+        println!("retrying after: {why}");
+        thread::sleep(AGAIN);
+    }
+}
