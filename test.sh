@@ -209,13 +209,15 @@ security() { bench-harness/interop/run-security "$@"; }
 
 grpc() { bench-harness/interop/run-grpc "$@"; }
 
-# Apache's brokers under our controllers, then one of ours beside one of Apache's, either first; and the same under Apache's controllers.
+# Apache's brokers under our controllers, then one of ours beside one of Apache's, either first; and the same under Apache's controllers,
+# from which the brokers then move to ours.
 controller() {
   local brokers
   for brokers in apache,apache ours,apache apache,ours; do
     bench-harness/interop/run-controller --brokers "$brokers" || return
   done
-  bench-harness/interop/run-controller --make apache --brokers apache,ours
+  bench-harness/interop/run-controller --make apache --brokers apache,ours --move || return
+  bench-harness/interop/run-controller --make apache --brokers ours,apache --move
 }
 
 # kill_loop FLUSH_DISK_TYPE ROUNDS [chaos|memory]: kill -9 under load and restart, over and over on one store; everything acknowledged must be
@@ -340,8 +342,8 @@ run_stage() {
     kill-memory-200) stage kill-memory-200 kill_loop ASYNC_FLUSH 200 memory ;;
     chaos) stage chaos kill_loop ASYNC_FLUSH 8 chaos ;;
     chaos-200) stage chaos-200 kill_loop ASYNC_FLUSH 200 chaos ;;
-    cluster) stage cluster cluster 55 clock,kill,pause,partition,kill ;;
-    cluster-30) stage cluster-30 cluster 1800 kill,kill,pause,partition,one-way,slow,disk-full,slow-disk,clock ;;
+    cluster) stage cluster cluster 85 clock,replace-controller,kill,pause,replace-broker,partition,kill ;;
+    cluster-30) stage cluster-30 cluster 1800 kill,kill,pause,partition,one-way,slow,disk-full,slow-disk,clock,replace-controller,replace-broker ;;
     differential) stage differential bench-harness/interop/run-differential ;;
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;

@@ -37,10 +37,12 @@ public final class Controllers {
     private static final int PATIENCE_SECONDS = 60;
     /** The master falls silent, and is killed only once the other one is elected. */
     private static final boolean SILENT = Boolean.getBoolean("silent");
+    /** The brokers move from Apache's controllers to ours. */
+    private static final boolean MOVE = Boolean.getBoolean("move");
 
     private final Broker.Programs programs;
     private final Path work;
-    private final Broker.Make make;
+    private Broker.Make make;
     private final Broker.Make[] brokerMakes;
     private final Checks checks = new Checks();
     private final String nameServer = "127.0.0.1:" + Stores.freePort();
@@ -144,11 +146,46 @@ public final class Controllers {
         must("mqadmin electMaster", () -> elect(old));
         must("sends to the elected one", () -> send("third"));
         must("nothing acknowledged is lost then", this::allThere);
+        if (MOVE) {
+            must("the move to our controllers", this::move);
+            must("nothing acknowledged is lost by the move", this::allThere);
+            must("sends under our controllers", () -> send("moved"));
+            must("kill -9 of the master under our controllers", this::masterDies);
+            must("nothing acknowledged is lost by that failover", this::allThere);
+            must("the old master follows under our controllers", () -> {
+                startBroker(old);
+                return inStep(null);
+            });
+        }
         must("mqadmin cleanBrokerMetadata", () -> {
-            brokers[1 - old].kill();
-            brokers[1 - old] = null;
+            int slave = place(false);
+            brokers[slave].kill();
+            brokers[slave] = null;
             return clean();
         });
+    }
+
+    /** The steps of docs/migration.md. Our controllers get the files and ports of Apache's. */
+    private String move() throws Exception {
+        inStep(null);
+        int master = place(true);
+        int epoch = group().getMasterEpoch();
+        brokers[1 - master].stop();
+        brokers[master].stop();
+        for (Broker controller : controllers) {
+            controller.kill();
+        }
+        make = Broker.Make.OURS;
+        each(controllers.length, this::startController);
+        for (int n = 0; n < brokers.length; n++) {
+            Files.delete(work.resolve("broker-" + n + "/store/brokerIdentity"));
+        }
+        startBroker(master);
+        Checks.await("the old master is master", PATIENCE_SECONDS, () -> address(master).equals(group().getMasterAddress()));
+        startBroker(1 - master);
+        String now = inStep(address(master));
+        Checks.equal(epoch + 1, group().getMasterEpoch(), () -> "the first master epoch under our controllers");
+        return now;
     }
 
     /** What goes wrong here makes all that follows pointless. */
