@@ -8,6 +8,7 @@
 //! - `memory.rs` divides the memory ceiling, and `rates.rs` parses rate limits.
 //! - `rules.rs` checks constraints between values.
 mod accepted;
+mod address_server;
 mod grpc;
 mod keys;
 mod machine;

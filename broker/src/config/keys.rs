@@ -405,7 +405,7 @@ listed_config! {
     "slaveTablesPeriodMs" => slave_tables_period_ms: u64 = 5_000, AtOnce;
     /// UringMQ only. The most bytes that a slave truncates when its log diverges from its master's. 0: none.
     "slaveTruncateBytesMax" => slave_truncate_bytes_max: u64 = 0, AtOnce;
-    /// A starting master serves at once, without taking the consumer offsets of its slaves first.
+    /// A starting master serves at once, without taking the consumer offsets of its slaves first. A slave does not forward its commits.
     "skipPreOnline" => skip_pre_online: bool = false, Restart;
 
     ["Slave acting as master"]

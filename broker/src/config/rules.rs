@@ -11,7 +11,6 @@ const FILE_BYTES_MAX: u64 = i32::MAX as u64;
 const PAGE_BYTES: u64 = 4096;
 const QUEUE_ENTRY_BYTES: u64 = 20;
 const BATCH_ENTRY_BYTES: u64 = 46;
-const ADDRESS_SERVER_PORT: u16 = 8080;
 
 impl BrokerConfig {
     /// Fills in what depends on other keys and on the machine, and rounds sizes.
@@ -127,24 +126,6 @@ impl BrokerConfig {
             self.address_server_url()?;
         }
         Ok(())
-    }
-
-    /// The address server, and the path of its list of NameServers.
-    pub(crate) fn address_server_url(&self) -> Result<(HostPort, String), Fault> {
-        let (domain, group) = (&self.address_server, &self.address_server_group);
-        let has_port = domain.contains(':') && !domain.ends_with(']');
-        let at = if has_port { domain.clone() } else { format!("{domain}:{ADDRESS_SERVER_PORT}") };
-        let at = HostPort::read(&at).map_err(|why| ("rmqAddressServerDomain", why))?;
-        if at.host.contains('/') {
-            return Err(("rmqAddressServerDomain", "has a path; give host or host:port".to_owned()));
-        }
-        if group.is_empty() || !group.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err((
-                "rmqAddressServerSubGroup",
-                "must be printable ASCII without blanks, and not empty".to_owned(),
-            ));
-        }
-        Ok((at, format!("/rocketmq/{group}")))
     }
 
     pub(super) fn check_store(&self) -> Result<(), Fault> {
