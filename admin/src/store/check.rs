@@ -3,6 +3,7 @@
 //!
 //! After an unclean shutdown, the derived files may lag behind the log, and the log may end in a torn record. The next start repairs both.
 //! In that case, a mismatch in data that the checkpoint does not cover is reported as a note, not as a fault.
+mod compacted;
 mod index;
 mod queues;
 mod units;
@@ -108,6 +109,7 @@ fn check(held: &Held) -> Result<Report, ToolError> {
     drop(bar);
     queues.finish(walk.at(), &mut report)?;
     index.finish(&mut report)?;
+    compacted::check(&held.root, &mut report)?;
     judge_checkpoint(&stop.checkpoint, known_met, last_ms, &mut report);
     Ok(report)
 }

@@ -13,8 +13,8 @@ use crate::derived::consume_queue::{Entry, Form};
 use crate::io::Io;
 use crate::io::turn::Turn;
 use crate::{StoreError, file_failed};
-pub use run::Draft;
 use run::{Block, Run};
+pub use run::{Draft, is_intact, is_run};
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::io::ErrorKind::NotFound;
@@ -22,7 +22,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-const DIR: &str = "compacted";
+/// Below the store's root.
+pub const DIR: &str = "compacted";
 /// A larger block holds a large message, and is not cached.
 const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
 

@@ -1,9 +1,10 @@
 //! Compaction topics: what consumers get once the log's segments are deleted, after kills, on a new slave and from other stores.
-use crate::common::{Client, Message, Pair, Pop, Pull, Server, eventually, props, send_ext};
+use crate::common::{BINARY, Client, Message, Pair, Pop, Pull, Server, eventually, props, send_ext};
 use crate::release::unpack;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
 
@@ -276,6 +277,24 @@ fn a_new_slave_copies_what_is_older_than_its_log() {
     let mut promoted = pair.slave.client();
     assert_eq!(queues(&mut promoted), expected);
     assert_eq!(promoted.sent(TOPIC, 0, &props(&[("KEYS", "d")]), b"6").queue_offset, 5);
+}
+
+#[test]
+fn damage_is_found_by_the_store_check_and_reported_to_consumers() {
+    let mut server = started("compaction-damaged", "1");
+    put_some(&mut server.client());
+    expire(&mut server.client(), &server.store());
+    assert!(server.stop().success());
+    let check = || Command::new(BINARY).args(["store", "check"]).arg(server.store()).output().unwrap();
+    assert!(check().status.success(), "{:?}", check());
+    let run = files(&server.store().join("compacted/State/0")).remove(0);
+    let mut bytes = fs::read(&run).unwrap();
+    bytes[100] ^= 1;
+    fs::write(&run, bytes).unwrap();
+    assert!(String::from_utf8_lossy(&check().stdout).contains("WRONG   compacted/State/0/"), "{:?}", check());
+    server.start_again();
+    let pulled = server.client().pull(&Pull::at(TOPIC, 0, 0).now());
+    assert!(pulled.code == response::SYSTEM_ERROR && pulled.remark.contains("damaged"), "{pulled:?}");
 }
 
 fn from_fixture(name: &str, settings: &str) -> Server {

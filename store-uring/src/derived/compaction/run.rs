@@ -88,30 +88,48 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("the caller has checked the length")
 }
 
+/// Where the list of blocks begins in a file of this length that ends with `end`.
+fn list_start(end: &[u8], length: u64) -> Option<u64> {
+    let trailer = end.last_chunk::<TRAILER_BYTES>().filter(|trailer| trailer.ends_with(MAGIC))?;
+    let blocks = u64::from(u32::from_be_bytes(number(trailer, 0)));
+    length.checked_sub(blocks * FENCE_BYTES as u64 + TRAILER_BYTES as u64)
+}
+
+/// From all that a file has at `list_at` and after; `None` if that is damaged.
+fn fences_of(end: &[u8], list_at: u64) -> Option<Rc<[Fence]>> {
+    let (list, last) = end.split_last_chunk::<8>()?;
+    let mut at = 0;
+    let fences = list.chunks_exact(FENCE_BYTES).map(|fence| {
+        let bytes = u32::from_be_bytes(number(fence, 8));
+        let (end, crc) = (u64::from_be_bytes(number(fence, 0)), u32::from_be_bytes(number(fence, 12)));
+        at += u64::from(bytes);
+        Fence { end, at: at - u64::from(bytes), bytes, crc }
+    });
+    let fences = fences.collect();
+    (crc32fast::hash(list) == u32::from_be_bytes(number(last, 0)) && at == list_at).then_some(fences)
+}
+
+/// Whether a file has the name of a run.
+pub fn is_run(name: &str) -> bool {
+    Span::of_name(name).is_some()
+}
+
+/// Whether the contents of a run match their checksums.
+pub fn is_intact(file: &[u8]) -> bool {
+    let fences = list_start(file, file.len() as u64).and_then(|at| fences_of(&file[at as usize..], at));
+    let matches = |fence: &Fence| crc32fast::hash(&file[fence.at as usize..][..fence.bytes as usize]) == fence.crc;
+    fences.is_some_and(|fences| fences.iter().all(matches))
+}
+
 impl Run {
     pub async fn open<I: Io>(io: &I, dir: &Path, span: Span) -> Result<Run, StoreError> {
         let path = dir.join(span.name());
         let file = open(io, &path, Access::Read).await?;
         let length = file.len().await.map_err(|e| file_failed("stat", &path, e))?;
         let trailer = read_at(&file, &path, length.saturating_sub(TRAILER_BYTES as u64), TRAILER_BYTES).await?;
-        if trailer.len() < TRAILER_BYTES || !trailer.ends_with(MAGIC) {
-            return Err(damaged(&path));
-        }
-        let list_bytes = u32::from_be_bytes(number(&trailer, 0)) as usize * FENCE_BYTES;
-        let list_at = length.checked_sub((list_bytes + TRAILER_BYTES) as u64).ok_or_else(|| damaged(&path))?;
-        let list = read_at(&file, &path, list_at, list_bytes + 4).await?;
-        let mut at = 0;
-        let fences = list.chunks_exact(FENCE_BYTES).map(|fence| {
-            let bytes = u32::from_be_bytes(number(fence, 8));
-            let (end, crc) = (u64::from_be_bytes(number(fence, 0)), u32::from_be_bytes(number(fence, 12)));
-            at += u64::from(bytes);
-            Fence { end, at: at - u64::from(bytes), bytes, crc }
-        });
-        let fences = fences.collect();
-        match crc32fast::hash(&list) == u32::from_be_bytes(number(&trailer, 4)) && at == list_at {
-            true => Ok(Run { span, fences }),
-            false => Err(damaged(&path)),
-        }
+        let list_at = list_start(&trailer, length).ok_or_else(|| damaged(&path))?;
+        let list = read_at(&file, &path, list_at, (length - list_at) as usize).await?;
+        Ok(Run { span, fences: fences_of(&list, list_at).ok_or_else(|| damaged(&path))? })
     }
 
     /// The same contents, once no older message of its keys is left.
