@@ -177,8 +177,9 @@ impl Places {
                 Err(e) => failed = Some(unavailable(&place.log, &e)),
             }
         }
-        let turn = (start / bytes).checked_rem(roomy.len() as u64).unwrap_or(0);
-        roomy.rotate_left(turn as usize);
+        let turns = [roomy.len(), short.len()].map(|dirs| (start / bytes) as usize % dirs.max(1));
+        roomy.rotate_left(turns[0]);
+        short.rotate_left(turns[1]); // the sort is stable, so equally full ones take turns too
         short.sort_by_key(|(used, _)| *used);
         roomy.extend(short.into_iter().map(|(_, place)| place));
         match failed {

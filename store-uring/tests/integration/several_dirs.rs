@@ -8,6 +8,7 @@ use uringmq_store::commit_log::known_dirs::{ACCEPT_LOSS, RECORD};
 use uringmq_store::cut::{self, CutOrder};
 use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
+use uringmq_store::retention::Room;
 
 const SEGMENT: u64 = 8192;
 
@@ -79,6 +80,31 @@ fn writable_directories_take_turns_and_segments_expire_in_all() {
         }
         assert_eq!(["/a", "/b", "/c"].map(|dir| segments(&io, dir)), [vec![], vec![4, 6], vec![5]]);
         assert!(io.paths().iter().all(|path| !path.parent().unwrap().to_string_lossy().ends_with("-next")));
+    });
+}
+
+#[test]
+fn equally_full_directories_take_turns_when_none_has_room() {
+    block_on(async {
+        let io = SimIo::new(1, Faults::none());
+        let mut store = Store::open(io.clone(), in_dirs("/a,/b", "")).await.unwrap();
+        store.log.keeper().set_room(Room { free_bytes_min: u64::MAX, ..Room::ANY });
+        fill(&mut store, &mut Model::new(), 3).await;
+        assert_eq!(["/a", "/b"].map(|dir| segments(&io, dir)), [[0, 2], [1, 3]]);
+    });
+}
+
+#[test]
+fn a_directory_can_be_added_while_the_stores_disk_is_full() {
+    block_on(async {
+        let (io, model) = written(&[("/a", "", 1)]).await;
+        let (space, record) = (io.space(Path::new(ROOT)).await.unwrap(), Path::new(ROOT).join(RECORD));
+        io.set_faults(Faults { capacity_bytes: Some(space.total_bytes - space.free_bytes), ..Faults::none() });
+        assert_whole(&io, in_dirs("/a,/b", ""), &model).await;
+        assert_eq!(io.contents(&record), None);
+        io.set_faults(Faults::none());
+        assert_whole(&io, in_dirs("/a,/b", ""), &model).await;
+        assert!(io.contents(&record).is_some());
     });
 }
 

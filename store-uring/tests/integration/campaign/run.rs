@@ -78,6 +78,9 @@ pub fn run(seed: u64) -> Totals {
     });
     let io = SimIo::new(seed, Faults::none());
     io.plant_dir(std::path::Path::new(super::plan::ROOT));
+    if plan.spreads {
+        io.plant_dir(&plan.config.commit_log_dir); // it may be read-only from the first start on, and then must exist
+    }
     let changes = (!super::ONCE_FAILED.contains(&seed)).then(|| Random::new(seed ^ 0xC0A6_6E5E));
     let mut life = Life { court: court.clone(), plan, random, changes, io, armed: false };
     block_on(life.run(seed));
