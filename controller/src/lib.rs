@@ -47,6 +47,9 @@ use uringmq_security::Transport;
 
 /// How long a stop waits for what is under way.
 const STOP_MAX: Duration = Duration::from_secs(3);
+/// Longest wait for the heartbeat of a new group's first master. Brokers wait 3 s for the response to an election.
+const FIRST_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
+const FIRST_HEARTBEAT_POLL: Duration = Duration::from_millis(10);
 /// In `leads_since_ms` of one that does not lead.
 const NOT_LEADING: i64 = -1;
 
@@ -164,6 +167,9 @@ impl Controller {
     /// An election asked for by a broker, an operator or this controller (`by` is `None`); the group's brokers are told.
     async fn elect(&self, name: &str, by: Option<i64>, designate: bool) -> Result<Outcome, NodeError> {
         self.node.up_to_date().await?;
+        if let Some(id) = by {
+            self.await_first_heartbeat(name, id).await;
+        }
         let group = self.group(name);
         let alive = group.as_ref().map(|group| self.live().alive(&group.cluster, name, self.now_ms()));
         let config = self.config();
@@ -185,6 +191,19 @@ impl Controller {
             }
         }
         Ok(outcome)
+    }
+
+    /// A group's first epoch must be above those in its master's log, which only a heartbeat reports. A broker sends one just before it asks
+    /// for the election, but from another thread or on another connection, so the request may overtake it.
+    async fn await_first_heartbeat(&self, name: &str, id: i64) {
+        let is_awaited = || {
+            let is_candidate = self.group(name).is_some_and(|group| group.is_new() && group.brokers.contains_key(&id));
+            is_candidate && !self.alive_ids_of(name).contains(&id)
+        };
+        let until = Instant::now() + FIRST_HEARTBEAT_MAX;
+        while is_awaited() && Instant::now() < until {
+            tokio::time::sleep(FIRST_HEARTBEAT_POLL).await;
+        }
     }
 
     fn tell(&self, name: &str, group: &Group) {

@@ -167,7 +167,6 @@ public final class Controllers {
 
     /** The steps of docs/migration.md. Our controllers get the files and ports of Apache's. */
     private String move() throws Exception {
-        inStep(null);
         int master = place(true);
         int epoch = group().getMasterEpoch();
         brokers[1 - master].stop();

@@ -286,3 +286,16 @@ fn a_majority_starts_a_new_group_and_says_who_is_missing() {
     apply_id(&mut three.leader().1, GROUP, 1, "127.0.0.1:1");
     assert!(three.all[0].log().contains("a new group starts without n2 at"), "{}", three.all[0].log());
 }
+
+#[test]
+fn the_first_election_takes_the_epoch_of_a_heartbeat_that_it_overtook() {
+    let three = Three::start("controllers-overtaken", "");
+    let (leader, mut client) = three.leader();
+    apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
+    let broker = [("clusterName", "c"), ("brokerName", GROUP), ("brokerId", "1")];
+    let mut electing = three.client(leader);
+    electing.ask(1002, 0, &broker, b"");
+    (0..3).for_each(|_| drop(state(&mut client, GROUP))); // as many round trips to the followers as an election takes
+    client.ok(904, &[&broker[..], &[("brokerAddr", "127.0.0.1:1"), ("epoch", "7")]].concat(), b"");
+    assert_eq!(electing.receive().expect("a response").get("masterEpoch"), Some("8"));
+}
