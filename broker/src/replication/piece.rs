@@ -80,7 +80,13 @@ impl Received {
         let (entries, hashes) = (&mut self.entries, &mut self.hashes);
         let before = (entries.len(), hashes.len());
         let (mut needs, mut records_to) = (Needs::default(), from);
+        // Of a master with another segment size: the first record or blank that does not fit this log's segments.
+        let (mut misfit, room) = (None, |at: u64| rules.segment_bytes - at % rules.segment_bytes);
+        let is_blank_astray = |from: u64, to: u64| to > from && !to.is_multiple_of(rules.segment_bytes);
         let walked = dispatch::walk(fresh, PhyOffset(from), rules.delay_levels_ms, true, |d| {
+            if is_blank_astray(records_to, d.phy.0) || u64::from(d.bytes) + BLANK_BYTES > room(d.phy.0) {
+                misfit.get_or_insert(records_to);
+            }
             records_to = d.phy.0 + u64::from(d.bytes);
             let hash_from = hashes.len();
             record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| hashes.push(hash));
@@ -99,10 +105,11 @@ impl Received {
             }
         });
         let whole_to = walked.and_then(|to| {
+            let misfit = misfit.or(is_blank_astray(records_to, to.0).then_some(records_to));
             let to = if to.0 <= end { to.0 } else { records_to }; // a blank waits for its filler
-            match to / rules.segment_bytes == end / rules.segment_bytes {
-                true => Ok(to),
-                false => Err(StoreError::Corrupt { at: PhyOffset(to), what: BEYOND_SEGMENT }),
+            match misfit.or((end - to >= room(to)).then_some(to)) {
+                None => Ok(to),
+                Some(at) => Err(StoreError::Corrupt { at: PhyOffset(at), what: BEYOND_SEGMENT }),
             }
         });
         match whole_to {
@@ -132,7 +139,10 @@ impl Received {
     }
 }
 
-const BEYOND_SEGMENT: &str = "record crosses a segment boundary: mappedFileSizeCommitLog must match the master's";
+/// A record leaves this much of its segment.
+const BLANK_BYTES: u64 = record::BLANK_BYTES_MIN as u64;
+const BEYOND_SEGMENT: &str =
+    "record does not fit this broker's segments: mappedFileSizeCommitLog must match the master's";
 
 #[cfg(test)]
 mod tests {
@@ -208,6 +218,23 @@ mod tests {
             let topic = |_: &str| stays.map(|stays| Known { id: TopicId(7), stays });
             let needs = received(log(&[QUEUE])).check(108, &Rules { topic: &topic, ..RULES }).unwrap();
             assert_eq!((needs.topics.contains_key(QUEUE), needs.lives.contains_key(QUEUE)), (true, ends));
+        }
+    }
+
+    #[test]
+    fn the_log_of_a_master_with_another_segment_size_is_refused_however_it_arrives() {
+        let log = log(&["t"; 3]);
+        for (segment_bytes, first_misfit) in [(128, 100), (204, 100), (512, 200)] {
+            for cut in 1..=log.len() {
+                let (mut received, mut end) = (Received::default(), 0);
+                let refused = log.chunks(cut).find_map(|bytes| {
+                    received.bytes.extend_from_slice(bytes);
+                    end += bytes.len() as u64;
+                    received.check(end, &Rules { segment_bytes, ..RULES }).err()
+                });
+                let Some(StoreError::Corrupt { at, what }) = refused else { panic!("{segment_bytes}, cut {cut}") };
+                assert_eq!((at.0, what), (first_misfit, BEYOND_SEGMENT), "{segment_bytes}, cut {cut}");
+            }
         }
     }
 
