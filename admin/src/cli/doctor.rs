@@ -106,7 +106,7 @@ fn of_cluster(cluster: &Cluster) -> Vec<Check> {
         match cluster.report(broker, &Scope::Node) {
             Ok(report) => {
                 checks.extend(of_broker(&subject, &report.node, (asked_ms, now_ms())));
-                checks.extend(of_expiry(cluster, broker, &subject));
+                checks.extend(of_runtime_info(cluster, broker, &subject));
             }
             Err(failure) if failure.code == Some(response::NO_PERMISSION) => {
                 checks.push(Check::fail(&subject, failure.text, "Use a user with Get on the cluster."))
@@ -121,14 +121,20 @@ fn of_cluster(cluster: &Cluster) -> Vec<Check> {
     checks
 }
 
-fn of_expiry(cluster: &Cluster, broker: &Broker, subject: &str) -> Option<Check> {
-    let answer = cluster.ok(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[], b"").ok()?;
-    let finding = parse::<KvTable>(&answer).ok()?.table.remove("unconsumedExpiry")?;
-    Some(Check::warn(
-        subject,
-        finding,
-        "Start or add consumers, keep the log longer, or delete the group if it is unused.",
-    ))
+fn of_runtime_info(cluster: &Cluster, broker: &Broker, subject: &str) -> Vec<Check> {
+    let answer = cluster.ok(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[], b"").ok();
+    let table = answer.and_then(|answer| parse::<KvTable>(&answer).ok()).map(|info| info.table);
+    let check = |(key, value): (String, String)| match key.strip_prefix("commitLogDiskRatio_") {
+        Some(dir) if value.starts_with('-') => {
+            Some(Check::fail(subject, format!("commit log directory {dir} is unavailable"), "Mount its disk again."))
+        }
+        None if key == "unconsumedExpiry" => {
+            let remedy = "Start or add consumers, keep the log longer, or delete the group if it is unused.";
+            Some(Check::warn(subject, value, remedy))
+        }
+        _ => None,
+    };
+    table.into_iter().flatten().filter_map(check).collect()
 }
 
 /// The broker read its clock between the two times of `asked`.

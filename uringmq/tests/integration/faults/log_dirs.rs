@@ -168,6 +168,8 @@ fn a_directory_that_vanishes_is_reported_and_sends_go_on() {
     assert!(logs(&server, "directory is unavailable", &dirs[1]), "{}", server.log());
     let [all, first, second] = ratios(&server, &dirs);
     assert!(all == first && second == -1.0, "{all} {first} {second}");
+    let (status, said) = run(uringmq().args(["admin", "doctor", "-n", &server.namesrv.to_string()]));
+    assert!(status != 0 && said.contains(&format!("{} is unavailable", dirs[1].display())), "{said}");
     send(&server, 7..16);
     fs::rename(&away, &dirs[1]).unwrap();
     assert!(logs(&server, "directory is usable again", &dirs[1]), "{}", server.log());
