@@ -1,7 +1,7 @@
 //! Finds the messages that retention will remove within `unconsumedExpiryWarningHours` and that a group has not consumed. Runs on shard 0 of
 //! a master, whether or not metrics are exported.
 use super::Figures;
-use super::forecast::{HOUR_MS, Outlook, Removal};
+use super::forecast::{Cause, HOUR_MS, Outlook, Removal};
 use super::history::pace;
 use crate::metadata::attributes;
 use crate::shard::Shard;
@@ -80,7 +80,7 @@ pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
     let (minutes, cause, others) = (removal.in_ms / 60_000, removal.cause.name(), all.len() - 1);
     let more = if others > 0 { format!("; other groups or topics affected: {others}") } else { String::new() };
     Some(format!(
-        "{group} has not consumed {messages} messages of {topic} that expire by {cause}, the first in {minutes} minutes{more}"
+        "{group} has not consumed {messages} messages of {topic} that expire by {cause}, the first in {minutes} min{more}"
     ))
 }
 
@@ -100,13 +100,14 @@ pub(super) async fn watch(shard: Rc<Shard>) {
     }
 }
 
-fn warn_of(risks: &Risks, warned: &mut HashMap<Pair, Instant>) {
-    warned.retain(|_, at| at.elapsed() < WARN_AGAIN);
-    let new = Vec::from_iter(risks.first().into_iter().filter(|(pair, _)| !warned.contains_key(pair)));
+fn warn_of(risks: &Risks, warned: &mut HashMap<Pair, (Instant, Cause)>) {
+    warned.retain(|_, (at, _)| at.elapsed() < WARN_AGAIN);
+    let is_news = |(pair, risk): &(Pair, Risk)| warned.get(pair).is_none_or(|(_, cause)| *cause < risk.removal.cause);
+    let new = Vec::from_iter(risks.first().into_iter().filter(is_news));
     for ((topic, group), Risk { removal, messages }) in new.into_iter().take(WARNINGS_A_CHECK) {
         let (minutes, cause) = (removal.in_ms / 60_000, removal.cause.name());
         warn!(%group, %topic, messages, minutes, cause, "unconsumed messages are about to expire");
-        warned.insert((topic, group), Instant::now());
+        warned.insert((topic, group), (Instant::now(), removal.cause));
     }
 }
 
@@ -225,7 +226,6 @@ async fn first_from(queue: &Queue, mut low: u64, phy: u64) -> Result<u64, StoreE
 
 #[cfg(test)]
 mod tests {
-    use super::super::forecast::Cause;
     use super::*;
 
     #[test]
@@ -239,6 +239,17 @@ mod tests {
         let first = risks.first();
         assert!(first.iter().map(|(_, risk)| risk.removal.in_ms).eq(0..PAIRS_MAX as i64));
         assert_eq!((first[0].1.messages, first[1].1.messages), (6, 3));
+    }
+
+    #[test]
+    fn a_warning_is_repeated_early_only_for_a_more_pressing_cause() {
+        let (mut warned, pair): (_, Pair) = (HashMap::new(), ("T".into(), "g".into()));
+        let last = [Cause::Age, Cause::Size, Cause::Age].map(|cause| {
+            let risk = Risk { removal: Removal { in_ms: 0, cause }, messages: 1 };
+            warn_of(&Risks([(pair.clone(), risk)].into()), &mut warned);
+            warned[&pair].1
+        });
+        assert_eq!(last, [Cause::Age, Cause::Size, Cause::Size]);
     }
 
     #[test]
