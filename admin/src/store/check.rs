@@ -3,7 +3,6 @@
 //!
 //! After an unclean shutdown, the derived files may lag behind the log, and the log may end in a torn record. The next start repairs both.
 //! In that case, a mismatch in data that the checkpoint does not cover is reported as a note, not as a fault.
-mod compacted;
 mod index;
 mod queues;
 mod units;
@@ -12,7 +11,7 @@ use super::bar::Bar;
 use super::files::{Parts, file_name};
 use super::log::{Step, Walk};
 use super::report::{Fault, Report};
-use super::{DAMAGED, Held, Place, ReadConfig, SOUND, ToolError};
+use super::{DAMAGED, Held, Place, ReadConfig, SOUND, ToolError, compacted};
 use clap::Args;
 use index::IndexCheck;
 use queues::Queues;

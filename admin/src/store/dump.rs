@@ -120,11 +120,13 @@ struct Printer<'a, W> {
     records: u64,
     /// Stretches of the log that hold no record.
     damaged: u64,
+    /// By queue, behind the last compacted message that was printed. A crash may have left such a message in the log too.
+    compacted_to: BTreeMap<i32, i64>,
 }
 
 impl<'a, W: Write> Printer<'a, W> {
     fn new(filter: &'a Filter, body: Body, limit: u64, out: W) -> Self {
-        Printer { filter, body, limit, out, records: 0, damaged: 0 }
+        Printer { filter, body, limit, out, records: 0, damaged: 0, compacted_to: BTreeMap::new() }
     }
 
     fn goes_on(&self) -> bool {
@@ -132,7 +134,8 @@ impl<'a, W: Write> Printer<'a, W> {
     }
 
     fn record(&mut self, record: &Record<'_>) -> Result<(), ToolError> {
-        if self.filter.takes(record) {
+        let is_printed = self.compacted_to.get(&record.queue_id).is_some_and(|to| record.queue_offset < *to);
+        if self.filter.takes(record) && !is_printed {
             let line = line(record, self.body);
             serde_json::to_writer(&mut self.out, &line).map_err(|e| ToolError::Output(e.into()))?;
             self.out.write_all(b"\n").map_err(ToolError::Output)?;
@@ -177,6 +180,18 @@ fn print<W: Write>(held: &Held, from: Option<u64>, printer: &mut Printer<'_, W>)
         }
     }
     printer.out.flush().map_err(ToolError::Output)
+}
+
+fn print_compacted<W: Write>(root: &Path, topic: &str, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
+    let damaged = super::compacted::each_record(root, topic, |record| {
+        printer.record(record)?;
+        let to = printer.compacted_to.entry(record.queue_id).or_default();
+        *to = (*to).max(record.queue_offset + 1);
+        Ok(())
+    })?;
+    printer.damaged += damaged.len() as u64;
+    damaged.iter().for_each(|path| eprintln!("uringmq store: {} does not match its checksums", path.display()));
+    Ok(())
 }
 
 /// A log of DLedger's.
@@ -241,6 +256,7 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
     let out = BufWriter::new(create.map_err(ToolError::io("create", &part))?);
     let filter = Filter { topic: Some(args.topic.clone()), ..Filter::default() };
     let mut printer = Printer::new(&filter, args.body, u64::MAX, out);
+    print_compacted(&held.root, &args.topic, &mut printer)?;
     print(&held, None, &mut printer)?; // with DLedger: what is older than it
     for dir in &dledger {
         print_dledger(dir, &mut printer)?;

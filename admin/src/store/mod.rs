@@ -5,6 +5,7 @@
 //! shared lock and never write to the store. `rebuild` and `replay` take an exclusive lock.
 mod bar;
 mod check;
+mod compacted;
 mod dledger;
 mod dump;
 mod files;

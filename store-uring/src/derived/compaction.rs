@@ -14,7 +14,7 @@ use crate::io::Io;
 use crate::io::turn::Turn;
 use crate::{StoreError, file_failed};
 use run::{Block, Run};
-pub use run::{Draft, is_intact, is_run};
+pub use run::{Draft, is_run, records_of};
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::io::ErrorKind::NotFound;

@@ -1,10 +1,9 @@
 //! Compaction topics: what consumers get once the log's segments are deleted, after kills, on a new slave and from other stores.
-use crate::common::{BINARY, Client, Message, Pair, Pop, Pull, Server, eventually, props, send_ext};
+use crate::common::{Client, Message, Pair, Pop, Pull, Server, eventually, props, send_ext, uringmq};
 use crate::release::unpack;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
 
@@ -176,6 +175,12 @@ fn kept_messages_are_filtered_searched_and_followed_by_the_log() {
     assert_eq!(shown(&read_by(&mut client, 0, |pull| pull.of("b"))), ["1 b=2", "5 b=6"]);
     assert_eq!(shown(&read_by(&mut client, 0, |pull| pull.sql("value > 4"))), ["4 a=5", "5 b=6"]);
     assert_eq!((client.search(TOPIC, 0, 0, ""), client.search(TOPIC, 0, last[0].store_timestamp_ms, "")), (0, 5));
+    client.ok(352, &[("group", "g")], b"");
+    assert_eq!(client.commit("g", TOPIC, 0, 1).code, 0);
+    let lag =
+        uringmq().args(["admin", "lag", "--json", "-g", "g", "-n", &server.namesrv.to_string()]).output().unwrap();
+    let lag = String::from_utf8_lossy(&lag.stdout).replace([' ', '\n'], "");
+    assert!(lag.contains(r#""lag":5"#), "{lag}");
     assert_eq!(client.committed("new", TOPIC, 0), None, "a new group's consumeFromWhere counts");
 }
 
@@ -280,12 +285,19 @@ fn a_new_slave_copies_what_is_older_than_its_log() {
 }
 
 #[test]
-fn damage_is_found_by_the_store_check_and_reported_to_consumers() {
+fn the_store_tools_read_kept_messages_and_damage_is_reported() {
     let mut server = started("compaction-damaged", "1");
     put_some(&mut server.client());
     expire(&mut server.client(), &server.store());
+    put(&mut server.client(), 0, "b", "6");
     assert!(server.stop().success());
-    let check = || Command::new(BINARY).args(["store", "check"]).arg(server.store()).output().unwrap();
+    let exported = server.dir.join("exported");
+    let export =
+        uringmq().args(["store", "export", "--topic", TOPIC, "-o"]).arg(&exported).arg(server.store()).output();
+    assert!(export.unwrap().status.success());
+    let offset = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap()["queueOffset"].as_i64().unwrap();
+    assert_eq!(fs::read_to_string(exported).unwrap().lines().map(offset).collect::<Vec<_>>(), [1, 3, 4, 5]);
+    let check = || uringmq().args(["store", "check"]).arg(server.store()).output().unwrap();
     assert!(check().status.success(), "{:?}", check());
     let run = files(&server.store().join("compacted/State/0")).remove(0);
     let mut bytes = fs::read(&run).unwrap();

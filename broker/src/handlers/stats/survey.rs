@@ -128,7 +128,7 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> Share {
         for (queue, step) in (0..queues).zip(&mut steps) {
             pace(step).await;
             let key = QueueKey { topic: topic.id, queue };
-            share.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.cq.min().0, queue.cq.max().0)));
+            share.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
         }
     }
     let mut dating = Duration::ZERO;
@@ -147,7 +147,7 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> Share {
 /// `row.oldest_ms` is the time of the message at `dated`.
 async fn oldest_ms(owner: &Shard, row: &Offset, dated: u64, spent: &mut Duration) -> Option<i64> {
     let queue = owner.queues.get(row.key)?;
-    let first = Some(row.committed.unwrap_or(0).max(queue.cq.min().0)).filter(|first| *first < queue.cq.max().0)?;
+    let first = Some(row.committed.unwrap_or(0).max(queue.min())).filter(|first| *first < queue.cq.max().0)?;
     if first == dated {
         return row.oldest_ms;
     }

@@ -114,11 +114,12 @@ pub fn is_run(name: &str) -> bool {
     Span::of_name(name).is_some()
 }
 
-/// Whether the contents of a run match their checksums.
-pub fn is_intact(file: &[u8]) -> bool {
-    let fences = list_start(file, file.len() as u64).and_then(|at| fences_of(&file[at as usize..], at));
-    let matches = |fence: &Fence| crc32fast::hash(&file[fence.at as usize..][..fence.bytes as usize]) == fence.crc;
-    fences.is_some_and(|fences| fences.iter().all(matches))
+/// The records in the contents of a run; `None` unless these match their checksums.
+pub fn records_of(file: &[u8]) -> Option<&[u8]> {
+    let list_at = list_start(file, file.len() as u64)?;
+    let (records, list) = file.split_at(list_at as usize);
+    let matches = |fence: &Fence| crc32fast::hash(&records[fence.at as usize..][..fence.bytes as usize]) == fence.crc;
+    fences_of(list, list_at)?.iter().all(matches).then_some(records)
 }
 
 impl Run {

@@ -190,8 +190,8 @@ fn damage_anywhere_in_a_run_is_reported_with_its_path() {
     add(&loaded(&io).unwrap(), 0..1, &[row(0, "a", "1")]).unwrap();
     let path = Path::new("/s/compacted/T/3/00000000000000000000-00000000000000000001.new");
     for at in 0..io.contents(path).unwrap().len() as u64 {
-        assert!(is_intact(&io.contents(path).unwrap()) && io.flip_bit(path, at, 7));
-        assert!(!is_intact(&io.contents(path).unwrap()), "byte {at}");
+        assert!(records_of(&io.contents(path).unwrap()).is_some() && io.flip_bit(path, at, 7));
+        assert!(records_of(&io.contents(path).unwrap()).is_none(), "byte {at}");
         let error = loaded(&io).and_then(|kept| rows(&kept)).expect_err(&format!("byte {at}")).to_string();
         assert!(error.starts_with(&format!("{}: damaged", path.display())), "{error}");
         io.flip_bit(path, at, 7);
