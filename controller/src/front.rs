@@ -3,7 +3,7 @@
 use crate::config::ControllerConfig;
 use crate::node::NodeError;
 use crate::raft::log_store::blocking;
-use crate::raft::network::{HISTORY, ToPeer};
+use crate::raft::network::{HISTORY, STATUS, ToPeer};
 use crate::raft::rejoin::History;
 use crate::server::Call;
 use crate::{Controller, ControllerError};
@@ -57,6 +57,7 @@ impl Front {
                 let response = Response::ok().with("group", self.config.group.clone()).with("isLeader", false);
                 Ok(response.with("peers", self.config.all_peers().to_listing()))
             }
+            (STATUS, None) => self.check_addressee(call).and(Err(NodeError::NotLeader(None).into())),
             (_, None) => Err(NodeError::NotLeader(None).into()),
         };
         let response = response.unwrap_or_else(|error| error.response());
@@ -64,8 +65,12 @@ impl Front {
         response
     }
 
+    fn check_addressee(&self, call: &Call<'_>) -> Result<(), ControllerError> {
+        ToPeer::decode(call.cmd)?.check(&self.config.group, self.config.number())
+    }
+
     async fn history(&self, call: &Call<'_>) -> Result<Response, ControllerError> {
-        ToPeer::decode(call.cmd)?.check(&self.config.group, self.config.number())?;
+        self.check_addressee(call)?;
         let dir = self.config.own_dir();
         let history =
             blocking(move || History::read(&dir)).await.map_err(|error| NodeError::Failed(error.to_string()))?;

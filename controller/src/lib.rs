@@ -92,7 +92,9 @@ pub enum ControllerError {
     Inside,
     #[error("changed in memory, but not saved: {0}")]
     NotSaved(io::Error),
-    #[error("misdirected request: this is not controller n{to} of {group}")]
+    #[error(
+        "misdirected request: this is not controller n{to} of {group} (controllerDLegerSelfId, controllerDLegerGroup)"
+    )]
     Astray { group: String, to: i64 },
 }
 

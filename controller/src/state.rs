@@ -87,7 +87,7 @@ pub enum Refusal {
     WithoutMaster { group: String, master: i64 },
     #[error("{0} has a master; clean individual brokers or set isCleanLivingBroker")]
     CleanMaster(String),
-    #[error("broker {id} of {group} is alive; set isCleanLivingBroker to clean it")]
+    #[error("broker {id} of {group} is alive; stop it, or clean it anyway with -l (isCleanLivingBroker)")]
     CleanAlive { group: String, id: i64 },
     #[error("nothing to clean: broker group {0} is unknown to this controller")]
     CleanUnknown(String),

@@ -1,6 +1,6 @@
 //! Changes of the controllers' members through `uringmq admin`. `failover/replacing.rs` has the same with real brokers.
 use super::{admin, apply_id, beat, led_by, until};
-use crate::common::{Client, Node, free_port, test_dir};
+use crate::common::{Client, Node, eventually, free_port, test_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -189,6 +189,22 @@ fn a_controller_is_added_only_when_it_hears_the_live_brokers() {
     let forced = format!("addController --force -p {}", all.peer(2));
     all.admin(0, &forced).unwrap();
     assert_eq!(all.members(0), [0, 1, 2]);
+}
+
+#[test]
+fn a_new_controller_with_another_group_name_is_told_from_a_silent_one() {
+    let mut all = Controllers::new("members-misnamed", "");
+    all.start(0, &[0]);
+    all.leader(&[0]);
+    let (member, new) = (all.peer(0), all.peer(1));
+    let conf = format!(
+        "bindAddress=127.0.0.1\ncontrollerDLegerGroup=d\ncontrollerDLegerPeers={member};{new}\ncontrollerDLegerSelfId=n1\n\
+         controllerStorePath=store\n"
+    );
+    let mut misnamed = Node::new("controller", all.dir.join("n1"), conf, all.addrs[&1].port());
+    misnamed.launch();
+    let refusal = || all.admin(0, &format!("addController --wait 1 -p {new}")).unwrap_err();
+    assert!(eventually(|| refusal().contains("controllerDLegerGroup")), "{}", refusal());
 }
 
 #[test]
