@@ -35,10 +35,12 @@ pub struct Kept<I: Io> {
     runs: RefCell<Vec<Rc<Run>>>,
     /// Held to read a run and to change the list, since a run may replace another under the same name.
     turn: Turn,
-    /// The block that was read last.
-    cached: RefCell<Option<(Rc<Run>, usize, Rc<Block>)>>,
+    cached: RefCell<Option<Cached>>,
     destroyed: Cell<bool>,
 }
+
+/// The block that was read last, after its run and its index there.
+type Cached = (Rc<Run>, usize, Rc<Block>);
 
 /// The queues that have a directory in the store at `root`.
 pub async fn stored_queues<I: Io>(io: &I, root: &Path) -> Result<Vec<(String, u32)>, StoreError> {
