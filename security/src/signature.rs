@@ -63,11 +63,6 @@ impl Credentials {
             return false;
         };
         let fields = &cmd.ext.0;
-        if let Some(order) = Letters::of(fields.iter().map(|field| &*field.0)) {
-            let mut digest = self.digest();
-            order.for_each(|index| digest.push(&fields[index].1));
-            return digest.with_body(cmd.body).verify_slice(&signature[..length]).is_ok();
-        }
         let mut order = Order::new();
         if !sort_by_name(&mut order, fields.len(), |index| &fields[index].0) {
             return false;
@@ -152,47 +147,6 @@ impl Digest {
         self.mac.update(&self.values[..self.length]);
         self.mac.update(body);
         self.mac
-    }
-}
-
-/// The indexes of a send's signed fields in the order of their names, which are single letters and so need no sorting.
-struct Letters {
-    /// By rank: the signature, the user, then `a` to `z`.
-    indexes: [u8; 32],
-    /// A bit for each rank that is left.
-    ranks: u32,
-}
-
-impl Letters {
-    /// `None` if a name is of another kind, or comes twice.
-    #[inline(always)]
-    fn of<'a>(names: impl Iterator<Item = &'a str>) -> Option<Self> {
-        let (mut indexes, mut ranks) = ([0; 32], 0u32);
-        for (index, name) in names.enumerate() {
-            let rank = match name.as_bytes() {
-                [letter @ b'a'..=b'z'] => letter - b'a' + 2,
-                _ if name == ACCESS_KEY => 1,
-                _ if name == SIGNATURE => 0,
-                _ => return None,
-            };
-            if ranks & (1 << rank) != 0 {
-                return None;
-            }
-            ranks |= 1 << rank;
-            indexes[usize::from(rank)] = index as u8;
-        }
-        Some(Letters { indexes, ranks: ranks & !1 })
-    }
-}
-
-impl Iterator for Letters {
-    type Item = usize;
-
-    #[inline(always)]
-    fn next(&mut self) -> Option<usize> {
-        let index = *self.indexes.get(self.ranks.trailing_zeros() as usize)?;
-        self.ranks &= self.ranks - 1;
-        Some(index.into())
     }
 }
 
@@ -302,22 +256,6 @@ pub(crate) mod tests {
             assert_eq!(user.sign(&ext, b"body").last(), Some(&(SIGNATURE, expected.as_str().into())), "{length}");
             let unordered = [&ext[..], &[(SIGNATURE, expected.into()), (ACCESS_KEY, "user".into())]].concat();
             assert!(with_request(10, &unordered, b"body", |cmd| user.signed(cmd)), "{length}");
-        }
-    }
-
-    #[test]
-    fn fields_with_names_of_one_letter_are_all_signed_in_any_order() {
-        let user = Credentials::new("user", "secret");
-        let names: Vec<String> = ('a'..='z').map(String::from).collect();
-        let ext: Vec<_> = names.iter().map(|name| (&**name, Value::from(&**name))).collect();
-        let mut signed = user.sign(&ext, b"body");
-        let is_signed = |fields: &[(&str, Value<'_>)]| with_request(310, fields, b"body", |cmd| user.signed(cmd));
-        for _ in 0..signed.len() {
-            signed.rotate_left(1);
-            assert!(is_signed(&signed));
-            assert!(!is_signed(&signed[1..]), "without {}", signed[0].0);
-            assert!(!is_signed(&[&signed[..], &signed[..1]].concat()), "{} twice", signed[0].0);
-            assert!(!is_signed(&[&[(signed[0].0, "other".into())], &signed[1..]].concat()), "another {}", signed[0].0);
         }
     }
 
