@@ -75,8 +75,11 @@ pub(crate) fn record(shard: &Shard, topic: Option<&str>, group: &str) {
     }
 }
 
+fn parse(text: &[u8]) -> Result<Vec<String>, String> {
+    serde_json::from_slice(text).map_err(|e| e.to_string())
+}
+
 pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
-    let parse = |text: &[u8]| serde_json::from_slice::<Vec<String>>(text).map_err(|e| e.to_string());
     let stored = persist::read_if_any(&shard.io, &shard.config(), FILE, parse).await?;
     stored.into_iter().flatten().for_each(|name| shard.get::<Control>().resets.add(name, Instant::now()));
     Ok(())
@@ -104,6 +107,12 @@ mod tests {
         let recent = resets.recent();
         assert!(recent.has("T", "g") && recent.has("U", "h") && !recent.has("U", "g"));
         assert!(resets.expire(true, start + KEPT * 6) && resets.is_empty());
+    }
+
+    #[test]
+    fn format_1_is_read() {
+        let recent = Recent(parse(br#"["@h","T@g"]"#).unwrap().into_iter().collect());
+        assert!(recent.has("T", "g") && recent.has("U", "h") && !recent.has("U", "g"));
     }
 
     #[test]

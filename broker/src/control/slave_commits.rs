@@ -140,6 +140,14 @@ mod tests {
     }
 
     #[test]
+    fn format_1_is_read_and_written() {
+        let text = br#"[{"topic":"T","group":"g","queue":3,"offset":90,"basis":{"copied":-1}}]"#;
+        let commits = parse(text).unwrap();
+        assert_eq!((commits[0].queue, commits[0].offset, commits[0].basis), (3, 90, Basis::Copied(-1)));
+        assert_eq!(encode(&commits), text);
+    }
+
+    #[test]
     fn a_commit_replaces_the_masters_offset_unless_that_is_newer() {
         assert_eq!(replaces(90, Basis::Copied(10), 10), [true, true]);
         assert_eq!(replaces(90, Basis::Copied(10), 20), [true, false]);

@@ -236,3 +236,16 @@ async fn remove<I: Io>(io: &I, root: &Path, file: &str) -> Result<(), StoreError
         Err(e) => Err(failed("remove", &path, e)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read() {
+        let text = br#"[{"path": "/a", "marker": "0-uringmq-dir-1700000000000-0"}]"#;
+        let known = parse(Path::new("/s"), Some(text.to_vec())).unwrap();
+        assert_eq!(known, [Known { path: "/a".into(), marker: "0-uringmq-dir-1700000000000-0".into() }]);
+        assert!(is_marker(Path::new(&known[0].marker)));
+    }
+}
