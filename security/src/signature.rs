@@ -1,9 +1,11 @@
 //! The signature of a request: HMAC-SHA1 over the values of its ext fields, ordered by name, and its body.
+mod order;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
+use order::{Letters, Order, sort_by_name};
 use sha1::Sha1;
-use smallvec::SmallVec;
 use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
@@ -50,33 +52,40 @@ impl Credentials {
         self.keyed.clone().verify(&theirs).is_ok() & (self.name == other.name)
     }
 
-    #[inline(always)]
-    fn digest(&self) -> Digest {
-        Digest { mac: self.keyed.clone(), values: [0; 512], length: 0 }
-    }
-
     /// Whether these credentials signed the request. Compares in constant time. A request with a field twice is never accepted.
     #[inline]
     pub fn signed(&self, cmd: &Command<'_>) -> bool {
-        let mut signature = [0; 24];
-        let Some(Ok(length)) = cmd.ext.get(SIGNATURE).map(|text| STANDARD.decode_slice(text, &mut signature)) else {
-            return false;
-        };
-        let fields = &cmd.ext.0;
-        let mut order = Order::new();
+        let (fields, mut letters) = (&cmd.ext.0, Letters::default());
+        if !letters.read(fields.iter().map(|field| &*field.0)) {
+            return self.signed_with_any_names(cmd);
+        }
+        let Some(signature) = letters.signature() else { return false };
+        self.signed_values(letters.signed().map(|index| &*fields[index].1), cmd.body, &fields[signature].1)
+    }
+
+    #[inline(never)]
+    fn signed_with_any_names(&self, cmd: &Command<'_>) -> bool {
+        let (fields, mut order) = (&cmd.ext.0, Order::new());
+        let Some(signature) = cmd.ext.get(SIGNATURE) else { return false };
         if !sort_by_name(&mut order, fields.len(), |index| &fields[index].0) {
             return false;
         }
         let matches = |signs_all: bool| {
-            let mut digest = self.digest();
-            for (name, value) in order.iter().map(|key| &fields[key.index()]) {
-                if name != SIGNATURE && (signs_all || name != SOMETIMES_UNSIGNED) {
-                    digest.push(value);
-                }
-            }
-            digest.with_body(cmd.body).verify_slice(&signature[..length]).is_ok()
+            let is_signed = |name: &str| name != SIGNATURE && (signs_all || name != SOMETIMES_UNSIGNED);
+            let signed = order.iter().map(|key| &fields[key.index()]).filter(|field| is_signed(&field.0));
+            self.signed_values(signed.map(|field| &*field.1), cmd.body, signature)
         };
         matches(true) || (cmd.ext.get(SOMETIMES_UNSIGNED).is_some() && matches(false))
+    }
+
+    #[inline(always)]
+    fn signed_values<'a>(&self, values: impl Iterator<Item = &'a str>, body: &[u8], signature: &str) -> bool {
+        let (mut mac, mut joined, mut decoded) = (self.keyed.clone(), [0; JOINED_BYTES], [0; 24]);
+        let mut digest = Digest { mac: &mut mac, joined: &mut joined, length: 0 };
+        values.for_each(|value| digest.push(value));
+        let Ok(length) = STANDARD.decode_slice(signature, &mut decoded) else { return false };
+        digest.end_with(body);
+        mac.verify_slice(&decoded[..length]).is_ok()
     }
 
     /// Whether `signature` is this user's for `text`. Compares in constant time.
@@ -93,8 +102,9 @@ impl Credentials {
         let name_of = |index: usize| ext.get(index).map_or(ACCESS_KEY, |field| field.0);
         let mut order = Order::new();
         let are_distinct = sort_by_name(&mut order, ext.len() + 1, name_of);
-        let (mut signed, mut digest) = (Vec::with_capacity(order.len() + 1), self.digest());
-        let mut digits = itoa::Buffer::new();
+        let (mut signed, mut digits) = (Vec::with_capacity(order.len() + 1), itoa::Buffer::new());
+        let (mut mac, mut joined) = (self.keyed.clone(), [0; JOINED_BYTES]);
+        let mut digest = Digest { mac: &mut mac, joined: &mut joined, length: 0 };
         for (at, key) in order.iter().enumerate() {
             let name = name_of(key.index());
             let is_replaced = !are_distinct && order.get(at + 1).is_some_and(|next| name_of(next.index()) == name);
@@ -115,80 +125,41 @@ impl Credentials {
             });
             signed.push((name, value));
         }
-        signed.push((SIGNATURE, STANDARD.encode(digest.with_body(body).finalize().into_bytes()).into()));
+        digest.end_with(body);
+        signed.push((SIGNATURE, STANDARD.encode(mac.finalize().into_bytes()).into()));
         signed
     }
 }
 
-/// Joins the values before it hashes them, since most have a few bytes.
-struct Digest {
-    mac: Hmac<Sha1>,
-    values: [u8; 512],
+const JOINED_BYTES: usize = 256;
+
+/// Joins the values before it hashes them, since most have a few bytes. It borrows its large parts, so that they are never copied.
+struct Digest<'a> {
+    mac: &'a mut Hmac<Sha1>,
+    joined: &'a mut [u8; JOINED_BYTES],
     length: usize,
 }
 
-impl Digest {
+impl Digest<'_> {
     #[inline(always)]
     fn push(&mut self, value: &str) {
-        if let Some(room) = self.values.get_mut(self.length..self.length + value.len()) {
+        if let Some(room) = self.joined.get_mut(self.length..self.length + value.len()) {
             match (room, value.as_bytes()) {
                 ([to], [from]) => *to = *from, // half of a send's fields, and cheaper than a call
                 (room, value) => room.copy_from_slice(value),
             }
             self.length += value.len();
         } else {
-            self.mac.update(&self.values[..std::mem::take(&mut self.length)]);
+            self.mac.update(&self.joined[..std::mem::take(&mut self.length)]);
             self.mac.update(value.as_bytes());
         }
     }
 
     #[inline(always)]
-    fn with_body(mut self, body: &[u8]) -> Hmac<Sha1> {
-        self.mac.update(&self.values[..self.length]);
+    fn end_with(self, body: &[u8]) {
+        self.mac.update(&self.joined[..self.length]);
         self.mac.update(body);
-        self.mac
     }
-}
-
-/// The first two bytes of a field's name, which decide most comparisons, above the field's index.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Key(u64);
-
-impl Key {
-    #[inline]
-    fn new(name: &str, index: usize) -> Self {
-        let byte = |at| u64::from(name.as_bytes().get(at).copied().unwrap_or(0));
-        Key(byte(0) << 56 | byte(1) << 48 | index as u64)
-    }
-
-    #[inline]
-    fn start(self) -> u64 {
-        self.0 >> 48
-    }
-
-    #[inline]
-    fn index(self) -> usize {
-        (self.0 & ((1 << 48) - 1)) as usize
-    }
-}
-
-type Order = SmallVec<[Key; 24]>;
-
-/// Fills `order` with `count` fields, by name and then by index. Returns whether all names differ.
-#[inline]
-fn sort_by_name<'a>(order: &mut Order, count: usize, name_of: impl Fn(usize) -> &'a str) -> bool {
-    order.reserve(count);
-    (0..count).for_each(|index| order.push(Key::new(name_of(index), index)));
-    order.sort_unstable();
-    if order.is_sorted_by(|a, b| a.start() < b.start()) {
-        return true;
-    }
-    let mut are_distinct = true;
-    for alike in order.chunk_by_mut(|a, b| a.start() == b.start()).filter(|alike| alike.len() > 1) {
-        alike.sort_unstable_by_key(|key| (name_of(key.index()), *key));
-        are_distinct &= alike.windows(2).all(|pair| name_of(pair[0].index()) != name_of(pair[1].index()));
-    }
-    are_distinct
 }
 
 /// As [`command::write_request`], signed if there are credentials.
@@ -244,7 +215,7 @@ pub(crate) mod tests {
     fn long_values_and_alike_names_are_hashed_in_the_order_of_the_names() {
         let user = Credentials::new("user", "secret");
         let names = ["top", "a", "topic", "to", "", "t", "tp", "to\0", "topi", "t\0", "Ac", "Ad"];
-        for length in [0, 1, 42, 43, 300, 512, 513] {
+        for length in [0, 1, 21, 22, 100, JOINED_BYTES, JOINED_BYTES + 1] {
             let values =
                 (b'a'..).zip(names).map(|(letter, name)| (name, char::from(letter).to_string().repeat(length)));
             let mut fields: Vec<_> = values.collect();
@@ -256,6 +227,22 @@ pub(crate) mod tests {
             assert_eq!(user.sign(&ext, b"body").last(), Some(&(SIGNATURE, expected.as_str().into())), "{length}");
             let unordered = [&ext[..], &[(SIGNATURE, expected.into()), (ACCESS_KEY, "user".into())]].concat();
             assert!(with_request(10, &unordered, b"body", |cmd| user.signed(cmd)), "{length}");
+        }
+    }
+
+    #[test]
+    fn fields_with_names_of_one_letter_are_all_signed_in_any_order() {
+        let user = Credentials::new("user", "secret");
+        let names: Vec<String> = ('a'..='z').map(String::from).collect();
+        let ext: Vec<_> = names.iter().map(|name| (&**name, Value::from(&**name))).collect();
+        let mut signed = user.sign(&ext, b"body");
+        let is_signed = |fields: &[(&str, Value<'_>)]| with_request(310, fields, b"body", |cmd| user.signed(cmd));
+        for _ in 0..signed.len() {
+            signed.rotate_left(1);
+            assert!(is_signed(&signed));
+            assert!(!is_signed(&signed[1..]), "without {}", signed[0].0);
+            assert!(!is_signed(&[&signed[..], &signed[..1]].concat()), "{} twice", signed[0].0);
+            assert!(!is_signed(&[&[(signed[0].0, "other".into())], &signed[1..]].concat()), "another {}", signed[0].0);
         }
     }
 

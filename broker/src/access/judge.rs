@@ -152,8 +152,11 @@ impl Judge<'_> {
     /// The topic of a send, and what its properties reach beyond that.
     pub fn send(&self, topic: &str, properties: &str) -> Verdict {
         self.topic(topic, Actions::PUB)?;
-        // Searching is several times cheaper than splitting, and nearly no message has either.
-        if !properties.contains(prop::INNER_MULTI_DISPATCH) && !properties.contains(prop::TIMER_DEL_UNIQKEY) {
+        // Nearly no message has either. Searching is several times cheaper than splitting, and cheaper still for a letter that both
+        // names have and the clients' own properties lack.
+        let has = |name: &str| properties.contains(name);
+        if !properties.as_bytes().contains(&b'M') || !(has(prop::INNER_MULTI_DISPATCH) || has(prop::TIMER_DEL_UNIQKEY))
+        {
             return Ok(());
         }
         message::properties(properties).try_for_each(|(name, value)| match name {
