@@ -38,6 +38,7 @@ use uringmq_proto::settings::update::{Changes, Pending};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
+use uringmq_remoting::task::spawn;
 use uringmq_remoting::{Limits, Service};
 use uringmq_security::Transport;
 
@@ -177,7 +178,7 @@ impl Namesrv {
     fn save_config(&self, changes: Changes, ask: &Ask<'_>) {
         let (conn, opaque, oneway) = (ask.conn.clone(), ask.cmd.opaque, ask.cmd.is_oneway());
         let (path, file) = (self.config.borrow().store_path.clone(), self.config_file.clone());
-        glommio::spawn_local(async move {
+        spawn(async move {
             let _writing = file.acquire_permit(1).await;
             let response = glommio::executor().spawn_blocking(move || changes.save(Some(&path))).await;
             response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
@@ -288,7 +289,7 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     let spread = Spread::new(1);
     let behind = |task: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
         if let Some(pass) = gate.enter() {
-            glommio::spawn_local(async move {
+            spawn(async move {
                 task.await;
                 drop(pass);
             })

@@ -3,6 +3,7 @@ use crate::ConnId;
 use crate::connection::Conn;
 use crate::memory::Pool;
 use crate::shared::Shared;
+use crate::task::spawn;
 use crate::wait::Line;
 use glommio::timer::Timer;
 use hashbrown::HashMap;
@@ -109,7 +110,7 @@ impl Conns {
             return;
         }
         let conns = self.clone();
-        glommio::spawn_local(async move {
+        spawn(async move {
             while conns.count() > 0 {
                 Timer::new(Duration::from_millis(conns.tick_ms.get().unwrap_or(tick_ms))).await;
                 let now = Instant::now();

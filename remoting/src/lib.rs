@@ -17,6 +17,7 @@ mod reader;
 mod refusals;
 mod shared;
 pub mod stop;
+pub mod task;
 pub mod turn;
 mod wait;
 mod writer;

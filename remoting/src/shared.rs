@@ -6,6 +6,7 @@ use crate::connection::Conns;
 use crate::memory::{Account, Pool};
 use crate::pressure::{self, Room};
 use crate::refusals::Pace;
+use crate::task::spawn;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -84,7 +85,7 @@ impl Shared {
             && let Some(conns) = self.conns.borrow().upgrade()
         {
             self.watching.set(true);
-            glommio::spawn_local(async move {
+            spawn(async move {
                 pressure::watch(conns.clone()).await;
                 conns.shared().watching.set(false);
             })

@@ -35,6 +35,7 @@ use uringmq_proto::message::parse_offset_id;
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_remoting::task::spawn;
 
 /// How long a stop by SIGTERM may take at the end.
 const STOP_MAX: Duration = Duration::from_secs(60);
@@ -350,8 +351,7 @@ async fn load_and_kill(
         move |queue: u32| book.borrow().queues[queue as usize].acknowledged_end()
     };
     let caller = Caller::dial(broker).await?;
-    let committing =
-        glommio::spawn_local(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
+    let committing = spawn(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
     for n in 0..args.conns {
         let lane = Rc::new(KillLane {
             book: book.clone(),

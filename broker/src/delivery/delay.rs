@@ -33,6 +33,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
+use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -186,7 +187,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
         return Ok(());
     }
     for (level, delay_ms) in (1..).zip(&delays_ms) {
-        glommio::spawn_local(run_level(shard.clone(), level, *delay_ms as i64)).detach();
+        spawn(run_level(shard.clone(), level, *delay_ms as i64)).detach();
     }
     Ok(())
 }

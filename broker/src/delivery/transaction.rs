@@ -40,6 +40,7 @@ use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, NewRecord, Record};
 use uringmq_proto::types::QueueKey;
+use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -108,7 +109,7 @@ pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if shard.config().broker_id == 0 {
         shard.get::<HalfMessages>().halves.replace(read_halves(shard).await?);
-        glommio::spawn_local(write_ops(shard.clone())).detach();
+        spawn(write_ops(shard.clone())).detach();
     }
     Ok(())
 }
@@ -120,7 +121,7 @@ pub fn start_checks(shard: &Rc<Shard>) {
         let escaped = halves.copies().filter(|(_, newest)| escape::was_done(shard, &Item::Half(*newest)));
         shard.get::<HalfMessages>().escaped.replace(escaped.map(|(older, _)| older).collect());
         drop(halves);
-        glommio::spawn_local(check_periodically(shard.clone())).detach();
+        spawn(check_periodically(shard.clone())).detach();
     }
 }
 

@@ -19,6 +19,7 @@ use uringmq_proto::frame::FRAME_BYTES_MAX;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::GetAllSubscriptionGroup;
 use uringmq_proto::headers::topic::GetAllTopicConfig;
+use uringmq_remoting::task::spawn;
 
 const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
 /// About what a topic or a group takes in a response.
@@ -64,7 +65,7 @@ fn answer(
         return made.map(|response| marked(response).into());
     }
     let (shard, origin, code, task) = (shard.clone(), req.origin, req.cmd.code, shard.memory.task(0));
-    glommio::spawn_local(async move {
+    spawn(async move {
         let Ok(_reserved) = shard.reserve_response(origin, (entries * ENTRY_BYTES).min(BODY_BYTES_MAX)).await else {
             return;
         };

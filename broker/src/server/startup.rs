@@ -52,6 +52,7 @@ use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::stop::Gate;
+use uringmq_remoting::task::{spawn, spawn_into};
 use uringmq_security::acl::Keeper;
 use uringmq_store::commit_log::replay::replay;
 use uringmq_store::commit_log::ring::Ring;
@@ -444,13 +445,13 @@ async fn run_shard(id: ShardId, parts: Parts, first: Option<First>, ha: Option<B
     match start_shard(id, &parts).await {
         Ok(shard) => {
             if let Some(ha) = ha {
-                glommio::spawn_local(replication::master::serve(shard.clone(), ha)).detach();
+                spawn(replication::master::serve(shard.clone(), ha)).detach();
             }
             if id == parts.ha_shard && parts.replicas.is_some() {
-                glommio::spawn_local(sync_set::watch(shard.clone())).detach();
-                glommio::spawn_local(sync_set::tell(shard.clone())).detach();
+                spawn(sync_set::watch(shard.clone())).detach();
+                spawn(sync_set::tell(shard.clone())).detach();
                 if !shard.follows() {
-                    glommio::spawn_local(sync_set::check(shard.clone())).detach();
+                    spawn(sync_set::check(shard.clone())).detach();
                 }
             }
             serve(shard, parts, first).await;
@@ -563,7 +564,7 @@ async fn open_index(io: &Io, parts: &Parts) -> Result<Index, StoreError> {
 
 fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     let receiving = shard.clone();
-    glommio::spawn_local(async move {
+    spawn(async move {
         loop {
             receiving.mesh.receive(|msg| inbox::handle(&receiving, msg)).await;
         }
@@ -571,15 +572,15 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     .detach();
     for to in (0..shard.shards).filter(|to| *to != shard.id) {
         let sending = shard.clone();
-        glommio::spawn_local(async move { sending.mesh.run_outbox(to).await }).detach();
+        spawn(async move { sending.mesh.run_outbox(to).await }).detach();
     }
     // Background work gets a small share of the core when requests want it.
     let background = glommio::executor().create_task_queue(Shares::Static(100), Latency::NotImportant, "background");
-    let _ = glommio::spawn_local_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
-    let _ = glommio::spawn_local_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     if sync_flush {
-        glommio::spawn_local(watch_flushes(shard.clone())).detach();
+        spawn(watch_flushes(shard.clone())).detach();
     }
     if shard.try_get::<Writer>().is_none() {
         return;
@@ -587,10 +588,10 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     match log {
         Some(log) => {
             match config.uses_ring() {
-                true => glommio::spawn_local(writer::memory::run(shard.clone(), log)).detach(),
-                false => glommio::spawn_local(writer::run(shard.clone(), log, sync_flush)).detach(),
+                true => spawn(writer::memory::run(shard.clone(), log)).detach(),
+                false => spawn(writer::run(shard.clone(), log, sync_flush)).detach(),
             };
-            glommio::spawn_local(held::expire(shard.clone())).detach();
+            spawn(held::expire(shard.clone())).detach();
         }
         None => {
             shard
@@ -599,13 +600,13 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
                 .iter()
                 .filter(|_| config.uses_ring())
                 .for_each(|copier| copier.use_ring(shard));
-            glommio::spawn_local(writer::refuse_appends(shard.clone())).detach();
+            spawn(writer::refuse_appends(shard.clone())).detach();
         }
     }
-    let _ = glommio::spawn_local_into(upkeep::keep_segments(shard.clone()), background).map(|t| t.detach());
-    let _ = glommio::spawn_local_into(upkeep::retain(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_into(upkeep::keep_segments(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_into(upkeep::retain(shard.clone()), background).map(|t| t.detach());
     if !sync_flush {
-        let _ = glommio::spawn_local_into(upkeep::sync_periodically(shard.clone()), background).map(|t| t.detach());
+        let _ = spawn_into(upkeep::sync_periodically(shard.clone()), background).map(|t| t.detach());
     }
 }
 
@@ -614,15 +615,7 @@ async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
     for (spread, fast) in [(parts.spread.clone(), false), (parts.fast_spread.clone(), true)] {
         let service = Rc::new(BrokerService { shard: shard.clone(), fast });
         let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
-        glommio::spawn_local(listener::serve(
-            spread,
-            shard.id,
-            shard.conns.clone(),
-            service,
-            limits,
-            shard.doors.clone(),
-        ))
-        .detach();
+        spawn(listener::serve(spread, shard.id, shard.conns.clone(), service, limits, shard.doors.clone())).detach();
     }
     let Some(First { bound, fast, beside, guest, ready, started }) = first else {
         // The other shards stop when shard 0 has closed what depends on them.
@@ -695,34 +688,33 @@ async fn open_doors(
     }
     replication::pre_online::take_offsets(shard).await;
     let addr = bound.addr;
-    glommio::spawn_local(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
+    spawn(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
     if let Some(fast) = fast {
-        glommio::spawn_local(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
+        spawn(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
     }
-    glommio::spawn_local(delay::save_periodically(shard.clone())).detach();
-    glommio::spawn_local(access::upkeep::watch_files(shard.clone())).detach();
+    spawn(delay::save_periodically(shard.clone())).detach();
+    spawn(access::upkeep::watch_files(shard.clone())).detach();
     control::start(shard).await;
     let levels = hand_over::take(shard).await.map_err(|e| e.to_string())?;
     transaction::start_checks(shard);
     delay::start(shard, &levels).await.map_err(|e| e.to_string())?;
     if shard.follows() {
-        let following =
-            |s: Rc<Shard>| async move { drop(glommio::spawn_local(replication::slave::follow(s)).detach()) };
+        let following = |s: Rc<Shard>| async move { drop(spawn(replication::slave::follow(s)).detach()) };
         shard.run_on(shard.ha_shard, following).await;
-        glommio::spawn_local(replication::tables::follow(shard.clone())).detach();
-        glommio::spawn_local(replication::compacted::follow(shard.clone())).detach();
+        spawn(replication::tables::follow(shard.clone())).detach();
+        spawn(replication::compacted::follow(shard.clone())).detach();
         if escape::may_act(shard) {
-            glommio::spawn_local(follow(shard.clone())).detach();
+            spawn(follow(shard.clone())).detach();
         }
     }
     timer::start(shard, parts.opened.end).await.map_err(|e| e.to_string())?;
     pop::revive::start(shard).await;
     crate::delivery::lite::expiry::start(shard);
-    glommio::spawn_local(pop::save_orders_periodically(shard.clone())).detach();
-    glommio::spawn_local(stats::sample(shard.clone())).detach();
-    glommio::spawn_local(stats::metrics::answer(shard.clone())).detach();
+    spawn(pop::save_orders_periodically(shard.clone())).detach();
+    spawn(stats::sample(shard.clone())).detach();
+    spawn(stats::metrics::answer(shard.clone())).detach();
     parts.config.monitor.watch.start();
-    glommio::spawn_local(checkpoint_periodically(shard.clone())).detach();
+    spawn(checkpoint_periodically(shard.clone())).detach();
     Ok(addr)
 }
 

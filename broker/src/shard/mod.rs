@@ -49,6 +49,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
+use uringmq_remoting::task::spawn;
 use uringmq_store::io::Io as _;
 use uringmq_store::turn::Turn;
 
@@ -160,7 +161,19 @@ pub struct Shard {
 }
 
 type AnyResult = Box<dyn Any + Send>;
-type RemoteJob = Box<dyn FnOnce(Rc<Shard>) -> Pin<Box<dyn Future<Output = AnyResult>>> + Send>;
+/// A job without its types, so that the channel and the task are compiled once for all callers, and each job's body once.
+type Job = Box<dyn FnOnce(Rc<Shard>) -> Pin<Box<dyn Future<Output = AnyResult>>> + Send>;
+
+fn erased<Fut>(job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static) -> Job
+where
+    Fut: Future<Output: Send + 'static> + 'static,
+{
+    Box::new(|shard| Box::pin(async move { Box::new(job(shard).await) as AnyResult }))
+}
+
+fn typed<T: 'static>(result: AnyResult) -> T {
+    *result.downcast().expect("the job's own result type")
+}
 
 impl Shard {
     pub fn config(&self) -> Arc<BrokerConfig> {
@@ -209,11 +222,15 @@ impl Shard {
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
         Fut: Future<Output = T> + 'static,
     {
+        self.run_here_or_remote(to, erased(job)).await.map(typed)
+    }
+
+    async fn run_here_or_remote(self: &Rc<Self>, to: ShardId, job: Job) -> Option<AnyResult> {
         if to == self.id {
             self.take_quiet_hints();
             return Some(job(self.clone()).await);
         }
-        self.run_boxed(to, job).await
+        self.run_remote(to, job).await
     }
 
     /// As `run_on`, always through the mesh.
@@ -223,18 +240,15 @@ impl Shard {
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
         Fut: Future<Output = T> + 'static,
     {
-        let result =
-            self.run_remote(to, Box::new(|shard| Box::pin(async move { Box::new(job(shard).await) as AnyResult })));
-        Some(*result.await?.downcast().expect("the job's own result type"))
+        self.run_remote(to, erased(job)).await.map(typed)
     }
 
-    /// The part of `run_on` that crosses cores. Its types are erased, so that the channel and the task are compiled once for all callers.
-    async fn run_remote(&self, to: ShardId, job: RemoteJob) -> Option<AnyResult> {
+    async fn run_remote(&self, to: ShardId, job: Job) -> Option<AnyResult> {
         let (tx, rx) = flume::bounded(1);
         self.mesh.push(
             to,
             Msg::Run(Box::new(move |shard: Rc<Shard>| {
-                glommio::spawn_local(async move {
+                spawn(async move {
                     let _ = tx.send(job(shard).await);
                 })
                 .detach();

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tracing::{debug, info, warn};
 use uringmq_proto::settings::ConfigValue;
+use uringmq_remoting::task::spawn;
 
 /// Each NameServer takes a connection, a task and every registration.
 const SERVERS_MAX: usize = 64;
@@ -76,7 +77,7 @@ pub(super) async fn first(shard: &Rc<Shard>) {
 pub(super) fn start(shard: &Rc<Shard>) {
     let config = shard.config();
     if (config.namesrv_by_address_server || config.namesrv_by_dns) && !state(shard).is_running.replace(true) {
-        glommio::spawn_local(run(shard.clone())).detach();
+        spawn(run(shard.clone())).detach();
     }
 }
 

@@ -22,6 +22,7 @@ use std::time::Duration;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_remoting::task::spawn;
 
 /// A line is looked at again after so long, whatever rings.
 const RECHECK_MS: i64 = 2000;
@@ -299,7 +300,7 @@ pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     }
     let line = Rc::new(Line { key: key.clone(), waiting: RefCell::new([waiter].into()), rung: Event::default() });
     parked.lines.borrow_mut().insert(key, line.clone());
-    glommio::spawn_local(serve(shard.clone(), line)).detach();
+    spawn(serve(shard.clone(), line)).detach();
     true
 }
 
@@ -362,7 +363,7 @@ fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
         Reply::Taken(ask, taken) => (ask, taken),
     };
     let shard = shard.clone();
-    glommio::spawn_local(async move {
+    spawn(async move {
         let outcome = waiter.job().answer(&shard, &ask, taken).await;
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })

@@ -47,6 +47,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{fastjson, names};
+use uringmq_remoting::task::spawn;
 use uringmq_store::open::Opened;
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
 use uringmq_store::timer_check::{self, TimerCheck};
@@ -243,13 +244,13 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         "timer state loaded"
     );
     timers.counts.begin();
-    glommio::spawn_local(recount(shard.clone(), last)).detach();
+    spawn(recount(shard.clone(), last)).detach();
     let (_, key) = queue_of(shard)?;
     shard.run_on_all(move |s| async move { s.dispatch.watched.set(Some(key)) }).await;
-    glommio::spawn_local(follow::run(shard.clone())).detach();
-    glommio::spawn_local(load::run(shard.clone())).detach();
-    glommio::spawn_local(fire::run(shard.clone())).detach();
-    glommio::spawn_local(save_periodically(shard.clone())).detach();
+    spawn(follow::run(shard.clone())).detach();
+    spawn(load::run(shard.clone())).detach();
+    spawn(fire::run(shard.clone())).detach();
+    spawn(save_periodically(shard.clone())).detach();
     Ok(())
 }
 
