@@ -1,8 +1,8 @@
 //! The load generator for `send` and `e2e`. Either each connection keeps a fixed number of requests in flight (closed loop), or a pacer
 //! sends on a schedule (open loop).
 //!
-//! Everything runs on one executor. Responses are handled as they are read. In a closed loop the next request is written immediately, so
-//! the requests triggered by one read go out in one write.
+//! Everything runs on one executor. Responses are handled as they are read. In a closed loop, the requests that replace the responses of
+//! one read go out in one write, before those of the next connection are made.
 pub(crate) mod e2e;
 #[cfg(test)]
 pub(crate) mod fake;
@@ -173,11 +173,19 @@ impl Load {
         watch: impl Fn(&str, Duration),
     ) -> Result<(), BenchError> {
         let table = Rc::new(Conns::default());
-        let mut lanes = Vec::new();
+        let (mut lanes, (ask_refill, refills)) = (Vec::new(), flume::bounded(conns as usize));
         for n in 0..conns {
-            let lane = Rc::new(Lane { load: self.clone(), slots: RefCell::default(), queue: Cell::new(n) });
+            let lane = Rc::new(Lane {
+                load: self.clone(),
+                number: n as usize,
+                slots: RefCell::default(),
+                queue: Cell::new(n),
+                owed: Cell::new(0),
+                ask_refill: ask_refill.clone(),
+            });
             lanes.push((dial(broker, &table, lane.clone()).await?, lane));
         }
+        let _refilling = spawn(self.clone().refill(lanes.clone(), refills));
         self.started.set(Instant::now());
         let pacer = match self.plan.pace {
             Pace::Closed(inflight) => {
@@ -227,6 +235,18 @@ impl Load {
             }
             let next = if since < warmup { warmup } else { all };
             Timer::new(WATCH_EVERY.min(next - since)).await;
+        }
+    }
+
+    /// Keeps the closed loop full. Tasks run in the order of their waking, so if the readers made the requests, none would be written until
+    /// all were made, and the server would wait for that.
+    async fn refill(self: Rc<Self>, lanes: Vec<(Rc<Conn>, Rc<Lane>)>, asked: flume::Receiver<usize>) {
+        while let Ok(number) = asked.recv_async().await
+            && self.sending.get()
+        {
+            let ((conn, lane), now) = (&lanes[number], self.now());
+            (0..lane.owed.take()).for_each(|_| lane.send(conn, now));
+            futures_lite::future::yield_now().await;
         }
     }
 
@@ -296,8 +316,12 @@ const COMMIT: i32 = 1 << 30;
 /// One connection and its requests in flight. The opaque of a request is its slot.
 struct Lane {
     load: Rc<Load>,
+    number: usize,
     slots: RefCell<Slots>,
     queue: Cell<u32>,
+    /// Closed loop: responses that no request has replaced yet. The first of them asks for a refill.
+    owed: Cell<u32>,
+    ask_refill: flume::Sender<usize>,
 }
 
 impl Lane {
@@ -376,8 +400,8 @@ impl Service for Lane {
         let Some(sent) = self.slots.borrow_mut().give(answer.opaque & !COMMIT) else { return };
         let now = self.load.now();
         self.load.answered(sent, now, answer.code);
-        if matches!(self.load.plan.pace, Pace::Closed(_)) && self.load.sending.get() {
-            self.send(conn, now);
+        if matches!(self.load.plan.pace, Pace::Closed(_)) && self.owed.replace(self.owed.get() + 1) == 0 {
+            let _ = self.ask_refill.try_send(self.number); // there is room for each lane, until the load has ended
         }
     }
 
