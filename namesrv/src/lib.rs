@@ -38,7 +38,7 @@ use uringmq_proto::settings::update::{Changes, Pending};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
-use uringmq_remoting::task::spawn;
+use uringmq_remoting::task::{Executor, spawn, spawn_executor};
 use uringmq_remoting::{Limits, Service};
 use uringmq_security::Transport;
 
@@ -347,19 +347,19 @@ fn run_boxed(
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     ready: Box<dyn FnOnce(SocketAddr) + Send>,
 ) -> i32 {
-    let executor = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
+    let builder = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
         .name("namesrv")
         .ring_depth(RING_DEPTH)
-        .io_memory(IO_MEMORY_BYTES)
-        .spawn(move || async move {
-            let gate = Gate::new();
-            ready(start(config, gate.clone()).await?);
-            stop.await;
-            gate.close();
-            gate.drained().await;
-            Ok::<(), StartError>(())
-        });
-    match executor.map(glommio::ExecutorJoinHandle::join) {
+        .io_memory(IO_MEMORY_BYTES);
+    let executor = spawn_executor(builder, move || async move {
+        let gate = Gate::new();
+        ready(start(config, gate.clone()).await?);
+        stop.await;
+        gate.close();
+        gate.drained().await;
+        Ok::<(), StartError>(())
+    });
+    match executor.map(Executor::join) {
         Ok(Ok(Ok(()))) => 0,
         Ok(Ok(Err(error))) => failed(&error),
         Ok(Err(error)) => failed(&error),

@@ -1,9 +1,26 @@
-//! Starts tasks on the current executor. For each type of future, glommio compiles its task code and the future's body twice. These
-//! functions erase the type, for one more allocation.
-use glommio::{GlommioError, Task, TaskQueueHandle};
+//! Starts tasks and executors. For each type of future, glommio compiles its task or executor code again, and the future's body twice.
+//! These functions erase the type, for one more allocation.
+use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Task, TaskQueueHandle};
+use std::any::Any;
+use std::marker::PhantomData;
 use std::pin::Pin;
 
 type Erased<T> = Pin<Box<dyn Future<Output = T>>>;
+
+/// A result on its way through code that is compiled once for all types.
+pub struct AnyResult(Box<dyn Any + Send>);
+
+impl AnyResult {
+    pub fn new<T: Send + 'static>(result: T) -> Self {
+        AnyResult(Box::new(result))
+    }
+
+    /// # Panics
+    /// `T` is not the type that was given to [`AnyResult::new`].
+    pub fn typed<T: 'static>(self) -> T {
+        *self.0.downcast().expect("the result's own type")
+    }
+}
 
 /// As [`glommio::spawn_local`].
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
@@ -16,4 +33,30 @@ pub fn spawn_into<T: 'static>(
     queue: TaskQueueHandle,
 ) -> Result<Task<T>, GlommioError<()>> {
     glommio::spawn_local_into(Box::pin(future) as Erased<T>, queue)
+}
+
+/// A thread that runs an executor until its work returns a `T`.
+pub struct Executor<T>(ExecutorJoinHandle<AnyResult>, PhantomData<T>);
+
+impl<T: 'static> Executor<T> {
+    /// Blocks until the thread ends.
+    pub fn join(self) -> Result<T, GlommioError<()>> {
+        self.0.join().map(AnyResult::typed)
+    }
+}
+
+/// As [`LocalExecutorBuilder::spawn`].
+pub fn spawn_executor<T: Send + 'static, F: Future<Output = T> + 'static>(
+    builder: LocalExecutorBuilder,
+    work: impl FnOnce() -> F + Send + 'static,
+) -> Result<Executor<T>, GlommioError<()>> {
+    let thread = spawn_erased(builder, Box::new(|| Box::pin(async { AnyResult::new(work().await) })))?;
+    Ok(Executor(thread, PhantomData))
+}
+
+fn spawn_erased(
+    builder: LocalExecutorBuilder,
+    work: Box<dyn FnOnce() -> Erased<AnyResult> + Send>,
+) -> Result<ExecutorJoinHandle<AnyResult>, GlommioError<()>> {
+    builder.spawn(work)
 }

@@ -1,8 +1,6 @@
 //! Runs work whose time grows with a table on a thread of its own, so that the shard goes on serving. glommio's blocking thread would do,
 //! but the store's directory operations wait behind whatever runs there.
-use std::any::Any;
-
-type AnyResult = Box<dyn Any + Send>;
+use uringmq_remoting::task::AnyResult;
 
 /// Work on at most so many entries takes less than a millisecond.
 pub(crate) const INLINE_ENTRIES_MAX: usize = 500;
@@ -23,8 +21,7 @@ pub(crate) async fn aside_at<T: Send + 'static>(
     if entries <= INLINE_ENTRIES_MAX {
         return work();
     }
-    let result = on_thread(set_priority, Box::new(|| Box::new(work()))).await;
-    *result.downcast().expect("the work's own result type")
+    on_thread(set_priority, Box::new(|| AnyResult::new(work()))).await.typed()
 }
 
 /// The types are erased, so that the channels and the thread are compiled once for all callers.

@@ -52,7 +52,7 @@ use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::stop::Gate;
-use uringmq_remoting::task::{spawn, spawn_into};
+use uringmq_remoting::task::{spawn, spawn_executor, spawn_into};
 use uringmq_security::acl::Keeper;
 use uringmq_store::commit_log::replay::replay;
 use uringmq_store::commit_log::ring::Ring;
@@ -265,16 +265,12 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, String> {
         // One after another, so that each has its locked memory before the next asks.
         let _reserve = Reserve::for_rings(shards - 1 - usize::from(id));
         let (running, runs) = flume::bounded(1);
-        let thread = LocalExecutorBuilder::new(placement)
-            .name(&format!("shard-{id}"))
-            .io_memory(start_checks::IO_MEMORY_BYTES)
-            .ring_depth(RING_DEPTH)
-            .spin_before_park(spin)
-            .spawn(move || {
-                let _ = running.send(()); // received below
-                run_shard(id, parts, extra, ha)
-            })
-            .map_err(|e| format!("failed to start the executor of shard {id}: {e}"))?;
+        let builder = executor(&format!("shard-{id}"), placement).spin_before_park(spin);
+        let thread = spawn_executor(builder, move || {
+            let _ = running.send(()); // received below
+            run_shard(id, parts, extra, ha)
+        })
+        .map_err(|e| format!("failed to start the executor of shard {id}: {e}"))?;
         if runs.recv().is_err() {
             let why = thread.join().err().map(|e| e.to_string()).unwrap_or_default();
             return Err(format!(
@@ -338,19 +334,19 @@ fn take_role(
     Ok(Some((replicas, epochs)))
 }
 
+fn executor(name: &str, placement: Placement) -> LocalExecutorBuilder {
+    LocalExecutorBuilder::new(placement).name(name).io_memory(start_checks::IO_MEMORY_BYTES).ring_depth(RING_DEPTH)
+}
+
 fn save_epochs(config: &BrokerConfig, epochs: &Epochs, cpu: usize) -> Result<(), String> {
     let (root, epochs) = (config.store_root.clone(), epochs.clone());
-    LocalExecutorBuilder::new(Placement::Fixed(cpu))
-        .name("epochs")
-        .io_memory(start_checks::IO_MEMORY_BYTES)
-        .ring_depth(RING_DEPTH)
-        .spawn(move || async move {
-            let saved = epoch_file::save(&Io::starting(), &root, &epochs).await;
-            saved.map_err(|e| format!("failed to save the epoch file: {e}"))
-        })
-        .map_err(|e| format!("failed to start the executor that saves the epoch file: {e}"))?
-        .join()
-        .map_err(|e| format!("the executor that saves the epoch file failed: {e}"))?
+    spawn_executor(executor("epochs", Placement::Fixed(cpu)), move || async move {
+        let saved = epoch_file::save(&Io::starting(), &root, &epochs).await;
+        saved.map_err(|e| format!("failed to save the epoch file: {e}"))
+    })
+    .map_err(|e| format!("failed to start the executor that saves the epoch file: {e}"))?
+    .join()
+    .map_err(|e| format!("the executor that saves the epoch file failed: {e}"))?
 }
 
 /// A port in use is waited for longer where this store's last broker was killed or started over: the kernel may still be closing it.
@@ -387,37 +383,33 @@ fn open_store(config: &BrokerConfig, store: &StoreConfig, cpu: usize) -> Result<
     let (config, mut store) = (config.clone(), store.clone());
     // A slave may be told only later that it is one.
     let slave = config.role == BrokerRole::Slave || config.controller_mode;
-    LocalExecutorBuilder::new(Placement::Fixed(cpu))
-        .name("recovery")
-        .io_memory(start_checks::IO_MEMORY_BYTES)
-        .ring_depth(RING_DEPTH)
-        .spawn(move || async move {
-            let io = Io::starting();
-            let started = Instant::now();
-            let show = |p: Progress| {
-                let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
-                info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
-            };
-            if !slave {
-                withdraw_cut(&io, &store).await.map_err(|e| e.to_string())?;
-            }
-            store.topic_forms = control::topic_forms(&io, &config).await.map_err(|e| e.to_string())?;
-            let replayed = replay(&io, &store).await.map_err(|e| e.to_string())?;
-            let opened = open::open_after(io.clone(), &store, &replayed, show).await.map_err(|e| e.to_string())?;
-            let timers = timer::stored_files(&io, &config, opened.clean).await.map_err(|e| e.to_string())?;
-            if opened.report.ordered_cut.is_some() {
-                timer::cut(&io, &timers, &opened).await.map_err(|e| e.to_string())?;
-            }
-            checkpoint::mark_running(&io, &store.root).await.map_err(|e| e.to_string())?;
-            info!(
-                min = %opened.min, end = %opened.end, clean = opened.clean, queues = opened.queues.len(),
-                scanned = opened.report.scanned_bytes, ms = started.elapsed().as_millis() as u64, "store open"
-            );
-            Ok((opened, timers))
-        })
-        .map_err(|e| format!("failed to start the recovery executor: {e}"))?
-        .join()
-        .map_err(|e| format!("recovery did not run: {e}; check cpuSet and the limit of locked memory (ulimit -l)"))?
+    spawn_executor(executor("recovery", Placement::Fixed(cpu)), move || async move {
+        let io = Io::starting();
+        let started = Instant::now();
+        let show = |p: Progress| {
+            let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
+            info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
+        };
+        if !slave {
+            withdraw_cut(&io, &store).await.map_err(|e| e.to_string())?;
+        }
+        store.topic_forms = control::topic_forms(&io, &config).await.map_err(|e| e.to_string())?;
+        let replayed = replay(&io, &store).await.map_err(|e| e.to_string())?;
+        let opened = open::open_after(io.clone(), &store, &replayed, show).await.map_err(|e| e.to_string())?;
+        let timers = timer::stored_files(&io, &config, opened.clean).await.map_err(|e| e.to_string())?;
+        if opened.report.ordered_cut.is_some() {
+            timer::cut(&io, &timers, &opened).await.map_err(|e| e.to_string())?;
+        }
+        checkpoint::mark_running(&io, &store.root).await.map_err(|e| e.to_string())?;
+        info!(
+            min = %opened.min, end = %opened.end, clean = opened.clean, queues = opened.queues.len(),
+            scanned = opened.report.scanned_bytes, ms = started.elapsed().as_millis() as u64, "store open"
+        );
+        Ok((opened, timers))
+    })
+    .map_err(|e| format!("failed to start the recovery executor: {e}"))?
+    .join()
+    .map_err(|e| format!("recovery did not run: {e}; check cpuSet and the limit of locked memory (ulimit -l)"))?
 }
 
 /// Only a slave gets back from a master what is cut.

@@ -36,7 +36,6 @@ use crate::shard::stages::Stages;
 use crate::{Index, Io, LogReader};
 use futures_lite::future;
 use glommio::timer::Timer;
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -49,7 +48,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
-use uringmq_remoting::task::spawn;
+use uringmq_remoting::task::{AnyResult, spawn};
 use uringmq_store::io::Io as _;
 use uringmq_store::turn::Turn;
 
@@ -160,7 +159,6 @@ pub struct Shard {
     pub events: &'static dyn events::ShardEvents,
 }
 
-type AnyResult = Box<dyn Any + Send>;
 /// A job without its types, so that the channel and the task are compiled once for all callers, and each job's body once.
 type Job = Box<dyn FnOnce(Rc<Shard>) -> Pin<Box<dyn Future<Output = AnyResult>>> + Send>;
 
@@ -168,11 +166,7 @@ fn erased<Fut>(job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static) -> Job
 where
     Fut: Future<Output: Send + 'static> + 'static,
 {
-    Box::new(|shard| Box::pin(async move { Box::new(job(shard).await) as AnyResult }))
-}
-
-fn typed<T: 'static>(result: AnyResult) -> T {
-    *result.downcast().expect("the job's own result type")
+    Box::new(|shard| Box::pin(async move { AnyResult::new(job(shard).await) }))
 }
 
 impl Shard {
@@ -222,7 +216,7 @@ impl Shard {
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
         Fut: Future<Output = T> + 'static,
     {
-        self.run_here_or_remote(to, erased(job)).await.map(typed)
+        self.run_here_or_remote(to, erased(job)).await.map(AnyResult::typed)
     }
 
     async fn run_here_or_remote(self: &Rc<Self>, to: ShardId, job: Job) -> Option<AnyResult> {
@@ -233,14 +227,14 @@ impl Shard {
         self.run_remote(to, job).await
     }
 
-    /// As `run_on`, always through the mesh.
-    async fn run_boxed<T, F, Fut>(&self, to: ShardId, job: F) -> Option<T>
+    /// As `run_on`, also if `to` is this shard.
+    async fn run_through_mesh<T, F, Fut>(&self, to: ShardId, job: F) -> Option<T>
     where
         T: Send + 'static,
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
         Fut: Future<Output = T> + 'static,
     {
-        self.run_remote(to, erased(job)).await.map(typed)
+        self.run_remote(to, erased(job)).await.map(AnyResult::typed)
     }
 
     async fn run_remote(&self, to: ShardId, job: Job) -> Option<AnyResult> {
