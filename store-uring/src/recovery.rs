@@ -10,30 +10,29 @@
 //! 4. Flush and sync everything, then write the checkpoint. Before any change that the checkpoint on disk would not cover, recovery writes
 //!    a lower checkpoint and marks the store as running. A crash during recovery therefore only makes the next start repeat the work.
 pub mod cut;
+mod finish;
 mod kept_ends;
 pub(crate) mod log_scan;
 mod lost_queues;
 pub mod open;
 pub(crate) mod queue_scan;
+mod rebuild;
 mod renumbered;
 mod several_dirs;
 
-use crate::derived;
-use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, Form};
-use crate::derived::dispatch::{self, Dispatch};
+use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, Form};
+use crate::derived::dispatch;
 use crate::derived::index::{Index, Lost};
 use crate::io::Io;
 use crate::io::seeded::{Bug, bug};
 use crate::recovery::log_scan::{At, Cursor, Segments};
-use crate::recovery::open::{Opened, Progress, QueueState, RepairReport};
-use crate::recovery::queue_scan::{QueueFiles, QueueFound, Trust};
+use crate::recovery::open::{Opened, Progress, RepairReport};
+use crate::recovery::queue_scan::{QueueFound, Trust};
 use crate::state::checkpoint::{self, Checkpoint};
 use crate::state::deleted_topics::{self, Deleted};
 use crate::{StoreConfig, StoreError};
 use hashbrown::HashMap;
-use std::path::PathBuf;
-use uringmq_proto::record;
-use uringmq_proto::types::{PhyOffset, QueueOffset};
+use uringmq_proto::types::PhyOffset;
 
 /// Log bytes between two flushes of what was rebuilt, and between two looks at the clock.
 const FLUSH_EVERY_BYTES: u64 = 32 << 20;
@@ -42,8 +41,6 @@ const LOOK_EVERY_BYTES: u64 = 1 << 20;
 const LOOK_EVERY_QUEUES: usize = 500;
 /// How often a long recovery says how far it is.
 const TELL_EVERY_MS: i64 = 1000;
-/// A record that stands further ahead of its queue's end than this says so by damage.
-const HOLES_MAX: u64 = 1_000_000;
 
 pub(crate) struct Recovery<'a, I: Io> {
     io: I,
@@ -482,331 +479,5 @@ impl<'a, I: Io> Recovery<'a, I> {
         self.report.note(format!("log cut at {at}: {what}"));
         self.report.cut_at = Some(at);
         self.report.cut_why = Some(what.to_owned());
-    }
-
-    /// One record of the walk. The log is the order: an entry is there already when its record starts at or below the queue's last
-    /// one; the next offset is appended; a lower one means that the topic was made anew; a higher one that entries are missing.
-    async fn take(&mut self, d: Dispatch<'_>) -> Result<(), StoreError> {
-        if let Some(index) = &self.index
-            && d.phy.0 >= self.index_from
-        {
-            record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| {
-                index.put(hash, d.phy, d.store_timestamp_ms);
-            });
-            self.index_from = d.phy.0 + 1;
-        }
-        if !d.queued || self.is_of_deleted_topic(&d) {
-            return Ok(());
-        }
-        let Some(i) = self.position(&d) else { return Ok(()) };
-        let q = &self.queues[i];
-        if q.waiting || q.last_phy.is_some_and(|last| d.phy.0 <= last) {
-            return Ok(());
-        }
-        let entry = d.entry(q.found.form);
-        // The former life may have been just as long as the next one's first record.
-        let next_life = matches!(q.renumbered[..], [(0, first)] if first.count as u64 == d.queue_offset);
-        if d.queue_offset == q.max && !next_life {
-            self.drop_renumbered(i);
-            return self.append(i, d.queue_offset, entry).await;
-        }
-        if d.queue_offset < q.max && q.last_phy.is_none() {
-            // Of a queue without a good entry only a file's name told the number, and files before it may be gone.
-            self.restart(i, d.queue_offset).await?;
-            return self.append(i, d.queue_offset, entry).await;
-        }
-        if d.queue_offset < q.max {
-            return self.renumber(i, d.queue_offset, entry).await;
-        }
-        if let Some((last, of)) = q.renumbered.last()
-            && last + of.count as u64 == d.queue_offset
-        {
-            return self.renumber(i, d.queue_offset, entry).await;
-        }
-        self.gap(i, d.queue_offset, entry).await
-    }
-
-    fn is_of_deleted_topic(&self, d: &Dispatch<'_>) -> bool {
-        self.deleted.get(d.topic).is_some_and(|below| d.phy.0 < *below)
-    }
-
-    fn position(&mut self, d: &Dispatch<'_>) -> Option<usize> {
-        if let Some(&i) = self.by_name.get(d.topic).and_then(|queues| queues.get(&d.queue)) {
-            return Some(i);
-        }
-        let name_ok = !d.topic.is_empty() && d.topic != "." && d.topic != ".." && !d.topic.contains(['/', '\0']);
-        if !name_ok || d.topic.len() > 255 {
-            self.report
-                .note(format!("record at {}: topic is not a valid directory name; not added to any queue", d.phy));
-            return None;
-        }
-        let form = self.form_of(d.topic, d.count.is_some());
-        Some(self.add_queue(QueueFound { form, topic: d.topic.to_owned(), queue: d.queue, ..QueueFound::default() }))
-    }
-
-    async fn append(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
-        self.open_queue(i).await?;
-        let q = &mut self.queues[i];
-        let open = q.open.as_ref().expect("opened above");
-        let appended = open.append(QueueOffset(at), entry);
-        assert_eq!(appended, Appended::Done, "queue {}/{} at {at}", q.found.topic, q.found.queue);
-        if !entry.is_hole() {
-            // The log still has this offset, so a bad file that says otherwise is of a deleted topic of the same name.
-            q.found.gone_to = q.found.gone_to.min(at);
-        }
-        q.max = at + entry.count as u64;
-        q.last_phy = Some(entry.phy.0);
-        self.report.queue_entries_rebuilt += 1;
-        Ok(())
-    }
-
-    /// Entries between the queue's end and `at` are missing.
-    async fn gap(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
-        let min = self.segments.min();
-        let q = &mut self.queues[i];
-        let name = q.found.name();
-        let known_to = q.last_phy.filter(|last| *last >= min);
-        let reach = known_to.unwrap_or(min);
-        if reach < self.walk_from {
-            q.waiting = true;
-            self.deeper = Some(self.deeper.map_or(reach, |d| d.min(reach)));
-            self.report.note(format!("{name}: entries before {at} are missing; rescanning the log from {reach}"));
-            return Ok(());
-        }
-        if known_to.is_none() {
-            // All before it left with the log's older segments: the queue starts here.
-            self.restart(i, at).await?;
-            return self.append(i, at, entry).await;
-        }
-        let (max, missing) = (q.max, at - q.max);
-        if missing > HOLES_MAX {
-            self.report.note(format!(
-                "{name}: record at {} has queue offset {at}, expected {max}; not added to any queue",
-                entry.phy
-            ));
-            return Ok(());
-        }
-        self.report.note(format!("{name}: no record in the log for offsets {max}..{at}"));
-        let most = if self.queues[i].found.form == Form::Plain { 1 } else { BATCH_COUNT_MAX as u64 };
-        let mut hole = max;
-        while hole < at {
-            let count = most.min(at - hole);
-            self.append(i, hole, Entry { count: count as u16, ..Entry::hole(PhyOffset(reach)) }).await?;
-            hole += count;
-        }
-        self.append(i, at, entry).await
-    }
-
-    /// A queue without a usable entry begins at `at`.
-    async fn restart(&mut self, i: usize, at: u64) -> Result<(), StoreError> {
-        if let Some(open) = self.queues[i].open.take() {
-            open.destroy().await?;
-        } else {
-            self.remove_files(i).await?;
-        }
-        let q = &mut self.queues[i];
-        let QueueFound { form, topic, queue, .. } = &q.found;
-        q.bounds = Bounds::empty(*form, QueueOffset(at));
-        q.open = Some(self.config.queue(self.io.clone(), *form, topic, *queue, q.bounds, &[]));
-        (q.max, q.last_phy, q.found.tail) = (at, None, false);
-        Ok(())
-    }
-
-    fn dir(&self, i: usize) -> PathBuf {
-        let found = &self.queues[i].found;
-        self.config.queue_dir(found.form, &found.topic, found.queue)
-    }
-
-    /// Opens a queue that is to be changed, its files freed of what follows the end.
-    async fn open_queue(&mut self, i: usize) -> Result<(), StoreError> {
-        if self.queues[i].open.is_some() {
-            return Ok(());
-        }
-        self.remove_bad_files(i).await?;
-        let q = &mut self.queues[i];
-        let io = self.io.clone();
-        let open = self.config.queue(io, q.found.form, &q.found.topic, q.found.queue, q.bounds, &[]);
-        if q.found.tail || !self.clean {
-            open.cut(QueueOffset(q.max)).await?;
-            q.found.tail = false;
-        }
-        q.open = Some(open);
-        Ok(())
-    }
-
-    async fn remove_bad_files(&mut self, i: usize) -> Result<(), StoreError> {
-        let bad = std::mem::take(&mut self.queues[i].found.bad_files);
-        for path in &bad {
-            let removed = self.io.remove(path).await;
-            removed.map_err(|source| StoreError::File { op: "remove", path: path.clone(), source })?;
-        }
-        if !bad.is_empty() {
-            let dir = self.dir(i);
-            let synced = self.io.sync_dir(&dir).await;
-            synced.map_err(|source| StoreError::File { op: "sync", path: dir, source })?;
-        }
-        Ok(())
-    }
-
-    /// All files of a queue, so that it can begin anywhere.
-    async fn remove_files(&mut self, i: usize) -> Result<(), StoreError> {
-        self.remove_bad_files(i).await?;
-        let (io, q) = (self.io.clone(), &self.queues[i]);
-        let bounds = Bounds { min: QueueOffset(0), first: 0, ..q.bounds };
-        let all = self.config.queue(io, q.found.form, &q.found.topic, q.found.queue, bounds, &[]);
-        all.cut(QueueOffset(0)).await
-    }
-
-    async fn flush(&mut self) -> Result<(), StoreError> {
-        if self.full {
-            return Ok(());
-        }
-        match self.flush_all().await {
-            Err(e) if e.is_no_space() => {
-                self.report.note(format!("{e}; keeping rebuilt entries in memory until disk space is free"));
-                self.full = true;
-                Ok(())
-            }
-            flushed => flushed,
-        }
-    }
-
-    async fn flush_all(&mut self) -> Result<(), StoreError> {
-        let dirty = |q: &Queue<I>| q.open.as_ref().is_some_and(ConsumeQueue::dirty);
-        let dirty: Vec<usize> = (0..self.queues.len()).filter(|i| dirty(&self.queues[*i])).collect();
-        for (n, piece) in dirty.chunks(LOOK_EVERY_QUEUES).enumerate() {
-            let open: Vec<_> = piece.iter().filter_map(|i| self.queues[*i].open.as_ref()).collect();
-            derived::flush_queues(&open, 1, open.len()).await?;
-            open.iter().for_each(|queue| queue.close_idle());
-            if self.time_to_tell().is_some() {
-                tracing::info!(
-                    written = n * LOOK_EVERY_QUEUES + piece.len(),
-                    of = dirty.len(),
-                    "writing rebuilt consume queues"
-                );
-            }
-        }
-        match &self.index {
-            Some(index) => index.flush().await,
-            None => Ok(()),
-        }
-    }
-
-    async fn finish(mut self, end: u64) -> Result<Opened, StoreError> {
-        for i in 0..self.queues.len() {
-            self.cut_at_log_end(i, end).await?;
-        }
-        self.keep_ends().await?;
-        for i in 0..self.queues.len() {
-            self.keep_number(i).await?;
-            let q = &self.queues[i];
-            if q.found.tail || !q.found.bad_files.is_empty() {
-                self.report.queues_cut += q.found.tail as u64;
-                self.open_queue(i).await?;
-            }
-        }
-        deleted_topics::lower(&self.io, &self.config.root, &mut self.deleted, end).await?;
-        self.flush().await?;
-        let open: Vec<_> = self.queues.iter().filter_map(|q| q.open.as_ref()).collect();
-        ConsumeQueue::sync_many(&self.io, &self.config.root, &open).await?;
-        self.forget_ends().await?;
-        for q in &mut self.queues {
-            if let Some(open) = q.open.take() {
-                q.bounds = open.bounds();
-                q.pending = open.pending();
-                if q.found.gone_to > q.bounds.min.0 {
-                    (q.bounds.min, q.bounds.first) = open.place_of(QueueOffset(q.found.gone_to)).await?;
-                }
-            }
-        }
-        self.commit_index().await?;
-        self.segments.sync(&self.io, self.walk_from, end).await?;
-        if !self.full {
-            self.write_checkpoint().await?;
-        }
-        Ok(self.opened(end))
-    }
-
-    async fn commit_index(&mut self) -> Result<(), StoreError> {
-        let (Some(index), Some((phy, ms)), false) = (&self.index, self.last_record, self.full) else { return Ok(()) };
-        index.mark_indexed(PhyOffset(phy), ms);
-        let (io, root, checkpoint) = (&self.io, &self.config.root, &mut self.checkpoint);
-        let committed = async {
-            let index_ms = index.prepare().await?;
-            derived::commit_index(io, root, checkpoint, index, index_ms).await
-        };
-        match committed.await {
-            Err(e) if e.is_no_space() => {
-                self.report.note(format!("{e}; keeping rebuilt index keys in memory until disk space is free"));
-                self.full = true;
-                Ok(())
-            }
-            committed => committed,
-        }
-    }
-
-    /// A queue that had to be built again, and of which the log has no record any more, goes on with the number it had.
-    async fn keep_number(&mut self, i: usize) -> Result<(), StoreError> {
-        let q = &self.queues[i];
-        let gone_to = q.found.gone_to;
-        if !q.has_only_its_end() {
-            return Ok(());
-        }
-        self.report.note(format!("{}: no records left in the log; continuing at offset {gone_to}", q.found.name()));
-        self.restart(i, gone_to - 1).await?;
-        self.append(i, gone_to - 1, Entry::hole(PhyOffset(0))).await?;
-        self.queues[i].last_phy = None;
-        Ok(())
-    }
-
-    /// Trusted entries may lead beyond the end when the log lost synced bytes.
-    async fn cut_at_log_end(&mut self, i: usize, end: u64) -> Result<(), StoreError> {
-        let q = &self.queues[i];
-        if q.last_phy.is_none_or(|last| last < end) {
-            return Ok(());
-        }
-        assert!(q.open.is_none(), "what the walk appended lies below the end");
-        let (form, from, to) = (q.found.form, q.bounds.first, q.bounds.end);
-        let kind = (form, self.config.file_bytes_of(form));
-        let mut files = QueueFiles::list(&self.io, self.dir(i), kind, &mut Vec::new()).await?;
-        let (to, last_phy) = files.end_below(from, to, end).await?;
-        let bounds = files.bounds(from, to).await?;
-        let q = &mut self.queues[i];
-        self.report.note(format!("{}: truncated to {} because the log ends at {end}", q.found.name(), bounds.max));
-        (q.bounds, q.max, q.last_phy, q.found.tail) = (bounds, bounds.max.0, last_phy, true);
-        Ok(())
-    }
-
-    async fn write_checkpoint(&mut self) -> Result<(), StoreError> {
-        let before = self.checkpoint;
-        if let Some((phy, ms)) = self.last_record {
-            self.checkpoint.logics_phy = PhyOffset(phy);
-            self.checkpoint.logics_ms = ms;
-            self.checkpoint.physic_ms = ms;
-        }
-        if self.checkpoint != before {
-            checkpoint::write(&self.io, &self.config.root, &self.checkpoint).await?;
-        }
-        Ok(())
-    }
-
-    fn opened(self, end: u64) -> Opened {
-        let queues = self.queues.into_iter().map(|q| QueueState {
-            form: q.found.form,
-            topic: q.found.topic,
-            queue: q.found.queue,
-            bounds: q.bounds,
-            pending: q.pending,
-        });
-        Opened {
-            min: PhyOffset(self.segments.min()),
-            end: PhyOffset(end),
-            clean: self.clean,
-            queues: queues.collect(),
-            last_store_timestamp_ms: self.last_record.map_or(0, |(_, ms)| ms),
-            covered: self.checkpoint.logics_phy,
-            index_behind: (self.full && self.index.is_some()).then_some(PhyOffset(self.keys_from)),
-            report: self.report,
-        }
     }
 }

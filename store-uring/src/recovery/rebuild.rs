@@ -1,0 +1,224 @@
+//! Puts the records that recovery scans into the consume queues and the key index.
+use super::{LOOK_EVERY_QUEUES, Queue, Recovery};
+use crate::StoreError;
+use crate::derived;
+use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, Form};
+use crate::derived::dispatch::Dispatch;
+use crate::io::Io;
+use crate::recovery::queue_scan::QueueFound;
+use std::path::PathBuf;
+use uringmq_proto::record;
+use uringmq_proto::types::{PhyOffset, QueueOffset};
+
+/// A record that stands further ahead of its queue's end than this says so by damage.
+const HOLES_MAX: u64 = 1_000_000;
+
+impl<I: Io> Recovery<'_, I> {
+    /// One record of the walk. The log is the order: an entry is there already when its record starts at or below the queue's last
+    /// one; the next offset is appended; a lower one means that the topic was made anew; a higher one that entries are missing.
+    pub(super) async fn take(&mut self, d: Dispatch<'_>) -> Result<(), StoreError> {
+        if let Some(index) = &self.index
+            && d.phy.0 >= self.index_from
+        {
+            record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| {
+                index.put(hash, d.phy, d.store_timestamp_ms);
+            });
+            self.index_from = d.phy.0 + 1;
+        }
+        if !d.queued || self.is_of_deleted_topic(&d) {
+            return Ok(());
+        }
+        let Some(i) = self.position(&d) else { return Ok(()) };
+        let q = &self.queues[i];
+        if q.waiting || q.last_phy.is_some_and(|last| d.phy.0 <= last) {
+            return Ok(());
+        }
+        let entry = d.entry(q.found.form);
+        // The former life may have been just as long as the next one's first record.
+        let next_life = matches!(q.renumbered[..], [(0, first)] if first.count as u64 == d.queue_offset);
+        if d.queue_offset == q.max && !next_life {
+            self.drop_renumbered(i);
+            return self.append(i, d.queue_offset, entry).await;
+        }
+        if d.queue_offset < q.max && q.last_phy.is_none() {
+            // Of a queue without a good entry only a file's name told the number, and files before it may be gone.
+            self.restart(i, d.queue_offset).await?;
+            return self.append(i, d.queue_offset, entry).await;
+        }
+        if d.queue_offset < q.max {
+            return self.renumber(i, d.queue_offset, entry).await;
+        }
+        if let Some((last, of)) = q.renumbered.last()
+            && last + of.count as u64 == d.queue_offset
+        {
+            return self.renumber(i, d.queue_offset, entry).await;
+        }
+        self.gap(i, d.queue_offset, entry).await
+    }
+
+    pub(super) fn is_of_deleted_topic(&self, d: &Dispatch<'_>) -> bool {
+        self.deleted.get(d.topic).is_some_and(|below| d.phy.0 < *below)
+    }
+
+    fn position(&mut self, d: &Dispatch<'_>) -> Option<usize> {
+        if let Some(&i) = self.by_name.get(d.topic).and_then(|queues| queues.get(&d.queue)) {
+            return Some(i);
+        }
+        let name_ok = !d.topic.is_empty() && d.topic != "." && d.topic != ".." && !d.topic.contains(['/', '\0']);
+        if !name_ok || d.topic.len() > 255 {
+            self.report
+                .note(format!("record at {}: topic is not a valid directory name; not added to any queue", d.phy));
+            return None;
+        }
+        let form = self.form_of(d.topic, d.count.is_some());
+        Some(self.add_queue(QueueFound { form, topic: d.topic.to_owned(), queue: d.queue, ..QueueFound::default() }))
+    }
+
+    pub(super) async fn append(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
+        self.open_queue(i).await?;
+        let q = &mut self.queues[i];
+        let open = q.open.as_ref().expect("opened above");
+        let appended = open.append(QueueOffset(at), entry);
+        assert_eq!(appended, Appended::Done, "queue {}/{} at {at}", q.found.topic, q.found.queue);
+        if !entry.is_hole() {
+            // The log still has this offset, so a bad file that says otherwise is of a deleted topic of the same name.
+            q.found.gone_to = q.found.gone_to.min(at);
+        }
+        q.max = at + entry.count as u64;
+        q.last_phy = Some(entry.phy.0);
+        self.report.queue_entries_rebuilt += 1;
+        Ok(())
+    }
+
+    /// Entries between the queue's end and `at` are missing.
+    async fn gap(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
+        let min = self.segments.min();
+        let q = &mut self.queues[i];
+        let name = q.found.name();
+        let known_to = q.last_phy.filter(|last| *last >= min);
+        let reach = known_to.unwrap_or(min);
+        if reach < self.walk_from {
+            q.waiting = true;
+            self.deeper = Some(self.deeper.map_or(reach, |d| d.min(reach)));
+            self.report.note(format!("{name}: entries before {at} are missing; rescanning the log from {reach}"));
+            return Ok(());
+        }
+        if known_to.is_none() {
+            // All before it left with the log's older segments: the queue starts here.
+            self.restart(i, at).await?;
+            return self.append(i, at, entry).await;
+        }
+        let (max, missing) = (q.max, at - q.max);
+        if missing > HOLES_MAX {
+            self.report.note(format!(
+                "{name}: record at {} has queue offset {at}, expected {max}; not added to any queue",
+                entry.phy
+            ));
+            return Ok(());
+        }
+        self.report.note(format!("{name}: no record in the log for offsets {max}..{at}"));
+        let most = if self.queues[i].found.form == Form::Plain { 1 } else { BATCH_COUNT_MAX as u64 };
+        let mut hole = max;
+        while hole < at {
+            let count = most.min(at - hole);
+            self.append(i, hole, Entry { count: count as u16, ..Entry::hole(PhyOffset(reach)) }).await?;
+            hole += count;
+        }
+        self.append(i, at, entry).await
+    }
+
+    /// A queue without a usable entry begins at `at`.
+    pub(super) async fn restart(&mut self, i: usize, at: u64) -> Result<(), StoreError> {
+        if let Some(open) = self.queues[i].open.take() {
+            open.destroy().await?;
+        } else {
+            self.remove_files(i).await?;
+        }
+        let q = &mut self.queues[i];
+        let QueueFound { form, topic, queue, .. } = &q.found;
+        q.bounds = Bounds::empty(*form, QueueOffset(at));
+        q.open = Some(self.config.queue(self.io.clone(), *form, topic, *queue, q.bounds, &[]));
+        (q.max, q.last_phy, q.found.tail) = (at, None, false);
+        Ok(())
+    }
+
+    pub(super) fn dir(&self, i: usize) -> PathBuf {
+        let found = &self.queues[i].found;
+        self.config.queue_dir(found.form, &found.topic, found.queue)
+    }
+
+    /// Opens a queue that is to be changed, its files freed of what follows the end.
+    pub(super) async fn open_queue(&mut self, i: usize) -> Result<(), StoreError> {
+        if self.queues[i].open.is_some() {
+            return Ok(());
+        }
+        self.remove_bad_files(i).await?;
+        let q = &mut self.queues[i];
+        let io = self.io.clone();
+        let open = self.config.queue(io, q.found.form, &q.found.topic, q.found.queue, q.bounds, &[]);
+        if q.found.tail || !self.clean {
+            open.cut(QueueOffset(q.max)).await?;
+            q.found.tail = false;
+        }
+        q.open = Some(open);
+        Ok(())
+    }
+
+    async fn remove_bad_files(&mut self, i: usize) -> Result<(), StoreError> {
+        let bad = std::mem::take(&mut self.queues[i].found.bad_files);
+        for path in &bad {
+            let removed = self.io.remove(path).await;
+            removed.map_err(|source| StoreError::File { op: "remove", path: path.clone(), source })?;
+        }
+        if !bad.is_empty() {
+            let dir = self.dir(i);
+            let synced = self.io.sync_dir(&dir).await;
+            synced.map_err(|source| StoreError::File { op: "sync", path: dir, source })?;
+        }
+        Ok(())
+    }
+
+    /// All files of a queue, so that it can begin anywhere.
+    async fn remove_files(&mut self, i: usize) -> Result<(), StoreError> {
+        self.remove_bad_files(i).await?;
+        let (io, q) = (self.io.clone(), &self.queues[i]);
+        let bounds = Bounds { min: QueueOffset(0), first: 0, ..q.bounds };
+        let all = self.config.queue(io, q.found.form, &q.found.topic, q.found.queue, bounds, &[]);
+        all.cut(QueueOffset(0)).await
+    }
+
+    pub(super) async fn flush(&mut self) -> Result<(), StoreError> {
+        if self.full {
+            return Ok(());
+        }
+        match self.flush_all().await {
+            Err(e) if e.is_no_space() => {
+                self.report.note(format!("{e}; keeping rebuilt entries in memory until disk space is free"));
+                self.full = true;
+                Ok(())
+            }
+            flushed => flushed,
+        }
+    }
+
+    async fn flush_all(&mut self) -> Result<(), StoreError> {
+        let dirty = |q: &Queue<I>| q.open.as_ref().is_some_and(ConsumeQueue::dirty);
+        let dirty: Vec<usize> = (0..self.queues.len()).filter(|i| dirty(&self.queues[*i])).collect();
+        for (n, piece) in dirty.chunks(LOOK_EVERY_QUEUES).enumerate() {
+            let open: Vec<_> = piece.iter().filter_map(|i| self.queues[*i].open.as_ref()).collect();
+            derived::flush_queues(&open, 1, open.len()).await?;
+            open.iter().for_each(|queue| queue.close_idle());
+            if self.time_to_tell().is_some() {
+                tracing::info!(
+                    written = n * LOOK_EVERY_QUEUES + piece.len(),
+                    of = dirty.len(),
+                    "writing rebuilt consume queues"
+                );
+            }
+        }
+        match &self.index {
+            Some(index) => index.flush().await,
+            None => Ok(()),
+        }
+    }
+}
