@@ -17,4 +17,4 @@ pub use messages::{Message, Pull, Sent, batch_of, props, send_ext};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms};
 pub use server::{Lease, Process, Server, Shared, free_port, test_dir};
-pub use wait::{eventually, pause, stays};
+pub use wait::{eventually, pause, stays, until};

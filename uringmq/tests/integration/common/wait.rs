@@ -22,6 +22,22 @@ pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
     true
 }
 
+/// For conditions that involve several servers, such as an election.
+const CLUSTER_PATIENCE: Duration = Duration::from_secs(90);
+const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Polls until `find` returns something. Panics with `what` if the deadline passes first.
+pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    let begun = Instant::now();
+    loop {
+        if let Some(found) = find() {
+            return found;
+        }
+        assert!(begun.elapsed() < CLUSTER_PATIENCE, "{what}: not within {CLUSTER_PATIENCE:?}");
+        std::thread::sleep(CLUSTER_POLL_INTERVAL);
+    }
+}
+
 /// Longer than the period of every background task that a test watches.
 const WATCH: Duration = Duration::from_millis(700);
 

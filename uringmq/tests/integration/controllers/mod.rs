@@ -97,9 +97,5 @@ pub fn view(client: &mut Client, group: &str) -> (Option<i64>, i32, Vec<i64>, i3
 
 /// Waits until `holds`.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    crate::common::until(what, || holds().then_some(()));
 }

@@ -1,27 +1,13 @@
 //! A broker group under one controller, with each broker in its own process.
-use crate::common::{Client, Node, free_port, test_dir};
+use crate::common::{Client, Node, free_port, test_dir, until};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache, ReplicasInfo};
 use uringmq_proto::fastjson;
 
-const PATIENCE: Duration = Duration::from_secs(90);
 pub const NAME: &str = "group";
 const SEGMENT_BYTES: u64 = 1 << 20;
-
-/// What `find` gives, once it gives something.
-pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(30));
-    }
-}
 
 pub struct Group {
     controller: SocketAddr,

@@ -1,7 +1,7 @@
 //! Known replication faults (H* in `docs/known-faults.md`) in controller mode, which uses a different frame format.
-use super::group::{Group, until};
+use super::group::Group;
 use super::{FLUSH_SLAVE_TIMEOUT, QUEUES, TOPIC};
-use crate::common::Client;
+use crate::common::{Client, until};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use uringmq_proto::body::stats::HaRuntimeInfo;

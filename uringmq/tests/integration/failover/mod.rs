@@ -4,8 +4,8 @@ pub mod group;
 mod known_faults;
 mod replacing;
 
-use crate::common::{Client, Pull, props, stays};
-use group::{Group, until};
+use crate::common::{Client, Pull, props, stays, until};
+use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,7 +1,7 @@
 //! Controllers and replicas are added, replaced and removed while the group serves.
-use super::group::{Group, NAME, until};
+use super::group::{Group, NAME};
 use super::{ALL_ACK, QUEUES, TOPIC, served};
-use crate::common::{Client, pause, test_dir};
+use crate::common::{Client, pause, test_dir, until};
 use crate::controllers::admin;
 use crate::controllers::members::Controllers;
 use std::process::Command;

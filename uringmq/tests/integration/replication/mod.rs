@@ -5,11 +5,11 @@ mod lives;
 mod offsets;
 pub mod truncation;
 
-use crate::common::{Client, Message, Node, Pair, Pull};
+use crate::common::{Client, Message, Node, Pair, Pull, until};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 pub const TOPIC: &str = "copied";
 /// Each send waits for the slave, however long that takes to be in step.
@@ -22,18 +22,6 @@ const PULL_RETRY_IMMEDIATELY: i32 = 20;
 const PULL_OFFSET_MOVED: i32 = 21;
 /// For what a slave copies now and then.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Calls until it gives something.
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-        crate::common::pause();
-    }
-}
 
 pub fn number(client: &mut Client, code: i32, field: &str) -> i64 {
     let body = client.ok(code, &[], b"").body;

@@ -1,8 +1,8 @@
 //! The HA port and the controller, and a cluster that is closed as a whole.
 use super::tls::answers;
 use super::{Closed, add_user, assert_refused};
-use crate::common::{Client, Node, Server, free_port, test_dir};
-use crate::failover::group::{Group, until};
+use crate::common::{Client, Node, Server, free_port, test_dir, until};
+use crate::failover::group::Group;
 use crate::failover::{ALL_ACK, kill_masters_under_load};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -5,12 +5,11 @@ pub mod discovery;
 mod names;
 pub mod silent;
 
-use crate::common::{Client, Node, Pull, free_port, test_dir};
+use crate::common::{Client, Node, Pull, free_port, test_dir, until};
 use names::Hosts;
 use silent::{accepting, dropping};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::time::{Duration, Instant};
 use uringmq_proto::body::pop::QueryAssignmentResponse;
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::fastjson;
@@ -18,7 +17,6 @@ use uringmq_proto::fastjson;
 const TOPIC: &str = "spread";
 const QUEUES: i32 = 4;
 const TOPIC_NOT_EXIST: i32 = 17;
-const PATIENCE: Duration = Duration::from_secs(90);
 /// Longer than any wait of these tests: who waits for a silent one so long is seen to.
 const FOR_EVER: &str = "connectTimeoutMillis=3600000\nregisterBrokerTimeoutMills=3600000";
 
@@ -26,17 +24,6 @@ const FOR_EVER: &str = "connectTimeoutMillis=3600000\nregisterBrokerTimeoutMills
 const ALIVE: &str = "enableSlaveActingMaster=true\nbrokerHeartbeatInterval=200\nbrokerNotActiveTimeoutMillis=4000";
 const SYSTEM_BUSY: i32 = 2;
 const WRITE: i32 = 2;
-
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 /// One at an address of the loopback network; not started.
 pub fn name_server(dir: &Path, name: &str, ip: [u8; 4], port: u16) -> Node {

@@ -1,12 +1,11 @@
 //! The controller's keys. Each broker is a connection that sends heartbeats, and a socket that receives notifications.
 use super::tap::commands;
 use super::{goes_idle, stays};
-use crate::common::{Client, eventually};
+use crate::common::{Client, eventually, until};
 use crate::controllers::alone::{self, Alone};
 use crate::controllers::{apply_id, beat, elect, state};
 use crate::immediate::Key;
 use crate::several::silent::accepting;
-use crate::several::until;
 use std::io::Read;
 use std::net::TcpListener;
 use std::time::Duration;
