@@ -2,13 +2,14 @@
 use crate::api::{self, PREFIX_BYTES, header};
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
-use h2::{RecvStream, SendStream};
+use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderValue, TE};
 use http::{HeaderMap, Request};
 use prost::Message;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -117,9 +118,14 @@ impl Stream {
         self.send_bytes(frame.into(), is_last)
     }
 
-    /// Without gRPC's framing.
+    /// Without gRPC's framing. The bytes are dropped if the server has ended the call already; [`Stream::next`] then gives its response.
     pub fn send_bytes(&mut self, bytes: Bytes, is_last: bool) -> io::Result<()> {
-        self.requests.send_data(bytes, is_last).map_err(io::Error::other)
+        let Err(error) = self.requests.send_data(bytes, is_last) else { return Ok(()) };
+        // A server that responds before the request is complete resets the stream with NO_ERROR (RFC 9113, section 8.1).
+        match self.requests.poll_reset(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(Reason::NO_ERROR)) => Ok(()),
+            _ => Err(io::Error::other(error)),
+        }
     }
 
     /// `None` after the last response. A gRPC status other than OK is an error.

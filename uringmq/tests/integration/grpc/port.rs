@@ -88,6 +88,20 @@ fn bad_calls_get_a_reason_and_are_counted() {
 }
 
 #[test]
+fn a_refusal_that_comes_before_the_request_is_sent_can_be_read() {
+    let (_server, grpc) = serve("grpc-early-refusal", "", &["t"]);
+    let mut nameless = grpc.clone();
+    nameless.0.metadata.remove(header::CLIENT_ID);
+    let mut stream = wait(nameless.0.open("QueryRoute")).unwrap();
+    // Behind these responses on the same connection, the refusal and the reset of its stream have arrived.
+    (0..3).for_each(|_| drop(grpc.route("t")));
+    stream.send(&QueryRouteRequest::default(), true).unwrap();
+    let refusal = wait(stream.next::<StatusResponse>()).unwrap().unwrap();
+    assert_eq!(refusal.status.unwrap().code(), Code::ClientIdRequired);
+    assert!(wait(stream.next::<StatusResponse>()).unwrap().is_none());
+}
+
+#[test]
 fn the_gateways_threads_keep_off_the_writers_core() {
     let (server, _grpc) = serve("grpc-cores", "", &["t"]);
     let writer: usize =
