@@ -74,6 +74,28 @@ struct Seen {
     users: super::users::Copied,
     /// When everything was copied.
     all: Option<Instant>,
+    patience: Patience,
+}
+
+/// Doubles the time allowed for a table after each timeout on a connection. The master still works on a request that was given up, and
+/// the next one waits behind it, so with a fixed limit a table that takes longer would never arrive.
+#[derive(Clone, Copy, Default)]
+struct Patience {
+    doublings: u32,
+}
+
+impl Patience {
+    const DOUBLINGS_MAX: u32 = 3;
+
+    fn note(&mut self, error: &SyncError) {
+        if matches!(error, SyncError::Call(CallError::Timeout { .. })) {
+            self.doublings = (self.doublings + 1).min(Self::DOUBLINGS_MAX);
+        }
+    }
+
+    fn stretch(self, timeout: Duration) -> Duration {
+        timeout * (1 << self.doublings)
+    }
 }
 
 /// Of a table and of what comes with it.
@@ -99,7 +121,7 @@ pub async fn follow(shard: Rc<Shard>) {
                     conn = Some((master.broker.clone(), connect(&shard, &conns, &master.broker).await?));
                 }
                 let (_, conn) = conn.as_ref().expect("made just now");
-                copy(&shard, conn, &mut seen).await
+                copy(&shard, conn, &mut seen).await.inspect_err(|error| seen.patience.note(error))
             };
             match round.await {
                 Ok(()) if std::mem::replace(&mut failing, false) => {
@@ -147,18 +169,19 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen) -> Result<(), Syn
     }
     if due {
         end_orphans(shard, met, stored).await;
-        copy_progress(shard, conn).await?;
+        copy_progress(shard, conn, seen.patience).await?;
         seen.all = Some(Instant::now());
     }
     Ok(())
 }
 
 async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen, stored: PhyOffset) -> Result<(), SyncError> {
-    if let Some(table) = fetch::<TopicConfigSerializeWrapper>(conn, seen.topics, &mut seen.unpaged).await? {
+    let timeout = seen.patience.stretch(TIMEOUT);
+    if let Some(table) = fetch::<TopicConfigSerializeWrapper>(conn, seen.topics, &mut seen.unpaged, timeout).await? {
         seen.topics = Some(table.versions());
         copy_topics(shard, table, stored).await;
     }
-    if let Some(table) = fetch::<SubscriptionGroupWrapper>(conn, seen.groups, &mut seen.unpaged).await? {
+    if let Some(table) = fetch::<SubscriptionGroupWrapper>(conn, seen.groups, &mut seen.unpaged, timeout).await? {
         seen.groups = Some(table.versions());
         let changed = shard.get::<Control>().groups.borrow_mut().copy(table);
         if !changed.is_empty() {
@@ -169,8 +192,8 @@ async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen, stored:
 }
 
 /// How far consumers, delays and timers are, and how groups are served.
-async fn copy_progress(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
-    let (offsets, has_resets) = fetch_offsets(conn).await?;
+async fn copy_progress(shard: &Rc<Shard>, conn: &Conn, patience: Patience) -> Result<(), SyncError> {
+    let (offsets, has_resets) = fetch_offsets(conn, patience.stretch(OFFSETS_TIMEOUT)).await?;
     let forwarded = forward::commit_at_master(shard, conn, &offsets, has_resets).await?;
     copy_offsets(shard, offsets).await;
     forward::settle(shard, forwarded).await;
@@ -188,9 +211,9 @@ async fn copy_progress(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> 
 }
 
 /// The table, and whether the master has reset offsets lately.
-async fn fetch_offsets(conn: &Conn) -> Result<(ConsumerOffsetTable, bool), SyncError> {
+async fn fetch_offsets(conn: &Conn, timeout: Duration) -> Result<(ConsumerOffsetTable, bool), SyncError> {
     let code = request::GET_ALL_CONSUMER_OFFSET;
-    let answer = call_within(conn, code, &[(COMPRESSED, true.into())], OFFSETS_TIMEOUT).await?;
+    let answer = call_within(conn, code, &[(COMPRESSED, true.into())], timeout).await?;
     let is_compressed = answer.get(COMPRESSED) == Some("true");
     let has_resets = answer.get(forward::HAS_RESETS).is_some();
     let entries = if is_compressed { usize::MAX } else { answer.body.len() / ENTRY_BYTES };
@@ -249,12 +272,13 @@ async fn page(
     names: [&str; 3],
     (from, after, most): (usize, &str, i32),
     version: Option<DataVersion>,
+    timeout: Duration,
 ) -> Result<(OwnedCommand, Option<usize>), SyncError> {
     let [seq, max, total] = names;
     let mut ext = vec![(seq, Value::I64(from as i64)), (max, Value::I64(most.into())), (AFTER, after.into())];
     let version = version.map(|version| String::from_utf8_lossy(&fastjson::to_vec(&version)).into_owned());
     ext.extend(version.map(|version| ("dataVersion", Value::from(version))));
-    let answer = call(conn, code, &ext).await?;
+    let answer = call_within(conn, code, &ext, timeout).await?;
     let total = answer.get(total).and_then(|text| text.parse().ok());
     Ok((answer, total))
 }
@@ -314,14 +338,19 @@ impl Paged for SubscriptionGroupWrapper {
 }
 
 /// The whole table, unless its versions are the known ones, which a page of one entry tells.
-async fn fetch<T: Paged>(conn: &Conn, known: Option<Versions>, unpaged: &mut bool) -> Result<Option<T>, SyncError> {
+async fn fetch<T: Paged>(
+    conn: &Conn,
+    known: Option<Versions>,
+    unpaged: &mut bool,
+    timeout: Duration,
+) -> Result<Option<T>, SyncError> {
     let parse = |answer: &OwnedCommand| {
         let parsed = T::parse(&answer.body);
         parsed.map_err(|why| SyncError::Body { code: T::CODE, why })
     };
     'anew: for _ in 0..PAGE_TRIES {
         let first = if known.is_some() { 1 } else { PAGE };
-        let (answer, total) = page(conn, T::CODE, T::NAMES, (0, "", first), None).await?;
+        let (answer, total) = page(conn, T::CODE, T::NAMES, (0, "", first), None, timeout).await?;
         let mut table: T = parse(&answer)?;
         *unpaged = total.is_none();
         if Some(table.versions()) == known {
@@ -333,7 +362,7 @@ async fn fetch<T: Paged>(conn: &Conn, known: Option<Versions>, unpaged: &mut boo
             let before = table.count();
             let [version, _] = table.versions();
             let after = table.last_name().map_or("", String::as_str);
-            let (answer, _) = page(conn, T::CODE, T::NAMES, (before, after, PAGE), Some(version)).await?;
+            let (answer, _) = page(conn, T::CODE, T::NAMES, (before, after, PAGE), Some(version), timeout).await?;
             let next: T = parse(&answer)?;
             let steady = next.versions() == table.versions();
             table.add(next);
@@ -351,7 +380,7 @@ async fn fetch<T: Paged>(conn: &Conn, known: Option<Versions>, unpaged: &mut boo
 
 /// The groups of another broker.
 pub(super) async fn groups(conn: &Conn) -> Result<SubscriptionGroupWrapper, SyncError> {
-    Ok(fetch(conn, None, &mut false).await?.unwrap_or_default())
+    Ok(fetch(conn, None, &mut false, TIMEOUT).await?.unwrap_or_default())
 }
 
 /// `stored`: the end of the log when the master was asked.
@@ -406,4 +435,21 @@ async fn copy_offsets(shard: &Rc<Shard>, table: ConsumerOffsetTable) {
         })
         .await;
     aside(table.offset_table.len(), move || drop(table)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_timeouts_lengthen_the_wait_and_at_most_eightfold() {
+        let peer = ([127, 0, 0, 1], 1).into();
+        let mut patience = Patience::default();
+        let mut after = |error: SyncError| {
+            patience.note(&error);
+            patience.stretch(OFFSETS_TIMEOUT).as_secs()
+        };
+        assert_eq!([CallError::Closed(peer).into(), SyncError::Unsteady(21)].map(&mut after), [30, 30]);
+        assert_eq!([(); 4].map(|()| after(CallError::Timeout { peer, ms: 1 }.into())), [60, 120, 240, 240]);
+    }
 }
