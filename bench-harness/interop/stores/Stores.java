@@ -162,7 +162,9 @@ public final class Stores {
             }
             if (leg < chain.legs.size() || GOLDEN.contains(chain)) {
                 boolean burst = chain.kill && make == Broker.Make.OURS;
-                new Writing(ledger, clients, BROKER_NAME, address, store, leg, bulk, burst, chain.extended).all(checks, where);
+                // Enough to reach every directory, beyond the segments that the leg before has prepared.
+                int messages = chain.spread ? 2 * bulk : bulk;
+                new Writing(ledger, clients, BROKER_NAME, address, store, leg, messages, burst, chain.extended).all(checks, where);
             }
         }
         checks.check(where, chain.kill ? "killed" : "stopped", () -> {
