@@ -218,11 +218,14 @@ async fn fill_up<I: Io>(
     Ok(())
 }
 
+/// False if the first block is unreadable: the segment may have records, so it must not be taken for an unused one.
 pub(super) async fn begins_with_zeros<I: Io>(io: &I, path: &Path) -> Result<bool, StoreError> {
     let failed = |op| move |source| StoreError::File { op, path: path.to_owned(), source };
     let file = io.open(path, Open { access: Access::Read, direct: true }).await.map_err(failed("open"))?;
-    let head = file.read_at(0, ALIGN).await.map_err(failed("read"))?;
-    Ok(head.as_ref().iter().all(|b| *b == 0))
+    match file.read_at(0, ALIGN).await {
+        Err(e) if is_unreadable(&e) => Ok(false),
+        head => Ok(head.map_err(failed("read"))?.as_ref().iter().all(|b| *b == 0)),
+    }
 }
 
 /// What stands at the cursor.

@@ -1,13 +1,14 @@
 //! A commit log in several directories: where segments go, and what a start does when a directory is missing, new or dropped.
 use crate::common::*;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use uringmq_proto::types::PhyOffset;
+use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::known_dirs::{ACCEPT_LOSS, RECORD};
 use uringmq_store::cut::{self, CutOrder};
-use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
+use uringmq_store::io::{ALIGN, Io};
 use uringmq_store::retention::Room;
 
 const SEGMENT: u64 = 8192;
@@ -146,6 +147,51 @@ fn without_a_record_the_segments_show_what_is_missing() {
         move_all(&io, "/a", "/away").await;
         let notes = Store::open(io, in_dirs("/a,/b,/c", "")).await.unwrap().opened.report.notes;
         assert!(notes[0].starts_with("/a: has no segments") && notes[0].ends_with("starts at 16384"), "{notes:?}");
+    });
+}
+
+/// The log's messages, with an empty body for each that overlaps one of the `lost` ranges.
+async fn without(io: &SimIo, config: StoreConfig, lost: &[Range<u64>]) -> Model {
+    let store = Store::open(io.after_kill(), config).await.unwrap();
+    let mut model = store.read_all().await;
+    for (id, bodies) in &mut model {
+        for (offset, body) in bodies.iter_mut().enumerate() {
+            let mut entries = Vec::new();
+            store.queues[id].read(QueueOffset(offset as u64), 1, &mut entries).await.unwrap();
+            let (start, end) = (entries[0].phy.0, entries[0].phy.0 + u64::from(entries[0].bytes));
+            if lost.iter().any(|range| start < range.end && range.start < end) {
+                body.clear();
+            }
+        }
+    }
+    model
+}
+
+#[test]
+fn an_unreadable_first_block_loses_only_its_records() {
+    block_on(async {
+        // A log in one directory has that block read only before a gap.
+        for (dirs, gap) in [("/a,/b", 0..0), ("/a", SEGMENT..2 * SEGMENT)] {
+            let (io, _) = written(&[(dirs, "", 3)]).await;
+            let expected = without(&io, in_dirs(dirs, ""), &[0..ALIGN as u64, gap.clone()]).await;
+            assert!(io.make_unreadable(&segment("/a", 0), 0, ALIGN as u64));
+            if !gap.is_empty() {
+                io.lose(&segment("/a", 1));
+            }
+            let store = Store::open(io, in_dirs(dirs, "")).await.unwrap();
+            assert_eq!(store.read_all_but_corrupt().await, expected, "{dirs}");
+        }
+    });
+}
+
+#[test]
+fn an_unreadable_first_block_does_not_hide_a_gap() {
+    block_on(async {
+        let (io, _) = written(&[("/a,/b", "", 3)]).await;
+        assert!(io.make_unreadable(&segment("/a", 0), 0, ALIGN as u64));
+        io.lose(&segment("/b", 1));
+        let refused = refusal(&io, in_dirs("/a,/b", "")).await;
+        assert!(refused.contains("segments from 8192 to 16384 are missing"), "{refused}");
     });
 }
 

@@ -107,3 +107,9 @@ fn replays_seed_2000001() {
 fn replays_seed_1000113() {
     run::run(1_000_113);
 }
+
+/// The first block of the oldest segment was unreadable, in a log with several directories.
+#[test]
+fn replays_seed_500048() {
+    run::run(500_048);
+}
