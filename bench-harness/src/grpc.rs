@@ -10,6 +10,7 @@ use crate::{on_executor, resolve, seconds};
 use clap::Args;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use uringmq_proto::order::Order;
 
 const ROUTE_MAX: Duration = Duration::from_secs(60);
 
@@ -137,7 +138,7 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
 fn medians(rounds: &[Figures]) -> Figures {
     [0, 1].map(|index| {
         let mut values = Vec::from_iter(rounds.iter().map(|figures| figures[index]));
-        values.sort_by(f64::total_cmp);
+        values.order_by(f64::total_cmp);
         median(&values)
     })
 }

@@ -4,6 +4,7 @@ use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traff
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
+use uringmq_proto::order::Order;
 use uringmq_proto::types::{QueueKey, TopicId};
 
 #[derive(Default)]
@@ -115,7 +116,7 @@ impl Survey {
             let mut row = Subscription { group: name.clone(), topic: topic.name.clone(), ..Subscription::default() };
             (row.got, row.sent_back) = (*got, *sent_back);
             if pair.has_lag(group) {
-                pair.offsets.sort_unstable_by_key(|offset| offset.key.queue);
+                pair.offsets.order_by_key(|offset| offset.key.queue);
                 for &(key, min, end) in
                     queues.iter().filter(|queue| i64::from(queue.0.queue) < topic.read_queues.into())
                 {
@@ -124,7 +125,7 @@ impl Survey {
                         row.queues.push(report::Queue { lock: locks.get(&key).cloned(), ..queue });
                     }
                 }
-                row.queues.sort_unstable_by_key(|queue| queue.id);
+                row.queues.order_by_key(|queue| queue.id);
                 row.add_up();
             }
             if row.lag.is_some() || row.got.messages + row.sent_back > 0 {
@@ -135,9 +136,9 @@ impl Survey {
             !matches!(scope, Scope::Group(_)) || report.subscriptions.iter().any(|row| row.topic == topic.name)
         };
         report.topics = topics.into_values().map(|(topic, _)| topic).filter(is_wanted).collect();
-        report.topics.sort_unstable_by(|a, b| (Reverse(a.put.day), &a.name).cmp(&(Reverse(b.put.day), &b.name)));
-        report.subscriptions.sort_unstable_by(|a, b| (b.lag, &a.group, &a.topic).cmp(&(a.lag, &b.group, &b.topic)));
-        report.groups.sort_unstable_by(|a, b| (b.member_count, &a.name).cmp(&(a.member_count, &b.name)));
+        report.topics.order_by(|a, b| (Reverse(a.put.day), &a.name).cmp(&(Reverse(b.put.day), &b.name)));
+        report.subscriptions.order_by(|a, b| (b.lag, &a.group, &a.topic).cmp(&(a.lag, &b.group, &b.topic)));
+        report.groups.order_by(|a, b| (b.member_count, &a.name).cmp(&(a.member_count, &b.name)));
         report
     }
 }

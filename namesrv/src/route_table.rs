@@ -20,6 +20,7 @@ use uringmq_proto::body::register::{Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerData, QueueData, TopicRouteData};
 use uringmq_proto::body::topic::{DataVersion, TopicConfig};
 use uringmq_proto::names::perm;
+use uringmq_proto::order::Order;
 use uringmq_remoting::ConnId;
 
 /// How long a broker lives after its last sign when it names no time of its own.
@@ -317,7 +318,7 @@ impl RouteTable {
             .filter(|(_, live)| gone(live))
             .map(|(key, live)| (key.clone(), live.name.clone()))
             .collect();
-        gone.sort();
+        gone.order();
         gone.iter().filter_map(|(key, name)| self.remove(key, name)).collect()
     }
 

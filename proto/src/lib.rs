@@ -17,6 +17,7 @@ pub mod in_sync;
 mod lenient;
 pub mod message;
 pub mod names;
+pub mod order;
 pub mod properties;
 pub mod recall;
 pub mod receipt;

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_proto::order::Order;
 
 pub(crate) const ROUND: Duration = Duration::from_millis(50);
 /// A connection without progress for so many rounds is closed if its memory is wanted.
@@ -93,7 +94,7 @@ impl Room {
                 stalled.push((rounds, conn.clone()));
             }
         });
-        stalled.sort_unstable_by_key(|(rounds, conn)| Reverse(rounds * of(conn).bytes() as u64));
+        stalled.order_by_key(|(rounds, conn)| Reverse(rounds * of(conn).bytes() as u64));
         for (rounds, conn) in stalled {
             let (bytes, ms) = (of(&conn).bytes(), u128::from(rounds) * ROUND.as_millis());
             conn.evict(&format!("made no progress for {ms} ms with {bytes} bytes of {what}, and memory is short"));

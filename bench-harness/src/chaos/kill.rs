@@ -32,6 +32,7 @@ use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::message::parse_offset_id;
+use uringmq_proto::order::Order;
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
@@ -316,7 +317,7 @@ fn sum_up(
     all: &Verdict,
     mut recoveries: Vec<f64>,
 ) -> SummaryLine {
-    recoveries.sort_by(f64::total_cmp);
+    recoveries.order_by(f64::total_cmp);
     SummaryLine {
         rounds: args.rounds,
         seed,

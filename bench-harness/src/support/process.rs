@@ -12,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
+use uringmq_proto::order::Order;
 
 /// Lines of output kept to explain a failure.
 const TAIL_LINES: usize = 30;
@@ -95,7 +96,7 @@ impl Server {
                     told.push(written_ms(&line.text).unwrap_or(line.read_ms));
                 }
             }
-            told.sort_unstable(); // two pipes
+            told.order(); // two pipes
             Ok(told)
         };
         let over = async {

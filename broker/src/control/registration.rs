@@ -32,6 +32,7 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
+use uringmq_proto::order::{InsertAll, Order};
 use uringmq_proto::{fastjson, record};
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::{Conn, Conns};
@@ -158,7 +159,7 @@ impl Registration {
         let cluster = self.cluster.borrow();
         let (_, cluster) = cluster.as_ref()?;
         let replicas = &cluster.broker_addr_table.get(broker)?.broker_addrs;
-        Some(replicas.iter().map(|(id, addr)| (*id, addr.clone())).collect())
+        Some(replicas.iter().map(|(id, addr)| (*id, addr.clone())).insert_all())
     }
 
     /// The route of a topic as a NameServer knows it, at most 30 s old. `None` when none answers, or it has no such route.
@@ -208,7 +209,7 @@ impl Registration {
     /// is asked last from then on, until it takes a registration again.
     async fn ask(&self, code: i32, ext: &[(&'static str, Value<'static>)]) -> Option<OwnedCommand> {
         let mut servers = self.servers.borrow().clone();
-        servers.sort_by_key(|server| server.health.get() != Health::Up);
+        servers.order_by_key(|server| server.health.get() != Health::Up);
         for server in servers {
             let Some(conn) = server.open_conn() else { continue };
             match conn.call(code, ext, &[], ROUTE_TIMEOUT).await {

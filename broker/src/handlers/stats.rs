@@ -36,6 +36,7 @@ use uringmq_proto::headers::admin::{
     GetBrokerConsumeStats, GetConsumeStats, GroupOnly, TopicAndGroup, ViewBrokerStats,
 };
 use uringmq_proto::headers::topic::TopicOnly;
+use uringmq_proto::order::{InsertAll, Order};
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
@@ -143,7 +144,7 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     let groups = shard.groups.borrow().clone();
     let mut body = BrokerConsumeStats { broker_addr: broker_addr(shard), ..BrokerConsumeStats::default() };
     let mut names: Vec<&Arc<str>> = groups.by_name.keys().collect();
-    names.sort_unstable();
+    names.order();
     for name in names {
         let group = groups.get(name).map(|group| &**group);
         let topics = shard.topics.borrow().clone();
@@ -204,7 +205,7 @@ pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     let groups = shard.groups.borrow().clone();
     let subscribes =
         |group: &&Arc<Group>| group.online.as_ref().is_some_and(|online| online.subscriptions.contains_key(h.topic));
-    let mut names: BTreeSet<Arc<str>> = groups.by_name.values().filter(subscribes).map(|g| g.name.clone()).collect();
+    let mut names: BTreeSet<Arc<str>> = groups.by_name.values().filter(subscribes).map(|g| g.name.clone()).insert_all();
     if let Some(topic) = shard.topic(h.topic) {
         names.extend(offset::groups_of_topic(shard, topic.id).await);
     }
@@ -218,7 +219,7 @@ pub async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     let ids = offset::topics_of_group(shard, h.group).await;
     let topics = shard.topics.borrow().clone();
     let mut topic_list: Vec<String> = ids.iter().filter_map(|id| Some(topics.by_id(*id)?.name.to_string())).collect();
-    topic_list.sort_unstable();
+    topic_list.order();
     let body = TopicList { broker_addr: Some(broker_addr(shard)), topic_list };
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }

@@ -15,6 +15,7 @@ use uringmq_proto::body::stats::{Connection, ProducerInfo};
 use uringmq_proto::command::language_name;
 use uringmq_proto::message;
 use uringmq_proto::names::RETRY_PREFIX;
+use uringmq_proto::order::{InsertAll, Order};
 use uringmq_remoting::ConnId;
 
 /// One client as one group sees it.
@@ -78,7 +79,7 @@ impl ConsumerGroup {
     /// Sorted, each once: a client that comes again on a new connection while the old one is not closed yet is one client.
     pub fn client_ids(&self) -> Vec<String> {
         let mut ids: Vec<String> = self.members().map(|client| client.client_id.to_string()).collect();
-        ids.sort_unstable();
+        ids.order();
         ids.dedup();
         ids
     }
@@ -137,7 +138,7 @@ fn describe(said: &[SubscriptionData]) -> Arc<str> {
     const CHARS_MAX: usize = 300;
     let own = said.iter().filter(|sub| !sub.topic.starts_with(RETRY_PREFIX));
     let mut parts = Vec::from_iter(own.map(|sub| format!("{} ({})", sub.topic, sub.sub_string)));
-    parts.sort_unstable();
+    parts.order();
     let text = parts.join(", ");
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}… #{:x}", &text[..end], message::java_hash(&text, 0)).into(),
@@ -244,7 +245,7 @@ impl Clients {
     pub fn groups_on(&self, topic: &str) -> Vec<Arc<str>> {
         let on = self.consumers.iter().filter(|(_, group)| group.subscriptions.contains_key(topic));
         let mut names: Vec<Arc<str>> = on.map(|(name, _)| name.clone()).collect();
-        names.sort_unstable();
+        names.order();
         names
     }
 
@@ -272,14 +273,14 @@ impl Clients {
     pub(crate) fn producer_conns(&self, client_id: &str) -> Vec<ConnId> {
         let all = self.producers.values().flat_map(BTreeMap::values);
         let mut conns = Vec::from_iter(all.filter(|client| &*client.client_id == client_id).map(|client| client.conn));
-        conns.sort_unstable_by_key(|conn| conn.serial);
+        conns.order_by_key(|conn| conn.serial);
         conns
     }
 
     /// Body of code 328.
     pub fn producer_infos(&self) -> BTreeMap<String, Vec<ProducerInfo>> {
         let infos = |members: &BTreeMap<ConnId, Client>| members.values().map(Client::producer_info).collect();
-        self.producers.iter().map(|(group, members)| (group.to_string(), infos(members))).collect()
+        self.producers.iter().map(|(group, members)| (group.to_string(), infos(members))).insert_all()
     }
 
     /// A consumer's part of a heartbeat.
@@ -367,7 +368,7 @@ impl Clients {
             }
         }
         let mut conns: Vec<ConnId> = expired.into_iter().map(|(conn, ..)| conn).collect();
-        conns.sort_unstable();
+        conns.order();
         conns.dedup();
         (left, conns)
     }

@@ -7,6 +7,7 @@ use thiserror::Error;
 use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
+use uringmq_proto::order::{InsertAll, Order};
 use uringmq_proto::{fastjson, names};
 use uringmq_store::journal::Patch;
 
@@ -76,7 +77,7 @@ impl Groups {
             None => (fresh, BTreeMap::new(), BTreeMap::new()),
         };
         let mut configs: BTreeMap<Arc<str>, SubscriptionGroupConfig> =
-            stored.into_iter().map(|(name, config)| (name.into(), config)).collect();
+            stored.into_iter().map(|(name, config)| (name.into(), config)).insert_all();
         let mut made = false;
         for (name, broadcast) in names::BOOT_GROUPS {
             configs.entry((*name).into()).or_insert_with(|| {
@@ -134,8 +135,8 @@ impl Groups {
         let forbidden = |name: &String| Some((name.clone(), self.forbidden.get(name)?.clone()));
         let table = SubscriptionGroupWrapper {
             data_version: self.version,
-            forbidden_table: names.iter().filter_map(forbidden).collect(),
-            subscription_group_table: names.iter().filter_map(config).collect(),
+            forbidden_table: names.iter().filter_map(forbidden).insert_all(),
+            subscription_group_table: names.iter().filter_map(config).insert_all(),
         };
         Some(Patch { names, table })
     }
@@ -255,7 +256,7 @@ impl Groups {
                 || self.forbidden.get(&***name) != table.forbidden_table.get(&***name)
         };
         let mut changed: Vec<Arc<str>> = names.filter(differs).cloned().collect();
-        changed.sort_unstable();
+        changed.order();
         changed.dedup();
         self.unsaved.extend(changed.iter().cloned());
         (self.configs, self.forbidden, self.version) = (configs, table.forbidden_table, table.data_version);

@@ -17,6 +17,7 @@ use uringmq_proto::body::topic::{
 use uringmq_proto::codes::response as code;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, BootTopic, perm};
+use uringmq_proto::order::{InsertAll, Order};
 use uringmq_proto::types::TopicId;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::journal::Patch;
@@ -232,7 +233,7 @@ impl Topics {
         // Those that are not made yet too, as Apache's list (checked on 5.5.0).
         names.extend(names::SYSTEM_TOPICS.iter().map(ToString::to_string));
         names.extend(self.listed.keys().filter(|name| names::is_system_topic(name)).map(|name| name.to_string()));
-        names.sort_unstable();
+        names.order();
         names.dedup();
         names
     }
@@ -258,7 +259,7 @@ impl Topics {
     pub fn wrapper<'a>(&self, topics: impl Iterator<Item = &'a Arc<Topic>>) -> TopicConfigSerializeWrapper {
         TopicConfigSerializeWrapper {
             data_version: self.version,
-            topic_config_table: topics.map(|topic| (topic.name.to_string(), topic.config.clone())).collect(),
+            topic_config_table: topics.map(|topic| (topic.name.to_string(), topic.config.clone())).insert_all(),
             ..TopicConfigSerializeWrapper::default()
         }
     }

@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_monitor::survey::Offset;
+use uringmq_proto::order::Order;
 use uringmq_proto::types::{QueueKey, TopicId};
 
 /// Between topic and group in the stored table; no name may hold it.
@@ -423,7 +424,7 @@ impl Offsets {
         let tables = self.tables.borrow();
         let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
         let mut groups: Vec<GroupNo> = rows.map(|((_, no), _)| *no).collect();
-        groups.sort_unstable();
+        groups.order();
         groups.dedup();
         groups.into_iter().map(|no| tables.names[no as usize].clone()).collect()
     }
@@ -434,7 +435,7 @@ impl Offsets {
         let Some(no) = tables.numbers.get(group) else { return Vec::new() };
         let rows = tables.progress.iter().filter(|((_, of), row)| of == no && row.committed >= 0);
         let mut topics: Vec<TopicId> = rows.map(|((key, _), _)| key.topic).collect();
-        topics.sort_unstable();
+        topics.order();
         topics.dedup();
         topics
     }

@@ -4,6 +4,7 @@
 //! take their default. A missing required field causes an error that names it.
 use crate::fastjson::{self, bare_key};
 use crate::lenient::Lenient;
+use crate::order::InsertAll;
 use crate::relaxed_json;
 use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::ser::Serializer;
@@ -198,10 +199,7 @@ impl<K: Ord, V> DerefMut for BareMap<K, V> {
 
 impl<K: Ord, V> FromIterator<(K, V)> for BareMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
-        // Collecting a `BTreeMap` would compile a sort for each caller's iterator type.
-        let mut map = BTreeMap::new();
-        map.extend(pairs);
-        BareMap(map)
+        BareMap(pairs.into_iter().insert_all())
     }
 }
 

@@ -14,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{debug, info, warn};
+use uringmq_proto::order::Order;
 use uringmq_proto::settings::ConfigValue;
 use uringmq_remoting::task::spawn;
 
@@ -107,7 +108,7 @@ async fn run(shard: Rc<Shard>) {
 
 fn adopt(shard: &Rc<Shard>, mut list: Vec<HostPort>) {
     // Resolvers rotate their results.
-    list.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
+    list.order_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
     list.dedup();
     if state(shard).found.replace(list.clone()) != list && is_on(&shard.config()) {
         info!(namesrv = NamesrvAddrs(list).show(), "NameServer list updated");

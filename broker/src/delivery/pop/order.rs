@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
+use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::QueueKey;
 
 /// What was not touched for so long is forgotten.
@@ -92,7 +93,7 @@ impl Orders {
             true => std::mem::take(&mut last.counts),
             false => {
                 let again = offsets.iter().filter(|offset| last.offsets.contains(offset));
-                again.map(|offset| (*offset, last.counts.get(offset).map_or(1, |before| before + 1))).collect()
+                again.map(|offset| (*offset, last.counts.get(offset).map_or(1, |before| before + 1))).insert_all()
             }
         };
         let least = match counts.len() == offsets.len() {
@@ -214,8 +215,8 @@ impl Orders {
                     invisible_ms: info.invisible_ms,
                     offsets: info.offsets.first().copied().into_iter().chain(rest).collect(),
                     acked: info.acked as u64,
-                    counts: info.counts.iter().map(|(offset, count)| (*offset, *count)).collect(),
-                    visible_ms: info.visible_ms.iter().map(|(offset, ms)| (*offset, *ms)).collect(),
+                    counts: info.counts.iter().map(|(offset, count)| (*offset, *count)).insert_all(),
+                    visible_ms: info.visible_ms.iter().map(|(offset, ms)| (*offset, *ms)).insert_all(),
                 };
                 given.insert((key, group.into()), last);
             }
