@@ -14,11 +14,13 @@ pub mod raft;
 pub mod requests;
 mod server;
 pub mod state;
+mod task;
 mod watch;
 mod wire;
 
 pub use config::ControllerConfig;
 
+use crate::task::erased;
 use front::Front;
 use live::{DEFAULT_TIMEOUT_MS, Live};
 use node::{Node, NodeError, NodeStartError};
@@ -211,7 +213,11 @@ impl Controller {
     fn tell(&self, name: &str, group: &Group) {
         let (living, transport) = (self.alive_ids(name, &group.cluster), self.config().transport.clone());
         for (_, broker) in group.brokers.iter().filter(|(id, _)| living.contains(id)) {
-            tokio::spawn(notify::send(transport.clone(), broker.address.clone(), notify::notice(&transport, group)));
+            tokio::spawn(erased(notify::send(
+                transport.clone(),
+                broker.address.clone(),
+                notify::notice(&transport, group),
+            )));
         }
     }
 
@@ -264,7 +270,7 @@ impl Controller {
             warn!(group = key.group, id = key.id, "broker connection closed");
         }
         let server = self.clone();
-        tokio::spawn(async move { server.look_at(gone.into_iter().map(|key| key.group)).await });
+        tokio::spawn(erased(async move { server.look_at(gone.into_iter().map(|key| key.group)).await }));
     }
 
     async fn scan_brokers(self: Arc<Self>) {
@@ -303,7 +309,7 @@ impl Controller {
                 self.leads_since_ms.store(since, Ordering::Release);
                 if leads {
                     let server = self.clone();
-                    tokio::spawn(async move { server.look_at_all().await });
+                    tokio::spawn(erased(async move { server.look_at_all().await }));
                 }
             }
             if metrics.changed().await.is_err() {
@@ -331,8 +337,8 @@ async fn serve(
     let (front, dir) = (Arc::new(Front::new(config.clone())), config.own_dir());
     let mut tasks = JoinSet::new();
     let mut open = Some(|tasks: &mut JoinSet<()>| {
-        listeners.into_iter().for_each(|listener| drop(tasks.spawn(server::accept(front.clone(), listener))));
-        tasks.spawn(watch::answer(front.clone()));
+        listeners.into_iter().for_each(|listener| drop(tasks.spawn(erased(server::accept(front.clone(), listener)))));
+        tasks.spawn(erased(watch::answer(front.clone())));
         front.config.monitor.watch.start();
         ready(addr);
     });
@@ -357,9 +363,9 @@ async fn serve(
         leads_since_ms: AtomicI64::new(NOT_LEADING),
     });
     front.controller.get_or_init(|| server.clone());
-    tasks.spawn(server.clone().scan_brokers());
-    tasks.spawn(server.clone().scan_masters());
-    tasks.spawn(members::finish_changes(server.clone()));
+    tasks.spawn(erased(server.clone().scan_brokers()));
+    tasks.spawn(erased(server.clone().scan_masters()));
+    tasks.spawn(erased(members::finish_changes(server.clone())));
     if let Some(open) = open {
         open(&mut tasks);
     }

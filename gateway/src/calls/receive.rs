@@ -3,6 +3,7 @@ use super::popped::{self, Popped};
 use super::{Call, Reply, session};
 use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Timestamp, frame, now_ms};
 use crate::base::fault::{Fault, Outcome, refuse};
+use crate::base::spawn;
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
 use crate::clients::handle::Subject;
@@ -53,7 +54,7 @@ impl Drop for Batch {
         if !self.messages.is_empty() {
             let (client, handles) =
                 (self.client.clone(), self.messages.drain(..).map(|popped| popped.handle).collect());
-            tokio::spawn(async move { renewal::give_back(&client, handles, false).await });
+            spawn(async move { renewal::give_back(&client, handles, false).await });
         }
     }
 }
