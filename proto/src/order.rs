@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 /// Stable sorts, like the slice's `sort` methods. They allocate an index for each element and compare through an indirect call.
+/// So a shard sorts the names of a whole table with `sort_unstable`.
 pub trait Order<T> {
     fn order_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 

@@ -15,7 +15,6 @@ use tracing::warn;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::order::Order;
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_store::StoreError;
 
@@ -44,7 +43,7 @@ pub fn check(lights: &str) -> Result<(), BrokerError> {
     if let Some(name) = all.iter().find(|name| !names::is_light_queue(name)) {
         return refused(format!("names '{name}', which is not a light queue (%LMQ% followed by a valid topic name)"));
     }
-    all.order();
+    all.sort_unstable();
     match all.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => refused(format!("names '{}' twice", pair[0])),
         None => Ok(()),

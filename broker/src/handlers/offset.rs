@@ -31,7 +31,6 @@ use uringmq_proto::headers::offset::{
     GetEarliestMsgStoretime, GetMaxOffset, GetMinOffset, QueryConsumerOffset, SearchOffset, UpdateConsumerOffset,
 };
 use uringmq_proto::headers::{Header, HeaderError};
-use uringmq_proto::order::Order;
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_proto::{fastjson, names};
 use uringmq_remoting::task::spawn;
@@ -462,7 +461,7 @@ pub async fn topics_of_group(shard: &Rc<Shard>, group: &str) -> Vec<TopicId> {
         async move { owner.offsets.topics_of(&group) }
     });
     let mut topics: Vec<TopicId> = gathered.await.into_iter().flatten().collect();
-    topics.order();
+    topics.sort_unstable();
     topics.dedup();
     topics
 }
@@ -471,7 +470,7 @@ pub async fn topics_of_group(shard: &Rc<Shard>, group: &str) -> Vec<TopicId> {
 pub async fn groups_of_topic(shard: &Rc<Shard>, topic: TopicId) -> Vec<Arc<str>> {
     let gathered = shard.run_on_all(move |owner| async move { owner.offsets.groups_of(topic) });
     let mut groups: Vec<Arc<str>> = gathered.await.into_iter().flatten().collect();
-    groups.order();
+    groups.sort_unstable();
     groups.dedup();
     groups
 }

@@ -36,7 +36,7 @@ use uringmq_proto::headers::admin::{
     GetBrokerConsumeStats, GetConsumeStats, GroupOnly, TopicAndGroup, ViewBrokerStats,
 };
 use uringmq_proto::headers::topic::TopicOnly;
-use uringmq_proto::order::{InsertAll, Order};
+use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
@@ -112,7 +112,7 @@ async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
     let topics = shard.topics.borrow().clone();
     let with_offsets = offset::topics_of_group(shard, group).await;
     let mut names: BTreeSet<Arc<str>> =
-        with_offsets.iter().filter_map(|id| Some(topics.by_id(*id)?.name.clone())).collect();
+        with_offsets.iter().filter_map(|id| Some(topics.by_id(*id)?.name.clone())).insert_all();
     if let Some(online) = find_group(shard, group).as_ref().and_then(|group| group.online.as_ref()) {
         names.extend(online.subscriptions.keys().cloned());
     }
@@ -144,7 +144,7 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     let groups = shard.groups.borrow().clone();
     let mut body = BrokerConsumeStats { broker_addr: broker_addr(shard), ..BrokerConsumeStats::default() };
     let mut names: Vec<&Arc<str>> = groups.by_name.keys().collect();
-    names.order();
+    names.sort_unstable();
     for name in names {
         let group = groups.get(name).map(|group| &**group);
         let topics = shard.topics.borrow().clone();
@@ -219,7 +219,7 @@ pub async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     let ids = offset::topics_of_group(shard, h.group).await;
     let topics = shard.topics.borrow().clone();
     let mut topic_list: Vec<String> = ids.iter().filter_map(|id| Some(topics.by_id(*id)?.name.to_string())).collect();
-    topic_list.order();
+    topic_list.sort_unstable();
     let body = TopicList { broker_addr: Some(broker_addr(shard)), topic_list };
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }

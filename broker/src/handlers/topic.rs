@@ -17,7 +17,6 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::topic::{CreateTopic, GetTopicConfig, TopicOnly};
 use uringmq_proto::names;
-use uringmq_proto::order::Order;
 
 pub use super::listing::all_topic_configs;
 
@@ -106,7 +105,7 @@ async fn pop_retry_topics(shard: &Rc<Shard>, topic: &str) -> Vec<Arc<str>> {
     let Some(id) = shard.topic(topic).map(|topic| topic.id) else { return Vec::new() };
     let groups = shard.run_on_all(move |s| async move { s.offsets.groups_of(id) }).await;
     let mut groups: Vec<Arc<str>> = groups.into_iter().flatten().collect();
-    groups.order();
+    groups.sort_unstable();
     groups.dedup();
     let control = shard.get::<Control>();
     let known = control.groups.borrow();

@@ -62,7 +62,7 @@ pub struct ConsumerGroup {
     /// By topic.
     pub subscriptions: BTreeMap<String, SubscriptionData>,
     /// How the broker filters for each of them, compiled once.
-    filters: BTreeMap<String, Arc<Subscription>>,
+    filters: HashMap<String, Arc<Subscription>>,
     /// Of the last v2 heartbeat; 0 before the first.
     fingerprint: i32,
 }
@@ -295,7 +295,7 @@ impl Clients {
             model: said.message_model,
             from_where: said.consume_from_where,
             subscriptions: BTreeMap::new(),
-            filters: BTreeMap::new(),
+            filters: HashMap::new(),
             fingerprint: 0,
         });
         let before = (group.consume_type, group.model);

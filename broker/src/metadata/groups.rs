@@ -7,7 +7,7 @@ use thiserror::Error;
 use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::order::{InsertAll, Order};
+use uringmq_proto::order::InsertAll;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::journal::Patch;
 
@@ -256,7 +256,7 @@ impl Groups {
                 || self.forbidden.get(&***name) != table.forbidden_table.get(&***name)
         };
         let mut changed: Vec<Arc<str>> = names.filter(differs).cloned().collect();
-        changed.order();
+        changed.sort_unstable();
         changed.dedup();
         self.unsaved.extend(changed.iter().cloned());
         (self.configs, self.forbidden, self.version) = (configs, table.forbidden_table, table.data_version);

@@ -17,7 +17,7 @@ use uringmq_proto::body::topic::{
 use uringmq_proto::codes::response as code;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, BootTopic, perm};
-use uringmq_proto::order::{InsertAll, Order};
+use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::TopicId;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::journal::Patch;
@@ -233,7 +233,7 @@ impl Topics {
         // Those that are not made yet too, as Apache's list (checked on 5.5.0).
         names.extend(names::SYSTEM_TOPICS.iter().map(ToString::to_string));
         names.extend(self.listed.keys().filter(|name| names::is_system_topic(name)).map(|name| name.to_string()));
-        names.order();
+        names.sort_unstable();
         names.dedup();
         names
     }

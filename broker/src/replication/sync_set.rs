@@ -12,8 +12,9 @@ use crate::replication::{Replication, epoch_file};
 use crate::shard::Shard;
 use futures_lite::future;
 use glommio::timer::sleep;
+use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -40,7 +41,7 @@ pub struct Switch {
     /// One change at a time.
     altering: Cell<bool>,
     /// When each replica had everything last; those of the set that never came count from the start.
-    caught_up: RefCell<BTreeMap<i64, Instant>>,
+    caught_up: RefCell<HashMap<i64, Instant>>,
     started: Instant,
     /// Replicas whose connection ended since.
     left: RefCell<BTreeSet<i64>>,

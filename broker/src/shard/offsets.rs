@@ -11,7 +11,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_monitor::survey::Offset;
-use uringmq_proto::order::Order;
 use uringmq_proto::types::{QueueKey, TopicId};
 
 /// Between topic and group in the stored table; no name may hold it.
@@ -424,7 +423,7 @@ impl Offsets {
         let tables = self.tables.borrow();
         let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
         let mut groups: Vec<GroupNo> = rows.map(|((_, no), _)| *no).collect();
-        groups.order();
+        groups.sort_unstable();
         groups.dedup();
         groups.into_iter().map(|no| tables.names[no as usize].clone()).collect()
     }
@@ -435,7 +434,7 @@ impl Offsets {
         let Some(no) = tables.numbers.get(group) else { return Vec::new() };
         let rows = tables.progress.iter().filter(|((_, of), row)| of == no && row.committed >= 0);
         let mut topics: Vec<TopicId> = rows.map(|((key, _), _)| key.topic).collect();
-        topics.order();
+        topics.sort_unstable();
         topics.dedup();
         topics
     }
