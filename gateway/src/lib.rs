@@ -18,3 +18,5 @@ mod server;
 
 pub use base::settings::{Broker, Settings};
 pub use server::start;
+
+use uringmq_instances as _;

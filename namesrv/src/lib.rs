@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::{info, warn};
+use uringmq_instances as _;
 use uringmq_proto::body::BodyError;
 use uringmq_proto::body::register::RegisterError;
 use uringmq_proto::codes::{request, response};

@@ -47,6 +47,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_instances::store::{open_log, recover, replay};
 use uringmq_proto::epochs::Epochs;
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound, Spread};
@@ -54,11 +55,10 @@ use uringmq_remoting::local::Entrance;
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::task::{spawn, spawn_executor, spawn_into};
 use uringmq_security::acl::Keeper;
-use uringmq_store::commit_log::replay::replay;
 use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::blocks;
 use uringmq_store::io::glommio::OpLog;
-use uringmq_store::open::{self, Opened, Progress};
+use uringmq_store::open::{Opened, Progress, index_again};
 use uringmq_store::timer::TimerFiles;
 use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, StoreError, checkpoint, cut, late_writes};
 
@@ -386,7 +386,7 @@ fn open_store(config: &BrokerConfig, store: &StoreConfig, cpu: usize) -> Result<
     spawn_executor(executor("recovery", Placement::Fixed(cpu)), move || async move {
         let io = Io::starting();
         let started = Instant::now();
-        let show = |p: Progress| {
+        let mut show = |p: Progress| {
             let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
             info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
         };
@@ -395,7 +395,7 @@ fn open_store(config: &BrokerConfig, store: &StoreConfig, cpu: usize) -> Result<
         }
         store.topic_forms = control::topic_forms(&io, &config).await.map_err(|e| e.to_string())?;
         let replayed = replay(&io, &store).await.map_err(|e| e.to_string())?;
-        let opened = open::open_after(io.clone(), &store, &replayed, show).await.map_err(|e| e.to_string())?;
+        let opened = recover(io.clone(), &store, &replayed, &mut show).await.map_err(|e| e.to_string())?;
         let timers = timer::stored_files(&io, &config, opened.clean).await.map_err(|e| e.to_string())?;
         if opened.report.ordered_cut.is_some() {
             timer::cut(&io, &timers, &opened).await.map_err(|e| e.to_string())?;
@@ -463,7 +463,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
     if id == parts.writer_shard {
         let ops = (!config.operation_log_path.is_empty()).then(OpLog::default);
         let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
-        let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await.map_err(|e| e.to_string())?;
+        let mut appender = open_log(log_io, &parts.store, opened.min, opened.end).await.map_err(|e| e.to_string())?;
         appender.set_store_timestamp_min(opened.last_store_timestamp_ms);
         if config.uses_ring() {
             let ring = Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await;
@@ -550,7 +550,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
 
 async fn open_index(io: &Io, parts: &Parts) -> Result<Index, StoreError> {
     let index = Index::open(io.clone(), &parts.store).await?;
-    open::index_again(io, &parts.store, &parts.opened, &index).await?;
+    index_again(io, &parts.store, &parts.opened, &index).await?;
     Ok(index)
 }
 

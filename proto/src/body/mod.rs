@@ -6,7 +6,7 @@ use crate::fastjson::{self, bare_key};
 use crate::lenient::Lenient;
 use crate::order::InsertAll;
 use crate::relaxed_json;
-use serde::de::{DeserializeOwned, Deserializer, Error as _};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -43,6 +43,7 @@ pub enum BodyError {
 
 /// Parses a request's body, which must be a JSON object in fastjson's dialect. Values are converted as fastjson converts them (numbers
 /// in quotes, for example), and bytes that are not UTF-8 become U+FFFD, as in Java.
+#[inline(never)] // shared through `uringmq-instances`
 pub fn parse_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     match request_value(body)? {
         object @ Value::Object(_) => Ok(T::deserialize(Lenient(object))?),
@@ -211,9 +212,25 @@ impl<K: BareKey, V: Serialize> Serialize for BareMap<K, V> {
 
 impl<'de, K: BareKey, V: Deserialize<'de>> Deserialize<'de> for BareMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let pairs = BTreeMap::<String, V>::deserialize(d)?.into_iter();
-        let key = |text: &str| K::from_text(text).ok_or_else(|| D::Error::custom(format!("unreadable key {text:.40}")));
-        pairs.map(|(text, value)| Ok((key(&text)?, value))).collect()
+        d.deserialize_map(Filling(BareMap::default()))
+    }
+}
+
+struct Filling<K: Ord, V>(BareMap<K, V>);
+
+impl<'de, K: BareKey, V: Deserialize<'de>> Visitor<'de> for Filling<K, V> {
+    type Value = BareMap<K, V>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Self::Value, A::Error> {
+        while let Some((text, value)) = members.next_entry::<String, V>()? {
+            let key = K::from_text(&text).ok_or_else(|| A::Error::custom(format!("unreadable key {text:.40}")))?;
+            self.0.insert(key, value);
+        }
+        Ok(self.0)
     }
 }
 

@@ -42,6 +42,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{error, info, warn};
+use uringmq_instances::store::open_timers;
 use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
@@ -218,7 +219,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         Err(e) => return Err(e),
     }
     let files = files_of(&config);
-    let store = files::open(shard.io.clone(), &files, &check.unwrap_or_default(), log_end).await?;
+    let store = open_timers(shard.io.clone(), &files, &check.unwrap_or_default(), log_end).await?;
     let fresh = check.is_none() && store.last.is_none();
     let check = check.unwrap_or_default();
     let read_ms = if fresh { floor_ms(shard.now_ms(), files.precision_ms) } else { store.read_ms };

@@ -1,0 +1,51 @@
+//! Opens a store on the real disk. An `async fn` is compiled in the crate that polls it, so these functions return boxed futures.
+use std::pin::Pin;
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::commit_log::Appender;
+use uringmq_store::commit_log::replay::{self, Replay};
+use uringmq_store::io::glommio::GlommioIo;
+use uringmq_store::open::{self, Opened, Progress};
+use uringmq_store::timer::{self, TimerFiles, TimerStore};
+use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::{StoreConfig, StoreError};
+
+pub type Opening<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + 'a>>;
+
+/// As [`replay::replay`].
+#[inline(never)]
+pub fn replay<'a>(io: &'a GlommioIo, config: &'a StoreConfig) -> Opening<'a, Replay> {
+    Box::pin(replay::replay(io, config))
+}
+
+/// As [`open::open_after`].
+#[inline(never)]
+pub fn recover<'a>(
+    io: GlommioIo,
+    config: &'a StoreConfig,
+    replay: &'a Replay,
+    progress: &'a mut dyn FnMut(Progress),
+) -> Opening<'a, Opened> {
+    Box::pin(open::open_after(io, config, replay, progress))
+}
+
+/// As [`Appender::open`].
+#[inline(never)]
+pub fn open_log(
+    io: GlommioIo,
+    config: &StoreConfig,
+    min: PhyOffset,
+    end: PhyOffset,
+) -> Opening<'_, Appender<GlommioIo>> {
+    Box::pin(Appender::open(io, config, min, end))
+}
+
+/// As [`timer::open`].
+#[inline(never)]
+pub fn open_timers<'a>(
+    io: GlommioIo,
+    files: &'a TimerFiles,
+    check: &'a TimerCheck,
+    log_end: PhyOffset,
+) -> Opening<'a, TimerStore<GlommioIo>> {
+    Box::pin(timer::open(io, files, check, log_end))
+}
