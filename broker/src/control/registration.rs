@@ -32,7 +32,7 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
-use uringmq_proto::order::{InsertAll, Order};
+use uringmq_proto::order::Order;
 use uringmq_proto::{fastjson, record};
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::{Conn, Conns};
@@ -158,8 +158,7 @@ impl Registration {
         }
         let cluster = self.cluster.borrow();
         let (_, cluster) = cluster.as_ref()?;
-        let replicas = &cluster.broker_addr_table.get(broker)?.broker_addrs;
-        Some(replicas.iter().map(|(id, addr)| (*id, addr.clone())).insert_all())
+        Some(cluster.broker_addr_table.get(broker)?.broker_addrs.0.clone())
     }
 
     /// The route of a topic as a NameServer knows it, at most 30 s old. `None` when none answers, or it has no such route.

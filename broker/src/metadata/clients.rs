@@ -79,7 +79,7 @@ impl ConsumerGroup {
     /// Sorted, each once: a client that comes again on a new connection while the old one is not closed yet is one client.
     pub fn client_ids(&self) -> Vec<String> {
         let mut ids: Vec<String> = self.members().map(|client| client.client_id.to_string()).collect();
-        ids.order();
+        ids.sort_unstable();
         ids.dedup();
         ids
     }
@@ -138,7 +138,7 @@ fn describe(said: &[SubscriptionData]) -> Arc<str> {
     const CHARS_MAX: usize = 300;
     let own = said.iter().filter(|sub| !sub.topic.starts_with(RETRY_PREFIX));
     let mut parts = Vec::from_iter(own.map(|sub| format!("{} ({})", sub.topic, sub.sub_string)));
-    parts.order();
+    parts.sort_unstable();
     let text = parts.join(", ");
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}… #{:x}", &text[..end], message::java_hash(&text, 0)).into(),
@@ -245,7 +245,7 @@ impl Clients {
     pub fn groups_on(&self, topic: &str) -> Vec<Arc<str>> {
         let on = self.consumers.iter().filter(|(_, group)| group.subscriptions.contains_key(topic));
         let mut names: Vec<Arc<str>> = on.map(|(name, _)| name.clone()).collect();
-        names.order();
+        names.sort_unstable();
         names
     }
 

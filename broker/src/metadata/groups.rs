@@ -77,7 +77,7 @@ impl Groups {
             None => (fresh, BTreeMap::new(), BTreeMap::new()),
         };
         let mut configs: BTreeMap<Arc<str>, SubscriptionGroupConfig> =
-            stored.into_iter().map(|(name, config)| (name.into(), config)).insert_all();
+            stored.into_iter().map(|(name, config)| (name.into(), config)).collect();
         let mut made = false;
         for (name, broadcast) in names::BOOT_GROUPS {
             configs.entry((*name).into()).or_insert_with(|| {

@@ -17,7 +17,6 @@ use uringmq_proto::body::topic::{
 use uringmq_proto::codes::response as code;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, BootTopic, perm};
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::TopicId;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::journal::Patch;
@@ -259,7 +258,7 @@ impl Topics {
     pub fn wrapper<'a>(&self, topics: impl Iterator<Item = &'a Arc<Topic>>) -> TopicConfigSerializeWrapper {
         TopicConfigSerializeWrapper {
             data_version: self.version,
-            topic_config_table: topics.map(|topic| (topic.name.to_string(), topic.config.clone())).insert_all(),
+            topic_config_table: topics.map(|topic| (topic.name.to_string(), topic.config.clone())).collect(),
             ..TopicConfigSerializeWrapper::default()
         }
     }

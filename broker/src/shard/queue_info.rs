@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::body::stats::TopicOffset;
-use uringmq_proto::order::Order;
 use uringmq_proto::record;
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_store::StoreError;
@@ -122,7 +121,7 @@ pub async fn facts_of(
     for mine in answers {
         all.extend(mine?);
     }
-    all.order_by_key(|(key, _)| (key.topic, key.queue));
+    all.sort_unstable_by_key(|(key, _)| (key.topic, key.queue));
     Ok(all)
 }
 

@@ -2,7 +2,7 @@
 //! record for each; as a batch, those of one pop take one request and one record.
 use super::client::Client;
 use crate::base::fault::Outcome;
-use crate::base::{lock, spawn};
+use crate::base::lock;
 use crate::cluster::link::Request;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub fn add(
 ) -> oneshot::Receiver<Outcome<()>> {
     let ((sender, receiver), mut open) = (oneshot::channel(), lock(&client.acks.open));
     if open.is_empty() {
-        spawn(flush(client.clone()));
+        tokio::spawn(flush(client.clone()));
     }
     let fits = |batch: &Batch| {
         batch.broker == receipt.broker_name

@@ -291,3 +291,16 @@ macro_rules! text_enum {
     )*};
 }
 pub(crate) use text_enum;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_later_spelling_of_a_key_wins_in_a_stored_table() {
+        for text in [r#"{"1":5,"01":6}"#, r#"{"01":5,"1":6}"#] {
+            let table: BareMap<i32, i64> = parse(text.as_bytes()).unwrap();
+            assert_eq!(Vec::from_iter(table.0), [(1, 6)], "{text}");
+        }
+    }
+}

@@ -215,8 +215,8 @@ impl Orders {
                     invisible_ms: info.invisible_ms,
                     offsets: info.offsets.first().copied().into_iter().chain(rest).collect(),
                     acked: info.acked as u64,
-                    counts: info.counts.iter().map(|(offset, count)| (*offset, *count)).insert_all(),
-                    visible_ms: info.visible_ms.iter().map(|(offset, ms)| (*offset, *ms)).insert_all(),
+                    counts: info.counts.0.clone(),
+                    visible_ms: info.visible_ms.0.clone(),
                 };
                 given.insert((key, group.into()), last);
             }

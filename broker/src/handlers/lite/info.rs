@@ -27,7 +27,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::lite::{GetLiteClientInfo, GetLiteGroupInfo, GetLiteTopicInfo, TriggerLiteDispatch};
 use uringmq_proto::headers::topic::TopicOnly;
 use uringmq_proto::names::{self, perm};
-use uringmq_proto::order::{InsertAll, Order};
+use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, sharding};
 
@@ -192,9 +192,9 @@ async fn add_top_lags(shard: &Rc<Shard>, most: usize, info: &mut LiteGroupInfo) 
     });
     let mut lags: Vec<LiteLag> = lags.filter(|lag| lag.lag_count > 0).collect();
     info.total_lag_count = lags.iter().map(|lag| lag.lag_count).sum();
-    lags.order_by_key(|lag| Reverse(lag.lag_count));
+    lags.sort_by_key(|lag| Reverse(lag.lag_count));
     info.lag_count_top_k = Some(lags.iter().take(most).cloned().collect());
-    lags.order_by_key(|lag| lag.earliest_unconsumed_timestamp);
+    lags.sort_by_key(|lag| lag.earliest_unconsumed_timestamp);
     lags.truncate(if shard.config().lite_lag_by_age { most } else { 0 });
     info.earliest_unconsumed_timestamp = lags.first().map_or(-1, |lag| lag.earliest_unconsumed_timestamp);
     info.lag_timestamp_top_k = Some(lags);

@@ -18,7 +18,6 @@ use tracing::{debug, warn};
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_monitor::survey::Offset;
 use uringmq_proto::names;
-use uringmq_proto::order::Order;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::dirs::LogDirs;
@@ -62,7 +61,7 @@ impl Risks {
     /// The earliest first.
     fn first(&self) -> Vec<(Pair, Risk)> {
         let mut all = Vec::from_iter(&self.0);
-        all.order_by_key(|(pair, risk)| (risk.removal, *pair));
+        all.sort_unstable_by_key(|(pair, risk)| (risk.removal, *pair));
         all.into_iter().take(PAIRS_MAX).map(|(pair, risk)| (pair.clone(), *risk)).collect()
     }
 
