@@ -6,7 +6,7 @@
 //! | `send TOPIC QUEUE BODY [PROPERTY:VALUE]... [FIELD=VALUE]...` | `SEND_MESSAGE_V2`; `FIELD` is a one-letter header field, or `code` |
 //! | `batch TOPIC QUEUE BODY,BODY... [PROPERTY:VALUE]... [FIELD=VALUE]...` | a batch send; `BODY` may be `body/PROPERTY:VALUE/...` |
 //! | `pull TOPIC QUEUE OFFSET [FIELD=VALUE]...` | `PULL_MESSAGE`, held for up to 15 s unless `sysFlag=4` |
-//! | `pop TOPIC GROUP [FIELD=VALUE]...` | `POP_MESSAGE` from any queue, not held unless `pollTime` is set |
+//! | `pop TOPIC GROUP [FIELD=VALUE]...` | `POP_MESSAGE` from any queue, not held unless `pollTime` is set; the next command waits for its commit |
 //! | `beat GROUP TOPIC TYPE EXPRESSION [FROM_WHERE]` | `HEART_BEAT` |
 //! | `bind GROUP TOPIC [ATTRIBUTE=VALUE]...` | creates a group for the topic's lite topics; must succeed |
 //! | `sub TOPIC GROUP CLIENT ACTION LITE,LITE... [TYPE:VALUE]` | `LITE_SUBSCRIPTION_CTL` |
@@ -14,7 +14,6 @@
 //! | `lack TOPIC GROUP LITE OFFSET [FIELD=VALUE]...` | `ACK_MESSAGE` with the handle of the last `lpop` that returned messages |
 //! | `notice` | waits for a request from the broker |
 //! | `settle TOPIC QUEUE MAX` | waits until the queue's maximum offset is MAX |
-//! | `settle TOPIC QUEUE OFFSET GROUP` | waits until the group's offset is OFFSET; the Apache broker commits a pop after it responds |
 //! | `readable TOPIC QUEUE OFFSET` | waits until a pull finds that message; the Apache broker fills a compaction log after the queue |
 //! | `> CODE [FIELD=VALUE]... [\| BODY]` | sends any request |
 //! | `keep NAME FIELD`, `keep NAME @FIELD` | sets `$NAME` to that field of the last response, or to the log offset in it |
@@ -28,6 +27,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::{BatchItem, parse_offset_id, push_batch_item, push_property};
+use uringmq_proto::names::pop_retry_topic;
 
 const SETTLE_MAX: Duration = Duration::from_secs(10);
 
@@ -76,6 +76,8 @@ struct Run {
     client: String,
     kept: HashMap<String, String>,
     last: Option<OwnedCommand>,
+    /// Topic and group, if the last command was an unordered pop.
+    popped: Option<(String, String)>,
     out: String,
 }
 
@@ -88,6 +90,7 @@ pub fn run(case: &Case, servers: Servers) -> String {
         client: "a".to_owned(),
         kept: HashMap::new(),
         last: None,
+        popped: None,
         out: String::new(),
     };
     for command in &case.commands {
@@ -98,6 +101,9 @@ pub fn run(case: &Case, servers: Servers) -> String {
 
 impl Run {
     fn command(&mut self, line: &str) {
+        if let Some((topic, group)) = self.popped.take() {
+            self.await_pop_commit(&topic, &group);
+        }
         let mut expanded = self.names.expanded(line);
         for (name, value) in &self.kept {
             expanded = expanded.replace(&format!("${name}"), value);
@@ -134,8 +140,7 @@ impl Run {
                 let notice = self.client().receive().expect("a notice");
                 self.out += &format!("{line}\n{}", self.names.shortened(&shown::answer(notice.code, &notice)));
             }
-            ["settle", topic, queue, max] => self.settle(30, ("committed", "true"), topic, queue, max),
-            ["settle", topic, queue, offset, group] => self.settle(14, ("consumerGroup", group), topic, queue, offset),
+            ["settle", topic, queue, max] => self.settle(topic, queue, max),
             ["readable", topic, queue, offset] => self.await_readable(topic, queue, offset),
             [">", code, ref fields @ ..] => {
                 let code = code.parse().unwrap_or_else(|_| bad());
@@ -260,6 +265,23 @@ impl Run {
         ];
         let code = overlaid(&mut fields, &pairs(more, '='), 200_050);
         self.call(line, code, &fields, b"");
+        if !fields.contains(&("order", "true")) {
+            self.popped = Some((topic.to_owned(), group.to_owned()));
+        }
+    }
+
+    /// The Apache broker commits a pop after it responds, and locks the queue to do so. A pop that meets the lock finds no message.
+    fn await_pop_commit(&mut self, topic: &str, group: &str) {
+        let popped = self.last.as_ref().and_then(|answer| answer.get("msgOffsetInfo")).unwrap_or_default().to_owned();
+        for entry in popped.split_terminator(';') {
+            let words: Vec<&str> = entry.split([' ', ',']).collect();
+            let [retry, queue, .., last] = words[..] else { panic!("msgOffsetInfo={popped}") };
+            let topic = if retry == "0" { topic.to_owned() } else { pop_retry_topic(group, topic, retry == "2") };
+            let fields = [("topic", topic.as_str()), ("queueId", queue), ("consumerGroup", group)];
+            let number = |text: &str| text.parse::<i64>().expect("an offset");
+            let is_committed = || self.client().call(14, &fields, b"").get("offset").map(number) > Some(number(last));
+            assert!(eventually(is_committed), "{group} has not committed offset {last} of {topic} {queue}");
+        }
     }
 
     fn pop_lite(&mut self, line: &str, who: lite::Who<'_>, more: &[&str]) {
@@ -271,11 +293,11 @@ impl Run {
         }
     }
 
-    fn settle(&mut self, code: i32, field: (&str, &str), topic: &str, queue: &str, max: &str) {
+    fn settle(&mut self, topic: &str, queue: &str, max: &str) {
         let deadline = Instant::now() + SETTLE_MAX;
-        let fields = [("topic", topic), ("queueId", queue), field];
+        let fields = [("topic", topic), ("queueId", queue), ("committed", "true")];
         loop {
-            let answer = self.client().call(code, &fields, b"");
+            let answer = self.client().call(30, &fields, b"");
             let found = answer.get("offset").unwrap_or_default().to_owned();
             if found == max {
                 return;
