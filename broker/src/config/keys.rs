@@ -224,7 +224,7 @@ listed_config! {
     ["Transactions"]
     /// The age of a half message at which it is first checked, in ms.
     "transactionTimeOut" => transaction_timeout_ms: u64 = 6_000, AtOnce;
-    /// The checks after which a half message is given up.
+    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`. A check counts even if no producer is connected.
     "transactionCheckMax" => transaction_checks_max: u32 = 15, AtOnce;
     /// The time between checks, in ms.
     "transactionCheckInterval" => transaction_check_ms: u64 = 30_000, AtOnce, 1..;
