@@ -180,7 +180,8 @@ impl Node {
     pub fn leader(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
-        let alone = now.millis_since_quorum_ack.is_some_and(|silent| silent > ELECTION_MS.1);
+        // openraft restores a restarted leader's role from its stored vote, before any peer has responded.
+        let alone = now.millis_since_quorum_ack.is_none_or(|silent| silent > ELECTION_MS.1);
         let votes = |number: u64| now.membership_config.voter_ids().any(|voter| voter == number);
         now.current_leader.filter(|leader| (*leader != self.number || !alone) && votes(*leader) && votes(self.number))
     }

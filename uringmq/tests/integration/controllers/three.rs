@@ -184,6 +184,22 @@ fn without_a_majority_nothing_is_decided() {
     three.no_panic();
 }
 
+#[test]
+fn a_restarted_leader_reports_no_leader_until_a_majority_responds() {
+    let mut three = Three::start("controllers-restarted-leader", "");
+    let (leader, mut client) = three.leader();
+    apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
+    (0..3).for_each(|n| three.all[n].kill());
+    three.start_one(leader);
+    // This read passes through Raft, so the node has restored its role when the response arrives.
+    assert_eq!(three.client(leader).call(1004, &[("brokerName", GROUP)], b"").code, 2007);
+    let metadata = three.client(leader).ok(1005, &[], b"");
+    assert_eq!((metadata.get("isLeader"), metadata.get("controllerLeaderId")), (Some("false"), None));
+    three.start_one((leader + 1) % 3);
+    assert_eq!(state(&mut three.leader().1, GROUP).not_in_sync_replicas[0].broker_id, 1);
+    three.no_panic();
+}
+
 /// The state of the snapshot file: a frame of 12 bytes and JSON.
 fn snapshot(store: &Path, n: usize) -> Option<serde_json::Value> {
     let bytes = std::fs::read(store.join(format!("uringmq-n{n}/snapshot"))).ok()?;
