@@ -94,18 +94,37 @@ impl PopAnswer {
     }
 }
 
+/// The entries of a response's `msgOffsetInfo`: retry mark, queue id and queue offsets.
+pub fn popped_offsets(answer: &OwnedCommand) -> Vec<(String, i32, Vec<i64>)> {
+    let parse = |entry: &str| {
+        let [mark, queue, offsets] = entry.split(' ').collect::<Vec<_>>()[..] else { panic!("{entry}") };
+        let offsets = offsets.split(',').map(|offset| offset.parse().expect("an offset")).collect();
+        (mark.to_owned(), queue.parse().expect("a queue id"), offsets)
+    };
+    answer.get("msgOffsetInfo").unwrap_or_default().split_terminator(';').map(parse).collect()
+}
+
+/// The topic that stores a popped message with this retry mark.
+pub fn stored_topic(mark: &str, group: &str, topic: &str) -> String {
+    match mark {
+        "0" => topic.to_owned(),
+        "1" => format!("%RETRY%{group}_{topic}"),
+        _ => format!("%RETRY%{group}+{topic}"),
+    }
+}
+
 /// Each message with its handle: its own, or made of the answer's strings as clients do.
 fn handles(answer: &OwnedCommand, group: &str) -> Vec<Popped> {
     let get = |key: &str| answer.get(key).unwrap_or_else(|| panic!("no {key}: {answer:?}"));
     let starts: Vec<Vec<&str>> = get("startOffsetInfo").split(';').map(|part| part.split(' ').collect()).collect();
     let mut messages = Message::all(&answer.body).into_iter();
     let mut all = Vec::new();
-    for part in get("msgOffsetInfo").split(';') {
-        let [mark, queue, offsets] = part.split(' ').collect::<Vec<_>>()[..] else { panic!("{part}") };
-        let start = starts.iter().find(|start| start[..2] == [mark, queue]).expect("a start for each queue")[2];
-        for offset in offsets.split(',') {
+    for (mark, queue, offsets) in popped_offsets(answer) {
+        let key = [mark.clone(), queue.to_string()];
+        let start = starts.iter().find(|start| start[..2] == key).expect("a start for each queue")[2];
+        for offset in offsets {
             let message = messages.next().expect("a message for each offset");
-            assert_eq!(message.queue_offset.to_string(), offset, "in the order of the body");
+            assert_eq!(message.queue_offset, offset, "in the order of the body");
             let handle = format!(
                 "{start} {} {} {} {mark} {} {queue} {offset}",
                 get("popTime"),
@@ -116,12 +135,7 @@ fn handles(answer: &OwnedCommand, group: &str) -> Vec<Popped> {
             if let Some(own) = message.prop("POP_CK") {
                 assert_eq!(own, handle);
             }
-            let topic = match mark {
-                "0" => message.topic.clone(),
-                "1" => format!("%RETRY%{group}_{}", message.topic),
-                _ => format!("%RETRY%{group}+{}", message.topic),
-            };
-            let (queue, offset) = (queue.parse().expect("a number"), message.queue_offset);
+            let topic = stored_topic(&mark, group, &message.topic);
             all.push(Popped { message, handle, offset, topic, queue });
         }
     }

@@ -21,13 +21,12 @@
 //!
 //! `@name` is a name private to the case. `\s` in a value is a space. A line that starts with `#` is a comment.
 use super::shown::{self, Names};
-use crate::common::{Client, Pull, eventually, lite, now_ms, send_ext};
+use crate::common::{Client, Pull, eventually, lite, now_ms, popped_offsets, send_ext, stored_topic};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::{BatchItem, parse_offset_id, push_batch_item, push_property};
-use uringmq_proto::names::pop_retry_topic;
 
 const SETTLE_MAX: Duration = Duration::from_secs(10);
 
@@ -272,14 +271,9 @@ impl Run {
 
     /// The Apache broker commits a pop after it responds, and locks the queue to do so. A pop that meets the lock finds no message.
     fn await_pop_commit(&mut self, topic: &str, group: &str) {
-        let popped = self.last.as_ref().and_then(|answer| answer.get("msgOffsetInfo")).unwrap_or_default().to_owned();
-        for entry in popped.split_terminator(';') {
-            let words: Vec<&str> = entry.split([' ', ',']).collect();
-            let [retry, queue, .., last] = words[..] else { panic!("msgOffsetInfo={popped}") };
-            let topic = if retry == "0" { topic.to_owned() } else { pop_retry_topic(group, topic, retry == "2") };
-            let fields = [("topic", topic.as_str()), ("queueId", queue), ("consumerGroup", group)];
-            let number = |text: &str| text.parse::<i64>().expect("an offset");
-            let is_committed = || self.client().call(14, &fields, b"").get("offset").map(number) > Some(number(last));
+        for (mark, queue, offsets) in self.last.as_ref().map(popped_offsets).unwrap_or_default() {
+            let (topic, last) = (stored_topic(&mark, group, topic), *offsets.last().expect("an offset"));
+            let is_committed = || self.client().committed(group, &topic, queue) > Some(last);
             assert!(eventually(is_committed), "{group} has not committed offset {last} of {topic} {queue}");
         }
     }
