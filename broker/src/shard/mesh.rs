@@ -197,6 +197,7 @@ impl Mesh {
     }
 
     /// Waits for a message, then hands over what is there, up to one turn. `on` is synchronous, so no receive loop waits for another.
+    /// The shard's own messages go first, so that a peer's pull cannot overtake the writer's hint to itself.
     pub async fn receive(&self, mut on: impl FnMut(Msg)) {
         let mut on = |msg: Msg| {
             if let Some(bytes) = msg.request_bytes() {
@@ -207,17 +208,8 @@ impl Mesh {
         let mut taken = 0;
         while taken < TURN_MESSAGES {
             let next = self.local.borrow_mut().pop_front();
-            match next {
-                Some(msg) => on(msg),
-                None => break,
-            }
-            taken += 1;
-        }
-        while taken < TURN_MESSAGES {
-            match self.receiver.try_recv() {
-                Ok(msg) => on(msg),
-                Err(_) => break,
-            }
+            let Some(msg) = next.or_else(|| self.receiver.try_recv().ok()) else { break };
+            on(msg);
             taken += 1;
         }
         if taken > 0 {
@@ -231,7 +223,7 @@ impl Mesh {
             self.local_ready.wait().await;
             None
         };
-        if let Some(msg) = future::or(from_peer, from_me).await {
+        if let Some(msg) = future::or(from_me, from_peer).await {
             on(msg);
         }
     }

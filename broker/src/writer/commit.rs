@@ -23,21 +23,14 @@ pub(super) fn announce(shard: &Shard, mut waiting: Waiting, written: Written) {
         return Unsynced::begin(shard, waiting, written).commit(shard, OpKind::Acked);
     }
     let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(written.to);
-    // Before the answers: whoever is told of a message may ask for it at once, on any shard (33, 37). A record in the ring can only be
-    // found by its hint.
+    // Marks and hints go before the acknowledgements: the client may ask for its message at once, on any shard. A pull needs the
+    // hint's queue entry, and a record in the ring can only be found by its hint.
     shard.marks.written.store(written.to.0, Ordering::Release);
     shard.marks.readable.store(written.to.0, Ordering::Release);
-    let tell = |waiting: &mut Waiting| tell_all(shard, waiting.committed(shard, written.from, written.to));
-    let hints_first = shard.config.borrow().uses_ring();
-    if hints_first {
-        tell(&mut waiting);
-    }
+    tell_all(shard, waiting.committed(shard, written.from, written.to));
     waiting.acknowledge(shard, OpKind::Acked, None, |run| slaves.is_none() || !run.wait_durable);
     if slaves.is_some() {
         waiting.acknowledge(shard, OpKind::Acked, slaves, |run| run.wait_durable);
-    }
-    if !hints_first {
-        tell(&mut waiting);
     }
 }
 
@@ -59,9 +52,9 @@ impl Unsynced {
     /// What the disk has as is asked of it: shown to consumers and answered, or held for the SyncStateSet where that confirms it.
     pub(super) fn commit(self, shard: &Shard, kind: OpKind) {
         let Unsynced { mut waiting, written: Written { from, to, .. }, committed, .. } = self;
+        let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
+        committed.since = Instant::now();
         if shard.config.borrow().confirms() {
-            let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
-            committed.since = Instant::now();
             let writer = shard.get::<Writer>();
             writer.unconfirmed.hold(committed);
             waiting.acknowledge(shard, kind, Some(to), |run| run.wait_durable);
@@ -69,9 +62,7 @@ impl Unsynced {
         }
         shard.marks.readable.store(to.0, Ordering::Release);
         let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(to);
-        waiting.acknowledge(shard, kind, slaves, |run| run.wait_durable); // first: the hints can wait
-        let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
-        committed.since = Instant::now();
         tell_all(shard, committed);
+        waiting.acknowledge(shard, kind, slaves, |run| run.wait_durable);
     }
 }

@@ -33,3 +33,4 @@ mod statistics;
 mod store;
 pub mod timers;
 pub mod transactions;
+mod visibility;
