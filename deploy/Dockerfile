@@ -5,7 +5,7 @@ WORKDIR /src
 COPY . .
 # For `uringmq --version`: the git history is not sent to the build.
 ARG URINGMQ_COMMIT
-RUN RUSTFLAGS="" cargo build --profile dist --locked -p uringmq
+RUN cargo build --profile dist --locked -p uringmq
 
 FROM debian:bookworm-slim
 RUN groupadd --system --gid 10911 uringmq \

@@ -20,7 +20,6 @@ use uringmq_proto::codes::{request, response, response_name};
 use uringmq_proto::command::{Command, FAQ, OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::frame::{LARGE_FRAME_BYTES_MAX, Split, split_within};
-use uringmq_proto::order::Order;
 use uringmq_security::Transport;
 use uringmq_security::signature::{self, Credentials};
 use uringmq_security::tls::Purpose;
@@ -268,7 +267,7 @@ impl Cluster {
         let leaders = route.broker_datas.iter().filter_map(|data| Broker::all_of(data).next());
         let wanted = leaders.filter(|broker| parent.is_some() || via.is_none_or(|cluster| cluster == broker.cluster));
         let mut holders = Vec::from_iter(wanted.map(|broker| (broker.clone(), queues(&broker))));
-        holders.order_by(|a, b| a.0.name.cmp(&b.0.name));
+        holders.sort_by(|a, b| a.0.name.cmp(&b.0.name));
         match holders.is_empty() {
             true => Err(format!("topic {topic} is on no broker of cluster {}", via.unwrap_or_default()).into()),
             false => Ok(holders),

@@ -10,7 +10,6 @@ use crate::{on_executor, resolve, seconds};
 use clap::Args;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use uringmq_proto::order::Order;
 
 const ROUTE_MAX: Duration = Duration::from_secs(60);
 
@@ -138,7 +137,7 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
 fn medians(rounds: &[Figures]) -> Figures {
     [0, 1].map(|index| {
         let mut values = Vec::from_iter(rounds.iter().map(|figures| figures[index]));
-        values.order_by(f64::total_cmp);
+        values.sort_by(f64::total_cmp);
         median(&values)
     })
 }

@@ -27,7 +27,6 @@ use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
-use uringmq_remoting::task::spawn_executor;
 
 pub use crate::support::clock::Clock;
 pub use crate::support::ports::free_port;
@@ -190,5 +189,5 @@ where
     let placement = cpu.map_or(Placement::Unbound, Placement::Fixed);
     let builder = LocalExecutorBuilder::new(placement).name("bench").spin_before_park(Duration::from_micros(20));
     let failed = |error: glommio::GlommioError<()>| BenchError::Executor(error.to_string());
-    spawn_executor(builder, work).map_err(failed)?.join().map_err(failed)?
+    builder.spawn(work).map_err(failed)?.join().map_err(failed)?
 }

@@ -24,7 +24,6 @@ use uringmq_proto::message::{BatchItem, UniqKeys, prop, push_batch_item, push_pr
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::task::spawn;
 
 /// How long answers are waited for after the last request.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -197,7 +196,7 @@ impl Load {
             Pace::Open(rate) => {
                 let each = self.plan.batch as f64 * 1e9 / rate;
                 let (load, lanes) = (self.clone(), lanes.clone());
-                Some(spawn(async move { load.pace(&lanes, each).await }))
+                Some(glommio::spawn_local(async move { load.pace(&lanes, each).await }))
             }
         };
         self.watch_until_the_end(watch).await?;

@@ -12,7 +12,6 @@ use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::*;
 use uringmq_proto::headers::route::BrokerHeartbeat;
 use uringmq_proto::headers::{Header, NoHeader};
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::settings::listed::UpdateError;
 use uringmq_proto::settings::update::{self, Update};
 
@@ -214,7 +213,7 @@ pub async fn sync_state_data(server: &Controller, _: NoHeader, call: &Call<'_>) 
         let info = replicas_info(&name, &group, &living);
         (name, info)
     });
-    Ok(Response::ok().body(fastjson::to_vec(&BrokerReplicasInfo { replicas_info_table: info.insert_all() })))
+    Ok(Response::ok().body(fastjson::to_vec(&BrokerReplicasInfo { replicas_info_table: info.collect() })))
 }
 
 fn replicas_info(name: &str, group: &Group, living: &BTreeSet<i64>) -> ReplicasInfo {

@@ -14,13 +14,11 @@ pub mod raft;
 pub mod requests;
 mod server;
 pub mod state;
-mod task;
 mod watch;
 mod wire;
 
 pub use config::ControllerConfig;
 
-use crate::task::erased;
 use front::Front;
 use live::{DEFAULT_TIMEOUT_MS, Live};
 use node::{Node, NodeError, NodeStartError};
@@ -31,7 +29,6 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -213,11 +210,7 @@ impl Controller {
     fn tell(&self, name: &str, group: &Group) {
         let (living, transport) = (self.alive_ids(name, &group.cluster), self.config().transport.clone());
         for (_, broker) in group.brokers.iter().filter(|(id, _)| living.contains(id)) {
-            tokio::spawn(erased(notify::send(
-                transport.clone(),
-                broker.address.clone(),
-                notify::notice(&transport, group),
-            )));
+            tokio::spawn(notify::send(transport.clone(), broker.address.clone(), notify::notice(&transport, group)));
         }
     }
 
@@ -270,7 +263,7 @@ impl Controller {
             warn!(group = key.group, id = key.id, "broker connection closed");
         }
         let server = self.clone();
-        tokio::spawn(erased(async move { server.look_at(gone.into_iter().map(|key| key.group)).await }));
+        tokio::spawn(async move { server.look_at(gone.into_iter().map(|key| key.group)).await });
     }
 
     async fn scan_brokers(self: Arc<Self>) {
@@ -309,7 +302,7 @@ impl Controller {
                 self.leads_since_ms.store(since, Ordering::Release);
                 if leads {
                     let server = self.clone();
-                    tokio::spawn(erased(async move { server.look_at_all().await }));
+                    tokio::spawn(async move { server.look_at_all().await });
                 }
             }
             if metrics.changed().await.is_err() {
@@ -322,8 +315,8 @@ impl Controller {
 /// Serves until `stop` resolves, which is no error, or until the controller has failed: why.
 async fn serve(
     mut config: ControllerConfig,
-    mut stop: Stop<'_>,
-    ready: Ready<'_>,
+    mut stop: impl Future<Output = ()>,
+    ready: impl FnOnce(SocketAddr),
 ) -> Result<Option<String>, StartError> {
     let addr = config.listen_addrs()[0];
     let opened =
@@ -337,8 +330,8 @@ async fn serve(
     let (front, dir) = (Arc::new(Front::new(config.clone())), config.own_dir());
     let mut tasks = JoinSet::new();
     let mut open = Some(|tasks: &mut JoinSet<()>| {
-        listeners.into_iter().for_each(|listener| drop(tasks.spawn(erased(server::accept(front.clone(), listener)))));
-        tasks.spawn(erased(watch::answer(front.clone())));
+        listeners.into_iter().for_each(|listener| drop(tasks.spawn(server::accept(front.clone(), listener))));
+        tasks.spawn(watch::answer(front.clone()));
         front.config.monitor.watch.start();
         ready(addr);
     });
@@ -363,9 +356,9 @@ async fn serve(
         leads_since_ms: AtomicI64::new(NOT_LEADING),
     });
     front.controller.get_or_init(|| server.clone());
-    tasks.spawn(erased(server.clone().scan_brokers()));
-    tasks.spawn(erased(server.clone().scan_masters()));
-    tasks.spawn(erased(members::finish_changes(server.clone())));
+    tasks.spawn(server.clone().scan_brokers());
+    tasks.spawn(server.clone().scan_masters());
+    tasks.spawn(members::finish_changes(server.clone()));
     if let Some(open) = open {
         open(&mut tasks);
     }
@@ -383,15 +376,6 @@ async fn serve(
 /// Runs a controller on threads of its own until `stop` resolves; the process's exit code. `ready` is called once it serves, with the
 /// address that it listens on.
 pub fn run(config: ControllerConfig, stop: impl Future<Output = ()>, ready: impl FnOnce(SocketAddr)) -> i32 {
-    run_boxed(config, Box::pin(stop), Box::new(ready))
-}
-
-type Stop<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
-type Ready<'a> = Box<dyn FnOnce(SocketAddr) + 'a>;
-
-/// Not generic and never inlined, so that openraft is compiled once, here, and not again for each caller in the caller's crate.
-#[inline(never)]
-fn run_boxed(config: ControllerConfig, stop: Stop<'_>, ready: Ready<'_>) -> i32 {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("controller")

@@ -24,7 +24,6 @@ use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::{CONTROLLERS_MAX, ChangeControllerMembers};
 use uringmq_proto::headers::{Header, NoHeader};
-use uringmq_proto::order::InsertAll;
 
 const STATUS_MAX: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
@@ -136,7 +135,7 @@ async fn silent(server: &Controller, members: &Peers) -> BTreeMap<u64, String> {
         let (status, name) = (ask_status(server, number, address), format!("n{number} at {address}"));
         asked.spawn(async move { status.await.err().map(|why| (number, format!("{name} ({why})"))) });
     }
-    asked.join_all().await.into_iter().flatten().insert_all()
+    asked.join_all().await.into_iter().flatten().collect()
 }
 
 pub async fn list(server: &Controller, _: NoHeader, _: &Call<'_>) -> Result<Response, ControllerError> {
@@ -254,7 +253,7 @@ async fn admit(
     // The log also gets the configured addresses, for controllers whose own files do not list all members.
     let all = node.members().all;
     let nodes = all.iter().chain([(number, address)]).map(|(number, address)| (number, BasicNode::new(address)));
-    node.change_members(ChangeMembers::SetNodes(nodes.insert_all())).await?;
+    node.change_members(ChangeMembers::SetNodes(nodes.collect())).await?;
     let ready = || async {
         let heard = status().await?.brokers;
         match node.entries_behind(number) {

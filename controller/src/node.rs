@@ -16,7 +16,6 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
 use tracing::{info, warn};
-use uringmq_proto::order::InsertAll;
 
 /// A leader gives a sign of life so often.
 const HEARTBEAT_MS: u64 = 300;
@@ -249,5 +248,5 @@ fn members(number: u64, peers: &Peers, config: &ControllerConfig) -> BTreeMap<u6
     if peers.is_empty() {
         return BTreeMap::from([(number, BasicNode::new(config.listen_addrs()[0]))]);
     }
-    peers.iter().map(|(number, address)| (number, BasicNode::new(address))).insert_all()
+    peers.iter().map(|(number, address)| (number, BasicNode::new(address))).collect()
 }

@@ -1,7 +1,6 @@
 //! The ids and addresses of the controllers in one Raft group, parsed from `controllerDLegerPeers` (`n0-host:port;n1-host:port`).
 use crate::raft::Membership;
 use std::collections::BTreeMap;
-use uringmq_proto::order::{InsertAll, Order};
 
 /// By number: `n2-host:port` is number 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +29,7 @@ impl Peers {
             }
         }
         let mut addresses: Vec<&String> = peers.values().collect();
-        addresses.order();
+        addresses.sort();
         match addresses.windows(2).find(|pair| pair[0] == pair[1]) {
             Some(pair) => Err(format!("names {} twice", pair[0])),
             None => Ok(Peers(peers)),
@@ -40,7 +39,7 @@ impl Peers {
     /// The members of a stored membership. An address in `self` overrides the stored one.
     pub(crate) fn locate(&self, stored: &Membership) -> Peers {
         let address = |number: &u64, stored: &str| self.address(*number).unwrap_or(stored).to_owned();
-        Peers(stored.nodes().map(|(number, node)| (*number, address(number, &node.addr))).insert_all())
+        Peers(stored.nodes().map(|(number, node)| (*number, address(number, &node.addr))).collect())
     }
 
     /// 2 of `n2`.

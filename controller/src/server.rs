@@ -1,7 +1,6 @@
 //! The controller's socket server, which reads frames and writes responses without interpreting them. Requests on a connection run
 //! concurrently, except for heartbeats, which take effect in arrival order.
 use crate::front::Front;
-use crate::task::erased;
 use crate::wire::{self, Stream};
 use std::io;
 use std::net::SocketAddr;
@@ -52,10 +51,10 @@ pub async fn accept(server: Arc<Front>, listener: TcpListener) {
                     continue;
                 };
                 let server = server.clone();
-                tokio::spawn(erased(async move {
+                tokio::spawn(async move {
                     connection(server, stream, peer).await;
                     drop(place);
-                }));
+                });
             }
             Err(error) => {
                 warn!("a connection could not be accepted: {error}");
@@ -107,13 +106,13 @@ async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Ends) -> io::Re
                 continue;
             }
             let (server, writer, broken) = (server.clone(), writer.clone(), broken.clone());
-            tokio::spawn(erased(async move {
+            tokio::spawn(async move {
                 if let Err(error) = request.answer(&server, &writer, ends).await {
                     debug!(peer = %ends.peer, "failed to send a response: {error}");
                     broken.notify_one();
                 }
                 drop(place);
-            }));
+            });
         }
         buffer.drain(..at);
     }

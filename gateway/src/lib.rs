@@ -18,5 +18,3 @@ mod server;
 
 pub use base::settings::{Broker, Settings};
 pub use server::start;
-
-use uringmq_instances as _;

@@ -1,4 +1,10 @@
-//! Instances of generic code that is outside the message path. Without this crate, each user compiles its own copy, at its own
-//! optimisation level. Here there is one copy, which the `release` profile optimises for size.
-pub mod json;
+//! Names of release 42f71ec, kept for outside programs. No other crate of UringMQ uses them.
+#[doc(hidden)]
+#[deprecated(note = "remove the call; it has no effect")]
+pub mod json {
+    pub fn instantiate() {}
+}
+
+#[doc(hidden)]
+#[deprecated(note = "call the functions of `uringmq-store` directly")]
 pub mod store;

@@ -1,4 +1,5 @@
-//! Opens a store on the real disk. An `async fn` is compiled in the crate that polls it, so these functions return boxed futures.
+//! The store's opening functions on the real disk, as boxed futures.
+#![allow(deprecated)]
 use std::pin::Pin;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::commit_log::Appender;
@@ -12,13 +13,11 @@ use uringmq_store::{StoreConfig, StoreError};
 pub type Opening<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + 'a>>;
 
 /// As [`replay::replay`].
-#[inline(never)]
 pub fn replay<'a>(io: &'a GlommioIo, config: &'a StoreConfig) -> Opening<'a, Replay> {
     Box::pin(replay::replay(io, config))
 }
 
 /// As [`open::open_after`].
-#[inline(never)]
 pub fn recover<'a>(
     io: GlommioIo,
     config: &'a StoreConfig,
@@ -29,7 +28,6 @@ pub fn recover<'a>(
 }
 
 /// As [`Appender::open`].
-#[inline(never)]
 pub fn open_log(
     io: GlommioIo,
     config: &StoreConfig,
@@ -40,7 +38,6 @@ pub fn open_log(
 }
 
 /// As [`timer::open`].
-#[inline(never)]
 pub fn open_timers<'a>(
     io: GlommioIo,
     files: &'a TimerFiles,

@@ -4,7 +4,6 @@ use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traff
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
-use uringmq_proto::order::Order;
 use uringmq_proto::types::{QueueKey, TopicId};
 
 #[derive(Default)]
@@ -116,7 +115,7 @@ impl Survey {
             let mut row = Subscription { group: name.clone(), topic: topic.name.clone(), ..Subscription::default() };
             (row.got, row.sent_back) = (*got, *sent_back);
             if pair.has_lag(group) {
-                pair.offsets.order_by_key(|offset| offset.key.queue);
+                pair.offsets.sort_by_key(|offset| offset.key.queue);
                 for &(key, min, end) in
                     queues.iter().filter(|queue| i64::from(queue.0.queue) < topic.read_queues.into())
                 {
@@ -125,7 +124,7 @@ impl Survey {
                         row.queues.push(report::Queue { lock: locks.get(&key).cloned(), ..queue });
                     }
                 }
-                row.queues.order_by_key(|queue| queue.id);
+                row.queues.sort_by_key(|queue| queue.id);
                 row.add_up();
             }
             if row.lag.is_some() || row.got.messages + row.sent_back > 0 {
@@ -136,9 +135,9 @@ impl Survey {
             !matches!(scope, Scope::Group(_)) || report.subscriptions.iter().any(|row| row.topic == topic.name)
         };
         report.topics = topics.into_values().map(|(topic, _)| topic).filter(is_wanted).collect();
-        report.topics.order_by(|a, b| (Reverse(a.put.day), &a.name).cmp(&(Reverse(b.put.day), &b.name)));
-        report.subscriptions.order_by(|a, b| (b.lag, &a.group, &a.topic).cmp(&(a.lag, &b.group, &b.topic)));
-        report.groups.order_by(|a, b| (b.member_count, &a.name).cmp(&(a.member_count, &b.name)));
+        report.topics.sort_by(|a, b| (Reverse(a.put.day), &a.name).cmp(&(Reverse(b.put.day), &b.name)));
+        report.subscriptions.sort_by(|a, b| (b.lag, &a.group, &a.topic).cmp(&(a.lag, &b.group, &b.topic)));
+        report.groups.sort_by(|a, b| (b.member_count, &a.name).cmp(&(a.member_count, &b.name)));
         report
     }
 }

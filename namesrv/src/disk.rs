@@ -7,7 +7,6 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use thiserror::Error;
-use uringmq_remoting::task::spawn;
 
 /// Why a file cannot be used.
 #[derive(Debug, Error)]
@@ -90,7 +89,7 @@ impl Saver {
     pub fn submit(self: &Rc<Self>, path: &Path, bytes: Vec<u8>, done: impl FnOnce(&Result<(), String>) + 'static) {
         self.jobs.borrow_mut().push(Job { path: path.to_owned(), bytes, done: Box::new(done) });
         if !self.running.replace(true) {
-            spawn(self.clone().work()).detach();
+            glommio::spawn_local(self.clone().work()).detach();
         }
     }
 

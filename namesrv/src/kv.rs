@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uringmq_proto::fastjson;
-use uringmq_proto::order::InsertAll;
 
 /// Namespace of the order configuration: topic to `brokerA:4;brokerB:4`.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
@@ -26,10 +25,10 @@ impl Kv {
         type Read = KvFile<Option<BTreeMap<String, Option<String>>>>;
         let file: Read = fastjson::from_slice(text).map_err(|error| error.to_string())?;
         let values = |table: BTreeMap<String, Option<String>>| {
-            table.into_iter().filter_map(|(key, value)| Some((key, value?))).insert_all()
+            table.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
         };
         let tables = file.config_table.unwrap_or_default().into_iter();
-        Ok(Kv { namespaces: tables.filter_map(|(name, table)| Some((name, values(table?)))).insert_all() })
+        Ok(Kv { namespaces: tables.filter_map(|(name, table)| Some((name, values(table?)))).collect() })
     }
 
     pub fn encode(&self) -> Vec<u8> {

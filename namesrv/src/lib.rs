@@ -20,13 +20,11 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::{info, warn};
-use uringmq_instances as _;
 use uringmq_proto::body::BodyError;
 use uringmq_proto::body::register::RegisterError;
 use uringmq_proto::codes::{request, response};
@@ -39,7 +37,6 @@ use uringmq_proto::settings::update::{Changes, Pending};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
-use uringmq_remoting::task::{Executor, spawn, spawn_executor};
 use uringmq_remoting::{Limits, Service};
 use uringmq_security::Transport;
 
@@ -179,7 +176,7 @@ impl Namesrv {
     fn save_config(&self, changes: Changes, ask: &Ask<'_>) {
         let (conn, opaque, oneway) = (ask.conn.clone(), ask.cmd.opaque, ask.cmd.is_oneway());
         let (path, file) = (self.config.borrow().store_path.clone(), self.config_file.clone());
-        spawn(async move {
+        glommio::spawn_local(async move {
             let _writing = file.acquire_permit(1).await;
             let response = glommio::executor().spawn_blocking(move || changes.save(Some(&path))).await;
             response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
@@ -290,7 +287,7 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     let spread = Spread::new(1);
     let behind = |task: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
         if let Some(pass) = gate.enter() {
-            spawn(async move {
+            glommio::spawn_local(async move {
                 task.await;
                 drop(pass);
             })
@@ -338,29 +335,19 @@ pub fn run(
     stop: impl Future<Output = ()> + Send + 'static,
     ready: impl FnOnce(SocketAddr) + Send + 'static,
 ) -> i32 {
-    run_boxed(config, Box::pin(stop), Box::new(ready))
-}
-
-/// Not generic and never inlined, so that the server is compiled here and not again in the caller's crate.
-#[inline(never)]
-fn run_boxed(
-    config: NamesrvConfig,
-    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
-    ready: Box<dyn FnOnce(SocketAddr) + Send>,
-) -> i32 {
-    let builder = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
+    let executor = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
         .name("namesrv")
         .ring_depth(RING_DEPTH)
-        .io_memory(IO_MEMORY_BYTES);
-    let executor = spawn_executor(builder, move || async move {
-        let gate = Gate::new();
-        ready(start(config, gate.clone()).await?);
-        stop.await;
-        gate.close();
-        gate.drained().await;
-        Ok::<(), StartError>(())
-    });
-    match executor.map(Executor::join) {
+        .io_memory(IO_MEMORY_BYTES)
+        .spawn(move || async move {
+            let gate = Gate::new();
+            ready(start(config, gate.clone()).await?);
+            stop.await;
+            gate.close();
+            gate.drained().await;
+            Ok::<(), StartError>(())
+        });
+    match executor.map(glommio::ExecutorJoinHandle::join) {
         Ok(Ok(Ok(()))) => 0,
         Ok(Ok(Err(error))) => failed(&error),
         Ok(Err(error)) => failed(&error),

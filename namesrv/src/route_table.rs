@@ -20,7 +20,6 @@ use uringmq_proto::body::register::{Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerData, QueueData, TopicRouteData};
 use uringmq_proto::body::topic::{DataVersion, TopicConfig};
 use uringmq_proto::names::perm;
-use uringmq_proto::order::Order;
 use uringmq_remoting::ConnId;
 
 /// How long a broker lives after its last sign when it names no time of its own.
@@ -318,7 +317,7 @@ impl RouteTable {
             .filter(|(_, live)| gone(live))
             .map(|(key, live)| (key.clone(), live.name.clone()))
             .collect();
-        gone.order();
+        gone.sort();
         gone.iter().filter_map(|(key, name)| self.remove(key, name)).collect()
     }
 

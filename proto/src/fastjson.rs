@@ -161,7 +161,6 @@ pub fn bare_key(key: impl std::fmt::Display) -> String {
 
 /// Writes `value` as fastjson does, compact: keys of maps that parse as an integer or as a JSON object are written bare when
 /// they carry the mark of [`bare_key`].
-#[inline(never)] // shared through `uringmq-instances`
 pub fn to_vec<T: Serialize>(value: &T) -> Vec<u8> {
     write(value, Dialect::new(serde_json::ser::CompactFormatter, Keys::Bare))
 }
@@ -172,7 +171,6 @@ pub fn to_vec_strict<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// As [`to_vec`], laid out like Java's configuration files: TAB indentation, `"key":value` without a blank.
-#[inline(never)] // shared through `uringmq-instances`
 pub fn to_vec_pretty<T: Serialize>(value: &T) -> Vec<u8> {
     write(value, Dialect::new(Tabs(PrettyFormatter::with_indent(b"\t")), Keys::Bare))
 }
@@ -185,7 +183,6 @@ fn write<T: Serialize, F: Formatter>(value: &T, dialect: Dialect<F>) -> Vec<u8> 
 }
 
 /// Parses a body in fastjson's dialect.
-#[inline(never)] // shared through `uringmq-instances`
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_slice(&to_strict(text))
 }

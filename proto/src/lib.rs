@@ -17,6 +17,8 @@ pub mod in_sync;
 mod lenient;
 pub mod message;
 pub mod names;
+#[doc(hidden)]
+#[deprecated(note = "use the slice's `sort` methods and `Iterator::collect`")]
 pub mod order;
 pub mod properties;
 pub mod recall;

@@ -1,6 +1,5 @@
 //! The Java properties format, used by configuration files and by the bodies of `UPDATE_BROKER_CONFIG`, `GET_BROKER_CONFIG`,
 //! `UPDATE_NAMESRV_CONFIG` and `GET_NAMESRV_CONFIG`. See known fault A05.
-use crate::order::Order;
 use std::fmt::Write;
 use thiserror::Error;
 
@@ -170,7 +169,7 @@ fn unit(chars: &mut std::str::Chars<'_>) -> Result<u16, &'static str> {
 /// Sorted `key=value` lines, as Java's broker answers code 26; escaped so that reading gives the same pairs. What is not ASCII is
 /// written as `\uXXXX`, since Java reads such bodies as Latin-1.
 pub fn write(pairs: &mut Vec<(String, String)>) -> String {
-    pairs.order();
+    pairs.sort();
     let mut out = String::new();
     for (key, value) in pairs {
         escape(&mut out, key, true);

@@ -64,9 +64,8 @@ pub trait ConfigValue: Sized {
     }
 }
 
-/// For [`listed_config!`](crate::listed_config). Never inlined: the broker's table would hold a copy for each key.
+/// For [`listed_config!`](crate::listed_config).
 #[doc(hidden)]
-#[inline(never)]
 pub fn read_into<T: ConfigValue>(field: &mut T, text: &str) -> Result<(), String> {
     T::read(text).map(|value| *field = value)
 }

@@ -6,7 +6,6 @@ use crate::local::Party;
 use crate::pressure::{Holding, ROUND};
 use crate::reader::{self, End, Reader};
 use crate::shared::Shared;
-use crate::task::spawn;
 use crate::wait::{Bell, Line};
 use crate::{ConnId, Limits, Service, greeting, refusals, writer};
 use futures_lite::future::or;
@@ -595,7 +594,7 @@ pub(crate) async fn drive<S: Service>(
 ) {
     service.on_open(&conn);
     let writing = conn.clone();
-    spawn(async move {
+    glommio::spawn_local(async move {
         writer::run(writing.clone()).await;
         writing.write_ended.set(true);
         writing.closing.wake_all();

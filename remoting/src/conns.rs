@@ -3,7 +3,6 @@ use crate::ConnId;
 use crate::connection::Conn;
 use crate::memory::Pool;
 use crate::shared::Shared;
-use crate::task::spawn;
 use crate::wait::Line;
 use glommio::timer::Timer;
 use hashbrown::HashMap;
@@ -110,7 +109,7 @@ impl Conns {
             return;
         }
         let conns = self.clone();
-        spawn(async move {
+        glommio::spawn_local(async move {
             while conns.count() > 0 {
                 Timer::new(Duration::from_millis(conns.tick_ms.get().unwrap_or(tick_ms))).await;
                 let now = Instant::now();

@@ -17,6 +17,8 @@ mod reader;
 mod refusals;
 mod shared;
 pub mod stop;
+#[doc(hidden)]
+#[deprecated(note = "use glommio's `spawn_local`, `spawn_local_into` and `LocalExecutorBuilder::spawn`")]
 pub mod task;
 pub mod turn;
 mod wait;

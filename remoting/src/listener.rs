@@ -5,7 +5,6 @@
 use crate::connection::{self, Conns};
 use crate::local::Party;
 use crate::stop::Gate;
-use crate::task::spawn;
 use crate::{Limits, Service};
 use futures_lite::future::or;
 use glommio::net::{AcceptedTcpStream, TcpListener, TcpStream};
@@ -268,7 +267,7 @@ pub async fn serve<S: Service>(
         });
         let Some((handed, counted)) = handed.await else { break };
         let (conns, service, limits) = (conns.clone(), service.clone(), limits.clone());
-        spawn(async move {
+        glommio::spawn_local(async move {
             let (stream, party) = handed.bind();
             connection::run_for(party, stream, shard, conns, service, limits).await;
             drop(counted);

@@ -8,7 +8,6 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use uringmq_proto::order::Order;
 
 pub(crate) const ROUND: Duration = Duration::from_millis(50);
 /// A connection without progress for so many rounds is closed if its memory is wanted.
@@ -94,7 +93,7 @@ impl Room {
                 stalled.push((rounds, conn.clone()));
             }
         });
-        stalled.order_by_key(|(rounds, conn)| Reverse(rounds * of(conn).bytes() as u64));
+        stalled.sort_by_key(|(rounds, conn)| Reverse(rounds * of(conn).bytes() as u64));
         for (rounds, conn) in stalled {
             let (bytes, ms) = (of(&conn).bytes(), u128::from(rounds) * ROUND.as_millis());
             conn.evict(&format!("made no progress for {ms} ms with {bytes} bytes of {what}, and memory is short"));

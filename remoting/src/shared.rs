@@ -6,7 +6,6 @@ use crate::connection::Conns;
 use crate::memory::{Account, Pool};
 use crate::pressure::{self, Room};
 use crate::refusals::Pace;
-use crate::task::spawn;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -85,7 +84,7 @@ impl Shared {
             && let Some(conns) = self.conns.borrow().upgrade()
         {
             self.watching.set(true);
-            spawn(async move {
+            glommio::spawn_local(async move {
                 pressure::watch(conns.clone()).await;
                 conns.shared().watching.set(false);
             })

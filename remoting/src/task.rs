@@ -1,13 +1,10 @@
-//! Starts tasks and executors. For each type of future, glommio compiles its task or executor code again, and the future's body twice.
-//! These functions erase the type, for one more allocation.
+//! Names of release 42f71ec for glommio's functions, kept for outside programs.
+#![allow(deprecated)]
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Task, TaskQueueHandle};
 use std::any::Any;
 use std::marker::PhantomData;
-use std::pin::Pin;
 
-type Erased<T> = Pin<Box<dyn Future<Output = T>>>;
-
-/// A result on its way through code that is compiled once for all types.
+/// A value whose type is erased.
 pub struct AnyResult(Box<dyn Any + Send>);
 
 impl AnyResult {
@@ -24,7 +21,7 @@ impl AnyResult {
 
 /// As [`glommio::spawn_local`].
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
-    glommio::spawn_local(Box::pin(future) as Erased<T>)
+    glommio::spawn_local(future)
 }
 
 /// As [`glommio::spawn_local_into`].
@@ -32,7 +29,7 @@ pub fn spawn_into<T: 'static>(
     future: impl Future<Output = T> + 'static,
     queue: TaskQueueHandle,
 ) -> Result<Task<T>, GlommioError<()>> {
-    glommio::spawn_local_into(Box::pin(future) as Erased<T>, queue)
+    glommio::spawn_local_into(future, queue)
 }
 
 /// A thread that runs an executor until its work returns a `T`.
@@ -50,13 +47,5 @@ pub fn spawn_executor<T: Send + 'static, F: Future<Output = T> + 'static>(
     builder: LocalExecutorBuilder,
     work: impl FnOnce() -> F + Send + 'static,
 ) -> Result<Executor<T>, GlommioError<()>> {
-    let thread = spawn_erased(builder, Box::new(|| Box::pin(async { AnyResult::new(work().await) })))?;
-    Ok(Executor(thread, PhantomData))
-}
-
-fn spawn_erased(
-    builder: LocalExecutorBuilder,
-    work: Box<dyn FnOnce() -> Erased<AnyResult> + Send>,
-) -> Result<ExecutorJoinHandle<AnyResult>, GlommioError<()>> {
-    builder.spawn(work)
+    Ok(Executor(builder.spawn(|| async { AnyResult::new(work().await) })?, PhantomData))
 }

@@ -36,7 +36,6 @@ pub use keeper::Keeper;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
-use uringmq_proto::order::Order;
 use uringmq_proto::record::{BLANK_BYTES_MIN, patch};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 
@@ -494,7 +493,7 @@ impl<I: Io> Shared<I> {
             let names = self.io.list(&place.log).await.map_err(|e| store_error("list", end, e))?;
             starts.extend(names.iter().filter_map(|name| segment::parse_name(name)));
         }
-        starts.order();
+        starts.sort();
         // The last one first, so that a crash leaves no gap.
         for start in
             starts.into_iter().rev().filter(|&start| start > self.start_of(end) && !bug(Bug::SegmentsBehindKept))

@@ -6,7 +6,6 @@ use crate::cluster::{Broker, Cluster, Outcome, number, views};
 use serde_json::{Map, Value, json};
 use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
 use uringmq_proto::codes::request;
-use uringmq_proto::order::Order;
 use uringmq_proto::properties;
 use uringmq_proto::settings::reader::UNKNOWN;
 
@@ -130,7 +129,7 @@ fn config(cluster: &Cluster, targets: &[Broker], code: i32) -> Outcome<Value> {
         let body = cluster.ok(address, code, &[], b"")?.body;
         let mut pairs =
             properties::parse(&String::from_utf8_lossy(&body)).map_err(|error| format!("{address}: {error}"))?;
-        pairs.order_by(|a, b| a.key.cmp(&b.key));
+        pairs.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
     })
 }

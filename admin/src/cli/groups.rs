@@ -12,7 +12,6 @@ use uringmq_proto::body::stats::{
 };
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::ResetConsumerOffset;
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::{fastjson, names};
 
 const GROUP_NAME: Flag = must('g', "groupName", "The consumer group");
@@ -165,7 +164,7 @@ fn update(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
             .int("whichBrokerWhenConsumeSlowly")?
             .map_or(base.which_broker_when_consume_slowly, i64::from),
         notify_consumer_ids_changed_enable: given.truth("notifyConsumerIdsChanged")?.unwrap_or(true),
-        attributes: changes.map(|(name, value)| (name.trim().to_owned(), value.to_owned())).insert_all(),
+        attributes: changes.map(|(name, value)| (name.trim().to_owned(), value.to_owned())).collect(),
         ..base
     };
     let body = fastjson::to_vec(&config);

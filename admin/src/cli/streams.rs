@@ -14,7 +14,6 @@ use uringmq_monitor::report::Scope;
 use uringmq_proto::codes::response;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::message::prop;
-use uringmq_proto::order::Order;
 
 const POLL: Duration = Duration::from_millis(100);
 /// How often a reader commits, and looks for new queues.
@@ -252,7 +251,7 @@ fn top(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
             Vec::from_iter(views::topics(&reports).into_iter().filter(|row| row["system"] == false).map(&mut live));
         let mut lags = Vec::from_iter(views::lags(&reports, &Scope::All).into_iter().map(&mut live));
         let load = |row: &Value| row["inRate"].as_f64().unwrap_or(0.0) + row["outRate"].as_f64().unwrap_or(0.0);
-        topics.order_by(|a, b| load(b).total_cmp(&load(a)));
+        topics.sort_by(|a, b| load(b).total_cmp(&load(a)));
         topics.truncate(rows);
         lags.truncate(rows);
         let nodes = reports.iter().map(|report| &report.node);

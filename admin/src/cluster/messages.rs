@@ -9,7 +9,6 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::compressed;
 use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
-use uringmq_proto::order::Order;
 use uringmq_proto::record::{self, Found};
 
 /// The most that a compressed body may grow to.
@@ -170,7 +169,7 @@ impl Cluster {
                 found.extend(Message::all(&broker.name, &answer.body)?.into_iter().filter(matches));
             }
         }
-        found.order_by_key(|message| (message.stored_ms, message.position));
+        found.sort_by_key(|message| (message.stored_ms, message.position));
         Ok(found)
     }
 

@@ -3,7 +3,6 @@ use super::messages::{Index, Span};
 use super::{Cluster, Outcome};
 use serde_json::{Value, json};
 use uringmq_proto::message::{NAME_END, VALUE_END};
-use uringmq_proto::order::Order;
 
 /// Each kind of event, with the places of its time, group, message id, duration and outcome. 0: it has none.
 const EVENTS: [(&str, &str, [usize; 5]); 5] = [
@@ -36,7 +35,7 @@ impl Cluster {
         {
             events.extend(String::from_utf8_lossy(&message.body()).split(VALUE_END).filter_map(|line| event(line, id)));
         }
-        events.order_by_key(|event| event["eventTime"].as_i64());
+        events.sort_by_key(|event| event["eventTime"].as_i64());
         Ok(events)
     }
 }

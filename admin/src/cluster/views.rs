@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_monitor::report::{Group, Node, Report, Scope, Subscription, Topic, Traffic};
 use uringmq_proto::names::dlq_topic;
-use uringmq_proto::order::Order;
 
 fn add(sum: &mut Traffic, more: Traffic) {
     *sum = Traffic {
@@ -91,7 +90,7 @@ pub fn lags(reports: &[Report], scope: &Scope) -> Vec<Value> {
         }))
     };
     let mut rows = Vec::from_iter(merged_subscriptions(reports).into_iter().filter_map(row));
-    rows.order_by_key(|row| -row["lag"].as_i64().unwrap_or(-1));
+    rows.sort_by_key(|row| -row["lag"].as_i64().unwrap_or(-1));
     rows
 }
 

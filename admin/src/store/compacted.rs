@@ -3,7 +3,6 @@ use super::ToolError;
 use super::report::{Fault, Report};
 use std::fs;
 use std::path::{Path, PathBuf};
-use uringmq_proto::order::Order;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::derived::compaction;
 
@@ -14,7 +13,7 @@ fn paths_in(dir: &Path) -> Result<Vec<PathBuf>, ToolError> {
     }
     let paths = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<PathBuf> = paths.map_err(ToolError::io("list", dir))?;
-    paths.order();
+    paths.sort();
     Ok(paths)
 }
 

@@ -14,7 +14,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use uringmq_proto::message::{properties, write_offset_id};
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::record::Record;
 use uringmq_store::lock;
 
@@ -105,7 +104,7 @@ fn line<'a>(record: &Record<'a>, body: Body) -> Line<'a> {
         sys_flag: record.sys_flag,
         reconsume_times: record.reconsume_times,
         prepared_transaction_offset: record.prepared_transaction_offset,
-        properties: properties(record.properties).insert_all(),
+        properties: properties(record.properties).collect(),
         body_bytes: record.body.len(),
         body: text,
         body_base64: (body != Body::None && text.is_none()).then(|| BASE64_STANDARD.encode(record.body)),

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::body;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::names::LMQ_PREFIX;
-use uringmq_proto::order::Order;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::journal;
 use uringmq_store::lock;
@@ -66,7 +65,7 @@ pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ToolError> {
         }
         names.push(entry.file_name().to_string_lossy().into_owned());
     }
-    names.order();
+    names.sort();
     Ok(names)
 }
 
@@ -91,7 +90,7 @@ impl Parts {
                 }
             }
         }
-        parts.parts.order_by_key(|part| part.start);
+        parts.parts.sort_by_key(|part| part.start);
         parts.drop_copies()?;
         let mut lengths: BTreeMap<u64, usize> = BTreeMap::new();
         parts.parts.iter().for_each(|part| *lengths.entry(part.bytes).or_default() += 1);
@@ -116,7 +115,7 @@ impl Parts {
             for part in copies {
                 ranked.push((if copies.len() > 1 { self.contents(*part)? } else { Contents::Records }, *part));
             }
-            ranked.order_by_key(|(contents, part)| (*contents, part.bytes));
+            ranked.sort_by_key(|(contents, part)| (*contents, part.bytes));
             let (_, kept) = ranked.pop().expect("a chunk is not empty");
             for (contents, part) in ranked {
                 match contents {

@@ -22,7 +22,6 @@ use glommio::{LocalExecutorBuilder, Placement};
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
-use uringmq_remoting::task::spawn_executor;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::{known_dirs, ring};
 use uringmq_store::{StoreConfig, StoreError, late_writes, lock};
@@ -129,7 +128,7 @@ fn on_executor<T: Send + 'static, F: Future<Output = Result<T, ToolError>> + 'st
     job: impl FnOnce() -> F + Send + 'static,
 ) -> Result<T, ToolError> {
     let failed = |e: glommio::GlommioError<()>| ToolError::Unusable(format!("io_uring executor: {e}"));
-    spawn_executor(LocalExecutorBuilder::new(Placement::Unbound), job).map_err(failed)?.join().map_err(failed)?
+    LocalExecutorBuilder::new(Placement::Unbound).spawn(job).map_err(failed)?.join().map_err(failed)?
 }
 
 /// A store whose lock is held, for reading.

@@ -12,15 +12,13 @@ use clap::Args;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use uringmq_instances::store::recover;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::checkpoint::{self, Checkpoint};
 use uringmq_store::commit_log::known_dirs;
-use uringmq_store::commit_log::replay::Replay;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::io::glommio::GlommioIo;
-use uringmq_store::open::{Opened, Progress};
-use uringmq_store::{EXTENSION_DIR, StoreConfig};
+use uringmq_store::open::Opened;
+use uringmq_store::{EXTENSION_DIR, StoreConfig, open};
 
 /// Where the new files grow; a leftover of a rebuild that was broken off is removed.
 const BESIDE: &str = "rebuild.new";
@@ -134,8 +132,9 @@ async fn rebuild(held: &Held, config: StoreConfig, last: Option<u64>) -> Result<
     let mark = Checkpoint { logics_phy: PhyOffset(last.unwrap_or(0)), ..Checkpoint::default() };
     checkpoint::write(&io, &beside, &mark).await?;
     let mut bar: Option<Bar> = None;
-    let mut show = |p: Progress| bar.get_or_insert_with(|| Bar::new("log", p.from.0, p.to.0)).at(p.at.0);
-    let opened = recover(io.clone(), &config, &Replay::NoRing, &mut show).await?;
+    let opened =
+        open::open(io.clone(), &config, |p| bar.get_or_insert_with(|| Bar::new("log", p.from.0, p.to.0)).at(p.at.0))
+            .await?;
     drop(bar);
     let clean = !checkpoint::is_marked_running(&io, root).await?;
     // After an unclean stop only what was vouched for before is so again: the next start looks at the rest.

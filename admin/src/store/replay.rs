@@ -3,10 +3,9 @@
 use super::{DAMAGED, Place, ReadConfig, SOUND, ToolError, on_executor};
 use clap::Args;
 use std::path::Path;
-use uringmq_instances::store::replay;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
-use uringmq_store::commit_log::replay::Replay;
+use uringmq_store::commit_log::replay::{Replay, replay};
 use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::journal::{self, Journaled, Replayed};
 

@@ -32,11 +32,9 @@ use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::message::parse_offset_id;
-use uringmq_proto::order::Order;
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::task::spawn;
 
 /// How long a stop by SIGTERM may take at the end.
 const STOP_MAX: Duration = Duration::from_secs(60);
@@ -317,7 +315,7 @@ fn sum_up(
     all: &Verdict,
     mut recoveries: Vec<f64>,
 ) -> SummaryLine {
-    recoveries.order_by(f64::total_cmp);
+    recoveries.sort_by(f64::total_cmp);
     SummaryLine {
         rounds: args.rounds,
         seed,
@@ -352,7 +350,8 @@ async fn load_and_kill(
         move |queue: u32| book.borrow().queues[queue as usize].acknowledged_end()
     };
     let caller = Caller::dial(broker).await?;
-    let committing = spawn(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
+    let committing =
+        glommio::spawn_local(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
     for n in 0..args.conns {
         let lane = Rc::new(KillLane {
             book: book.clone(),

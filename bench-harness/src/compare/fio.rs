@@ -2,7 +2,6 @@
 use crate::support::error::BenchError;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use uringmq_proto::order::Order;
 
 /// Larger than a drive's own cache would like, small enough to be written anew in a second or two.
 const FILE_BYTES: u64 = 512 << 20;
@@ -81,7 +80,7 @@ impl Log {
         let dir = self.dir.join("store/commitlog");
         let found = std::fs::read_dir(&dir).map_err(BenchError::io(format!("listing {}", dir.display())))?;
         let mut segments: Vec<String> = found.flatten().map(|entry| entry.path().display().to_string()).collect();
-        segments.order();
+        segments.sort();
         let (files, size) = (format!("--filename={}", segments.join(":")), format!("--io_size={}", self.bytes()));
         let log = ["--group_reporting", "--name=log", "--rw=read", "--file_service_type=sequential", &files, &size];
         run(&[how, &log, beside].concat())

@@ -19,7 +19,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use uringmq_remoting::task::spawn;
 
 /// From the master's port to the others; each broker also binds the ones beside its own.
 const SLAVE: u16 = 10;
@@ -221,7 +220,7 @@ async fn send_until_closed(at: SocketAddr) -> Result<Acknowledged, BenchError> {
     let acknowledged = Rc::new(RefCell::new(vec![Vec::new(); QUEUES as usize]));
     let sender = |n: u32| {
         let (caller, acknowledged, queue) = (caller.clone(), acknowledged.clone(), n % QUEUES);
-        spawn(async move {
+        glommio::spawn_local(async move {
             let body = [b'x'; 1024];
             let message = Outgoing { topic: LOST_TOPIC, half: false, queue, properties: "", body: &body, batch: false };
             while let Ok(offset) = caller.send_for_offset(&message).await {

@@ -1,6 +1,5 @@
 //! Decides which rounds are repeated and which count. A round is disturbed when the hypervisor took too much of the machine's time during
 //! it (steal time), and quiet otherwise.
-use uringmq_proto::order::Order;
 
 /// A load runs at most this many times the wanted rounds.
 const ATTEMPTS_PER_ROUND: u32 = 3;
@@ -32,7 +31,7 @@ impl Rounds {
     /// The rounds that count: the quietest ones, and the earlier of two equal ones.
     pub(super) fn counted<T>(self, all: &[T], steal: impl Fn(&T) -> f64) -> Vec<&T> {
         let mut rounds: Vec<&T> = all.iter().collect();
-        rounds.order_by(|a, b| steal(a).total_cmp(&steal(b)));
+        rounds.sort_by(|a, b| steal(a).total_cmp(&steal(b)));
         rounds.truncate(self.wanted as usize);
         rounds
     }

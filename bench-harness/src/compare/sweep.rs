@@ -15,7 +15,6 @@ use serde::Serialize;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use uringmq_proto::order::Order;
 
 const COMBINATIONS_MAX: usize = 256;
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -221,7 +220,7 @@ fn command(args: &SweepArgs, lines: &[String], broker: SocketAddr) -> Result<Str
 fn point(lines: &[String], outcome: &Outcome) -> Point {
     let middle = |values: &[f64]| {
         let mut sorted = values.to_vec();
-        sorted.order_by(f64::total_cmp);
+        sorted.sort_by(f64::total_cmp);
         median(&sorted)
     };
     Point {
@@ -267,7 +266,7 @@ fn page(args: &SweepArgs, points: &[Point]) -> String {
     let most = points.iter().map(|p| p.msg_per_s).fold(1.0, f64::max) * 1.3;
     let mark = |p: &Point| (p.msg_per_s, p.p999_ms, p.conf.clone());
     let (mut front, rest): (Vec<&Point>, Vec<&Point>) = points.iter().partition(|p| p.front);
-    front.order_by(|a, b| a.msg_per_s.total_cmp(&b.msg_per_s));
+    front.sort_by(|a, b| a.msg_per_s.total_cmp(&b.msg_per_s));
     let line = front.iter().map(|p| (p.msg_per_s, p.p999_ms)).collect();
     let series = [
         Series { colour: COLOURS[1], line, marks: front.into_iter().map(mark).collect() },

@@ -8,7 +8,6 @@ use crate::support::report::median;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
-use uringmq_proto::order::Order;
 
 const BEGIN: &str = "<!-- speed -->";
 const END: &str = "<!-- end speed -->";
@@ -114,7 +113,7 @@ impl Measured {
 
 fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
     let mut values: Vec<f64> = values.collect();
-    values.order_by(f64::total_cmp);
+    values.sort_by(f64::total_cmp);
     values
 }
 

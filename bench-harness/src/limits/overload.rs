@@ -14,7 +14,6 @@ use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::task::spawn;
 
 const TOPIC: &str = "Overload";
 const QUEUES: u32 = 8;
@@ -138,7 +137,7 @@ pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
     let (summary, all) = (subject.summary(&health)?, idle.len() as u32 + SENDERS + args.stalled);
     let read_back = |queue| {
         let (tally, broker) = (tally.clone(), subject.broker);
-        spawn(async move { tally.lost_of(&Caller::dial(broker).await?, queue).await })
+        glommio::spawn_local(async move { tally.lost_of(&Caller::dial(broker).await?, queue).await })
     };
     let mut lost = 0;
     for task in (0..QUEUES).map(read_back).collect::<Vec<_>>() {

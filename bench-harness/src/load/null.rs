@@ -21,7 +21,6 @@ use uringmq_proto::record::{self, NewRecord};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::stop::Gate;
-use uringmq_remoting::task::spawn;
 use uringmq_remoting::{Limits, Service};
 
 #[derive(Args, Debug, Clone)]
@@ -66,7 +65,7 @@ pub(crate) fn main(args: NullArgs) -> Result<(), BenchError> {
 /// Serves until the process ends.
 pub(crate) async fn serve(bound: Bound, null: Null) {
     let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
-    spawn(listener::accept(bound, spread.clone(), gate.clone())).detach();
+    glommio::spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
     listener::serve(spread, 0, conns, Rc::new(null), Limits::default(), gate).await;
 }
 

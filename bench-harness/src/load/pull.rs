@@ -10,7 +10,6 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use uringmq_remoting::task::spawn;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct PullArgs {
@@ -89,7 +88,7 @@ pub(crate) async fn drain_all(
     let mut tasks = Vec::new();
     for queue in 0..drain.queues {
         let (caller, drain, tally) = (callers[queue as usize % callers.len()].clone(), drain.clone(), tally.clone());
-        tasks.push(spawn(async move {
+        tasks.push(glommio::spawn_local(async move {
             let draining = drain_queue(&caller, &drain, queue, &tally);
             match drain.follow {
                 None => draining.await,

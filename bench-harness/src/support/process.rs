@@ -12,7 +12,6 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use uringmq_proto::order::Order;
 
 /// Lines of output kept to explain a failure.
 const TAIL_LINES: usize = 30;
@@ -96,7 +95,7 @@ impl Server {
                     told.push(written_ms(&line.text).unwrap_or(line.read_ms));
                 }
             }
-            told.order(); // two pipes
+            told.sort(); // two pipes
             Ok(told)
         };
         let over = async {

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
-use uringmq_proto::order::{InsertAll, Order};
 
 /// Counts of one round; latencies in nanoseconds.
 #[derive(Clone)]
@@ -89,7 +88,7 @@ impl Figures {
     fn of_each(rounds: &[Figures], choose: impl Fn(&[f64]) -> f64) -> Figures {
         let field = |at: usize| {
             let mut values: Vec<f64> = rounds.iter().map(|round| round.fields()[at]).collect();
-            values.order_by(f64::total_cmp);
+            values.sort_by(f64::total_cmp);
             choose(&values)
         };
         Figures {
@@ -237,7 +236,7 @@ impl Report {
     pub(crate) fn stages(&self, stages: &[(String, String)]) {
         if self.json {
             let stages: BTreeMap<&str, &str> =
-                stages.iter().map(|(name, told)| (name.as_str(), told.as_str())).insert_all();
+                stages.iter().map(|(name, told)| (name.as_str(), told.as_str())).collect();
             return print_json(&StagesLine { kind: self.kind, stages_us: stages });
         }
         if stages.is_empty() {

@@ -1,6 +1,5 @@
 //! Runs work whose time grows with a table on a thread of its own, so that the shard goes on serving. glommio's blocking thread would do,
 //! but the store's directory operations wait behind whatever runs there.
-use uringmq_remoting::task::AnyResult;
 
 /// Work on at most so many entries takes less than a millisecond.
 pub(crate) const INLINE_ENTRIES_MAX: usize = 500;
@@ -21,11 +20,6 @@ pub(crate) async fn aside_at<T: Send + 'static>(
     if entries <= INLINE_ENTRIES_MAX {
         return work();
     }
-    on_thread(set_priority, Box::new(|| AnyResult::new(work()))).await.typed()
-}
-
-/// The types are erased, so that the channels and the thread are compiled once for all callers.
-async fn on_thread(set_priority: fn(), work: Box<dyn FnOnce() -> AnyResult + Send>) -> AnyResult {
     let ((give, job), (done, result)) = (flume::bounded(1), flume::bounded(1));
     let _ = give.send(move || _ = done.send(work())); // `job` is there to receive it
     let theirs = job.clone();

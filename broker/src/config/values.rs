@@ -1,6 +1,5 @@
 //! Parses and formats the broker-specific configuration value types. This module does not refer to individual keys.
 use std::fmt;
-use uringmq_proto::order::Order;
 use uringmq_proto::settings::ConfigValue;
 
 /// Names as Apache spells its enumerations.
@@ -236,7 +235,7 @@ impl ConfigValue for CpuSet {
                 _ => return Err(format!("has '{item}', not a core or a range of cores like 0-3,5")),
             }
         }
-        cpus.order();
+        cpus.sort();
         cpus.dedup();
         Ok(CpuSet(cpus))
     }

@@ -18,7 +18,6 @@ use tracing::{error, info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::fastjson;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::journal::{self, Journal, Journaled, Patch, Place, Replayed};
 
@@ -130,8 +129,8 @@ impl JournaledFile {
 }
 
 pub(super) fn start(shard: &Rc<Shard>) {
-    spawn(run::<TopicConfigSerializeWrapper>(shard.clone())).detach();
-    spawn(run::<SubscriptionGroupWrapper>(shard.clone())).detach();
+    glommio::spawn_local(run::<TopicConfigSerializeWrapper>(shard.clone())).detach();
+    glommio::spawn_local(run::<SubscriptionGroupWrapper>(shard.clone())).detach();
 }
 
 /// Saves the whole table under `version`, or else under its own.
@@ -231,7 +230,7 @@ impl<T: Table> Keeper<T> {
         let whole = T::file(self.shard.get::<Control>()).whole.get();
         if let Some(place) = self.journal.end().filter(|_| self.fold.is_none() && !whole) {
             let shard = self.shard.clone();
-            let task = spawn(async move { save_whole::<T>(&shard, Some(place.version)).await });
+            let task = glommio::spawn_local(async move { save_whole::<T>(&shard, Some(place.version)).await });
             self.fold = Some((place, task));
         }
     }

@@ -51,7 +51,6 @@ use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::Value;
 use uringmq_proto::names::{self, BootNames};
 use uringmq_remoting::ConnId;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::io::Io as _;
@@ -477,11 +476,11 @@ pub async fn start(shard: &Rc<Shard>) {
         (|c| &c.filters_file, |c| c.filters.borrow().file_text()),
     ];
     for (saver, text) in savers {
-        spawn(persist::run(shard.clone(), saver, text)).detach();
+        glommio::spawn_local(persist::run(shard.clone(), saver, text)).detach();
     }
-    spawn(persist::save_offsets_periodically(shard.clone())).detach();
-    spawn(scan_periodically(shard.clone())).detach();
-    spawn(keep_filters(shard.clone())).detach();
+    glommio::spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
+    glommio::spawn_local(scan_periodically(shard.clone())).detach();
+    glommio::spawn_local(keep_filters(shard.clone())).detach();
     registration::start(shard);
     registration::wait_for_first(shard, TELL_MAX).await;
 }

@@ -32,11 +32,9 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
-use uringmq_proto::order::Order;
 use uringmq_proto::{fastjson, record};
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::task::spawn;
 
 const PERIOD_MIN_MS: u64 = 10_000;
 const PERIOD_MAX_MS: u64 = 60_000;
@@ -208,7 +206,7 @@ impl Registration {
     /// is asked last from then on, until it takes a registration again.
     async fn ask(&self, code: i32, ext: &[(&'static str, Value<'static>)]) -> Option<OwnedCommand> {
         let mut servers = self.servers.borrow().clone();
-        servers.order_by_key(|server| server.health.get() != Health::Up);
+        servers.sort_by_key(|server| server.health.get() != Health::Up);
         for server in servers {
             let Some(conn) = server.open_conn() else { continue };
             match conn.call(code, ext, &[], ROUTE_TIMEOUT).await {
@@ -241,13 +239,13 @@ pub fn start(shard: &Rc<Shard>) {
     discovery::start(shard);
     follow_list(shard);
     let shard = shard.clone();
-    spawn(async move {
+    glommio::spawn_local(async move {
         while !is_stopping(&shard) {
             Timer::new(resolve_period(&shard.config())).await;
             follow_list(&shard);
             let servers = shard.get::<Control>().registration.servers.borrow().clone();
             // All at once: a name that the resolver is long about holds up no other.
-            let check = |server: Rc<Server>| spawn(async move { server.check_address().await });
+            let check = |server: Rc<Server>| glommio::spawn_local(async move { server.check_address().await });
             let checks: Vec<_> = servers.into_iter().map(check).collect();
             for check in checks {
                 check.await;
@@ -309,9 +307,9 @@ fn follow_list(shard: &Rc<Shard>) {
         let server = Server::new(at.clone());
         servers.push(server.clone());
         if shard.config().slave_acting_master {
-            spawn(keep_alive(shard.clone(), server.clone())).detach();
+            glommio::spawn_local(keep_alive(shard.clone(), server.clone())).detach();
         }
-        spawn(keep_told(shard.clone(), server)).detach();
+        glommio::spawn_local(keep_told(shard.clone(), server)).detach();
     }
 }
 
@@ -325,7 +323,7 @@ pub fn permission_changed(shard: &Rc<Shard>) {
 pub async fn stop(shard: &Rc<Shard>) {
     let registration = &shard.get::<Control>().registration;
     let conns: Vec<Rc<Conn>> = registration.servers.borrow().iter().filter_map(|server| server.open_conn()).collect();
-    let leaving: Vec<_> = conns.into_iter().map(|conn| spawn(leave(shard.clone(), conn))).collect();
+    let leaving: Vec<_> = conns.into_iter().map(|conn| glommio::spawn_local(leave(shard.clone(), conn))).collect();
     let all = async {
         for task in leaving {
             task.await;

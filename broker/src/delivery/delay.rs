@@ -33,7 +33,6 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -187,7 +186,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
         return Ok(());
     }
     for (level, delay_ms) in (1..).zip(&delays_ms) {
-        spawn(run_level(shard.clone(), level, *delay_ms as i64)).detach();
+        glommio::spawn_local(run_level(shard.clone(), level, *delay_ms as i64)).detach();
     }
     Ok(())
 }

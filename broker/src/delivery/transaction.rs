@@ -40,7 +40,6 @@ use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, NewRecord, Record};
 use uringmq_proto::types::QueueKey;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -109,7 +108,7 @@ pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if shard.config().broker_id == 0 {
         shard.get::<HalfMessages>().halves.replace(read_halves(shard).await?);
-        spawn(write_ops(shard.clone())).detach();
+        glommio::spawn_local(write_ops(shard.clone())).detach();
     }
     Ok(())
 }
@@ -121,7 +120,7 @@ pub fn start_checks(shard: &Rc<Shard>) {
         let escaped = halves.copies().filter(|(_, newest)| escape::was_done(shard, &Item::Half(*newest)));
         shard.get::<HalfMessages>().escaped.replace(escaped.map(|(older, _)| older).collect());
         drop(halves);
-        spawn(check_periodically(shard.clone())).detach();
+        glommio::spawn_local(check_periodically(shard.clone())).detach();
     }
 }
 

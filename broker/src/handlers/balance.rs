@@ -17,7 +17,6 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, perm};
-use uringmq_proto::order::Order;
 
 /// 400. No assignments at all makes the client keep what it has.
 pub async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
@@ -57,7 +56,7 @@ pub fn queues_of_route(topic: &str, route: &TopicRouteData, access: i32) -> Vec<
         let count = if access == perm::WRITE { queues.write_queue_nums } else { queues.read_queue_nums };
         all.extend(queues_on(topic, &queues.broker_name, count));
     }
-    all.order();
+    all.sort();
     all
 }
 

@@ -26,7 +26,6 @@ use uringmq_proto::headers::pull::PullMessage;
 use uringmq_proto::headers::send::{ConsumerSendMsgBack, SendMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
-use uringmq_remoting::task::spawn;
 
 /// Clients older than this (3.4.9) do not mean what their maxReconsumeTimes says.
 const OWN_LIMIT_FROM_VERSION: i32 = 121;
@@ -105,7 +104,7 @@ fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
     let pending = shard.get::<Control>().deletions.pending();
     if pending {
         let (shard, again, task) = (shard.clone(), forward_of(req), shard.memory.task(req.frame.len()));
-        spawn(async move {
+        glommio::spawn_local(async move {
             let _task = task;
             shard.get::<Control>().deletions.over().await;
             shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
@@ -167,7 +166,7 @@ fn with_topic(
     control.making.begin(name, forward_of(req));
     control.making.count(name, shard.memory.task(req.frame.len()));
     let (saved, shard) = (control.topics_made(), shard.clone());
-    spawn(async move {
+    glommio::spawn_local(async move {
         let control = shard.get::<Control>();
         // A table that cannot be saved does not stop the sends: it stays changed, and is tried again.
         if let Err(e) = control.topics_saved(saved).await {
@@ -218,7 +217,7 @@ fn bury(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, group: &str) 
         properties,
     };
     let (shard, origin) = (shard.clone(), req.origin);
-    spawn(async move {
+    glommio::spawn_local(async move {
         let response = letter.store(&shard, origin).await.unwrap_or_else(|e| responses::of_error(&e));
         let response = with_region(&shard, response);
         shard.respond(origin, response);

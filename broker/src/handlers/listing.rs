@@ -19,7 +19,6 @@ use uringmq_proto::frame::FRAME_BYTES_MAX;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::GetAllSubscriptionGroup;
 use uringmq_proto::headers::topic::GetAllTopicConfig;
-use uringmq_remoting::task::spawn;
 
 const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
 /// About what a topic or a group takes in a response.
@@ -65,7 +64,7 @@ fn answer(
         return made.map(|response| marked(response).into());
     }
     let (shard, origin, code, task) = (shard.clone(), req.origin, req.cmd.code, shard.memory.task(0));
-    spawn(async move {
+    glommio::spawn_local(async move {
         let Ok(_reserved) = shard.reserve_response(origin, (entries * ENTRY_BYTES).min(BODY_BYTES_MAX)).await else {
             return;
         };

@@ -33,7 +33,6 @@ use uringmq_proto::headers::offset::{
 use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_proto::{fastjson, names};
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 
@@ -120,7 +119,7 @@ fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
 fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>) -> Answer {
     let (shard, topic, group, offset) =
         (shard.clone(), h.topic.to_owned(), h.consumer_group.to_owned(), h.commit_offset);
-    spawn(async move {
+    glommio::spawn_local(async move {
         let name = topic.clone();
         let made = shard.run_on(0, move |s| async move {
             s.get::<Control>().deletions.over().await;

@@ -19,7 +19,6 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pop::{Notification, PeekMessage, PollingInfo, PopMessage};
 use uringmq_proto::names::perm;
-use uringmq_remoting::task::spawn;
 
 /// Messages of one pop at most: a check point has a bit for each.
 pub const MESSAGES_MAX: i32 = 32;
@@ -164,7 +163,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         by_properties,
     };
     let (shard, task) = (shard.clone(), shard.memory.task(req.frame.len()));
-    spawn(async move {
+    glommio::spawn_local(async move {
         let _task = task;
         match job.run(&shard).await {
             Ok(outcome) if !outcome.found && job.until_ms > shard.now_ms() && !shard.doors.is_closed() => {
@@ -214,7 +213,7 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
         by_properties: PropertyFilter::None,
     };
     let (shard, task) = (shard.clone(), shard.memory.task(0));
-    spawn(async move {
+    glommio::spawn_local(async move {
         let _task = task;
         let response = match job.run(&shard).await {
             Ok(outcome) => outcome.response,
@@ -256,7 +255,7 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
         by_properties: PropertyFilter::None,
     };
     let shard = shard.clone();
-    spawn(async move {
+    glommio::spawn_local(async move {
         let response = match park::available(&shard, &job).await {
             Some(false) if job.until_ms > shard.now_ms() && !shard.doors.is_closed() => {
                 let origin = job.origin;

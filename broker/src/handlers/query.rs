@@ -18,7 +18,6 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
 use uringmq_proto::headers::topic::QueryConsumeQueue;
 use uringmq_proto::message::{self, prop};
-use uringmq_proto::order::Order;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_security::acl::Actions;
@@ -158,7 +157,7 @@ async fn find(
         let mut offsets = index.query(hash, candidates, begin_ms.saturating_sub(INDEX_STEP_MS), end_ms).await?;
         let all = offsets.len() < candidates;
         let (mut found, mut count, mut kept_bytes) = (VecDeque::new(), 0, 0);
-        offsets.order_by(|a, b| b.cmp(a));
+        offsets.sort_by(|a, b| b.cmp(a));
         offsets.dedup();
         for phy in offsets {
             if count == most {

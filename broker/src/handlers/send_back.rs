@@ -20,7 +20,6 @@ use uringmq_proto::headers::send::ConsumerSendMsgBack;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_remoting::task::spawn;
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 
@@ -68,7 +67,7 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
     };
     let (shard, origin): (Rc<Shard>, Origin) = (shard.clone(), req.origin);
     let task = shard.memory.task(0);
-    spawn(async move {
+    glommio::spawn_local(async move {
         let _task = task;
         shard.await_append_room().await;
         let stored = back.store(&shard).await;

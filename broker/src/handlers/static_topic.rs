@@ -24,7 +24,6 @@ use uringmq_proto::command::{Command, Response, Value, write_request};
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pull::{PullMessage, pull_flag};
 use uringmq_proto::headers::topic::CreateTopic;
-use uringmq_remoting::task::spawn;
 
 fn refused(e: MappingError) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, e.to_string())
@@ -143,7 +142,7 @@ pub fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMe
         ("suspendTimeoutMillis".to_owned(), "0".to_owned()),
     ]);
     let (shard, code, origin) = (shard.clone(), req.cmd.code, req.origin);
-    spawn(async move {
+    glommio::spawn_local(async move {
         let response = match ask_peer(&shard, part.broker.unwrap_or_default(), code, ext).await {
             Ok(response) => pull_translated(response, place),
             Err(e) => responses::of_error(&e),
@@ -197,7 +196,7 @@ pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<R
     };
     let tries = places.into_iter().map(|part| (rewritten_ext(req.cmd, part.place), part)).collect();
     let asked = Asked { row, origin: req.origin, topic: topic.into(), code: req.cmd.code };
-    spawn(answer(shard.clone(), asked, tries)).detach();
+    glommio::spawn_local(answer(shard.clone(), asked, tries)).detach();
     Some(Ok(Answer::Later))
 }
 

@@ -36,7 +36,6 @@ use uringmq_proto::headers::admin::{
     GetBrokerConsumeStats, GetConsumeStats, GroupOnly, TopicAndGroup, ViewBrokerStats,
 };
 use uringmq_proto::headers::topic::TopicOnly;
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
@@ -112,7 +111,7 @@ async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
     let topics = shard.topics.borrow().clone();
     let with_offsets = offset::topics_of_group(shard, group).await;
     let mut names: BTreeSet<Arc<str>> =
-        with_offsets.iter().filter_map(|id| Some(topics.by_id(*id)?.name.clone())).insert_all();
+        with_offsets.iter().filter_map(|id| Some(topics.by_id(*id)?.name.clone())).collect();
     if let Some(online) = find_group(shard, group).as_ref().and_then(|group| group.online.as_ref()) {
         names.extend(online.subscriptions.keys().cloned());
     }
@@ -205,7 +204,7 @@ pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     let groups = shard.groups.borrow().clone();
     let subscribes =
         |group: &&Arc<Group>| group.online.as_ref().is_some_and(|online| online.subscriptions.contains_key(h.topic));
-    let mut names: BTreeSet<Arc<str>> = groups.by_name.values().filter(subscribes).map(|g| g.name.clone()).insert_all();
+    let mut names: BTreeSet<Arc<str>> = groups.by_name.values().filter(subscribes).map(|g| g.name.clone()).collect();
     if let Some(topic) = shard.topic(h.topic) {
         names.extend(offset::groups_of_topic(shard, topic.id).await);
     }

@@ -20,7 +20,6 @@ use uringmq_proto::headers::transaction::{EndTransaction, ResumeCheckHalfMessage
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_remoting::task::spawn;
 use uringmq_security::acl::Actions;
 
 /// What an end names, besides the group: it outlives the request.
@@ -59,7 +58,7 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
     };
     let (shard, group, origin) = (shard.clone(), h.producer_group.to_owned(), req.origin);
     let (task, sender) = (shard.memory.task(group.len()), req.sender());
-    spawn(async move {
+    glommio::spawn_local(async move {
         let _task = task;
         shard.await_append_room().await;
         let response = end(&shard, &sender, &group, named, commit).await.unwrap_or_else(|e| {

@@ -1,6 +1,5 @@
 //! Assigns queues to the members of a consumer group for broker-side rebalancing (`QUERY_ASSIGNMENT`). The functions are pure. Callers
 //! pass members and queues sorted, so every broker computes the same assignment.
-use uringmq_proto::order::Order;
 
 /// How queues are dealt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +57,7 @@ pub fn pop_share(
     }
     let ring = (0..=share_with as usize).map(|step| (index + step) % members);
     let mut mine: Vec<usize> = ring.flat_map(|member| strategy.share(queues, members, member)).collect();
-    mine.order();
+    mine.sort();
     mine.dedup();
     Some(mine)
 }

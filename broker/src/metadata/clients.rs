@@ -15,7 +15,6 @@ use uringmq_proto::body::stats::{Connection, ProducerInfo};
 use uringmq_proto::command::language_name;
 use uringmq_proto::message;
 use uringmq_proto::names::RETRY_PREFIX;
-use uringmq_proto::order::{InsertAll, Order};
 use uringmq_remoting::ConnId;
 
 /// One client as one group sees it.
@@ -273,14 +272,14 @@ impl Clients {
     pub(crate) fn producer_conns(&self, client_id: &str) -> Vec<ConnId> {
         let all = self.producers.values().flat_map(BTreeMap::values);
         let mut conns = Vec::from_iter(all.filter(|client| &*client.client_id == client_id).map(|client| client.conn));
-        conns.order_by_key(|conn| conn.serial);
+        conns.sort_by_key(|conn| conn.serial);
         conns
     }
 
     /// Body of code 328.
     pub fn producer_infos(&self) -> BTreeMap<String, Vec<ProducerInfo>> {
         let infos = |members: &BTreeMap<ConnId, Client>| members.values().map(Client::producer_info).collect();
-        self.producers.iter().map(|(group, members)| (group.to_string(), infos(members))).insert_all()
+        self.producers.iter().map(|(group, members)| (group.to_string(), infos(members))).collect()
     }
 
     /// A consumer's part of a heartbeat.
@@ -368,7 +367,7 @@ impl Clients {
             }
         }
         let mut conns: Vec<ConnId> = expired.into_iter().map(|(conn, ..)| conn).collect();
-        conns.order();
+        conns.sort();
         conns.dedup();
         (left, conns)
     }

@@ -19,7 +19,6 @@ use uringmq_filter::bloom::Bloom;
 use uringmq_proto::body::filter::{BloomFilterData, ConsumerFilterData, ConsumerFilterFile, TopicFilterData};
 use uringmq_proto::body::heartbeat::{ConsumerData, EXPRESSION_SQL92, SubscriptionData};
 use uringmq_proto::fastjson;
-use uringmq_proto::order::InsertAll;
 
 /// Whoever was there when the broker stopped counts as gone so long before its start.
 const GONE_BEFORE_START_MS: i64 = 30_000;
@@ -90,7 +89,7 @@ impl Filters {
         let mut file = ConsumerFilterFile::default();
         for (topic, groups) in &self.all {
             let born = groups.iter().filter(|(_, filter)| filter.data.born_time != UNBORN_MS);
-            let group_filter_data = born.map(|(group, filter)| (group.clone(), filter.data.clone())).insert_all();
+            let group_filter_data = born.map(|(group, filter)| (group.clone(), filter.data.clone())).collect();
             let of_topic = TopicFilterData { group_filter_data, topic: topic.clone() };
             file.filter_data_by_topic.insert(topic.clone(), of_topic);
         }

@@ -7,7 +7,6 @@ use thiserror::Error;
 use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::journal::Patch;
 
@@ -135,8 +134,8 @@ impl Groups {
         let forbidden = |name: &String| Some((name.clone(), self.forbidden.get(name)?.clone()));
         let table = SubscriptionGroupWrapper {
             data_version: self.version,
-            forbidden_table: names.iter().filter_map(forbidden).insert_all(),
-            subscription_group_table: names.iter().filter_map(config).insert_all(),
+            forbidden_table: names.iter().filter_map(forbidden).collect(),
+            subscription_group_table: names.iter().filter_map(config).collect(),
         };
         Some(Patch { names, table })
     }

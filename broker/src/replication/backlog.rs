@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
@@ -73,7 +72,7 @@ impl Backlog {
 
     fn start(&self, from: PhyOffset, written: PhyOffset) -> Read {
         let (reader, to) = (self.reader.clone(), self.reader.stretch_end(from, READ_BYTES, written));
-        Read { from, task: spawn(async move { reader.read_stretch(from, to).await }).detach() }
+        Read { from, task: glommio::spawn_local(async move { reader.read_stretch(from, to).await }).detach() }
     }
 
     /// `haProducersFirst`; but not when the producers wait for these very bytes.

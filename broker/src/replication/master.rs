@@ -28,7 +28,6 @@ use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
 use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
-use uringmq_remoting::task::spawn;
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
@@ -127,7 +126,7 @@ pub async fn serve(shard: Rc<Shard>, bound: Bound) {
             Err(_) => continue, // gone already
         };
         let (shard, refusals, greeting, peer) = (shard.clone(), refusals.clone(), Rc::clone(&greeting), link.peer);
-        spawn(async move {
+        glommio::spawn_local(async move {
             match admit(&shard, link, &greeting).await {
                 Ok(link) => run(shard, link).await,
                 Err(why) => {

@@ -32,7 +32,6 @@ use uringmq_proto::epochs::Epoch;
 use uringmq_proto::ha::{self, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
 use uringmq_remoting::connection::Conns;
-use uringmq_remoting::task::spawn;
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
@@ -357,7 +356,7 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     }
     let asked = needs.clone();
     // A task of its own, for this one ends with its connection.
-    shard.run_on(0, move |s| spawn(meet(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
+    shard.run_on(0, move |s| glommio::spawn_local(meet(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
     check(Some(&needs))?;
     Ok(())
 }

@@ -21,7 +21,6 @@ use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, Change, Joining, Stamp};
-use uringmq_remoting::task::spawn;
 
 /// A replica that does not get what it lacks within this is not proposed now.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
@@ -200,7 +199,7 @@ pub fn consider(shard: &Rc<Shard>, slave: &Slave) {
     }
     switch.altering.set(true);
     let shard = shard.clone();
-    spawn(async move {
+    glommio::spawn_local(async move {
         join(&shard, id).await;
         let switch = self::switch(&shard);
         switch.altering.set(false);

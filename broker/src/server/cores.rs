@@ -5,7 +5,6 @@ use crate::server::start_checks;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use tracing::info;
-use uringmq_proto::order::Order;
 
 pub struct Cores {
     /// By shard.
@@ -35,7 +34,7 @@ impl Cores {
         match wish {
             Wish::Told(cpu) if shards == 1 || cpus.contains(&cpu) => best_first = vec![cpu],
             Wish::Told(_) => {}
-            Wish::Interrupt(at) => best_first.order_by_key(|cpu| Some(*cpu) != at),
+            Wish::Interrupt(at) => best_first.sort_by_key(|cpu| Some(*cpu) != at),
         }
         let (free, _claim) = best_first.iter().find_map(|&cpu| Some((cpu, claim(claims, cpu)?))).unzip();
         let cpu = free.unwrap_or(best_first[0]);

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::memory::Pool;
-use uringmq_remoting::task::spawn;
 use uringmq_security::Transport;
 use uringmq_security::acl::Keeper;
 
@@ -44,7 +43,7 @@ pub(super) async fn welcome(shard: &Rc<Shard>, guest: Guest, host: Host) -> Resu
     let (watched, config) = (shard.clone(), Arc::downgrade(&host.config));
     // The guest's threads inherit the priority.
     aside_at(|| (), usize::MAX, move || guest(host)).await?;
-    spawn(async move {
+    glommio::spawn_local(async move {
         while let Some(config) = config.upgrade() {
             config.store(registration::config_in_use(&watched));
             glommio::timer::sleep(CONFIG_PERIOD).await;

@@ -21,7 +21,6 @@ use uringmq_proto::frame::{self, Split};
 use uringmq_proto::types::QueueKey;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::Conn;
-use uringmq_remoting::task::spawn;
 
 /// The broker's service on one shard, for the main port or the fast one (listenPort - 2).
 pub struct BrokerService {
@@ -172,7 +171,7 @@ fn handle(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
             let shard = shard.clone();
             let (origin, code, charge) = (req.origin, row.code, shard.memory.task(req.frame.len()));
             let task = handler(shard.clone(), Rc::new(req.frame.to_vec()), origin);
-            spawn(async move {
+            glommio::spawn_local(async move {
                 let since = Instant::now();
                 let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
                 drop(charge);

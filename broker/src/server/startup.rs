@@ -36,7 +36,7 @@ use crate::writer::copy::Copier;
 use crate::writer::{self, Writer, compaction, held, upkeep};
 use crate::{Index, Io, Log, LogReader};
 use arc_swap::ArcSwap;
-use glommio::{Latency, LocalExecutorBuilder, Placement, Shares};
+use glommio::{Latency, LocalExecutorBuilder, Placement, Shares, spawn_local, spawn_local_into};
 use std::cell::RefCell;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -47,18 +47,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
-use uringmq_instances::store::{open_log, recover, replay};
 use uringmq_proto::epochs::Epochs;
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::stop::Gate;
-use uringmq_remoting::task::{spawn, spawn_executor, spawn_into};
 use uringmq_security::acl::Keeper;
+use uringmq_store::commit_log::replay::replay;
 use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::blocks;
 use uringmq_store::io::glommio::OpLog;
-use uringmq_store::open::{Opened, Progress, index_again};
+use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
 use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, StoreError, checkpoint, cut, late_writes};
 
@@ -265,12 +264,13 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, String> {
         // One after another, so that each has its locked memory before the next asks.
         let _reserve = Reserve::for_rings(shards - 1 - usize::from(id));
         let (running, runs) = flume::bounded(1);
-        let builder = executor(&format!("shard-{id}"), placement).spin_before_park(spin);
-        let thread = spawn_executor(builder, move || {
-            let _ = running.send(()); // received below
-            run_shard(id, parts, extra, ha)
-        })
-        .map_err(|e| format!("failed to start the executor of shard {id}: {e}"))?;
+        let thread = executor(&format!("shard-{id}"), placement)
+            .spin_before_park(spin)
+            .spawn(move || {
+                let _ = running.send(()); // received below
+                run_shard(id, parts, extra, ha)
+            })
+            .map_err(|e| format!("failed to start the executor of shard {id}: {e}"))?;
         if runs.recv().is_err() {
             let why = thread.join().err().map(|e| e.to_string()).unwrap_or_default();
             return Err(format!(
@@ -340,13 +340,14 @@ fn executor(name: &str, placement: Placement) -> LocalExecutorBuilder {
 
 fn save_epochs(config: &BrokerConfig, epochs: &Epochs, cpu: usize) -> Result<(), String> {
     let (root, epochs) = (config.store_root.clone(), epochs.clone());
-    spawn_executor(executor("epochs", Placement::Fixed(cpu)), move || async move {
-        let saved = epoch_file::save(&Io::starting(), &root, &epochs).await;
-        saved.map_err(|e| format!("failed to save the epoch file: {e}"))
-    })
-    .map_err(|e| format!("failed to start the executor that saves the epoch file: {e}"))?
-    .join()
-    .map_err(|e| format!("the executor that saves the epoch file failed: {e}"))?
+    executor("epochs", Placement::Fixed(cpu))
+        .spawn(move || async move {
+            let saved = epoch_file::save(&Io::starting(), &root, &epochs).await;
+            saved.map_err(|e| format!("failed to save the epoch file: {e}"))
+        })
+        .map_err(|e| format!("failed to start the executor that saves the epoch file: {e}"))?
+        .join()
+        .map_err(|e| format!("the executor that saves the epoch file failed: {e}"))?
 }
 
 /// A port in use is waited for longer where this store's last broker was killed or started over: the kernel may still be closing it.
@@ -383,33 +384,34 @@ fn open_store(config: &BrokerConfig, store: &StoreConfig, cpu: usize) -> Result<
     let (config, mut store) = (config.clone(), store.clone());
     // A slave may be told only later that it is one.
     let slave = config.role == BrokerRole::Slave || config.controller_mode;
-    spawn_executor(executor("recovery", Placement::Fixed(cpu)), move || async move {
-        let io = Io::starting();
-        let started = Instant::now();
-        let mut show = |p: Progress| {
-            let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
-            info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
-        };
-        if !slave {
-            withdraw_cut(&io, &store).await.map_err(|e| e.to_string())?;
-        }
-        store.topic_forms = control::topic_forms(&io, &config).await.map_err(|e| e.to_string())?;
-        let replayed = replay(&io, &store).await.map_err(|e| e.to_string())?;
-        let opened = recover(io.clone(), &store, &replayed, &mut show).await.map_err(|e| e.to_string())?;
-        let timers = timer::stored_files(&io, &config, opened.clean).await.map_err(|e| e.to_string())?;
-        if opened.report.ordered_cut.is_some() {
-            timer::cut(&io, &timers, &opened).await.map_err(|e| e.to_string())?;
-        }
-        checkpoint::mark_running(&io, &store.root).await.map_err(|e| e.to_string())?;
-        info!(
-            min = %opened.min, end = %opened.end, clean = opened.clean, queues = opened.queues.len(),
-            scanned = opened.report.scanned_bytes, ms = started.elapsed().as_millis() as u64, "store open"
-        );
-        Ok((opened, timers))
-    })
-    .map_err(|e| format!("failed to start the recovery executor: {e}"))?
-    .join()
-    .map_err(|e| format!("recovery did not run: {e}; check cpuSet and the limit of locked memory (ulimit -l)"))?
+    executor("recovery", Placement::Fixed(cpu))
+        .spawn(move || async move {
+            let io = Io::starting();
+            let started = Instant::now();
+            let show = |p: Progress| {
+                let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
+                info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
+            };
+            if !slave {
+                withdraw_cut(&io, &store).await.map_err(|e| e.to_string())?;
+            }
+            store.topic_forms = control::topic_forms(&io, &config).await.map_err(|e| e.to_string())?;
+            let replayed = replay(&io, &store).await.map_err(|e| e.to_string())?;
+            let opened = open::open_after(io.clone(), &store, &replayed, show).await.map_err(|e| e.to_string())?;
+            let timers = timer::stored_files(&io, &config, opened.clean).await.map_err(|e| e.to_string())?;
+            if opened.report.ordered_cut.is_some() {
+                timer::cut(&io, &timers, &opened).await.map_err(|e| e.to_string())?;
+            }
+            checkpoint::mark_running(&io, &store.root).await.map_err(|e| e.to_string())?;
+            info!(
+                min = %opened.min, end = %opened.end, clean = opened.clean, queues = opened.queues.len(),
+                scanned = opened.report.scanned_bytes, ms = started.elapsed().as_millis() as u64, "store open"
+            );
+            Ok((opened, timers))
+        })
+        .map_err(|e| format!("failed to start the recovery executor: {e}"))?
+        .join()
+        .map_err(|e| format!("recovery did not run: {e}; check cpuSet and the limit of locked memory (ulimit -l)"))?
 }
 
 /// Only a slave gets back from a master what is cut.
@@ -437,13 +439,13 @@ async fn run_shard(id: ShardId, parts: Parts, first: Option<First>, ha: Option<B
     match start_shard(id, &parts).await {
         Ok(shard) => {
             if let Some(ha) = ha {
-                spawn(replication::master::serve(shard.clone(), ha)).detach();
+                spawn_local(replication::master::serve(shard.clone(), ha)).detach();
             }
             if id == parts.ha_shard && parts.replicas.is_some() {
-                spawn(sync_set::watch(shard.clone())).detach();
-                spawn(sync_set::tell(shard.clone())).detach();
+                spawn_local(sync_set::watch(shard.clone())).detach();
+                spawn_local(sync_set::tell(shard.clone())).detach();
                 if !shard.follows() {
-                    spawn(sync_set::check(shard.clone())).detach();
+                    spawn_local(sync_set::check(shard.clone())).detach();
                 }
             }
             serve(shard, parts, first).await;
@@ -463,7 +465,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
     if id == parts.writer_shard {
         let ops = (!config.operation_log_path.is_empty()).then(OpLog::default);
         let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
-        let mut appender = open_log(log_io, &parts.store, opened.min, opened.end).await.map_err(|e| e.to_string())?;
+        let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await.map_err(|e| e.to_string())?;
         appender.set_store_timestamp_min(opened.last_store_timestamp_ms);
         if config.uses_ring() {
             let ring = Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await;
@@ -550,13 +552,13 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, String> {
 
 async fn open_index(io: &Io, parts: &Parts) -> Result<Index, StoreError> {
     let index = Index::open(io.clone(), &parts.store).await?;
-    index_again(io, &parts.store, &parts.opened, &index).await?;
+    open::index_again(io, &parts.store, &parts.opened, &index).await?;
     Ok(index)
 }
 
 fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     let receiving = shard.clone();
-    spawn(async move {
+    spawn_local(async move {
         loop {
             receiving.mesh.receive(|msg| inbox::handle(&receiving, msg)).await;
         }
@@ -564,15 +566,15 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     .detach();
     for to in (0..shard.shards).filter(|to| *to != shard.id) {
         let sending = shard.clone();
-        spawn(async move { sending.mesh.run_outbox(to).await }).detach();
+        spawn_local(async move { sending.mesh.run_outbox(to).await }).detach();
     }
     // Background work gets a small share of the core when requests want it.
     let background = glommio::executor().create_task_queue(Shares::Static(100), Latency::NotImportant, "background");
-    let _ = spawn_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
-    let _ = spawn_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_local_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_local_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     if sync_flush {
-        spawn(watch_flushes(shard.clone())).detach();
+        spawn_local(watch_flushes(shard.clone())).detach();
     }
     if shard.try_get::<Writer>().is_none() {
         return;
@@ -580,10 +582,10 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     match log {
         Some(log) => {
             match config.uses_ring() {
-                true => spawn(writer::memory::run(shard.clone(), log)).detach(),
-                false => spawn(writer::run(shard.clone(), log, sync_flush)).detach(),
+                true => spawn_local(writer::memory::run(shard.clone(), log)).detach(),
+                false => spawn_local(writer::run(shard.clone(), log, sync_flush)).detach(),
             };
-            spawn(held::expire(shard.clone())).detach();
+            spawn_local(held::expire(shard.clone())).detach();
         }
         None => {
             shard
@@ -592,13 +594,13 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
                 .iter()
                 .filter(|_| config.uses_ring())
                 .for_each(|copier| copier.use_ring(shard));
-            spawn(writer::refuse_appends(shard.clone())).detach();
+            spawn_local(writer::refuse_appends(shard.clone())).detach();
         }
     }
-    let _ = spawn_into(upkeep::keep_segments(shard.clone()), background).map(|t| t.detach());
-    let _ = spawn_into(upkeep::retain(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_local_into(upkeep::keep_segments(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_local_into(upkeep::retain(shard.clone()), background).map(|t| t.detach());
     if !sync_flush {
-        let _ = spawn_into(upkeep::sync_periodically(shard.clone()), background).map(|t| t.detach());
+        let _ = spawn_local_into(upkeep::sync_periodically(shard.clone()), background).map(|t| t.detach());
     }
 }
 
@@ -607,7 +609,8 @@ async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
     for (spread, fast) in [(parts.spread.clone(), false), (parts.fast_spread.clone(), true)] {
         let service = Rc::new(BrokerService { shard: shard.clone(), fast });
         let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
-        spawn(listener::serve(spread, shard.id, shard.conns.clone(), service, limits, shard.doors.clone())).detach();
+        spawn_local(listener::serve(spread, shard.id, shard.conns.clone(), service, limits, shard.doors.clone()))
+            .detach();
     }
     let Some(First { bound, fast, beside, guest, ready, started }) = first else {
         // The other shards stop when shard 0 has closed what depends on them.
@@ -680,33 +683,33 @@ async fn open_doors(
     }
     replication::pre_online::take_offsets(shard).await;
     let addr = bound.addr;
-    spawn(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
+    spawn_local(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
     if let Some(fast) = fast {
-        spawn(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
+        spawn_local(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
     }
-    spawn(delay::save_periodically(shard.clone())).detach();
-    spawn(access::upkeep::watch_files(shard.clone())).detach();
+    spawn_local(delay::save_periodically(shard.clone())).detach();
+    spawn_local(access::upkeep::watch_files(shard.clone())).detach();
     control::start(shard).await;
     let levels = hand_over::take(shard).await.map_err(|e| e.to_string())?;
     transaction::start_checks(shard);
     delay::start(shard, &levels).await.map_err(|e| e.to_string())?;
     if shard.follows() {
-        let following = |s: Rc<Shard>| async move { drop(spawn(replication::slave::follow(s)).detach()) };
+        let following = |s: Rc<Shard>| async move { drop(spawn_local(replication::slave::follow(s)).detach()) };
         shard.run_on(shard.ha_shard, following).await;
-        spawn(replication::tables::follow(shard.clone())).detach();
-        spawn(replication::compacted::follow(shard.clone())).detach();
+        spawn_local(replication::tables::follow(shard.clone())).detach();
+        spawn_local(replication::compacted::follow(shard.clone())).detach();
         if escape::may_act(shard) {
-            spawn(follow(shard.clone())).detach();
+            spawn_local(follow(shard.clone())).detach();
         }
     }
     timer::start(shard, parts.opened.end).await.map_err(|e| e.to_string())?;
     pop::revive::start(shard).await;
     crate::delivery::lite::expiry::start(shard);
-    spawn(pop::save_orders_periodically(shard.clone())).detach();
-    spawn(stats::sample(shard.clone())).detach();
-    spawn(stats::metrics::answer(shard.clone())).detach();
+    spawn_local(pop::save_orders_periodically(shard.clone())).detach();
+    spawn_local(stats::sample(shard.clone())).detach();
+    spawn_local(stats::metrics::answer(shard.clone())).detach();
     parts.config.monitor.watch.start();
-    spawn(checkpoint_periodically(shard.clone())).detach();
+    spawn_local(checkpoint_periodically(shard.clone())).detach();
     Ok(addr)
 }
 

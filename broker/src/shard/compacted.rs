@@ -105,7 +105,7 @@ impl Shard {
         if owner == self.id {
             return self.read_own(&addresses).await;
         }
-        let read = self.run_through_mesh(owner, move |owner| async move {
+        let read = self.run_boxed(owner, move |owner| async move {
             let records = owner.read_own(&addresses).await;
             owner.read_ahead();
             records

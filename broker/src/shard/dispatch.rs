@@ -17,7 +17,6 @@ use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
-use uringmq_remoting::task::spawn;
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::consume_queue::extension::Unit;
 use uringmq_store::consume_queue::{Appended, Entry as QueueEntry, Form};
@@ -300,7 +299,7 @@ impl Shard {
             return;
         }
         let shard = self.clone();
-        spawn(async move {
+        glommio::spawn_local(async move {
             shard.catch_up().await;
             shard.dispatch.catching_up.set(false);
             loop {

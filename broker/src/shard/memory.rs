@@ -15,7 +15,6 @@ use std::time::Duration;
 use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::{Conns, Reserved};
 use uringmq_remoting::memory::{Account, Charge, Pool};
-use uringmq_remoting::task::spawn;
 
 /// A request's task, without its frame.
 pub(crate) const TASK_BYTES: usize = 2048;
@@ -124,7 +123,7 @@ impl Shard {
         let ((grant, granted), (keep, kept)) = (flume::bounded(1), flume::bounded::<()>(0));
         let there = move |shard: Rc<Shard>| {
             let Some(conn) = shard.conns.get(origin.conn) else { return };
-            spawn(async move {
+            glommio::spawn_local(async move {
                 if let Some(_reserved) = conn.reserve(bytes).await
                     && grant.send(()).is_ok()
                 {

@@ -39,7 +39,6 @@ use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -48,7 +47,6 @@ use uringmq_proto::command::Response;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
-use uringmq_remoting::task::{AnyResult, spawn};
 use uringmq_store::io::Io as _;
 use uringmq_store::turn::Turn;
 
@@ -159,16 +157,6 @@ pub struct Shard {
     pub events: &'static dyn events::ShardEvents,
 }
 
-/// A job without its types, so that the channel and the task are compiled once for all callers, and each job's body once.
-type Job = Box<dyn FnOnce(Rc<Shard>) -> Pin<Box<dyn Future<Output = AnyResult>>> + Send>;
-
-fn erased<Fut>(job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static) -> Job
-where
-    Fut: Future<Output: Send + 'static> + 'static,
-{
-    Box::new(|shard| Box::pin(async move { AnyResult::new(job(shard).await) }))
-}
-
 impl Shard {
     pub fn config(&self) -> Arc<BrokerConfig> {
         self.config.borrow().clone()
@@ -216,33 +204,25 @@ impl Shard {
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
         Fut: Future<Output = T> + 'static,
     {
-        self.run_here_or_remote(to, erased(job)).await.map(AnyResult::typed)
-    }
-
-    async fn run_here_or_remote(self: &Rc<Self>, to: ShardId, job: Job) -> Option<AnyResult> {
         if to == self.id {
             self.take_quiet_hints();
             return Some(job(self.clone()).await);
         }
-        self.run_remote(to, job).await
+        self.run_boxed(to, job).await
     }
 
-    /// As `run_on`, also if `to` is this shard.
-    async fn run_through_mesh<T, F, Fut>(&self, to: ShardId, job: F) -> Option<T>
+    /// As `run_on`, always through the mesh.
+    async fn run_boxed<T, F, Fut>(&self, to: ShardId, job: F) -> Option<T>
     where
         T: Send + 'static,
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
         Fut: Future<Output = T> + 'static,
     {
-        self.run_remote(to, erased(job)).await.map(AnyResult::typed)
-    }
-
-    async fn run_remote(&self, to: ShardId, job: Job) -> Option<AnyResult> {
         let (tx, rx) = flume::bounded(1);
         self.mesh.push(
             to,
             Msg::Run(Box::new(move |shard: Rc<Shard>| {
-                spawn(async move {
+                glommio::spawn_local(async move {
                     let _ = tx.send(job(shard).await);
                 })
                 .detach();

@@ -22,7 +22,6 @@ use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::Reserved;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -178,7 +177,7 @@ impl Shard {
             }
             None => {
                 let (shard, task) = (self.clone(), self.memory.task(0));
-                spawn(async move {
+                glommio::spawn_local(async move {
                     let _task = task;
                     let outcome = shard.look_cold(&ask, u32::MAX.into()).await;
                     if first {
@@ -424,7 +423,7 @@ impl Shard {
             return self.read_found(found, reserved);
         }
         let shard = self.clone();
-        spawn(async move {
+        glommio::spawn_local(async move {
             if let Some(reserved) = conn.reserve(bytes).await {
                 shard.read_found(found, reserved);
             }
@@ -454,7 +453,7 @@ impl Shard {
             return self.answer_cold(found, &records);
         }
         let shard = self.clone();
-        spawn(async move {
+        glommio::spawn_local(async move {
             let (_reserved, since) = (reserved, Instant::now());
             let gathered = shard.gather_records(&found.positions[cached..], &mut records).await;
             let waited = since.elapsed();

@@ -18,7 +18,6 @@ use std::sync::atomic::AtomicBool;
 use tracing::warn;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
-use uringmq_remoting::task::spawn;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
 use uringmq_store::{StoreConfig, StoreError};
@@ -210,7 +209,7 @@ impl Queues {
         former.compacted().inspect(|of| self.numbers.forget(of));
         let next = queue.clone();
         // A task runs up to its first wait when it is spawned, so no flush comes before it.
-        spawn(async move {
+        glommio::spawn_local(async move {
             if let (Err(e), _) | (_, Err(e)) = future::zip(next.cq.succeed(&former.cq), former.destroy_kept()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
             }
@@ -281,7 +280,7 @@ impl Queues {
         for queue in gone.iter().cloned() {
             let removed = self.removed.clone();
             queue.compacted().inspect(|of| self.numbers.forget(of));
-            spawn(async move {
+            glommio::spawn_local(async move {
                 if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_kept()).await {
                     warn!(
                         topic = %queue.topic.name, queue = queue.key.queue, error = %e,

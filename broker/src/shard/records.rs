@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tracing::error;
 use uringmq_proto::types::PhyOffset;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
@@ -183,7 +182,7 @@ impl Shard {
         while let Some(next) = self.reader.wants_ahead().filter(|next| started != Some(*next)) {
             started = Some(next);
             let shard = self.clone();
-            spawn(async move { shard.reader.read_ahead().await }).detach();
+            glommio::spawn_local(async move { shard.reader.read_ahead().await }).detach();
         }
     }
 }

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
@@ -130,7 +129,7 @@ async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), 
 pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffset, StoreError>> {
     let (done, answer) = flume::bounded(1);
     let job = move |shard: Rc<Shard>| {
-        spawn(async move {
+        glommio::spawn_local(async move {
             let copier = shard.try_get::<Writer>().and_then(|writer| writer.copier.as_ref());
             let copier = copier.expect("pieces go to a slave's writer");
             let _ = done.send(copier.append(&shard, piece).await); // the connection is gone already

@@ -14,7 +14,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{error, warn};
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Written;
 
@@ -43,7 +42,8 @@ impl WriteBehind {
         let new = WriteBehind { log, since, awaited, bell: Event::default(), writes: Progress::default() };
         let behind = shard.get::<Writer>().behind.get_or_init(|| new);
         let shard = shard.clone();
-        spawn(async move { shard.get::<Writer>().behind.get().expect("set above").run(&shard).await }).detach();
+        glommio::spawn_local(async move { shard.get::<Writer>().behind.get().expect("set above").run(&shard).await })
+            .detach();
         behind
     }
 

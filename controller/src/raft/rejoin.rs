@@ -20,7 +20,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
-use uringmq_proto::order::InsertAll;
 
 const ASK_MAX: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_millis(100);
@@ -86,8 +85,7 @@ impl History {
 /// Returns when this controller may take part; `own` is what its directory holds.
 pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskError> {
     let (peers, number, dir) = (config.all_peers(), config.number(), config.own_dir());
-    let mut addresses: BTreeMap<u64, String> =
-        peers.iter().map(|(peer, address)| (peer, address.to_owned())).insert_all();
+    let mut addresses: BTreeMap<u64, String> = peers.iter().map(|(peer, address)| (peer, address.to_owned())).collect();
     let (mut known, mut warned) = (vec![own], Instant::now());
     let mut majority_since = None;
     loop {

@@ -3,7 +3,6 @@ use super::popped::{self, Popped};
 use super::{Call, Reply, session};
 use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Timestamp, frame, now_ms};
 use crate::base::fault::{Fault, Outcome, refuse};
-use crate::base::spawn;
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
 use crate::clients::handle::Subject;
@@ -54,7 +53,7 @@ impl Drop for Batch {
         if !self.messages.is_empty() {
             let (client, handles) =
                 (self.client.clone(), self.messages.drain(..).map(|popped| popped.handle).collect());
-            spawn(async move { renewal::give_back(&client, handles, false).await });
+            tokio::spawn(async move { renewal::give_back(&client, handles, false).await });
         }
     }
 }

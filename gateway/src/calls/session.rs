@@ -2,7 +2,6 @@
 use super::{Call, Reply, lite};
 use crate::api::{ClientType, Code, HeartbeatRequest, NotifyClientTerminationRequest};
 use crate::base::fault::{Outcome, refuse};
-use crate::base::spawn;
 use crate::clients::client::{Client, Role};
 use crate::clients::renewal;
 use crate::cluster::link::Request;
@@ -118,7 +117,7 @@ pub fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &Subscr
 pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) -> Outcome<Reply> {
     if let Some(client) = call.clients.remove(&call.caller) {
         // A task, so that it ends even if the client does not wait.
-        spawn(end(client)).await.expect("a panic ends the process");
+        tokio::spawn(end(client)).await.expect("a panic ends the process");
     }
     Ok(Reply::ok())
 }

@@ -7,7 +7,6 @@ use crate::api::{
 };
 use crate::base::budget::{Budget, Charge};
 use crate::base::fault::{Fault, Outcome};
-use crate::base::spawn;
 use crate::base::{lock, outgoing};
 use crate::cluster::link::{Frame, Link};
 use serde_json::json;
@@ -102,7 +101,7 @@ pub fn pass_on(client: &Arc<Client>, link: &Arc<Link>, frame: Frame) {
         }
         // Such as a change of a group's members, which share all queues here.
         _ if frame.head.flag & FLAG_ONEWAY != 0 => Ok(()),
-        _ => return drop(spawn(answer(client.clone(), link.clone(), frame))),
+        _ => return drop(tokio::spawn(answer(client.clone(), link.clone(), frame))),
     };
     if let Err(fault) = told {
         debug!(client = ?client.id, code = frame.head.code, fault.message, "dropped a broker's request");

@@ -5,8 +5,8 @@ use super::handle::Handle;
 use crate::api::{Code, now_ms};
 use crate::base::budget::Charge;
 use crate::base::fault::Outcome;
+use crate::base::lock;
 use crate::base::peer::Peer;
-use crate::base::{lock, spawn};
 use futures_util::StreamExt;
 use hashbrown::HashMap;
 use std::sync::{Arc, Mutex};
@@ -99,7 +99,7 @@ pub fn tick(client: &Arc<Client>) {
         return;
     }
     let client = client.clone();
-    spawn(async move {
+    tokio::spawn(async move {
         let renew = |mut guard: OwnedMutexGuard<Option<Renewed>>| {
             let client = &client;
             async move {

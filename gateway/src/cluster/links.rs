@@ -3,8 +3,8 @@
 use super::link::{Link, Listener, Socket};
 use crate::base::budget::Budgets;
 use crate::base::fault::Fault;
+use crate::base::lock;
 use crate::base::settings::Settings;
-use crate::base::{lock, spawn};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Links {
         open.retain(|link| link.is_open());
         let link = Link::new(address, self.budgets.clone());
         open.push(link.clone());
-        spawn(run(link.clone(), self.settings.clone(), self.party, self.listener.clone()));
+        tokio::spawn(run(link.clone(), self.settings.clone(), self.party, self.listener.clone()));
         link
     }
 

@@ -20,7 +20,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use uringmq_proto::body::{self, topic::TopicConfig};
 use uringmq_proto::codes::request;
-use uringmq_proto::order::Order;
 use uringmq_remoting::local::Party;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
@@ -142,7 +141,7 @@ impl Cluster {
     /// From this broker if it has the topic, else from the first that responds.
     async fn fetch_type(&self, topic: &str, route: &Route) -> Outcome<Option<MessageType>> {
         let mut addresses = Vec::from_iter(route.groups.iter().filter_map(|group| group.addresses.values().next()));
-        addresses.order_by_key(|address| (**address != self.settings.address, self.is_avoided(address)));
+        addresses.sort_by_key(|address| (**address != self.settings.address, self.is_avoided(address)));
         let mut why = Fault::new(Code::TopicNotFound, format!("the topic {topic} has no broker"));
         for address in addresses {
             match self.look_up(address, request::GET_TOPIC_CONFIG, "topic", topic).await {

@@ -5,11 +5,9 @@ mod listener;
 mod metrics;
 
 use crate::base::settings::Settings;
-use crate::base::spawn;
 use crate::calls::session;
 use crate::clients::{Clients, renewal};
 use crate::cluster::Cluster;
-use futures_util::future::BoxFuture;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use std::io;
@@ -38,16 +36,6 @@ pub fn start(
     watch: Watch,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    start_erased(settings, socket, watch, Box::pin(stop))
-}
-
-/// Not generic, so that the server is compiled in this crate and not in the caller's.
-fn start_erased(
-    settings: Settings,
-    socket: Option<TcpListener>,
-    watch: Watch,
-    stop: BoxFuture<'static, ()>,
-) -> io::Result<()> {
     let mut cpus = CpuSet::new();
     settings.cpus.iter().try_for_each(|cpu| cpus.set(*cpu))?;
     let count = if socket.is_some() { settings.threads.max(1) } else { 1 };
@@ -56,12 +44,17 @@ fn start_erased(
     let gateway =
         Arc::new(Gateway { cluster: Cluster::new(settings), clients: Arc::default(), figures: Default::default() });
     watch.start();
-    let _inside = runtime.enter();
-    spawn(metrics::answer(gateway.clone(), watch, socket.is_some()));
+    runtime.spawn(metrics::answer(gateway.clone(), watch, socket.is_some()));
     if let Some(socket) = socket {
+        let _inside = runtime.enter();
         socket.set_nonblocking(true)?;
-        spawn(listener::accept(tokio::net::TcpListener::from_std(socket)?, threads, gateway.clone(), stop));
-        spawn(keep_up(gateway));
+        runtime.spawn(listener::accept(
+            tokio::net::TcpListener::from_std(socket)?,
+            threads,
+            gateway.clone(),
+            Box::pin(stop),
+        ));
+        runtime.spawn(keep_up(gateway));
     }
     Ok(())
 }
@@ -90,7 +83,7 @@ async fn keep_up(gateway: Arc<Gateway>) {
     loop {
         tokio::time::sleep(TICK).await;
         gateway.cluster.sweep();
-        gateway.clients.remove_gone().into_iter().for_each(|client| drop(spawn(session::end(client))));
+        gateway.clients.remove_gone().into_iter().for_each(|client| drop(tokio::spawn(session::end(client))));
         for client in gateway.clients.all() {
             renewal::tick(&client);
             tokio::task::coop::consume_budget().await;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use uringmq_proto::body::route::{BrokerData, BrokerMemberGroup, ClusterInfo, TopicRouteData};
 use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::names::perm;
-use uringmq_proto::order::InsertAll;
 
 /// Topics that acting masters coordinate by; their routes are shown as they are.
 const SYNC_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
@@ -38,7 +37,7 @@ impl RouteTable {
             Some((addr.clone(), servers.clone()))
         };
         let addrs = broker_datas.iter().flat_map(|b| b.broker_addrs.values().map(move |addr| (addr, &b.cluster)));
-        let filter_server_table = addrs.filter_map(|(addr, cluster)| servers(addr, cluster)).insert_all();
+        let filter_server_table = addrs.filter_map(|(addr, cluster)| servers(addr, cluster)).collect();
         let mappings = self.mappings.get(topic).filter(|brokers| !brokers.is_empty());
         Some(TopicRouteData {
             filter_server_table,
@@ -53,7 +52,7 @@ impl RouteTable {
         let names = |names: &BTreeSet<String>| names.iter().cloned().collect();
         ClusterInfo {
             broker_addr_table: self.brokers.clone(),
-            cluster_addr_table: self.clusters.iter().map(|(cluster, all)| (cluster.clone(), names(all))).insert_all(),
+            cluster_addr_table: self.clusters.iter().map(|(cluster, all)| (cluster.clone(), names(all))).collect(),
         }
     }
 

@@ -4,7 +4,6 @@
 //! take their default. A missing required field causes an error that names it.
 use crate::fastjson::{self, bare_key};
 use crate::lenient::Lenient;
-use crate::order::InsertAll;
 use crate::relaxed_json;
 use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::ser::Serializer;
@@ -43,7 +42,6 @@ pub enum BodyError {
 
 /// Parses a request's body, which must be a JSON object in fastjson's dialect. Values are converted as fastjson converts them (numbers
 /// in quotes, for example), and bytes that are not UTF-8 become U+FFFD, as in Java.
-#[inline(never)] // shared through `uringmq-instances`
 pub fn parse_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     match request_value(body)? {
         object @ Value::Object(_) => Ok(T::deserialize(Lenient(object))?),
@@ -200,7 +198,7 @@ impl<K: Ord, V> DerefMut for BareMap<K, V> {
 
 impl<K: Ord, V> FromIterator<(K, V)> for BareMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
-        BareMap(pairs.into_iter().insert_all())
+        BareMap(pairs.into_iter().collect())
     }
 }
 

@@ -85,7 +85,6 @@ impl RegisterBrokerBody {
         fastjson::to_vec(self)
     }
 
-    #[inline] // compiled in the NameServer, which has the same JSON readers
     pub fn decode_plain(body: &[u8]) -> Result<Self, RegisterError> {
         // Exact types first: a registration has thousands of topics, and an unknown filter type in one must not refuse them all.
         Ok(super::parse(body).or_else(|_| super::parse_request(body))?)
@@ -110,7 +109,6 @@ impl RegisterBrokerBody {
     }
 
     /// Reads the compressed form from a broker of `version`. No length is believed before it is checked against what is there.
-    #[inline] // compiled in the NameServer, which has the same JSON readers
     pub fn decode_compressed(body: &[u8], version: i32) -> Result<Self, RegisterError> {
         if body.is_empty() {
             return Err(BodyError::Missing.into());
@@ -164,7 +162,6 @@ fn topic_text(topic: &TopicConfig) -> String {
     text
 }
 
-#[inline] // compiled in the NameServer, which has the same JSON readers
 fn parse_topic(block: &[u8]) -> Result<TopicConfig, RegisterError> {
     let text = std::str::from_utf8(block).map_err(|_| RegisterError::Malformed("a topic is not UTF-8"))?;
     // The attributes are JSON and may hold blanks themselves.

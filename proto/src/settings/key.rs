@@ -58,9 +58,8 @@ pub struct Key {
 }
 
 impl Key {
-    /// For [`listed_config!`](crate::listed_config). Never inlined, like [`read_into`](super::read_into).
+    /// For [`listed_config!`](crate::listed_config).
     #[doc(hidden)]
-    #[inline(never)]
     pub fn of<T: ConfigValue>(
         [section, name, field, description]: [&'static str; 4],
         effect: &[Effect],

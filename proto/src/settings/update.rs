@@ -4,7 +4,6 @@ use super::listed::{IS_GUARDED, NAMES_A_PATH, Settings, UpdateError};
 use super::reader::{not_honoured, with_cause};
 use super::{doubt, file, readable, security};
 use crate::command::Response;
-use crate::order::InsertAll;
 use crate::properties;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -113,7 +112,7 @@ impl<C: Settings> Update<C> {
 
     /// The lines to write to the configuration file.
     pub fn changes(&self) -> Changes {
-        let newest: BTreeMap<_, _> = self.set.iter().map(|(key, value, _)| (key.clone(), value.clone())).insert_all();
+        let newest: BTreeMap<_, _> = self.set.iter().map(|(key, value, _)| (key.clone(), value.clone())).collect();
         Changes {
             values: newest.into_iter().collect(),
             notes: self.notes.iter().cloned().chain(waiting(&self.pending)).collect(),

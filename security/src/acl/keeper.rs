@@ -20,7 +20,6 @@ use tracing::{info, warn};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::fastjson;
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::settings::security::exposure;
 
 /// In a list of users, the table's version. A request that names the current one gets no body.
@@ -294,8 +293,7 @@ impl Keeper {
 }
 
 fn versions(files: &Files) -> Response {
-    let all: BTreeMap<_, _> =
-        files.0.iter().map(|(path, file)| (path.display().to_string(), file.version())).insert_all();
+    let all: BTreeMap<_, _> = files.0.iter().map(|(path, file)| (path.display().to_string(), file.version())).collect();
     let texts = [serde_json::to_string(&files.0[0].1.version()), serde_json::to_string(&all)];
     let [main, all] = texts.map(|text| text.expect("numbers"));
     Response::ok().with("version", main).with("allAclFileVersion", all)

@@ -9,7 +9,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::names;
-use uringmq_proto::order::Order;
 
 const KEY_CHARS_MIN: usize = 7;
 const DEPTH_MAX: usize = 8;
@@ -136,7 +135,7 @@ impl Place {
     pub(super) fn read(&self) -> Result<Texts, String> {
         let mut more = Vec::new();
         self.more.iter().filter(|dir| dir.is_dir()).try_for_each(|dir| find_yaml(dir, DEPTH_MAX, &mut more))?;
-        more.order();
+        more.sort();
         let main = match self.main.exists() || more.is_empty() {
             true => read(self.main.clone())?,
             false => (self.main.clone(), String::new()),

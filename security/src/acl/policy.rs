@@ -7,7 +7,6 @@ use std::fmt;
 use std::net::IpAddr;
 use std::ops::BitOr;
 use uringmq_proto::names;
-use uringmq_proto::order::Order;
 
 const RESOURCE_BYTES_MAX: usize = 300;
 const SOURCES_MAX: usize = 100;
@@ -185,7 +184,7 @@ pub(super) struct Policy {
 
 impl Policy {
     pub(super) fn new(mut entries: Vec<Entry>) -> Result<Self, String> {
-        entries.order_by(|a, b| a.rank().cmp(&b.rank()));
+        entries.sort_by(|a, b| a.rank().cmp(&b.rank()));
         entries.dedup();
         let literals = entries.partition_point(|entry| !entry.resource.is_prefix);
         let (all, patterns) = (entries.len(), entries.len() - literals);

@@ -8,7 +8,6 @@ use hashbrown::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use uringmq_proto::command::Command;
-use uringmq_proto::order::Order;
 
 pub(super) const USERS_MAX: usize = 10_000;
 const TEXT_BYTES_MAX: usize = 256;
@@ -166,7 +165,7 @@ impl Table {
 
     pub(super) fn sorted(&self) -> Vec<&User> {
         let mut users = Vec::from_iter(self.users.values().map(|user| &**user));
-        users.order_by_key(|user| user.name());
+        users.sort_by_key(|user| user.name());
         users
     }
 

@@ -11,7 +11,6 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use uringmq_proto::order::Order;
 
 /// A process writes into its newest segment, and zeros into the one or two behind; so many of the newest are asked.
 const WRITTEN_MAX: usize = 4;
@@ -52,7 +51,7 @@ fn segments_of(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
         Err(source) => return Err(StoreError::File { op: "list", path: dir.to_owned(), source }),
     };
     files.retain(|path| parse_name(path).is_some());
-    files.order();
+    files.sort();
     Ok(files)
 }
 

@@ -6,7 +6,6 @@ use crate::io::{Io, Metadata, Open, Space};
 use crate::{StoreConfig, StoreError, file_failed};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use uringmq_proto::order::Order;
 
 /// One directory of the log.
 #[derive(Clone, Debug)]
@@ -181,7 +180,7 @@ impl Places {
         let turns = [roomy.len(), short.len()].map(|dirs| (start / bytes) as usize % dirs.max(1));
         roomy.rotate_left(turns[0]);
         short.rotate_left(turns[1]); // the sort is stable, so equally full ones take turns too
-        short.order_by_key(|(used, _)| *used);
+        short.sort_by_key(|(used, _)| *used);
         roomy.extend(short.into_iter().map(|(_, place)| place));
         match failed {
             Some(e) if roomy.is_empty() => Err(e),

@@ -21,7 +21,6 @@ use std::io::ErrorKind::NotFound;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use uringmq_proto::order::Order;
 
 /// Below the store's root.
 pub const DIR: &str = "compacted";
@@ -93,7 +92,7 @@ impl<I: Io> Kept<I> {
         }
         self.sync_dir().await?; // a killed process may have left its last rename in the page cache
         let mut spans: Vec<_> = names.iter().filter_map(|name| run::Span::of_name(name)).collect();
-        spans.order_by_key(|span| (span.from, Reverse(span.to), span.is_new));
+        spans.sort_by_key(|span| (span.from, Reverse(span.to), span.is_new));
         let mut runs: Vec<Rc<Run>> = Vec::new();
         let mut spare: Vec<String> = names.into_iter().filter(|name| name.ends_with(run::UNFINISHED)).collect();
         for span in spans {

@@ -25,7 +25,6 @@ use std::rc::Rc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
-use uringmq_proto::order::Order;
 
 /// One recorded operation of a file, in the order in which this core saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +154,7 @@ impl Io for GlommioIo {
             let mut names = std::fs::read_dir(dir)?
                 .map(|entry| entry.map(|e| PathBuf::from(e.file_name())))
                 .collect::<io::Result<Vec<_>>>()?;
-            names.order();
+            names.sort();
             Ok(names)
         })
         .await

@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
-use uringmq_proto::order::Order;
 use uringmq_proto::record::{self, Found, MAGIC_V1, MAGIC_V2, Record, RecordError};
 use uringmq_proto::types::PhyOffset;
 
@@ -66,7 +65,7 @@ pub(super) async fn segment_files<I: Io>(
             }
         }
     }
-    files.order();
+    files.sort();
     Ok(files)
 }
 

@@ -5,7 +5,6 @@ use crate::io::{Access, File, Io, Open, is_unreadable};
 use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use uringmq_proto::order::Order;
 use uringmq_proto::types::QueueOffset;
 
 /// Entries of one read: a page of a plain queue's file, less what is no whole entry.
@@ -236,7 +235,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
             let bad = self.starts.split_off(bad);
             self.bad_files
                 .extend(bad.into_iter().map(|start| self.dir.join(crate::derived::consume_queue::file_name(start))));
-            self.bad_files.order();
+            self.bad_files.sort();
             self.damage = self.damage.or(Some("a file cannot be read"));
             self.page = None;
         }

@@ -9,7 +9,6 @@ use crate::recovery::log_scan::{At, Cursor, READ_BYTES, SegmentFile, Segments, b
 use crate::state::checkpoint;
 use crate::{StoreConfig, StoreError, file_failed as failed};
 use std::path::Path;
-use uringmq_proto::order::Order;
 
 /// Refuses a log that has a gap, or two copies of a segment with records. Removes the copies that have none.
 pub(super) async fn check_segments<I: Io>(
@@ -27,7 +26,7 @@ pub(super) async fn check_segments<I: Io>(
         for (_, path, bytes) in copies {
             ranked.push((contents(io, path, *bytes).await?, *bytes, path));
         }
-        ranked.order();
+        ranked.sort();
         let (_, _, kept) = ranked.pop().expect("there are several");
         for (contents, _, path) in ranked.into_iter().rev() {
             if contents == Contents::Records {

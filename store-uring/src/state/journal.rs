@@ -98,7 +98,6 @@ pub enum Replayed {
 ///
 /// # Errors
 /// It has a later format.
-#[inline(never)] // shared through `uringmq-instances`
 pub fn apply<T: Journaled>(text: &[u8], table: &mut T) -> Result<Replayed, String> {
     if text.starts_with(HEAD_OF_ANY) && !text.starts_with(HEAD) {
         return Err("the journal has a format that this version does not know".to_owned());

@@ -16,7 +16,6 @@ use crate::io::seeded::{Bug, bug};
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable, write_all};
 use crate::state::table_mark::{Content, Mark, Verdict};
 use crate::{StoreError, file_failed as failed};
-use std::cell::RefCell;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -117,17 +116,13 @@ async fn write_synced<I: Io>(io: &I, path: &Path, text: &[u8], sync: bool) -> Re
     Ok(io.metadata(path).await.map_err(|e| failed("stat", path, e))?.modified_ms)
 }
 
-/// A parsed table, by its index in the list that [`load_or`] keeps. The choice of a file is thus compiled once for all types of table.
-type Table = usize;
-type Parse<'a> = &'a dyn Fn(&[u8]) -> Result<Table, String>;
-
 /// A table file as a load finds it; `None` when there is none.
-type Found = Option<Result<Table, Fault>>;
+type Found<T> = Option<Result<T, Fault<T>>>;
 
-struct Fault {
+struct Fault<T> {
     what: String,
     /// It can be parsed all the same.
-    parsed: Option<Table>,
+    parsed: Option<T>,
     /// The file is the one that was saved: the mark is about it, and about its backup.
     ours: bool,
 }
@@ -149,26 +144,15 @@ pub async fn load_or<I: Io, T>(
     broken: Broken,
     parse: impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Option<T>, StoreError> {
-    let tables = RefCell::new(Vec::new());
-    let parse = |text: &[u8]| {
-        let mut tables = tables.borrow_mut();
-        tables.push(parse(text)?);
-        Ok(tables.len() - 1)
-    };
-    let chosen = choose(io, path, broken, &parse).await?;
-    Ok(chosen.map(|table| tables.take().swap_remove(table)))
-}
-
-async fn choose<I: Io>(io: &I, path: &Path, broken: Broken, parse: Parse<'_>) -> Result<Option<Table>, StoreError> {
     let mark = Mark::read(io, path).await?;
-    let main = main_file(io, path, mark, parse).await?;
+    let main = main_file(io, path, mark, &parse).await?;
     let fault = match main {
         Some(Ok(table)) => return Ok(Some(table)),
         Some(Err(fault)) => Some(fault),
         None => None,
     };
     let mark = mark.filter(|_| fault.as_ref().is_some_and(|fault| fault.ours));
-    let backup = backup_file(io, path, mark, parse).await?;
+    let backup = backup_file(io, path, mark, &parse).await?;
     match (backup, fault) {
         (Some(Ok(table)), None) => {
             tracing::warn!(path = %path.display(), "table is missing, its backup is used");
@@ -184,7 +168,12 @@ async fn choose<I: Io>(io: &I, path: &Path, broken: Broken, parse: Parse<'_>) ->
     }
 }
 
-async fn main_file<I: Io>(io: &I, path: &Path, mark: Option<Mark>, parse: Parse<'_>) -> Result<Found, StoreError> {
+async fn main_file<I: Io, T>(
+    io: &I,
+    path: &Path,
+    mark: Option<Mark>,
+    parse: &impl Fn(&[u8]) -> Result<T, String>,
+) -> Result<Found<T>, StoreError> {
     let Some(text) = read_or_fault(io, path).await? else { return Ok(None) };
     let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;
     let ours = mark.is_some_and(|mark| mark.is_of(&meta));
@@ -207,7 +196,12 @@ async fn main_file<I: Io>(io: &I, path: &Path, mark: Option<Mark>, parse: Parse<
 }
 
 /// With a `mark`, it must be what that knows.
-async fn backup_file<I: Io>(io: &I, path: &Path, mark: Option<Mark>, parse: Parse<'_>) -> Result<Found, StoreError> {
+async fn backup_file<I: Io, T>(
+    io: &I,
+    path: &Path,
+    mark: Option<Mark>,
+    parse: &impl Fn(&[u8]) -> Result<T, String>,
+) -> Result<Found<T>, StoreError> {
     let Some(text) = read_or_fault(io, &beside(path, ".bak")).await? else { return Ok(None) };
     let parsed = text.and_then(|text| parse(&text).map(|table| (table, text)));
     let unknown = "checksum does not match the saved one";
@@ -218,14 +212,14 @@ async fn backup_file<I: Io>(io: &I, path: &Path, mark: Option<Mark>, parse: Pars
     }))
 }
 
-async fn both_bad<I: Io>(
+async fn both_bad<I: Io, T>(
     io: &I,
     path: &Path,
     broken: Broken,
-    main: Option<Fault>,
-    backup: Option<Fault>,
-) -> Result<Option<Table>, StoreError> {
-    let text = |fault: &Option<Fault>| fault.as_ref().map(|fault| fault.what.clone());
+    main: Option<Fault<T>>,
+    backup: Option<Fault<T>>,
+) -> Result<Option<T>, StoreError> {
+    let text = |fault: &Option<Fault<T>>| fault.as_ref().map(|fault| fault.what.clone());
     let what = match (text(&main), text(&backup)) {
         (Some(main), Some(backup)) => format!("unreadable: {main}; and so is its backup: {backup}"),
         (Some(main), None) => format!("unreadable, and there is no backup: {main}"),

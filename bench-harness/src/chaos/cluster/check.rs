@@ -10,7 +10,6 @@
 //!   not commit, because no broker was serving, counts as at most one second: slaves copy offsets only from a master.
 use super::history::{Event, Outcome};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use uringmq_proto::order::Order;
 
 /// Faults told in words; the rest is counted.
 const TOLD: usize = 20;
@@ -169,7 +168,7 @@ fn sends(events: &[Event], last: &Replica, places: &HashMap<u64, (u32, i64)>, ru
             }
         }
     }
-    verdict.lost_at_ms.order();
+    verdict.lost_at_ms.sort();
 }
 
 fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {

@@ -19,7 +19,6 @@ use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::route::GetRouteInfo;
 use uringmq_proto::message::parse_offset_id;
-use uringmq_remoting::task::spawn;
 
 pub(super) const TOPIC: &str = "ClusterChaos";
 /// Longest wait for an answer, as Java's sendMsgTimeout.
@@ -82,19 +81,19 @@ pub(super) async fn run(plan: Plan, history: Arc<History>, orders: Arc<Orders>) 
     let mut tasks = Vec::new();
     for index in 0..clients.plan.controllers.len() {
         let clients = clients.clone();
-        tasks.push(spawn(async move { clients.watch(index).await }));
+        tasks.push(glommio::spawn_local(async move { clients.watch(index).await }));
     }
     for index in 0..clients.plan.namesrvs.len() {
         let clients = clients.clone();
-        tasks.push(spawn(async move { clients.ask_routes(index).await }));
+        tasks.push(glommio::spawn_local(async move { clients.ask_routes(index).await }));
     }
     for queue in 0..clients.plan.queues {
         let clients = clients.clone();
-        tasks.push(spawn(async move { clients.consume(queue).await }));
+        tasks.push(glommio::spawn_local(async move { clients.consume(queue).await }));
     }
     for number in 0..clients.plan.producers {
         let clients = clients.clone();
-        tasks.push(spawn(async move { clients.produce(number).await }));
+        tasks.push(glommio::spawn_local(async move { clients.produce(number).await }));
     }
     for task in tasks {
         task.await;

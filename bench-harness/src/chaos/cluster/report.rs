@@ -2,7 +2,6 @@
 use super::check::Verdict;
 use super::history::{Event, Outcome};
 use std::collections::BTreeMap;
-use uringmq_proto::order::Order;
 
 /// A fault that was to cost the group its master: of which kind, when, and how long until another broker acknowledged a send that was
 /// begun after it (ms); `None`: none did before the next fault.
@@ -70,7 +69,7 @@ pub(super) fn print(events: &[Event], verdict: &Verdict, failovers: u32, seed: u
         }
     }
     for (kind, (mut took, none)) in kinds {
-        took.order();
+        took.sort();
         println!(
             "{kind}: {} changes of the master, first acknowledged after p50 {} ms, p99 {} ms, max {} ms; {none} faults without a change",
             took.len(),

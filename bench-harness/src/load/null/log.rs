@@ -10,7 +10,6 @@ use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use uringmq_remoting::connection::Conn;
-use uringmq_remoting::task::spawn;
 use uringmq_remoting::turn::yield_to_io;
 
 const BLOCK_BYTES: usize = 4096;
@@ -92,7 +91,7 @@ impl Log {
         self.waiters.borrow_mut().push(Waiter { conn: conn.clone(), sent, bytes });
         if self.is_due(self.writing.get()) {
             self.writing.set(self.writing.get() + 1);
-            spawn(self.clone().write_while_due()).detach();
+            glommio::spawn_local(self.clone().write_while_due()).detach();
         }
     }
 
@@ -114,7 +113,7 @@ impl Log {
                 sent.answer(&conn, written.as_ref().err());
             }
             if self.unsynced.get() >= Some(UNSYNCED_BYTES_MAX) && !self.syncing.replace(true) {
-                spawn(self.clone().sync()).detach();
+                glommio::spawn_local(self.clone().sync()).detach();
             }
             if self.writing.get() == 1 && self.is_due(0) {
                 yield_to_io().await; // as the broker: fewer and larger writes

@@ -14,9 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{debug, info, warn};
-use uringmq_proto::order::Order;
 use uringmq_proto::settings::ConfigValue;
-use uringmq_remoting::task::spawn;
 
 /// Each NameServer takes a connection, a task and every registration.
 const SERVERS_MAX: usize = 64;
@@ -78,7 +76,7 @@ pub(super) async fn first(shard: &Rc<Shard>) {
 pub(super) fn start(shard: &Rc<Shard>) {
     let config = shard.config();
     if (config.namesrv_by_address_server || config.namesrv_by_dns) && !state(shard).is_running.replace(true) {
-        spawn(run(shard.clone())).detach();
+        glommio::spawn_local(run(shard.clone())).detach();
     }
 }
 
@@ -108,7 +106,7 @@ async fn run(shard: Rc<Shard>) {
 
 fn adopt(shard: &Rc<Shard>, mut list: Vec<HostPort>) {
     // Resolvers rotate their results.
-    list.order_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
+    list.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
     list.dedup();
     if state(shard).found.replace(list.clone()) != list && is_on(&shard.config()) {
         info!(namesrv = NamesrvAddrs(list).show(), "NameServer list updated");

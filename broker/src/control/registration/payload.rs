@@ -11,7 +11,6 @@ use uringmq_proto::body::register::{Part, RegisterBrokerBody};
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::command;
 use uringmq_proto::names::perm;
-use uringmq_proto::order::InsertAll;
 
 pub(super) const PART_TOPICS: usize = 1000;
 
@@ -81,7 +80,7 @@ fn with_mappings(mut wrapper: TopicConfigSerializeWrapper, shard: &Shard) -> Top
     let (mappings, config) = (shard.get::<Control>().mappings.borrow(), shard.config.borrow());
     let topics = wrapper.topic_config_table.keys();
     let infos = topics.filter_map(|topic| Some((topic.clone(), mappings.info(topic, &config.broker_name)?)));
-    wrapper.topic_queue_mapping_info_map = Some(infos.insert_all());
+    wrapper.topic_queue_mapping_info_map = Some(infos.collect());
     wrapper.mapping_data_version = Some(mappings.version());
     wrapper
 }

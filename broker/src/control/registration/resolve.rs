@@ -1,7 +1,6 @@
 //! Resolves host names outside the shard's thread, because the system resolver can block for half a minute.
 use crate::config::HostPort;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use uringmq_proto::order::Order;
 
 /// The addresses of `at` in the resolver's order, IPv4 first; literals need no resolver.
 ///
@@ -24,7 +23,7 @@ pub async fn resolve(at: &HostPort) -> Result<Vec<SocketAddr>, String> {
         Ok(Err(error)) => return Err(error.to_string()),
         Err(_) => return Err("the resolver returned no result".to_owned()),
     };
-    found.order_by_key(SocketAddr::is_ipv6);
+    found.sort_by_key(SocketAddr::is_ipv6);
     match found.is_empty() {
         true => Err("the name has no address".to_owned()),
         false => Ok(found),

@@ -21,7 +21,6 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, java_hash, prop, sys_flag};
 use uringmq_proto::names::perm;
-use uringmq_proto::order::Order;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_remoting::connection::CallError;
 use uringmq_store::StoreError;
@@ -144,7 +143,7 @@ fn targets(route: &TopicRouteData, cluster: &str, own: &str) -> Vec<(String, Str
         let Some(addr) = broker.broker_addrs.0.get(&0) else { continue };
         all.extend((0..queues.write_queue_nums).map(|queue| (queues.broker_name.clone(), addr.clone(), queue)));
     }
-    all.order();
+    all.sort();
     all
 }
 

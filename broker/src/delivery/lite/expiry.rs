@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
-use uringmq_remoting::task::spawn;
 
 /// On a slave's shard 0: ends the former lives.
 pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
@@ -49,9 +48,9 @@ pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl 
 
 /// Starts both checks; they end when the doors close.
 pub fn start(shard: &Rc<Shard>) {
-    spawn(drop_silent_clients(shard.clone())).detach();
+    glommio::spawn_local(drop_silent_clients(shard.clone())).detach();
     if shard.config().light_queues() {
-        spawn(expire_periodically(shard.clone())).detach();
+        glommio::spawn_local(expire_periodically(shard.clone())).detach();
     }
 }
 

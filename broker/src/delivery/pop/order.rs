@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::QueueKey;
 
 /// What was not touched for so long is forgotten.
@@ -93,7 +92,7 @@ impl Orders {
             true => std::mem::take(&mut last.counts),
             false => {
                 let again = offsets.iter().filter(|offset| last.offsets.contains(offset));
-                again.map(|offset| (*offset, last.counts.get(offset).map_or(1, |before| before + 1))).insert_all()
+                again.map(|offset| (*offset, last.counts.get(offset).map_or(1, |before| before + 1))).collect()
             }
         };
         let least = match counts.len() == offsets.len() {

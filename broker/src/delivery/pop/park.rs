@@ -22,7 +22,6 @@ use std::time::Duration;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
-use uringmq_remoting::task::spawn;
 
 /// A line is looked at again after so long, whatever rings.
 const RECHECK_MS: i64 = 2000;
@@ -300,7 +299,7 @@ pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     }
     let line = Rc::new(Line { key: key.clone(), waiting: RefCell::new([waiter].into()), rung: Event::default() });
     parked.lines.borrow_mut().insert(key, line.clone());
-    spawn(serve(shard.clone(), line)).detach();
+    glommio::spawn_local(serve(shard.clone(), line)).detach();
     true
 }
 
@@ -363,7 +362,7 @@ fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
         Reply::Taken(ask, taken) => (ask, taken),
     };
     let shard = shard.clone();
-    spawn(async move {
+    glommio::spawn_local(async move {
         let outcome = waiter.job().answer(&shard, &ask, taken).await;
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })

@@ -29,7 +29,6 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
-use uringmq_remoting::task::spawn;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry as QueueEntry;
 
@@ -50,7 +49,7 @@ pub async fn start(shard: &Rc<Shard>) {
     if config.broker_id != 0 || !timer::is_in_use(shard) {
         return;
     }
-    shard.run_on_all(|s| async move { drop(spawn(run(s)).detach()) }).await;
+    shard.run_on_all(|s| async move { drop(glommio::spawn_local(run(s)).detach()) }).await;
 }
 
 /// A check point whose messages are not all settled.

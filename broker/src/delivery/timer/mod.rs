@@ -42,13 +42,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{error, info, warn};
-use uringmq_instances::store::open_timers;
 use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{fastjson, names};
-use uringmq_remoting::task::spawn;
 use uringmq_store::open::Opened;
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
 use uringmq_store::timer_check::{self, TimerCheck};
@@ -219,7 +217,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         Err(e) => return Err(e),
     }
     let files = files_of(&config);
-    let store = open_timers(shard.io.clone(), &files, &check.unwrap_or_default(), log_end).await?;
+    let store = files::open(shard.io.clone(), &files, &check.unwrap_or_default(), log_end).await?;
     let fresh = check.is_none() && store.last.is_none();
     let check = check.unwrap_or_default();
     let read_ms = if fresh { floor_ms(shard.now_ms(), files.precision_ms) } else { store.read_ms };
@@ -245,13 +243,13 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         "timer state loaded"
     );
     timers.counts.begin();
-    spawn(recount(shard.clone(), last)).detach();
+    glommio::spawn_local(recount(shard.clone(), last)).detach();
     let (_, key) = queue_of(shard)?;
     shard.run_on_all(move |s| async move { s.dispatch.watched.set(Some(key)) }).await;
-    spawn(follow::run(shard.clone())).detach();
-    spawn(load::run(shard.clone())).detach();
-    spawn(fire::run(shard.clone())).detach();
-    spawn(save_periodically(shard.clone())).detach();
+    glommio::spawn_local(follow::run(shard.clone())).detach();
+    glommio::spawn_local(load::run(shard.clone())).detach();
+    glommio::spawn_local(fire::run(shard.clone())).detach();
+    glommio::spawn_local(save_periodically(shard.clone())).detach();
     Ok(())
 }
 

@@ -27,7 +27,6 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::lite::{GetLiteClientInfo, GetLiteGroupInfo, GetLiteTopicInfo, TriggerLiteDispatch};
 use uringmq_proto::headers::topic::TopicOnly;
 use uringmq_proto::names::{self, perm};
-use uringmq_proto::order::InsertAll;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, sharding};
 
@@ -90,7 +89,7 @@ pub async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response,
         offset_table_size,
         order_info_count,
         store_type: "default".to_owned(),
-        topic_meta: parents.map(|topic| (topic.name.to_string(), attributes::lite_minutes(&topic.config))).insert_all(),
+        topic_meta: parents.map(|topic| (topic.name.to_string(), attributes::lite_minutes(&topic.config))).collect(),
     })))
 }
 

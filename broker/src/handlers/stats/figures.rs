@@ -8,7 +8,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use uringmq_proto::body::topic::DataVersion;
-use uringmq_remoting::task::spawn;
 
 /// Sums of all shards' counters at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -158,7 +157,7 @@ impl Figures {
 /// Reads the counters every 10 s until the doors close, and starts a master's check for expiring messages; on shard 0.
 pub async fn sample(shard: Rc<Shard>) {
     if !shard.follows() {
-        spawn(expiring::watch(shard.clone())).detach();
+        glommio::spawn_local(expiring::watch(shard.clone())).detach();
     }
     while !shard.doors.is_closed() {
         let totals = totals(&shard).await;

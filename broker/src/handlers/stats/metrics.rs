@@ -17,14 +17,13 @@ use uringmq_proto::body::route::BrokerData;
 use uringmq_proto::codes::request_name;
 use uringmq_proto::command::language_name;
 use uringmq_proto::settings::ConfigValue;
-use uringmq_remoting::task::spawn;
 use uringmq_remoting::turn::yield_to_io;
 
 pub(crate) async fn answer(shard: Rc<Shard>) {
     let watch = shard.config().monitor.watch.clone();
     loop {
         // A health check must not wait behind a scrape. The HTTP port bounds their number.
-        spawn(answer_one(shard.clone(), watch.next().await)).detach();
+        glommio::spawn_local(answer_one(shard.clone(), watch.next().await)).detach();
     }
 }
 

@@ -13,11 +13,10 @@ use std::rc::Rc;
 use std::time::Duration;
 use tracing::info;
 use uringmq_proto::body::route::BrokerMemberGroup;
-use uringmq_remoting::task::spawn;
 
 /// Follows who of the group is alive and does the duties that follow from it, until the doors close. On shard 0 of a slave that may act.
 pub async fn follow(shard: Rc<Shard>) {
-    spawn(duties::run(shard.clone())).detach();
+    glommio::spawn_local(duties::run(shard.clone())).detach();
     while !shard.doors.is_closed() {
         let (cluster, name, id) = {
             let config = shard.config.borrow();

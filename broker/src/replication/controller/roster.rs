@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
-use uringmq_proto::order::Order;
 
 /// A replacement adds one controller to a full group.
 const LISTED_MAX: usize = CONTROLLERS_MAX + 1;
@@ -153,7 +152,7 @@ impl Name {
         match (self.at.host.as_str(), self.at.port).to_socket_addrs() {
             Ok(addresses) => {
                 let mut addresses = Vec::from_iter(addresses);
-                addresses.order();
+                addresses.sort();
                 addresses.dedup();
                 let found = addresses.iter().map(|at| HostPort { host: at.ip().to_string(), port: at.port() });
                 let found = Vec::from_iter(found.take(LISTED_MAX));
