@@ -1,14 +1,15 @@
 """Checks the imports of every crate, without compiling. Run from the repository's root.
 
 - A module whose opening comment says that its modules are "listed from the lowest" allows imports only downward in that list.
-- No import cycle in any crate joins two folders.
+- The modules of a folder have no import cycle. A module includes its submodules, which may use their parents' items.
 - `impl Shard` stands only in `shard/`, because a method hides the dependency on the layer that defines it.
-- Code inside a crate does not use the re-exports of its `compat.rs`.
+- Code inside a crate does not use the re-exports of its `compat.rs`. Files in `compat/` count as part of that file.
 """
 
 import re
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +20,7 @@ NOT_CODE = re.compile(r"""//[^\n]*|/\*.*?\*/|\bb?r(\#*)".*?"\1|"(?:\\.|[^"\\])*"
 TOKEN = re.compile(r"\bmod\s+(?P<inline>\w+)\s*\{|(?P<path>(?<![\w:])(?:crate|super)\s*::)|[{}]")
 MOD_LINE = re.compile(r"^(?:pub(?:\(\w+\))? )?mod (\w+);", re.MULTILINE)
 SEGMENT = re.compile(r"\s*(\w+|\*)(?:\s+as\s+\w+)?\s*(::)?\s*")
+COMPAT_ITEM = re.compile(r"^pub(?:\(crate\))? mod (\w+) \{$(.*?)^\}|^pub use [^;]*;", re.MULTILINE | re.DOTALL)
 IMPL_SHARD = re.compile(r"\bimpl\s+(?:\w+::)*Shard\b")
 
 
@@ -97,40 +99,55 @@ def upward(one: Import, orders: dict[Module, list[str]]) -> str | None:
     return None
 
 
-def old_paths(compat: str) -> set[Module]:
-    """What a compat.rs adds to the crate's root, and with `mod in_a_b` to the module a::b."""
+def old_paths(module: Module, code: str) -> set[Module]:
+    """What a file of `compat` adds to the crate's root, and with `mod in_a_b` to the module a::b."""
     added: set[Module] = set()
-    for block in re.finditer(r"^pub(?:\(crate\))? mod (\w+) \{$(.*?)^\}|^pub use [^;]*;", compat, re.MULTILINE | re.DOTALL):
+    for block in COMPAT_ITEM.finditer(code):
         if block[1] and not block[1].startswith("in_"):
             added.add((block[1],))
             continue
-        parent = tuple(block[1].split("_")[1:]) if block[1] else ()
+        holder = block[1] or module[-1]
+        parent = tuple(holder.split("_")[1:]) if holder.startswith("in_") else ()
         added |= {(*parent, name) for name in re.findall(r"(\w+)\s*[,;}]", block[2] or block[0])}
     return added
 
 
-def cycles(imports: list[Import], folders: set[str]) -> Iterator[str]:
-    edges = {(one.source[0], one.target[0]): one.place for one in imports if one.source and one.target}
+def sibling_imports(imports: list[Import], modules: set[Module]) -> dict[Module, dict[Module, str]]:
+    """For each module, the siblings that it or its submodules import, with the place of the first such import."""
+    edges: dict[Module, dict[Module, str]] = {module: {} for module in modules}
+    for one in imports:
+        for depth in range(1, len(one.source) + 1):
+            source, target = one.source[:depth], one.target[:depth]
+            if source != target:
+                if len(target) == depth and target in modules:
+                    edges[source].setdefault(target, one.place)
+                break
+    return edges
 
-    def reached(start: str) -> set[str]:
+
+def cycles(edges: dict[Module, dict[Module, str]]) -> Iterator[str]:
+    @cache
+    def reached(start: Module) -> set[Module]:
         seen, todo = {start}, [start]
         while todo:
-            source = todo.pop()
-            new = {to for (origin, to) in edges if origin == source} - seen
+            new = edges[todo.pop()].keys() - seen
             seen |= new
             todo += new
         return seen
 
-    for (source, target), place in sorted(edges.items()):
-        joined = sorted(name for name in reached(target) & folders if source in reached(name))
-        if source != target and len(joined) > 1:
-            yield f"{place}: part of an import cycle between the folders {', '.join(joined)}"
+    for source in sorted(edges):
+        cycle = sorted(module for module in reached(source) if source in reached(module))
+        names = ", ".join(module[-1] for module in cycle)
+        for target, place in edges[source].items():
+            if target in cycle:
+                yield f"{place}: {source[-1]} imports {target[-1]}, in a cycle between {names}"
 
 
 def check(sources: dict[str, str]) -> list[str]:
     """The faults of one crate, given its files by their paths below src/."""
     codes = {name: code_of(text) for name, text in sources.items()}
-    old = old_paths(codes.pop("compat.rs", ""))
+    compat = {module_of(name): codes.pop(name) for name in sources if module_of(name)[:1] == ("compat",)}
+    old = {path for module, code in compat.items() for path in old_paths(module, code)}
     orders = {module_of(name): MOD_LINE.findall(code) for name, code in codes.items() if LAYERED in sources[name]}
     imports = [one for name, code in codes.items() for one in imports_of(name, module_of(name), code)]
     imports = [one for one in imports if one.target[:1] != ("compat",)]
@@ -146,14 +163,16 @@ def check(sources: dict[str, str]) -> list[str]:
         for found in IMPL_SHARD.finditer(code)
         if not name.startswith("shard/")
     ]
-    # In a layered crate every cycle has an upward import, which names the culprit.
-    return list(dict.fromkeys(faults)) or list(cycles(imports, {name.split("/")[0] for name in codes if "/" in name}))
+    modules = {module[:depth] for module in map(module_of, codes) for depth in range(1, len(module) + 1)}
+    # Among layers every cycle has an upward import, which is reported above and names the culprit.
+    faults += cycles(sibling_imports([one for one in imports if not upward(one, orders)], modules))
+    return list(dict.fromkeys(faults))
 
 
 def main() -> int:
     faults: list[str] = []
     for src in sorted(Path().glob("*/src")):
-        sources = {str(path.relative_to(src)): path.read_text(encoding="utf-8") for path in src.rglob("*.rs")}
+        sources = {str(path.relative_to(src)): path.read_text(encoding="utf-8") for path in sorted(src.rglob("*.rs"))}
         faults += [f"{src}/{fault}" for fault in check(sources)]
     print(*faults, f"{len(faults)} faults in imports", sep="\n")
     return int(bool(faults))

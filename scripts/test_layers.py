@@ -44,3 +44,30 @@ class Layers(unittest.TestCase):
         sources = {"a/x.rs": "use crate::file::F;", "file.rs": "use crate::b::B;", "b/y.rs": ""}
         self.assertEqual(check(sources), [])
         self.assertEqual(len(check(sources | {"b/y.rs": "use crate::a::A;"})), 3)
+
+    def test_a_cycle_between_siblings_is_found_at_any_depth(self):
+        for folder in ["", "a/", "a/b/"]:
+            sources = {
+                f"{folder}x.rs": "use super::{y::Y, z::Z};",
+                f"{folder}y/inner.rs": "use super::super::x::X;",
+                f"{folder}z.rs": "",
+            }
+            expected = [
+                f"{folder}x.rs:1: x imports y, in a cycle between x, y",
+                f"{folder}y/inner.rs:1: y imports x, in a cycle between x, y",
+            ]
+            self.assertEqual(check(sources), expected)
+
+    def test_a_child_may_use_the_items_of_its_parent(self):
+        sources = {"a.rs": "use crate::a::x::X;", "a/x.rs": "use super::{Parent, *}; use crate::a;"}
+        self.assertEqual(check(sources), [])
+
+    def test_a_cycle_among_layers_is_reported_only_by_its_upward_import(self):
+        sources = {"lib.rs": ROOT, "shard.rs": "use crate::server::S;", "server.rs": "use crate::shard::S;"}
+        self.assertEqual(check(sources), ["shard.rs:1: layer shard imports the higher layer server"])
+
+    def test_files_in_the_compat_folder_count_as_compat(self):
+        self.assertEqual(faults("compat/shard.rs", "use crate::mesh::Msg; impl Shard {}"), [])
+        for name, path in [("compat/mod.rs", "old"), ("compat/more.rs", "old"), ("compat/in_a.rs", "a::old")]:
+            sources = {name: "pub use crate::new as old;", "b.rs": f"use crate::{path};"}
+            self.assertIn("is a re-export", check(sources)[0])
