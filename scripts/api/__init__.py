@@ -1,0 +1,1 @@
+"""The parts of public_api.py."""
