@@ -2,11 +2,13 @@
 //! replaces the old one. The old file is kept as `.bak`. Blocking calls run on the runtime's blocking thread, never on the shard.
 use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use thiserror::Error;
+use uringmq_base::atomic_file::AtomicFile;
+use uringmq_base::wake::Progress;
 
 /// Why a file cannot be used.
 #[derive(Debug, Error)]
@@ -28,18 +30,8 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
 
 /// Durable when it returns; at each moment the file or its `.bak` is a whole one. Blocking.
 pub fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    fs::create_dir_all(dir)?;
-    let tmp = beside(path, ".tmp");
-    let mut file = File::create(&tmp)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    match fs::rename(path, beside(path, ".bak")) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    fs::rename(&tmp, path)?;
-    File::open(dir)?.sync_all()
+    AtomicFile::new(path, beside(path, ".tmp")).with_backup(beside(path, ".bak")).create_dir()?.write(bytes)?;
+    Ok(())
 }
 
 /// The file if `parse` takes it, else its `.bak` (the second value then says why); `None` when there is neither. Blocking.
@@ -80,8 +72,8 @@ struct Job {
 pub struct Saver {
     jobs: RefCell<Vec<Job>>,
     running: Cell<bool>,
-    /// Dropped when the work is done.
-    idlers: RefCell<Vec<flume::Sender<()>>>,
+    /// Counts the times that all jobs were done.
+    drained: Progress,
 }
 
 impl Saver {
@@ -96,9 +88,7 @@ impl Saver {
     /// Resolves when nothing waits to be written.
     pub async fn idle(&self) {
         if self.running.get() {
-            let (sender, receiver) = flume::bounded::<()>(0);
-            self.idlers.borrow_mut().push(sender);
-            let _ = receiver.recv_async().await; // the end of the work drops the sender
+            self.drained.changed().await;
         }
     }
 
@@ -107,7 +97,7 @@ impl Saver {
             let mut jobs = self.jobs.take();
             if jobs.is_empty() {
                 self.running.set(false);
-                self.idlers.borrow_mut().clear();
+                self.drained.increment();
                 return;
             }
             let paths: Vec<PathBuf> = jobs.iter().map(|job| job.path.clone()).collect();

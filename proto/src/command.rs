@@ -1,73 +1,11 @@
 //! The decoded `RemotingCommand`, which borrows from its frame, and the encoding of requests and responses.
+pub use crate::command_types::*;
 use crate::frame::{
     FRAME_BYTES_MAX, Frame, HEADER_BYTES_MAX, LARGE_FRAME_BYTES_MAX, PREFIX_BYTES, RECORDS_BYTES_MAX, Serialize,
 };
 pub use crate::header_json::ExtWriter;
 use crate::{header_binary, header_json};
 use std::borrow::Cow;
-use thiserror::Error;
-
-/// Our own version on the wire: V5_5_0.
-pub const VERSION: i32 = 513;
-pub const FLAG_RESPONSE: i32 = 1;
-pub const FLAG_ONEWAY: i32 = 2;
-
-/// Language names, indexed by language code.
-pub const LANGUAGE_NAMES: [&str; 14] = [
-    "JAVA", "CPP", "DOTNET", "PYTHON", "DELPHI", "ERLANG", "RUBY", "OTHER", "HTTP", "GO", "PHP", "OMS", "RUST",
-    "NODE_JS",
-];
-pub const LANGUAGE_OTHER: u8 = 7;
-
-/// The code of a language's name or number; OTHER for a stranger.
-pub fn language_code(text: &str) -> u8 {
-    let named = LANGUAGE_NAMES.iter().position(|name| *name == text);
-    let known = |code: &usize| *code < LANGUAGE_NAMES.len();
-    named.or_else(|| text.parse().ok().filter(known)).map_or(LANGUAGE_OTHER, |code| code as u8)
-}
-
-/// The name of a language code; OTHER for a stranger.
-pub fn language_name(code: u8) -> &'static str {
-    LANGUAGE_NAMES.get(code as usize).copied().unwrap_or("OTHER")
-}
-
-#[derive(Debug, Error)]
-pub enum DecodeError {
-    #[error("header: {0}")]
-    Header(&'static str),
-}
-
-/// A decoded header with its body. `language` is an index into [`LANGUAGE_NAMES`] (0 JAVA, 9 GO, 7 OTHER for unknown).
-#[derive(Debug)]
-pub struct Command<'a> {
-    pub code: i32,
-    pub language: u8,
-    pub version: i32,
-    pub opaque: i32,
-    pub flag: i32,
-    pub remark: Option<Cow<'a, str>>,
-    pub ext: Ext<'a>,
-    pub serialize: Serialize,
-    pub body: &'a [u8],
-}
-
-/// The most extFields of one header. Each takes 48 bytes, and every look-up passes over them.
-pub const EXT_FIELDS_MAX: usize = 10_000;
-pub(crate) const TOO_MANY_FIELDS: &str = "more than 10000 extFields";
-
-/// extFields in the order received; a later duplicate wins on look-up.
-#[derive(Debug, Default)]
-pub struct Ext<'a>(pub Vec<(Cow<'a, str>, Cow<'a, str>)>);
-
-impl<'a> Ext<'a> {
-    /// The value of `key`. A short list, so it is scanned; from the end, so that the last duplicate wins.
-    #[inline]
-    pub fn get(&self, key: &str) -> Option<&str> {
-        // The first byte saves a call of memcmp for nearly every other name of the same length.
-        let is_key = |name: &str| name.as_bytes().first() == key.as_bytes().first() && name == key;
-        self.0.iter().rev().find(|(name, _)| is_key(name)).map(|(_, value)| value.as_ref())
-    }
-}
 
 impl<'a> Command<'a> {
     /// Decodes the header of `frame` by its serialize type. An error means that the connection is to be closed: where the
@@ -77,57 +15,6 @@ impl<'a> Command<'a> {
             Serialize::Json => header_json::decode(frame.header, frame.body),
             Serialize::Binary => header_binary::decode(frame.header, frame.body),
         }
-    }
-    pub fn is_response(&self) -> bool {
-        self.flag & FLAG_RESPONSE != 0
-    }
-    pub fn is_oneway(&self) -> bool {
-        self.flag & FLAG_ONEWAY != 0
-    }
-}
-
-/// An ext-field value; numbers and booleans travel as text.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Value<'a> {
-    Str(Cow<'a, str>),
-    I64(i64),
-    U64(u64),
-    Bool(bool),
-}
-
-impl<'a> From<&'a str> for Value<'a> {
-    fn from(v: &'a str) -> Self {
-        Value::Str(Cow::Borrowed(v))
-    }
-}
-impl From<String> for Value<'_> {
-    fn from(v: String) -> Self {
-        Value::Str(Cow::Owned(v))
-    }
-}
-impl From<i64> for Value<'_> {
-    fn from(v: i64) -> Self {
-        Value::I64(v)
-    }
-}
-impl From<i32> for Value<'_> {
-    fn from(v: i32) -> Self {
-        Value::I64(v as i64)
-    }
-}
-impl From<u64> for Value<'_> {
-    fn from(v: u64) -> Self {
-        Value::U64(v)
-    }
-}
-impl From<u32> for Value<'_> {
-    fn from(v: u32) -> Self {
-        Value::U64(v as u64)
-    }
-}
-impl From<bool> for Value<'_> {
-    fn from(v: bool) -> Self {
-        Value::Bool(v)
     }
 }
 

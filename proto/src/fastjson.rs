@@ -3,7 +3,7 @@
 //! Java's fastjson writes integer keys as `{0:"a"}` and object keys as `{{"brokerName":"b"}:5}`. For reading, [`to_strict`] converts
 //! such keys to strings, and serde_json parses the result. For writing, a key marked with [`bare_key`] is emitted without quotes or
 //! escapes.
-use crate::header_json::push_text;
+use crate::json_string::push_text;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::ser::{CharEscape, Formatter, PrettyFormatter, Serializer};
 use std::borrow::Cow;

@@ -12,7 +12,7 @@
 //! | 4 + n | ext fields: length of the block, then entries of i16 key length, key, i32 value length, value      |
 //!
 //! A string of length 0 stands for Java's null, and such an entry is dropped. Bytes after the ext block are ignored, as in Java.
-use crate::command::{Command, DecodeError, Ext, LANGUAGE_NAMES, LANGUAGE_OTHER};
+use crate::command_types::{Command, DecodeError, Ext, LANGUAGE_NAMES, LANGUAGE_OTHER};
 use crate::frame::Serialize;
 use std::borrow::Cow;
 
@@ -43,8 +43,8 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
         if !key.is_empty() && !value.is_empty() {
             ext.0.push((key, value));
         }
-        if ext.0.len() > crate::command::EXT_FIELDS_MAX {
-            return Err(DecodeError::Header(crate::command::TOO_MANY_FIELDS));
+        if ext.0.len() > crate::command_types::EXT_FIELDS_MAX {
+            return Err(DecodeError::Header(crate::command_types::TOO_MANY_FIELDS));
         }
     }
     Ok(Command {

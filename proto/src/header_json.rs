@@ -3,38 +3,17 @@
 //!
 //! It accepts the following because some clients send it: any key order, unknown keys with nested values, `null`, numbers in place of
 //! strings, quoted numbers, an empty `remark`, and raw control characters inside strings.
-use crate::command::{Command, DecodeError, Ext, Value, language_code};
+mod compact;
+
+use crate::command_types::{Command, DecodeError, Ext, Value, language_code};
 use crate::frame::Serialize;
+use crate::json_string::{needs_escape, push_text};
 use std::borrow::Cow;
 
 /// Room for the fields of a send, so that its list grows once.
 pub(crate) const EXT_FIELDS: usize = 16;
 /// Deepest nesting of an unknown key's value.
 const DEPTH_MAX: usize = 32;
-
-/// Strings are scanned eight bytes at a time: most are shorter than what makes a call of memchr pay.
-const WORD_BYTES: usize = 8;
-const EACH: u64 = 0x0101_0101_0101_0101;
-const TOPS: u64 = 0x80 * EACH;
-
-pub(crate) fn word_at(bytes: &[u8], at: usize) -> Option<u64> {
-    bytes.get(at..)?.first_chunk().map(|word| u64::from_le_bytes(*word))
-}
-
-/// Top bits of the bytes below `limit` (at most 0x80), exact up to the first: a borrow can only make later ones wrong.
-fn below(word: u64, limit: u8) -> u64 {
-    word.wrapping_sub(EACH * limit as u64) & !word & TOPS
-}
-
-/// As [`below`], for the bytes equal to `byte`.
-pub(crate) fn equal(word: u64, byte: u8) -> u64 {
-    below(word ^ (EACH * byte as u64), 1)
-}
-
-/// Index of the first byte marked.
-pub(crate) fn first_byte(hits: u64) -> usize {
-    hits.trailing_zeros() as usize / 8
-}
 
 /// Quotes and backslashes are looked for in so many bytes at once: a send has some forty strings of a few bytes each.
 const BLOCK_BYTES: usize = 64;
@@ -94,7 +73,7 @@ fn bad<T>(what: &'static str) -> Result<T> {
 
 /// Decodes `header`; the strings borrow from it where they hold no escape.
 pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>> {
-    if let Some(command) = crate::header_compact::decode(header, body) {
+    if let Some(command) = compact::decode(header, body) {
         return Ok(command);
     }
     let mut decoded = decode_strict(header, body);
@@ -111,7 +90,7 @@ pub(crate) fn decode_strict<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Comm
     let mut p = Parser { text, bytes: header, at: 0, block: 0, marks: marks_from(header, 0) };
     let mut command = Command {
         code: 0,
-        language: crate::command::LANGUAGE_OTHER,
+        language: crate::command_types::LANGUAGE_OTHER,
         version: 0,
         opaque: 0,
         flag: 0,
@@ -429,8 +408,8 @@ impl<'a> Parser<'a> {
                 Some((key, value)) => ext.0.push((Cow::Borrowed(key), Cow::Borrowed(value))),
                 None => self.odd_member(ext)?,
             }
-            if ext.0.len() > crate::command::EXT_FIELDS_MAX {
-                return bad(crate::command::TOO_MANY_FIELDS);
+            if ext.0.len() > crate::command_types::EXT_FIELDS_MAX {
+                return bad(crate::command_types::TOO_MANY_FIELDS);
             }
             more = self.more()?;
         }
@@ -558,7 +537,7 @@ pub(crate) fn write(
         push_text(out, remark);
     }
     out.extend_from_slice(b",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":");
-    push_int(out, crate::command::VERSION);
+    push_int(out, crate::command_types::VERSION);
     out.push(b'}');
 }
 
@@ -578,56 +557,10 @@ fn push_quoted(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
-/// Appends `text` as a JSON string; what is not ASCII stays UTF-8.
-pub(crate) fn push_text(out: &mut Vec<u8>, text: &str) {
-    out.reserve(text.len() + 2);
-    out.push(b'"');
-    let bytes = text.as_bytes();
-    let mut run = 0;
-    while let Some(at) = next_escape(bytes, run) {
-        out.extend_from_slice(&bytes[run..at]);
-        run = at + 1;
-        push_escape(out, bytes[at]);
-    }
-    out.extend_from_slice(&bytes[run..]);
-    out.push(b'"');
-}
-
-/// The place of the next byte that must be escaped: a control, a quote, a backslash.
-fn next_escape(bytes: &[u8], mut at: usize) -> Option<usize> {
-    while let Some(word) = word_at(bytes, at) {
-        let hits = below(word, 0x20) | equal(word, b'"') | equal(word, b'\\');
-        if hits != 0 {
-            return Some(at + first_byte(hits));
-        }
-        at += WORD_BYTES;
-    }
-    let rest = bytes.get(at..)?;
-    rest.iter().position(|&b| needs_escape(b)).map(|n| at + n)
-}
-
-#[inline(always)]
-fn needs_escape(byte: u8) -> bool {
-    byte < 0x20 || byte == b'"' || byte == b'\\'
-}
-
-fn push_escape(out: &mut Vec<u8>, byte: u8) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    match byte {
-        b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
-        b'\n' => out.extend_from_slice(b"\\n"),
-        b'\r' => out.extend_from_slice(b"\\r"),
-        b'\t' => out.extend_from_slice(b"\\t"),
-        _ => {
-            let (high, low) = (HEX[(byte >> 4) as usize], HEX[(byte & 15) as usize]);
-            out.extend_from_slice(&[b'\\', b'u', b'0', b'0', high, low]);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json_string::next_escape;
 
     /// Eight bytes at a time finds what one byte at a time finds, wherever it stands and whatever follows.
     #[test]

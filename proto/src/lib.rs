@@ -3,6 +3,7 @@
 pub mod body;
 pub mod codes;
 pub mod command;
+mod command_types;
 pub mod compressed;
 pub mod epochs;
 pub mod fastjson;
@@ -10,11 +11,10 @@ pub mod frame;
 pub mod ha;
 pub mod ha_switch;
 pub mod header_binary;
-mod header_compact;
 pub mod header_json;
 pub mod headers;
 pub mod in_sync;
-mod lenient;
+mod json_string;
 pub mod message;
 pub mod names;
 #[doc(hidden)]

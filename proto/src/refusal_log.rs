@@ -2,18 +2,18 @@
 use crate::codes::{request, response};
 use crate::command::Response;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
+use uringmq_base::log_limiter::LogLimiter;
 
 const LINES_MAX: u32 = 10;
-const WINDOW: Duration = Duration::from_secs(10);
 const REASON_CHARS_MAX: usize = 300;
 
-/// Lets [`LINES_MAX`] lines pass in each [`WINDOW`] and counts the rest.
+/// Lets [`LINES_MAX`] lines pass in each window and counts the rest.
 #[derive(Debug, Default)]
 pub struct RefusalLog {
-    since: Option<Instant>,
-    lines: u32,
-    suppressed: u64,
+    /// The time of the first line, from which the limiter's clock counts.
+    origin: Option<Instant>,
+    limiter: LogLimiter<LINES_MAX>,
 }
 
 impl RefusalLog {
@@ -33,15 +33,8 @@ impl RefusalLog {
 
     /// Any other line, if the rate allows one.
     pub fn paced(&mut self, now: Instant, line: impl FnOnce() -> String) -> Option<String> {
-        if self.since.is_none_or(|since| now - since > WINDOW) {
-            (self.since, self.lines) = (Some(now), 0);
-        }
-        if self.lines == LINES_MAX {
-            self.suppressed += 1;
-            return None;
-        }
-        self.lines += 1;
-        Some(match std::mem::take(&mut self.suppressed) {
+        let elapsed = now - *self.origin.get_or_insert(now);
+        Some(match self.limiter.admit(elapsed.as_millis() as i64)? {
             0 => line(),
             count => format!("{} ({count} more like this were not logged)", line()),
         })
@@ -70,6 +63,9 @@ fn is_refusal(request: i32, code: i32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
+
+    const WINDOW: Duration = Duration::from_secs(10);
 
     #[test]
     fn lines_beyond_the_rate_are_counted_in_the_next_window() {

@@ -3,7 +3,7 @@
 //! It handles single quotes, trailing and repeated commas, comments, control characters in and between tokens, the escapes `\'`, `\v`
 //! and `\xNN`, unpaired surrogates, which become U+FFFD, a byte order mark, and Java's number suffixes. Garbage stays garbage.
 use crate::fastjson;
-use crate::header_json::push_text;
+use crate::json_string::push_text;
 use std::str::Chars;
 
 /// Strict JSON for `text`; `None` if a string or a comment does not end, or an escape is unknown.

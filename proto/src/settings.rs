@@ -1,5 +1,6 @@
-//! Configuration handling shared by the broker, the NameServer and the controller. This file defines typed values, the source of a
-//! value, and the error that reports both. Apache's servers ignore a value that they cannot parse; UringMQ reports an error.
+//! Configuration handling shared by the broker, the NameServer and the controller. This file defines [`Settings`],
+//! typed values, the source of a value, and the error that reports both.
+//! Apache's servers ignore a value that they cannot parse; UringMQ reports an error.
 mod doubt;
 pub mod file;
 mod ignored;
@@ -11,10 +12,16 @@ pub mod refused;
 pub mod security;
 pub mod update;
 
-use crate::properties::PropertiesError;
+use crate::properties::{self, PropertiesError};
+use key::Effect;
+use listed::{ByCores, Listed, UpdateError};
+use reader::{Loaded, Reader};
+use refused::Refused;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use thiserror::Error;
+use update::{Pending, Update};
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,6 +147,137 @@ pub fn readable(value: &str) -> Result<&str, String> {
         return Err("is not UTF-8".to_owned());
     }
     Ok(value)
+}
+
+/// A configuration by its list and what is its own.
+pub trait Settings: Listed {
+    /// No update at run time may name these, whatever the black list says.
+    const NEVER_UPDATED: &'static [&'static str];
+    /// Apache's keys that are ignored here, with their defaults. Another value is listed back, with a warning.
+    const ACCEPTED: &'static [(&'static str, &'static str)];
+    const ACCEPTED_BY_CORES: &'static [ByCores] = &[];
+    /// Whether an ignored key's value must be of its default's type. Otherwise another type only warns.
+    const CHECKS_IGNORED: bool = false;
+    /// Values that stop the start, besides [`security::PROMISES`].
+    const REFUSED: &'static [Refused] = &[];
+    /// Keys of old articles that no release understands, with the right one.
+    const MISSPELT: &'static [(&'static str, &'static str)] = &[];
+
+    /// What must hold beyond the limits of single keys: the key that is wrong, and why.
+    fn check(&self) -> Result<(), (&'static str, String)>;
+    /// Keys, separated by `;`, that a run-time update may not touch, either.
+    fn black_list(&self) -> &str;
+    /// It was read from this file, which names these keys.
+    fn read_from(&mut self, path: &Path, names: impl Fn(&str) -> bool);
+
+    /// Whether a server has stored something under these paths. A doubtful value then only warns.
+    fn has_data(&self) -> bool {
+        false
+    }
+
+    /// Defaults, then the file. The second value holds warnings, to be logged once each.
+    ///
+    /// # Errors
+    /// A file that cannot be read, and a value that cannot be: with key, file and line.
+    fn load(file: Option<&Path>) -> Result<(Self, Vec<String>), ConfigError> {
+        Self::load_marked(file).map(Loaded::into_parts)
+    }
+
+    /// As [`Settings::load`], with the source of each value.
+    fn load_marked(file: Option<&Path>) -> Result<Loaded<Self>, ConfigError> {
+        Self::read_marked(file, &file.map(file::read).transpose()?.unwrap_or_default())
+    }
+
+    /// [`Settings::load`] with the file's text given.
+    fn from_text(path: &Path, text: &str) -> Result<(Self, Vec<String>), ConfigError> {
+        Self::read_marked(Some(path), text).map(Loaded::into_parts)
+    }
+
+    /// [`Settings::load_marked`] with the file's text given.
+    fn read_marked(path: Option<&Path>, text: &str) -> Result<Loaded<Self>, ConfigError> {
+        let mut reader = Reader::new(1);
+        if let Some(path) = path {
+            reader.file(path, text)?;
+        }
+        reader.finish(|_, _| Ok(()))
+    }
+
+    /// Sets a key, known or not.
+    fn put(&mut self, key: &str, value: &str) -> Result<(), String> {
+        self.put_within_limit(key, readable(value)?).map(drop)
+    }
+
+    /// Sets a key from trimmed text. Returns the value that was used instead of one that is clamped.
+    fn put_within_limit(&mut self, key: &str, text: &str) -> Result<Option<i64>, String> {
+        let clamped = Self::key(key).map_or(Ok(None), |key| key.admit(text))?;
+        let used = clamped.map(|number| number.to_string());
+        if let Some(outcome) = self.assign(key, used.as_deref().unwrap_or(text)) {
+            return outcome.map(|()| clamped);
+        }
+        if let Some(default) = Self::ignored_default(key, 1).filter(|_| Self::CHECKS_IGNORED) {
+            ignored::check_kind(&default, text)?;
+        }
+        self.others_mut().insert(key.to_owned(), text.to_owned());
+        Ok(None)
+    }
+
+    /// The default of an ignored key; `None` for any other key.
+    fn ignored_default(key: &str, cpus: usize) -> Option<String> {
+        if Self::keys().iter().any(|row| row.name == key && row.effect == Effect::Inert) {
+            return Settings::get(&Self::default(), key);
+        }
+        let fixed = Self::ACCEPTED.iter().find(|row| row.0 == key).map(|row| row.1.to_owned());
+        fixed.or_else(|| Self::ACCEPTED_BY_CORES.iter().find(|row| row.0 == key).map(|row| row.1(cpus).to_string()))
+    }
+
+    /// Every value that stops the start.
+    fn refused() -> impl Iterator<Item = &'static Refused> {
+        security::PROMISES.iter().chain(Self::REFUSED)
+    }
+
+    /// The first key with a refused value: the key, the value, and the text that follows it in the message.
+    fn refusal(&self) -> Option<(&str, &str, String)> {
+        self.others().iter().find_map(|(key, value)| {
+            let refused = Self::refused().find(|refused| refused.hits(key, value))?;
+            Some((key.as_str(), value.as_str(), format!("is not supported: {}", refused.why)))
+        })
+    }
+
+    /// Applies an update's text to a copy: all of it or nothing. Keys that nobody knows are left out.
+    fn update(&self, text: &str) -> Result<Self, UpdateError> {
+        Update::of_request(self, &Pending::new(), text).map(|update| update.next)
+    }
+
+    /// Every known key with its value, and the unknown keys of the file, on a machine with so many cores. Secrets are hidden.
+    fn values(&self, cpus: usize) -> BTreeMap<String, String> {
+        let mut all = BTreeMap::new();
+        all.extend(Self::ACCEPTED.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())));
+        all.extend(Self::ACCEPTED_BY_CORES.iter().map(|(key, size)| ((*key).to_owned(), size(cpus).to_string())));
+        all.extend(self.others().clone());
+        all.extend(self.rows().into_iter().map(|(key, text)| (key.to_owned(), text)));
+        all.iter_mut().for_each(|(key, value)| security::hide(key, value));
+        all
+    }
+
+    /// [`Settings::values`] as a list sorted by key.
+    fn effective(&self) -> Vec<(String, String)> {
+        self.values(1).into_iter().collect()
+    }
+
+    /// One value; `None` for a key that nobody knows.
+    fn get(&self, key: &str) -> Option<String> {
+        self.values(1).remove(key)
+    }
+
+    /// A warning about each key that was given a value without effect.
+    fn unhonoured(&self, cpus: usize) -> Vec<String> {
+        self.others().iter().filter_map(|(key, value)| reader::not_honoured::<Self>(key, value, cpus)).collect()
+    }
+
+    /// Sorted `key=value` lines.
+    fn to_text(&self) -> String {
+        properties::write(&mut self.effective())
+    }
 }
 
 #[cfg(test)]

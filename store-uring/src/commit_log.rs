@@ -25,7 +25,6 @@ use crate::commit_log::batch::{Batch, Part, align_down, align_up};
 use crate::commit_log::places::Places;
 use crate::commit_log::retention::Room;
 use crate::commit_log::segment::{Segment, store_error};
-use crate::io::event::Event;
 use crate::io::seeded::{Bug, bug};
 use crate::io::turn::Turn;
 use crate::io::{File, Io, write_all, write_whole, write_zeros};
@@ -36,6 +35,7 @@ pub use keeper::Keeper;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use uringmq_base::wake::Progress;
 use uringmq_proto::record::{BLANK_BYTES_MIN, patch};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 
@@ -110,7 +110,7 @@ struct Shared<I: Io> {
     /// Oldest first: closed and not yet synced, the active one, the next.
     open: RefCell<VecDeque<Rc<Segment<I::File>>>>,
     making: Cell<bool>,
-    made: Event,
+    made: Progress,
     /// One sync at a time: the system reports a failed one once.
     syncing: Turn,
     /// End of all bytes handed to the disk.
@@ -124,7 +124,7 @@ struct Shared<I: Io> {
     /// Moving average of the lengths of the log's writes.
     write_bytes_mean: Cell<u64>,
     warming: Cell<Option<(u64, u64)>>,
-    warmed: Event,
+    warmed: Progress,
     zeros: RefCell<Option<<I::File as File>::Buf>>,
 }
 
@@ -296,7 +296,7 @@ impl<I: Io> Appender<I> {
         let (mut out, mut taken) = (0, Vec::new());
         loop {
             while shared.making.get() {
-                shared.made.next().await;
+                shared.made.changed().await;
             }
             let next = shared.open.borrow().get(out).cloned();
             let Some(segment) = next else { break };
@@ -436,7 +436,7 @@ impl<I: Io> Shared<I> {
             ready: Cell::new(false),
             open: RefCell::new(VecDeque::new()),
             making: Cell::new(false),
-            made: Event::default(),
+            made: Progress::default(),
             syncing: Turn::default(),
             busy_to: Cell::new(align_up(end)),
             warm_at: Cell::new(align_up(end)),
@@ -444,7 +444,7 @@ impl<I: Io> Shared<I> {
             lull: Cell::new(false),
             write_bytes_mean: Cell::new(0),
             warming: Cell::new(None),
-            warmed: Event::default(),
+            warmed: Progress::default(),
             zeros: RefCell::new(None),
         }
     }
@@ -575,7 +575,7 @@ impl<I: Io> Shared<I> {
             if !self.making.get() {
                 break;
             }
-            self.made.next().await;
+            self.made.changed().await;
         }
         self.making.set(true);
         let made = segment::make(&self.io, &self.places, (start, self.segment_bytes), self.room.get()).await;
@@ -587,7 +587,7 @@ impl<I: Io> Shared<I> {
         if let Ok(segment) = &made {
             self.open.borrow_mut().push_back(segment.clone());
         }
-        self.made.happened();
+        self.made.increment();
         made
     }
 
@@ -633,7 +633,7 @@ impl<I: Io> Shared<I> {
         let (from, to) = (part.from, part.written_to());
         self.lull.set(false);
         while self.warming.get().is_some_and(|(warm_from, warm_to)| warm_from < to && from < warm_to) {
-            self.warmed.next().await;
+            self.warmed.changed().await;
         }
         self.write_bytes_mean.set((self.write_bytes_mean.get() * (MEAN_OF_WRITES - 1) + to - from) / MEAN_OF_WRITES);
         let buf = part.take_padded(&segment.file);

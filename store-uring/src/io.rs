@@ -1,7 +1,6 @@
 //! The I/O abstraction. Everything that can differ between two runs goes through it, including the clock. It has two implementations:
 //! `GlommioIo` (production) and `SimIo` (the simulated disk, feature `sim`).
 pub mod blocks;
-pub(crate) mod event;
 pub mod glommio;
 #[cfg(not(feature = "seeded-bugs"))]
 pub(crate) mod seeded;

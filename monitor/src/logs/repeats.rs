@@ -7,29 +7,29 @@ use std::time::Duration;
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber, warn};
 use tracing_subscriber::layer::{Context, Layer};
+use uringmq_base::log_limiter::{LogLimiter, WINDOW_MS};
 
-const PERIOD: Duration = Duration::from_secs(10);
-const PASSED_MAX: u64 = 20;
+const PERIOD: Duration = Duration::from_millis(WINDOW_MS as u64);
+const PASSED_MAX: u32 = 20;
 /// Further messages of one period are not counted, and pass.
 const MESSAGES_MAX: usize = 1000;
 
 static COUNTS: Mutex<Counts> = Mutex::new(Counts(BTreeMap::new()));
 
 #[derive(Default)]
-struct Counts(BTreeMap<String, u64>);
+struct Counts(BTreeMap<String, LogLimiter<PASSED_MAX>>);
 
 impl Counts {
     fn passes(&mut self, message: String) -> bool {
         if self.0.len() >= MESSAGES_MAX && !self.0.contains_key(&message) {
             return true;
         }
-        let count = self.0.entry(message).or_default();
-        *count += 1;
-        *count <= PASSED_MAX
+        // The limiters need no clock, because `summarise` replaces them after each period.
+        self.0.entry(message).or_default().admit(0).is_some()
     }
 
     fn withheld(self) -> impl Iterator<Item = (String, u64)> {
-        self.0.into_iter().filter(|row| row.1 > PASSED_MAX).map(|(message, count)| (message, count - PASSED_MAX))
+        self.0.into_iter().map(|(message, limiter)| (message, limiter.suppressed())).filter(|row| row.1 > 0)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Static topic mappings from logical queues to physical queues on brokers.
-use super::topic::DataVersion;
+use super::version::DataVersion;
 use super::{BareMap, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

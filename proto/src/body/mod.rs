@@ -2,8 +2,8 @@
 //!
 //! Fields are in alphabetical order, as Java writes them. Parsing is tolerant: unknown fields are ignored, and absent or null fields
 //! take their default. A missing required field causes an error that names it.
+use crate::body::lenient::Lenient;
 use crate::fastjson::{self, bare_key};
-use crate::lenient::Lenient;
 use crate::relaxed_json;
 use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::ser::Serializer;
@@ -18,6 +18,7 @@ pub mod filter;
 pub mod group;
 pub mod heartbeat;
 pub mod large;
+mod lenient;
 pub mod lite;
 pub mod lock;
 pub mod mapping;
@@ -28,6 +29,7 @@ pub mod route;
 pub mod stats;
 pub mod timer;
 pub mod topic;
+mod version;
 
 /// Why a request's body cannot be used; the text is fit for a remark (known fault P06).
 #[derive(Debug, Error)]
@@ -273,7 +275,7 @@ macro_rules! text_enum {
 
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-                let (value, is_request) = $crate::lenient::value_and_source(d)?;
+                let (value, is_request) = $crate::body::lenient::value_and_source(d)?;
                 let name = value.as_str().unwrap_or_default();
                 let number = value.as_u64().or_else(|| name.parse().ok());
                 let mut all = Self::ALL.iter();

@@ -1,6 +1,7 @@
 //! Topic configuration, as sent in topic administration and broker registration (request codes 17 to 21, 103, 351) and stored in
 //! `topics.json`.
 use super::mapping::{TopicQueueMappingDetail, TopicQueueMappingInfo};
+pub use super::version::DataVersion;
 use super::{nullable, text_enum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -15,40 +16,6 @@ text_enum! {
 /// The topic attribute that selects the consume queue type, and its value for batch consume queues.
 pub const QUEUE_TYPE: &str = "queue.type";
 pub const QUEUE_TYPE_BATCH: &str = "BatchCQ";
-
-/// Version of a table; two are the same only if all three match. Ordered by state version, counter, timestamp.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct DataVersion {
-    #[serde(deserialize_with = "nullable")]
-    pub counter: i64,
-    /// Absent from 4.9 peers.
-    #[serde(deserialize_with = "nullable")]
-    pub state_version: i64,
-    /// ms.
-    #[serde(deserialize_with = "nullable")]
-    pub timestamp: i64,
-}
-
-impl DataVersion {
-    /// The version after a change at `now_ms`.
-    pub fn next(self, state_version: i64, now_ms: i64) -> Self {
-        DataVersion { counter: self.counter.wrapping_add(1), state_version, timestamp: now_ms }
-    }
-}
-
-impl Ord for DataVersion {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let key = |v: &Self| (v.state_version, v.counter, v.timestamp);
-        key(self).cmp(&key(other))
-    }
-}
-
-impl PartialOrd for DataVersion {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
 
 /// A topic on a broker. The numbers are as Java's: nothing but their type is checked here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -108,7 +108,7 @@ impl<I: Io> Keeper<I> {
         shared.warming.set(Some((from, to)));
         let (wrote, zeros) = segment.file.write_at(from - segment.start, zeros).await;
         shared.warming.set(None);
-        shared.warmed.happened();
+        shared.warmed.increment();
         shared.zeros.replace(Some(zeros));
         // A short or failed piece leaves blocks as they were, which is slower and not wrong.
         wrote.map(|_| ()).map_err(|e| store_error("warm", from, e))

@@ -10,7 +10,6 @@ use crate::commit_log::batch::{align_down, align_up};
 use crate::commit_log::places::Places;
 use crate::commit_log::segment::store_error;
 use crate::io::blocks;
-use crate::io::event::Event;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
 use crate::{StoreConfig, StoreError};
 use hashbrown::HashMap;
@@ -18,6 +17,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
+use uringmq_base::wake::Progress;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::record::{self, Found, RECORD_BYTES_MIN, RecordError};
 use uringmq_proto::types::PhyOffset;
@@ -76,7 +76,7 @@ struct Slot<I: Io> {
     /// In log order, without gaps between them.
     pieces: Vec<Piece<I>>,
     /// A read of it is in flight.
-    loading: Option<Rc<Event>>,
+    loading: Option<Rc<Progress>>,
 }
 
 /// The result of one read: bytes of the log from `from` to `to`, inside one block of the grid.
@@ -99,7 +99,7 @@ impl<I: Io> Slot<I> {
 
 /// How to get at bytes that are not here.
 enum Plan {
-    Wait(Rc<Event>),
+    Wait(Rc<Progress>),
     Read { from: u64, to: u64 },
 }
 
@@ -125,7 +125,7 @@ impl<I: Io> Drop for Loading<'_, I> {
         }
         drop(slots);
         if let Some(loading) = loading {
-            loading.happened();
+            loading.increment();
         }
     }
 }
@@ -391,7 +391,7 @@ impl<I: Io> LogReader<I> {
         let key = self.key(at);
         let (mut from, mut to) = match self.plan(key, at, want, limit) {
             Plan::Wait(loading) => {
-                loading.next().await;
+                loading.changed().await;
                 return Ok(()); // the caller looks again
             }
             Plan::Read { from, to } => (from, to),
@@ -440,7 +440,7 @@ impl<I: Io> LogReader<I> {
         if let Some(loading) = &slot.loading {
             return Plan::Wait(loading.clone());
         }
-        slot.loading = Some(Rc::new(Event::default()));
+        slot.loading = Some(Rc::new(Progress::default()));
         self.uses.set(self.uses.get() + 1);
         slot.used = self.uses.get();
         let end = self.block_end(key).min(limit);

@@ -1,7 +1,6 @@
 //! Finds segments in the log's directories, and chooses the directory of a new one. With a single directory neither needs any I/O.
 use crate::commit_log::dirs::{LogDirs, asides};
 use crate::commit_log::retention::Room;
-use crate::commit_log::segment::name;
 use crate::io::{Io, Metadata, Open, Space};
 use crate::{StoreConfig, StoreError, file_failed};
 use std::io::{self, ErrorKind};
@@ -191,4 +190,9 @@ impl Places {
 
 fn unavailable(dir: &Path, e: &io::Error) -> io::Error {
     io::Error::other(format!("commit log directory {} is unavailable: {e}", dir.display()))
+}
+
+/// 20 digits: the offset of the file's first byte.
+pub(crate) fn name(start: u64) -> String {
+    format!("{start:020}")
 }

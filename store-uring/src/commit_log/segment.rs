@@ -2,6 +2,7 @@
 //!
 //! The Apache broker rejects a `commitlog/` that contains a file of any length other than the configured one. So a segment is created in a
 //! sibling directory and renamed into place at full length, and an expired segment is renamed out before it is truncated.
+pub(crate) use crate::commit_log::places::name;
 use crate::commit_log::places::{Place, Places};
 use crate::commit_log::retention::Room;
 use crate::io::seeded::{Bug, bug};
@@ -41,11 +42,6 @@ impl Contents {
             if is_blank { (Contents::Blank, &piece[BLANK_BYTES_MIN..]) } else { (Contents::Zeros, piece) };
         if rest.iter().all(|byte| *byte == 0) { least } else { Contents::Records }
     }
-}
-
-/// 20 digits: the offset of the file's first byte.
-pub(crate) fn name(start: u64) -> String {
-    format!("{start:020}")
 }
 
 /// The offset in a segment's name; `None` for any other name.

@@ -1,9 +1,7 @@
 //! Runs several operations concurrently in one task. With thousands of small files, each step costs a round trip to the kernel or the
 //! blocking thread, and this overlaps them. All operations run to completion, because a storage operation must not be cancelled midway.
 use crate::StoreError;
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
-use std::task::Poll;
+use futures_util::stream::{self, StreamExt};
 
 /// So many files are worked at a time.
 pub(crate) const WIDTH: usize = 32;
@@ -13,36 +11,7 @@ pub(crate) async fn all<F>(operations: impl IntoIterator<Item = F>) -> Result<()
 where
     F: Future<Output = Result<(), StoreError>>,
 {
-    let mut waiting = operations.into_iter();
-    let mut running: Vec<Pin<Box<F>>> = Vec::with_capacity(WIDTH);
-    let mut outcome = Ok(());
-    poll_fn(|cx| {
-        loop {
-            while running.len() < WIDTH
-                && let Some(next) = waiting.next()
-            {
-                running.push(Box::pin(next));
-            }
-            let before = running.len();
-            running.retain_mut(|operation| match operation.as_mut().poll(cx) {
-                Poll::Pending => true,
-                Poll::Ready(done) => {
-                    if outcome.is_ok() {
-                        outcome = done;
-                    }
-                    false
-                }
-            });
-            if running.is_empty() && before == 0 {
-                return Poll::Ready(());
-            }
-            if running.len() == before {
-                return Poll::Pending;
-            }
-        }
-    })
-    .await;
-    outcome
+    stream::iter(operations).buffer_unordered(WIDTH).fold(Ok(()), async |first, next| first.and(next)).await
 }
 
 #[cfg(all(test, feature = "sim"))]
@@ -50,6 +19,8 @@ mod tests {
     use super::*;
     use crate::io::sim::block_on;
     use std::cell::Cell;
+    use std::future::poll_fn;
+    use std::task::Poll;
     use uringmq_proto::types::PhyOffset;
 
     #[test]

@@ -1,11 +1,11 @@
 //! A single-core async lock. Used where an operation on a file spans several awaits.
-use crate::io::event::Event;
 use std::cell::Cell;
+use uringmq_base::wake::Progress;
 
 #[derive(Default, Debug)]
 pub struct Turn {
     taken: Cell<bool>,
-    freed: Event,
+    freed: Progress,
 }
 
 /// The turn is free again when this is dropped.
@@ -14,7 +14,7 @@ pub struct Taken<'a>(&'a Turn);
 impl Turn {
     pub async fn take(&self) -> Taken<'_> {
         while self.taken.replace(true) {
-            self.freed.next().await;
+            self.freed.changed().await;
         }
         Taken(self)
     }
@@ -23,6 +23,6 @@ impl Turn {
 impl Drop for Taken<'_> {
     fn drop(&mut self) {
         self.0.taken.set(false);
-        self.0.freed.happened();
+        self.0.freed.increment();
     }
 }

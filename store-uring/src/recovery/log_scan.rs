@@ -5,13 +5,11 @@ use crate::commit_log::places::Place;
 use crate::commit_log::segment;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
 use crate::{StoreConfig, StoreError, file_failed};
+use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::{Future, poll_fn};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::Poll;
 use uringmq_proto::record::{self, Found, MAGIC_V1, MAGIC_V2, Record, RecordError};
 use uringmq_proto::types::PhyOffset;
 
@@ -421,7 +419,7 @@ impl<'a, I: Io> Cursor<'a, I> {
                 let file = file.clone();
                 async move { file.read_at(at - segment, READ_BYTES.min(to - at) as usize).await }
             });
-            for (at, read) in (from..).step_by(READ_BYTES as usize).zip(all(reads.map(Box::pin).collect()).await) {
+            for (at, read) in (from..).step_by(READ_BYTES as usize).zip(join_all(reads).await) {
                 let failed = |source| StoreError::Io { op: "read", at: PhyOffset(at), source };
                 let read = match read {
                     Err(e) if is_unreadable(&e) => {
@@ -477,23 +475,6 @@ impl<'a, I: Io> Cursor<'a, I> {
         self.file = Some((segment, file.clone()));
         Ok(file)
     }
-}
-
-/// Runs the futures together; their results in order.
-async fn all<F: Future + Unpin>(mut futures: Vec<F>) -> Vec<F::Output> {
-    let mut results: Vec<Option<F::Output>> = futures.iter().map(|_| None).collect();
-    poll_fn(|cx| {
-        for (future, result) in futures.iter_mut().zip(&mut results) {
-            if result.is_none()
-                && let Poll::Ready(out) = Pin::new(future).poll(cx)
-            {
-                *result = Some(out);
-            }
-        }
-        if results.iter().all(Option::is_some) { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    results.into_iter().map(|result| result.expect("all are there")).collect()
 }
 
 /// Where a record's head may begin: 4 bytes before a magic.

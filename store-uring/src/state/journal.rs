@@ -6,7 +6,7 @@
 //!
 //! A patch states the whole new value of its entries, so replaying it over a table that already has it changes nothing.
 use crate::io::{Access, File, Io, Open, write_all};
-use crate::state::json_table::{self, beside};
+use crate::state::{beside, json_table};
 use crate::{StoreError, file_failed as failed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -14,9 +14,9 @@
 //! backup. If both files are bad, the load fails, unless the operator chose to start without the table ([`Broken`]).
 use crate::io::seeded::{Bug, bug};
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable, write_all};
+use crate::state::beside;
 use crate::state::table_mark::{Content, Mark, Verdict};
 use crate::{StoreError, file_failed as failed};
-use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -24,12 +24,6 @@ use std::path::{Path, PathBuf};
 const TABLE_BYTES_MAX: u64 = 1 << 30;
 /// Bytes of one read or write.
 const PIECE_BYTES: usize = 512 * 1024;
-
-pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
-    let mut name = OsString::from(path);
-    name.push(ending);
-    PathBuf::from(name)
-}
 
 fn dir_of(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("."))

@@ -7,3 +7,12 @@ pub mod lock;
 pub mod queue_ends;
 pub mod rocksdb_tables;
 pub(crate) mod table_mark;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
+    let mut name = OsString::from(path);
+    name.push(ending);
+    PathBuf::from(name)
+}

@@ -15,8 +15,8 @@
 //! table file by length and modification time, not to the checkpoint, which is written far more often. Once another program has replaced
 //! the file, the mark no longer applies.
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable};
+use crate::state::beside;
 use crate::state::checkpoint::write_in_place;
-use crate::state::json_table::beside;
 use crate::{StoreError, file_failed};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

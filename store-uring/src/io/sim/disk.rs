@@ -1,5 +1,5 @@
 //! The state and operations of the simulated disk, including the effect of a crash in the middle of each operation.
-use super::inode::Inode;
+use super::inode::{Inode, eio};
 use super::names::{Name, NameChange, Names, Node, ancestors};
 use super::{Faults, SECTOR, SimIo};
 use std::collections::{HashMap, HashSet};
@@ -31,9 +31,6 @@ pub(super) struct Disk {
 
 pub(super) fn crashed() -> io::Error {
     io::Error::other("crashed")
-}
-pub(super) fn eio() -> io::Error {
-    io::Error::from_raw_os_error(libc::EIO)
 }
 pub(super) fn not_found() -> io::Error {
     io::Error::from_raw_os_error(libc::ENOENT)

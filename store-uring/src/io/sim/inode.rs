@@ -136,7 +136,7 @@ impl Inode {
     pub(super) fn check_readable(&self, at: u64, bytes: usize) -> io::Result<()> {
         let end = (at + bytes as u64).div_ceil(SECTOR as u64);
         match self.unreadable.range(at / SECTOR as u64..end).next() {
-            Some(_) if bytes > 0 => Err(super::disk::eio()),
+            Some(_) if bytes > 0 => Err(eio()),
             _ => Ok(()),
         }
     }
@@ -168,4 +168,8 @@ impl Inode {
     pub(super) fn is_durable(&self) -> bool {
         self.pending.is_empty() && self.bytes == self.durable_bytes && !self.forgotten
     }
+}
+
+pub(super) fn eio() -> io::Error {
+    io::Error::from_raw_os_error(libc::EIO)
 }

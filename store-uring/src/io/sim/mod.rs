@@ -12,7 +12,8 @@ mod names;
 mod shared;
 
 use super::{ALIGN, Access, File, Io, Metadata, Open, Space};
-use disk::{Disk, crashed, eio};
+use disk::{Disk, crashed};
+use inode::eio;
 use names::{NameChange, Node, ancestors, below, clean, parent};
 use std::cell::RefCell;
 use std::future::Future;

@@ -1,8 +1,9 @@
 //! The fast path of [`crate::header_json`], for headers as clients write their requests: known keys, no blanks, and only strings in
 //! `extFields`. It gives up on anything else, and the general parser starts again.
-use crate::command::{Command, Ext, LANGUAGE_OTHER, language_code};
+use super::EXT_FIELDS;
+use crate::command_types::{Command, Ext, LANGUAGE_OTHER, language_code};
 use crate::frame::Serialize;
-use crate::header_json::{EXT_FIELDS, equal, first_byte, word_at};
+use crate::json_string::{equal, first_byte, word_at};
 use std::borrow::Cow;
 
 pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Option<Command<'a>> {
@@ -64,7 +65,7 @@ fn fields<'a>(mut rest: &'a str, ext: &mut Vec<(Cow<'a, str>, Cow<'a, str>)>) ->
             rest = behind;
         }
         match rest.strip_prefix(',') {
-            Some(_) if ext.len() == crate::command::EXT_FIELDS_MAX => return None,
+            Some(_) if ext.len() == crate::command_types::EXT_FIELDS_MAX => return None,
             Some(more) => rest = more,
             None => return rest.strip_prefix('}'),
         }
