@@ -73,6 +73,7 @@ fn checkpoint_pays(shard: &Shard, grown: u64) -> bool {
 
 /// Claims what all shards have synced, and never more than the log itself has. On shard 0; one at a time.
 pub async fn write_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    assert_eq!(shard.id, 0, "shard 0 owns the checkpoint");
     let _turn = shard.checkpoint_turn.take().await;
     let written = write_next_checkpoint(shard).await;
     let ok = written.is_ok();

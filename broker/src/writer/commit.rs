@@ -1,4 +1,5 @@
 //! The steps of a batch that survives a kill: it goes to the slaves, becomes visible to consumers, and is acknowledged.
+use super::marks;
 use super::{Waiting, Writer, tell_all};
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
@@ -25,8 +26,8 @@ pub(super) fn announce(shard: &Shard, mut waiting: Waiting, written: Written) {
     let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(written.to);
     // Marks and hints go before the acknowledgements: the client may ask for its message at once, on any shard. A pull needs the
     // hint's queue entry, and a record in the ring can only be found by its hint.
-    shard.marks.written.store(written.to.0, Ordering::Release);
-    shard.marks.readable.store(written.to.0, Ordering::Release);
+    marks::advance_written(&shard.marks, written.to);
+    marks::advance_readable(&shard.marks, written.to);
     tell_all(shard, waiting.committed(shard, written.from, written.to));
     waiting.acknowledge(shard, OpKind::Acked, None, |run| slaves.is_none() || !run.wait_durable);
     if slaves.is_some() {
@@ -38,7 +39,7 @@ impl Unsynced {
     /// Who waits for nothing is told at once; the others when disk and slaves have it, which both begin now.
     pub(super) fn begin(shard: &Shard, mut waiting: Waiting, written: Written) -> Self {
         let (marks, since) = (&shard.marks, Instant::now());
-        marks.written.store(written.to.0, Ordering::Release);
+        marks::advance_written(marks, written.to);
         waiting.acknowledge(shard, OpKind::Acked, None, |run| !run.wait_durable);
         let slaves = marks.slaves.load(Ordering::Relaxed) > 0;
         let confirms = shard.config.borrow().confirms();
@@ -60,7 +61,7 @@ impl Unsynced {
             waiting.acknowledge(shard, kind, Some(to), |run| run.wait_durable);
             return writer.release(shard);
         }
-        shard.marks.readable.store(to.0, Ordering::Release);
+        marks::advance_readable(&shard.marks, to);
         let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(to);
         tell_all(shard, committed);
         waiting.acknowledge(shard, kind, slaves, |run| run.wait_durable);

@@ -1,5 +1,6 @@
 //! Appends replicated data to a slave's commit log. The master's bytes are written unchanged, with the same direct writes that a master
 //! uses, and the shards are notified as for any batch. [`crate::replication::slave`] passes in one chunk of whole records at a time.
+use super::marks;
 use crate::Log;
 use crate::config::FlushDiskType;
 use crate::shard::Shard;
@@ -58,6 +59,7 @@ impl Copier {
     /// Appends a piece; gives the end of this log, which is then written or in the ring (SYNC_FLUSH: durable). An empty log begins at the first piece,
     /// wherever that is. Errors: `OutOfRange` when the piece does not stand at this log's end; those of a write, and nothing of it counts.
     async fn append(&self, shard: &Rc<Shard>, piece: Piece) -> Result<PhyOffset, StoreError> {
+        assert!(shard.follows(), "only a slave copies another log");
         let _turn = self.turn.take().await;
         if self.log.borrow().is_none() {
             return Err(StoreError::Poisoned { op: "append while stopping", at: piece.at });
@@ -92,9 +94,7 @@ async fn write(shard: &Rc<Shard>, log: &mut Log, piece: &Piece) -> Result<PhyOff
     let (marks, from) = (&shard.marks, piece.at);
     if log.written() == PhyOffset(0) && from != PhyOffset(0) {
         log.start_at(from).await?;
-        for mark in [&marks.min, &marks.written, &marks.durable, &marks.readable] {
-            mark.store(from.0, Ordering::Release);
-        }
+        marks::start_at(marks, from);
         shard.on_disk.to.fetch_max(from.0, Ordering::AcqRel);
     }
     log.place_copy(from, &piece.bytes)?;
@@ -108,7 +108,7 @@ async fn write(shard: &Rc<Shard>, log: &mut Log, piece: &Piece) -> Result<PhyOff
 async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), StoreError> {
     let (marks, writer) = (&shard.marks, shard.get::<Writer>());
     let Piece { at: from, bytes, entries, hashes } = piece;
-    marks.written.store(to.0, Ordering::Release);
+    marks::advance_written(marks, to);
     if shard.config().flush_disk_type == FlushDiskType::SyncFlush {
         sync(shard).await?;
     }
@@ -118,7 +118,7 @@ async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), 
         writer.unconfirmed.hold(committed);
         writer.unconfirmed.release(shard, bound(shard));
     } else {
-        marks.readable.store(to.0, Ordering::Release);
+        marks::advance_readable(marks, to);
         tell_all(shard, committed);
     }
     await_checkpoint(shard, writer).await;

@@ -77,7 +77,7 @@ impl WriteBehind {
                 error!(error = %e, bytes, "writes are stopped; acknowledged messages stay in the ring, and the next start writes them");
                 shard.on_disk.failed.store(true, Ordering::Release);
             }
-            self.writes.raise(self.writes.at() + 1);
+            self.writes.increment();
             if written.is_err() {
                 return;
             }
@@ -123,7 +123,7 @@ impl WriteBehind {
         }
         self.awaited.set(true);
         self.bell.set();
-        self.writes.reached(self.writes.at() + 1).await;
+        self.writes.changed().await;
         Ok(())
     }
 

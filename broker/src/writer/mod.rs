@@ -6,6 +6,7 @@ pub(crate) mod compaction;
 pub mod copy;
 pub mod held;
 mod hints;
+mod marks;
 pub(crate) mod memory;
 mod pipeline;
 mod removal;
@@ -211,6 +212,7 @@ impl Waiting {
     }
 
     fn place(&mut self, shard: &Shard, log: &mut Log, group: AppendGroup, refused: Option<Refusal>) {
+        assert!(!shard.follows(), "only the master adds to a slave's log");
         log.set_store_timestamp_min(shard.now_ms());
         self.placed.reserve(group.runs.len());
         let index = self.groups.len() as u32;
@@ -275,6 +277,11 @@ impl Waiting {
     /// What is written (`kind`: or durable) is told to those that `which` selects, with `slaves` once these have it too (the operations'
     /// record has it from now on).
     fn acknowledge(&mut self, shard: &Shard, kind: OpKind, slaves: Option<PhyOffset>, which: impl Fn(&Run) -> bool) {
+        if let Some(&last) = self.placed.last() {
+            let mark = if matches!(kind, OpKind::AckedDurable) { &shard.marks.durable } else { &shard.marks.written };
+            let (end, covered) = (self.end_of(last), mark.load(Ordering::Relaxed));
+            assert!(end <= covered, "{kind:?} for records up to {end}, but the log covers only {covered}");
+        }
         if let Some(ops) = shard.try_get::<Writer>().and_then(|w| w.ops.as_ref()) {
             let no_file: Rc<Path> = Path::new("").into();
             for &(g, r, receipt) in &self.placed {
@@ -446,7 +453,7 @@ async fn sync(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let writer = shard.get::<Writer>();
     writer.drain_ring(shard).await?;
     let durable = writer.keeper.sync().await?;
-    shard.marks.durable.fetch_max(durable.0, Ordering::Release);
+    marks::advance_durable(&shard.marks, durable);
     Ok(durable)
 }
 

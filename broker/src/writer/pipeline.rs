@@ -5,6 +5,7 @@
 //! send responses and read requests. Under light load this costs almost nothing. A busy shard gets fewer, larger writes and therefore
 //! sends its responses in fewer, larger batches.
 use super::commit::{Unsynced, announce};
+use super::marks;
 use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
@@ -233,7 +234,7 @@ impl Pipeline {
         let unsynced = Unsynced::begin(shard, waiting, written);
         // What is durable already is not before others that still wait.
         if written.durable && self.unsynced.is_empty() {
-            shard.marks.durable.fetch_max(written.to.0, Ordering::Release);
+            marks::advance_durable(&shard.marks, written.to);
             unsynced.commit(shard, OpKind::AckedDurable);
         } else {
             self.unsynced.push_back(unsynced);

@@ -1,4 +1,5 @@
 //! Removes the segments that retention has decided on, once nothing needs them any more.
+use super::marks;
 use crate::config::BrokerConfig;
 use crate::shard::Shard;
 use crate::writer::Writer;
@@ -6,7 +7,6 @@ use crate::writer::checkpoint::write_checkpoint;
 use crate::writer::compaction;
 use glommio::timer::sleep;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{debug, error, info, warn};
 use uringmq_proto::types::PhyOffset;
@@ -36,7 +36,7 @@ pub(super) async fn remove_oldest(
         }
         let min = keeper.remove_oldest(synced).await?;
         if min > before {
-            shard.marks.min.store(min.0, Ordering::Release);
+            marks::advance_min(&shard.marks, min);
             info!(%min, forced = decision.forced, "removed the oldest segment");
             removed += 1;
             sleep(Duration::from_millis(config.delete_pause_ms)).await;

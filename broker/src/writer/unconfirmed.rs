@@ -5,6 +5,7 @@
 //! The confirmed offset may fall inside a record, so only whole batches become readable. When the backlog is large, the contents of the
 //! waiting batches are dropped, and when it grows further, so are their boundaries. The shards then read the same data from the commit
 //! log.
+use super::marks;
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
 use crate::shard::mesh::Msg;
@@ -13,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
+use uringmq_proto::types::PhyOffset;
 
 /// Contents of batches that are kept.
 const BYTES_MAX: u64 = 64 << 20;
@@ -54,6 +56,7 @@ impl Unconfirmed {
     pub fn hold(&self, committed: Committed) {
         let (to, bytes) = (committed.to.0, committed.to.0 - committed.from.0);
         let mut held = self.held.borrow_mut();
+        assert!(held.back().is_none_or(|last| last.to <= committed.from.0), "batches are held in log order");
         let room = self.bytes.get() + bytes <= BYTES_MAX && held.len() < BORDERS_MAX;
         if held.len() >= BORDERS_MAX
             && let Some(last) = held.back_mut().filter(|last| last.committed.is_none())
@@ -71,7 +74,7 @@ impl Unconfirmed {
     pub fn release(&self, shard: &Shard, bound: u64) {
         let mut is_told = true;
         while let Some(next) = self.take(bound) {
-            shard.marks.readable.store(next.to, Ordering::Release);
+            marks::advance_readable(&shard.marks, PhyOffset(next.to));
             is_told = next.committed.is_some();
             if let Some(mut committed) = next.committed {
                 committed.since = Instant::now();
@@ -97,7 +100,6 @@ impl Unconfirmed {
 mod tests {
     use super::*;
     use smallvec::smallvec;
-    use uringmq_proto::types::PhyOffset;
 
     fn batch(from: u64, to: u64) -> Committed {
         let (from, to) = (PhyOffset(from), PhyOffset(to));

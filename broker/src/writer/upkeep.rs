@@ -1,6 +1,7 @@
 //! Background tasks on the writer's core: preparing and warming the next segment, the periodic sync for `ASYNC_FLUSH`, and retention.
 mod disks;
 
+use super::marks;
 use crate::shard::Shard;
 use crate::writer::Writer;
 use crate::writer::removal::remove_oldest;
@@ -101,7 +102,7 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
         let (marks, begun) = (&shard.marks, Instant::now());
         let needed = writer(&shard).keeper.written() > writer(&shard).keeper.durable();
         match writer(&shard).keeper.sync().await {
-            Ok(durable) => drop(marks.durable.fetch_max(durable.0, Ordering::Release)),
+            Ok(durable) => marks::advance_durable(marks, durable),
             Err(e) => {
                 error!(error = %e, "failed to sync the commit log; writes are stopped, stored messages remain readable");
                 return;
