@@ -1,9 +1,10 @@
 //! An outgoing connection for threads that may block, with or without TLS.
 use super::Purpose;
 use crate::transport::Transport;
-use rustls::{ClientConnection, Stream as Tls};
+use rustls::{ClientConfig, ClientConnection, Stream as Tls};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub struct Stream {
@@ -16,10 +17,9 @@ impl Stream {
         Stream { socket, tls: None }
     }
 
-    /// Makes the handshake, if the transport has TLS for this purpose. `timeout` becomes the socket's read timeout.
-    pub fn open(mut socket: TcpStream, transport: &Transport, purpose: Purpose, timeout: Duration) -> io::Result<Self> {
-        socket.set_read_timeout(Some(timeout))?;
-        let Some(config) = transport.client_tls(purpose) else { return Ok(Stream::plain(socket)) };
+    /// Completes the TLS handshake if `config` is given, within the socket's timeouts.
+    pub fn handshake(mut socket: TcpStream, config: Option<Arc<ClientConfig>>) -> io::Result<Self> {
+        let Some(config) = config else { return Ok(Stream::plain(socket)) };
         let mut tls = ClientConnection::new(config, socket.peer_addr()?.ip().into()).map_err(io::Error::other)?;
         tls.complete_io(&mut socket)?;
         Ok(Stream { socket, tls: Some(Box::new(tls)) })
@@ -63,5 +63,14 @@ impl Write for Stream {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+impl Stream {
+    #[doc(hidden)]
+    #[deprecated(note = "use Stream::handshake")]
+    pub fn open(socket: TcpStream, transport: &Transport, purpose: Purpose, timeout: Duration) -> io::Result<Self> {
+        socket.set_read_timeout(Some(timeout))?;
+        Self::handshake(socket, transport.client_tls(purpose))
     }
 }

@@ -1,0 +1,72 @@
+//! The remoting client for threads that may block. It must not run on a shard.
+use crate::client::{Addresses, CallError, Exchange, Framing, Request};
+use futures_lite::future::{block_on, ready};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::{Duration, Instant};
+use uringmq_proto::command::OwnedCommand;
+use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
+use uringmq_security::tls::blocking::Stream;
+
+/// The time limits for one connection attempt, one write and one read.
+#[derive(Clone, Copy)]
+pub struct Timeouts {
+    pub connect: Duration,
+    pub write: Duration,
+    pub read: Duration,
+}
+
+/// Connects to the first address of `server` that accepts, by TLS if `transport` uses it.
+pub fn connect(server: impl ToSocketAddrs, transport: &Transport, timeouts: Timeouts) -> io::Result<Stream> {
+    let addresses = Addresses::new(server.to_socket_addrs()?)?;
+    let socket = block_on(addresses.try_each(|address| ready(TcpStream::connect_timeout(&address, timeouts.connect))))?;
+    socket.set_nodelay(true)?;
+    socket.set_write_timeout(Some(timeouts.write))?;
+    socket.set_read_timeout(Some(timeouts.read))?;
+    Stream::handshake(socket, transport.client_tls(Purpose::Remoting))
+}
+
+/// A connection that carries one request at a time.
+pub struct Client {
+    stream: Stream,
+    exchange: Exchange,
+    response_timeout: Option<Duration>,
+}
+
+impl Client {
+    pub fn new(stream: Stream, framing: Framing) -> Self {
+        Client { stream, exchange: Exchange::new(framing), response_timeout: None }
+    }
+
+    /// Limits the time for a whole response, in place of the time for each read.
+    pub fn with_response_timeout(self, timeout: Duration) -> Self {
+        Client { response_timeout: Some(timeout), ..self }
+    }
+
+    /// Whether an idle connection can take another request. Does not wait.
+    pub fn is_reusable(&mut self) -> bool {
+        // `is_open` discards input, which could be the rest of a partly received frame.
+        !self.exchange.has_input() && self.stream.is_open()
+    }
+
+    /// Sends a request and returns its response, whatever the response code.
+    pub fn call(&mut self, request: Request<'_>) -> Result<OwnedCommand, CallError> {
+        self.stream.write_all(&self.exchange.start(request))?;
+        let (sent, mut buffer) = (Instant::now(), [0; Exchange::READ_BYTES]);
+        loop {
+            match self.response_timeout.map(|timeout| timeout.saturating_sub(sent.elapsed())) {
+                Some(Duration::ZERO) => return Err(CallError::Socket(ErrorKind::TimedOut.into())),
+                Some(left) => self.stream.socket().set_read_timeout(Some(left))?,
+                None => {}
+            }
+            let bytes = match self.stream.read(&mut buffer) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                read => read?,
+            };
+            if let Some(response) = self.exchange.receive(&buffer[..bytes])? {
+                return Ok(response);
+            }
+        }
+    }
+}

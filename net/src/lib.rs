@@ -1,0 +1,9 @@
+//! Networking that does not need io_uring. [`client`] is the logic of every remoting client, and does no I/O.
+//! [`blocking`] and [`tokio`] add sockets to it. The driver for glommio is the crate `uringmq-remoting`.
+//!
+//! The modules are layers, listed from the lowest.
+pub mod client;
+
+pub mod blocking;
+
+pub mod tokio;

@@ -1,0 +1,50 @@
+//! Outgoing connections, and the remoting client that sends one request at a time.
+use super::Stream;
+use crate::client::{Addresses, CallError, Exchange, Request};
+use std::io;
+use std::sync::Arc;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
+use uringmq_proto::command::OwnedCommand;
+use uringmq_security::transport::HANDSHAKE_MAX;
+
+/// Connects to the first address of `server` that accepts. Only the TLS handshake has a time limit.
+pub async fn connect(server: impl ToSocketAddrs, tls: Option<Arc<ClientConfig>>) -> io::Result<Stream> {
+    let addresses = Addresses::new(lookup_host(server).await?)?;
+    let socket = addresses.try_each(TcpStream::connect).await?;
+    socket.set_nodelay(true)?;
+    let Some(config) = tls else { return Ok(Box::new(socket)) };
+    let name = socket.peer_addr()?.ip().into();
+    Ok(Box::new(timeout(HANDSHAKE_MAX, TlsConnector::from(config).connect(name, socket)).await??))
+}
+
+/// A connection that carries one request at a time.
+#[derive(Debug)]
+pub struct Client {
+    stream: BufReader<Stream>,
+    exchange: Exchange,
+}
+
+impl Client {
+    pub fn new(stream: Stream) -> Self {
+        Client { stream: BufReader::with_capacity(Exchange::READ_BYTES, stream), exchange: Exchange::default() }
+    }
+
+    /// Sends a request and returns its response, whatever the response code. The caller limits the time. A cancelled
+    /// call may have written half a frame, so the client must then be dropped.
+    pub async fn call(&mut self, request: Request<'_>) -> Result<OwnedCommand, CallError> {
+        self.stream.write_all(&self.exchange.start(request)).await?;
+        self.stream.flush().await?;
+        loop {
+            let read = self.stream.fill_buf().await?;
+            let (bytes, response) = (read.len(), self.exchange.receive(read)?);
+            self.stream.consume(bytes);
+            if let Some(response) = response {
+                return Ok(response);
+            }
+        }
+    }
+}
