@@ -1,17 +1,27 @@
 //! A framed connection, which reads frames and writes responses in batches. Each socket has one owner. A connection can also send
 //! requests, as a client or from server to client, and matches their responses by `opaque`.
-use crate::backlog::{Backlog, SOCKET_BYTES};
-use crate::calls::Calls;
-use crate::local::Party;
-use crate::pressure::{Holding, ROUND};
-use crate::reader::{self, End, Reader};
-use crate::shared::Shared;
+mod backlog;
+mod conns;
+mod incoming;
+mod pressure;
+mod reader;
+mod refusals;
+mod shared;
+mod table;
+mod waiters;
+mod writer;
+
+use crate::party::Party;
 use crate::wait::{Bell, Line};
-use crate::{ConnId, Limits, Service, greeting, refusals, writer};
+use crate::{ConnId, Limits, Service};
+use backlog::{Backlog, SOCKET_BYTES};
 use futures_lite::future::or;
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
 use glommio::timer::Timer;
+use pressure::{Holding, ROUND};
+use reader::{End, Reader};
+use shared::Shared;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -25,12 +35,15 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::debug;
+use uringmq_net::client::Request;
 use uringmq_proto::command::{self, Head, OwnedCommand, Response, Value};
 use uringmq_security::Transport;
+use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Session;
+use waiters::Waiters;
 
-pub use crate::backlog::Reserved;
-pub use crate::conns::Conns;
+pub use backlog::Reserved;
+pub use conns::Conns;
 
 /// While the memory for responses is half used, a connection with more than this to send is not read.
 const PRESSED_OUT_BYTES: usize = 64 * 1024;
@@ -70,7 +83,7 @@ pub struct Conn {
     is_servers_own: Cell<bool>,
     limits: Limits,
     shared: Rc<Shared>,
-    calls: Calls,
+    calls: Waiters,
     phase: Cell<Phase>,
     /// Gone once the connection has ended. Reader and writer borrow it within a poll only.
     socket: RefCell<Option<TcpStream>>,
@@ -192,12 +205,12 @@ impl Conn {
 
     /// A request that nobody answers.
     pub fn oneway(&self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) {
-        self.write_request((code, self.calls.opaque(), true), ext, body);
+        let request = Request { code, ext, body, signer: self.credentials() };
+        self.write(|out| request.write_oneway(out, self.calls.next_opaque()));
     }
 
-    fn write_request(&self, ids: (i32, i32, bool), ext: &[(&str, Value<'_>)], body: &[u8]) {
-        let credentials = self.signer.as_deref().and_then(Transport::credentials);
-        self.write(|out| uringmq_security::signature::write_request(credentials, out, ids, ext, body));
+    fn credentials(&self) -> Option<&Credentials> {
+        self.signer.as_deref().and_then(Transport::credentials)
     }
 
     /// A request and its answer. Opaques are this connection's own.
@@ -216,7 +229,7 @@ impl Conn {
             return Err(CallError::Closed(self.peer()));
         }
         let started = self.calls.start();
-        self.write_request((code, started.opaque, false), ext, body);
+        self.write(|out| Request { code, ext, body, signer: self.credentials() }.write(out, started.opaque));
         or(async { started.answer().await.ok_or(CallError::Closed(self.peer())) }, async {
             Timer::new(timeout).await;
             Err(CallError::Timeout { peer: self.peer(), ms: timeout.as_millis() as u64 })
@@ -269,7 +282,7 @@ impl Conn {
         &self.shared
     }
 
-    pub(crate) fn calls(&self) -> &Calls {
+    pub(crate) fn calls(&self) -> &Waiters {
         &self.calls
     }
 
@@ -558,7 +571,7 @@ fn register(
         is_servers_own: Cell::new(false),
         limits: limits.clone(),
         shared: conns.shared().clone(),
-        calls: Calls::default(),
+        calls: Waiters::default(),
         phase: Cell::new(Phase::Open),
         socket: RefCell::new(Some(stream)),
         tls: RefCell::default(),
@@ -601,7 +614,7 @@ pub(crate) async fn drive<S: Service>(
     })
     .detach();
     let first = match greeter {
-        Some(transport) => Box::pin(greeting::accept(&conn, &transport)).await,
+        Some(transport) => Box::pin(incoming::greet(&conn, &transport)).await,
         None => Ok(Vec::new()),
     };
     let end = match first {

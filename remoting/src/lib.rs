@@ -3,26 +3,19 @@
 //!
 //! A connection runs as two tasks on the shard that owns its socket. One reads and dispatches frames, and the other writes the buffered
 //! output. Queuing output is synchronous, so all responses produced in one event loop iteration go out in one write.
-mod backlog;
-mod calls;
 pub mod client;
 pub mod connection;
-mod conns;
 pub mod greeting;
 pub mod listener;
 pub mod local;
 pub mod memory;
-mod pressure;
-mod reader;
-mod refusals;
-mod shared;
+mod party;
 pub mod stop;
 #[doc(hidden)]
 #[deprecated(note = "use glommio's `spawn_local`, `spawn_local_into` and `LocalExecutorBuilder::spawn`")]
 pub mod task;
 pub mod turn;
 mod wait;
-mod writer;
 
 use connection::Conn;
 use std::rc::Rc;

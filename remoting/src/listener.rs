@@ -3,7 +3,7 @@
 //! Listening on every shard with SO_REUSEPORT could put two or three connections on the same core. This module balances by connection
 //! count instead.
 use crate::connection::{self, Conns};
-use crate::local::Party;
+use crate::party::Party;
 use crate::stop::Gate;
 use crate::{Limits, Service};
 use futures_lite::future::or;

@@ -1,17 +1,9 @@
 //! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it as any other.
 use crate::listener::{Handed, Seat, Spread};
 use std::io;
-use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 
-/// Whose requests a local connection carries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Party {
-    /// A client's at this address. They need that client's rights.
-    Client(SocketAddr),
-    /// The server's own.
-    Server,
-}
+pub use crate::party::Party;
 
 /// Opens local connections to the shards of one listener.
 #[derive(Clone)]

@@ -67,8 +67,9 @@ impl Client {
     /// Signs from now on, and makes the handshake if the transport has TLS.
     pub fn secure(&mut self, transport: &Arc<Transport>) -> std::io::Result<()> {
         self.transport = transport.clone();
-        if transport.client_tls(Purpose::Remoting).is_some() {
-            self.tls = Some(Stream::open(self.stream.try_clone()?, transport, Purpose::Remoting, PATIENCE)?);
+        if let Some(config) = transport.client_tls(Purpose::Remoting) {
+            self.stream.set_read_timeout(Some(PATIENCE))?;
+            self.tls = Some(Stream::handshake(self.stream.try_clone()?, Some(config))?);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The write task of a connection. The first output of an event loop iteration wakes it, and it writes all output of that iteration at
 //! once. It also closes the connection on request.
-use crate::connection::Conn;
-use crate::shared::SPARE_BYTES_MAX;
+use super::Conn;
+use super::shared::SPARE_BYTES_MAX;
 use futures_lite::future::or;
 use glommio::timer::Timer;
 use std::future::poll_fn;

@@ -1,7 +1,7 @@
 //! The responses that a connection has not sent yet, and the admission of large ones. A handler reserves a response's bytes before it reads
 //! them. As the memory for responses fills, connections with unsent responses wait first, then those that have not yet shown that they read.
-use crate::connection::Conn;
-use crate::pressure::Holding;
+use super::Conn;
+use super::pressure::Holding;
 use crate::wait::Line;
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -1,11 +1,11 @@
 //! The table of a shard's connections, and the timer that closes idle ones.
+use super::Conn;
+use super::shared::Shared;
+use super::table::{self, Table};
 use crate::ConnId;
-use crate::connection::Conn;
 use crate::memory::Pool;
-use crate::shared::Shared;
 use crate::wait::Line;
 use glommio::timer::Timer;
-use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use uringmq_security::Transport;
 /// The connections of one shard, by id.
 #[derive(Default)]
 pub struct Conns {
-    table: RefCell<HashMap<u64, Rc<Conn>>>,
+    table: Rc<Table>,
     shared: Rc<Shared>,
     pub(crate) shard: Cell<u16>,
     transport: RefCell<Option<Arc<Transport>>>,
@@ -56,9 +56,8 @@ impl Conns {
         self.table.borrow().len()
     }
 
-    pub fn for_each(&self, mut each: impl FnMut(&Rc<Conn>)) {
-        let all: Vec<Rc<Conn>> = self.table.borrow().values().cloned().collect();
-        all.iter().for_each(&mut each);
+    pub fn for_each(&self, each: impl FnMut(&Rc<Conn>)) {
+        table::for_each(&self.table, each);
     }
 
     /// Closes every connection after what waits was sent; see [`Conns::emptied`] for their end.
@@ -84,7 +83,7 @@ impl Conns {
     }
 
     pub(crate) fn insert(self: &Rc<Self>, conn: Rc<Conn>) {
-        self.shared.join(self, conn.limits());
+        self.shared.join(&self.table, conn.limits());
         let idle_ms = conn.limits().idle_ms;
         self.table.borrow_mut().insert(conn.id().serial, conn);
         self.tick(idle_ms);

@@ -1,16 +1,18 @@
 //! State shared by the connections of one shard: the read buffer, spare output buffers, the memory for partly received frames and unsent
 //! responses, and the rate limit for warnings. An idle connection therefore owns no buffer, and a busy shard reuses memory that is in its CPU
 //! cache.
+use super::Conn;
+use super::pressure::{ROUND, Room};
+use super::refusals::Pace;
+use super::table::Table;
 use crate::Limits;
-use crate::connection::Conns;
 use crate::memory::{Account, Pool};
-use crate::pressure::{self, Room};
-use crate::refusals::Pace;
+use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::refusal_log::RefusalLog;
 
@@ -19,6 +21,10 @@ const SPARES_MAX: usize = 16;
 pub(crate) const SPARE_BYTES_MAX: usize = 1024 * 1024;
 /// Without pools of the process, a shard keeps the responses of so many connections that read nothing.
 const BACKLOGS_MAX: usize = 16;
+/// How often connections that wait for memory try again. Other cores free memory without sending a message.
+const RETRY: Duration = Duration::from_millis(4);
+/// How many connections are woken at each end of a queue. Waking the newest keeps an earlier flood from delaying them.
+const WOKEN: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct Shared {
@@ -31,7 +37,7 @@ pub(crate) struct Shared {
     pub(crate) refusals: Pace,
     /// The two pools are those of the process.
     is_common: bool,
-    conns: RefCell<Weak<Conns>>,
+    conns: RefCell<Weak<Table>>,
     watching: Cell<bool>,
     round: Cell<u64>,
     complaints: RefCell<RefusalLog>,
@@ -44,7 +50,7 @@ impl Shared {
     }
 
     /// A connection with these limits joins `conns`.
-    pub(crate) fn join(&self, conns: &Rc<Conns>, limits: &Limits) {
+    pub(crate) fn join(&self, conns: &Rc<Table>, limits: &Limits) {
         self.conns.replace(Rc::downgrade(conns));
         if !self.is_common {
             self.requests.account.pool().set_limit(limits.receive_budget_bytes);
@@ -78,26 +84,43 @@ impl Shared {
         }
     }
 
-    /// Sees that [`pressure::watch`] runs; its round.
-    pub(crate) fn watch(&self) -> u64 {
+    /// Starts [`Shared::relieve_pressure`] unless it is running, and returns the current round.
+    pub(crate) fn watch(self: &Rc<Self>) -> u64 {
         if !self.watching.get()
             && let Some(conns) = self.conns.borrow().upgrade()
         {
             self.watching.set(true);
-            glommio::spawn_local(async move {
-                pressure::watch(conns.clone()).await;
-                conns.shared().watching.set(false);
-            })
-            .detach();
+            glommio::spawn_local(self.clone().relieve_pressure(conns)).detach();
         }
         self.round()
+    }
+
+    /// Runs while a connection of this shard holds memory for frames or responses, or waits for it.
+    async fn relieve_pressure(self: Rc<Self>, conns: Rc<Table>) {
+        let (requests, responses) = (&self.requests, &self.responses);
+        let mut round_began = Instant::now();
+        loop {
+            Timer::new(if requests.line.is_empty() && responses.line.is_empty() { ROUND } else { RETRY }).await;
+            if round_began.elapsed() >= ROUND {
+                round_began = Instant::now();
+                let round = self.next_round();
+                requests.relieve(&conns, round, Conn::input, "unread requests");
+                responses.relieve(&conns, round, |conn| &conn.backlog().holding, "unsent responses");
+            }
+            requests.line.wake_ends(WOKEN);
+            responses.line.wake_ends(WOKEN);
+            if requests.is_idle() && responses.is_idle() {
+                self.watching.set(false);
+                return;
+            }
+        }
     }
 
     pub(crate) fn round(&self) -> u64 {
         self.round.get()
     }
 
-    pub(crate) fn next_round(&self) -> u64 {
+    fn next_round(&self) -> u64 {
         self.round.set(self.round.get() + 1);
         self.round.get()
     }

@@ -1,21 +1,16 @@
 //! What happens when the memory for partly received frames or for unsent responses runs short. Connections wait for it, and those that hold
 //! some without making progress are closed. A stall is measured in rounds of a timer, so a shard that was itself stopped blames nobody.
-use crate::connection::{Conn, Conns};
+use super::Conn;
+use super::table::{self, Table};
 use crate::memory::Account;
 use crate::wait::Line;
-use glommio::timer::Timer;
 use std::cell::Cell;
 use std::cmp::Reverse;
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(crate) const ROUND: Duration = Duration::from_millis(50);
 /// A connection without progress for so many rounds is closed if its memory is wanted.
 const STALL_ROUNDS: u64 = 8;
-/// Between the tries of connections that wait. Other cores free memory without a message.
-const RETRY: Duration = Duration::from_millis(4);
-/// Connections woken at each end of a line. The newest get a turn so that a flood before them does not delay them.
-const WOKEN: usize = 16;
 
 /// One kind of memory on one shard.
 #[derive(Default)]
@@ -69,13 +64,13 @@ impl Room {
         Room { account, ..Room::default() }
     }
 
-    fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.account.own() == 0 && self.line.is_empty()
     }
 
     /// Closes stalled connections, those with the most bytes for the longest time first, until this shard has done its part to bring the
     /// process back to three eighths of the limit.
-    fn relieve(&self, conns: &Conns, round: u64, of: fn(&Conn) -> &Holding, what: &str) {
+    pub(super) fn relieve(&self, conns: &Table, round: u64, of: fn(&Conn) -> &Holding, what: &str) {
         let (account, shortages) = (&self.account, self.account.pool().shortages());
         if self.shortages_seen.replace(shortages) != shortages {
             self.short_until.set(round + 2 * STALL_ROUNDS);
@@ -86,7 +81,7 @@ impl Room {
         let (used, mut stalled) = (account.used(), Vec::new());
         let mut excess =
             (used.saturating_sub(account.limit() / 8 * 3) as f64 / used as f64 * account.own() as f64) as usize;
-        conns.for_each(|conn| {
+        table::for_each(conns, |conn| {
             // A peer that reads nothing also keeps its own requests from being read.
             let rounds = of(conn).stalled_rounds(round).max(conn.backlog().holding.stalled_rounds(round));
             if rounds >= STALL_ROUNDS && of(conn).bytes() > 0 {
@@ -101,27 +96,6 @@ impl Room {
             if excess == 0 {
                 break;
             }
-        }
-    }
-}
-
-/// Runs while a connection of this shard holds such memory or waits for it.
-pub(crate) async fn watch(conns: Rc<Conns>) {
-    let shared = conns.shared();
-    let (requests, responses) = (&shared.requests, &shared.responses);
-    let mut round_began = Instant::now();
-    loop {
-        Timer::new(if requests.line.is_empty() && responses.line.is_empty() { ROUND } else { RETRY }).await;
-        if round_began.elapsed() >= ROUND {
-            round_began = Instant::now();
-            let round = shared.next_round();
-            requests.relieve(&conns, round, Conn::input, "unread requests");
-            responses.relieve(&conns, round, |conn| &conn.backlog().holding, "unsent responses");
-        }
-        requests.line.wake_ends(WOKEN);
-        responses.line.wake_ends(WOKEN);
-        if requests.is_idle() && responses.is_idle() {
-            return;
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Data is read into the shard's buffer and frames are dispatched from there, so only an incomplete trailing frame is copied. A large
 //! frame is read into a buffer of its own, which grows as the bytes arrive. Once half of the memory for such frames is used, a frame that has to
 //! grow waits until all of its rest can be reserved, so that half-read frames never block each other.
+use super::Conn;
 use crate::Service;
-use crate::connection::Conn;
 use crate::turn::yield_to_io;
 use futures_lite::future::or;
 use glommio::timer::Timer;
@@ -13,8 +13,8 @@ use std::io;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
-use uringmq_proto::command::Command;
-use uringmq_proto::frame::{FrameError, Split, split_within};
+use uringmq_net::client::{Decoded, Framing, InvalidFrame};
+use uringmq_proto::frame::FrameError;
 
 /// What any connection may read at a time and keep, even when memory is short.
 const FREE_BYTES: usize = 8 * 1024;
@@ -198,28 +198,27 @@ impl<'a, S: Service> Reader<'a, S> {
                 self.held_back = at < buf.len();
                 break Ok(());
             }
-            match split_within(&buf[at..], self.first, bytes_max) {
-                Err(FrameError::TooLong { bytes }) => {
+            let decoded = Framing { bytes_max, detects_protocols: self.first }.decode(&buf[at..], |command, frame| {
+                if !command.is_response() {
+                    self.service.on_request(self.conn, command, frame);
+                } else if !self.conn.calls().answer(command) {
+                    self.service.on_answer(self.conn, command);
+                }
+            });
+            match decoded {
+                Err(InvalidFrame::Prefix(FrameError::TooLong { bytes })) => {
                     break Err(End::Broken(format!("frame of {bytes} bytes, limit {bytes_max}")));
                 }
                 Err(error) => break Err(End::Broken(error.to_string())),
-                Ok(Split::More { need }) => {
+                Ok(Decoded::Partial { need }) => {
                     self.need = need;
                     break Ok(());
                 }
-                Ok(Split::Whole { frame, bytes }) => match Command::decode(frame) {
-                    Err(error) => break Err(End::Broken(error.to_string())),
-                    Ok(command) => {
-                        self.first = false;
-                        if !command.is_response() {
-                            self.service.on_request(self.conn, &command, &buf[at..at + bytes]);
-                        } else if !self.conn.calls().answer(&command) {
-                            self.service.on_answer(self.conn, &command);
-                        }
-                        handed = true;
-                        at += bytes;
-                    }
-                },
+                Ok(Decoded::Complete { bytes, .. }) => {
+                    self.first = false;
+                    handed = true;
+                    at += bytes;
+                }
             }
         };
         if handed {
