@@ -4,6 +4,7 @@ pub mod findings;
 pub mod messages;
 pub mod reader;
 pub mod reports;
+pub(crate) mod rows;
 pub mod sending;
 pub mod traces;
 pub mod views;
@@ -11,19 +12,18 @@ pub mod views;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_net::blocking::{self, Client, Timeouts};
+use uringmq_net::client::{CallError, Framing, InvalidFrame, Request};
 use uringmq_proto::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use uringmq_proto::codes::{request, response, response_name};
-use uringmq_proto::command::{Command, FAQ, OwnedCommand, Value};
+use uringmq_proto::command::{FAQ, OwnedCommand, Value};
 use uringmq_proto::fastjson;
-use uringmq_proto::frame::{LARGE_FRAME_BYTES_MAX, Split, split_within};
+use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_security::Transport;
-use uringmq_security::signature::{self, Credentials};
-use uringmq_security::tls::Purpose;
-use uringmq_security::tls::blocking::Stream;
+use uringmq_security::signature::Credentials;
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
@@ -85,7 +85,7 @@ pub struct Cluster {
     pub timeout: Cell<Duration>,
     /// Stands for the cluster while no NameServer responds.
     pub fallback: Option<BrokerData>,
-    streams: RefCell<HashMap<String, Stream>>,
+    clients: RefCell<HashMap<String, Client>>,
     problems: RefCell<Vec<String>>,
 }
 
@@ -101,7 +101,7 @@ impl Cluster {
             credentials,
             timeout,
             fallback: None,
-            streams: RefCell::default(),
+            clients: RefCell::default(),
             problems: RefCell::default(),
         }
     }
@@ -118,48 +118,31 @@ impl Cluster {
         self.problems.take()
     }
 
-    fn connect(&self, address: &str) -> io::Result<Stream> {
-        let mut socket = Err(ErrorKind::NotFound.into());
-        for resolved in address.to_socket_addrs()? {
-            socket = socket.or_else(|_| TcpStream::connect_timeout(&resolved, CONNECT_MAX));
-        }
-        let socket = socket?;
-        socket.set_nodelay(true)?;
-        socket.set_write_timeout(Some(self.timeout.get()))?;
-        Stream::open(socket, &self.transport, Purpose::Remoting, self.timeout.get())
+    fn connect(&self, address: &str) -> io::Result<Client> {
+        let timeouts = Timeouts { connect: CONNECT_MAX, write: self.timeout.get(), read: self.timeout.get() };
+        let stream = blocking::connect(address, &self.transport, timeouts)?;
+        Ok(Client::new(stream, Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: true }))
     }
 
     /// A connection is kept only after a response, so there is never more than one request on it.
-    fn exchange(&self, address: &str, frame: &[u8]) -> io::Result<OwnedCommand> {
-        let kept = self.streams.borrow_mut().remove(address).and_then(|mut stream| stream.is_open().then_some(stream));
-        let mut stream = kept.map_or_else(|| self.connect(address), Ok)?;
-        stream.write_all(frame)?;
-        let mut bytes = Vec::new();
-        loop {
-            let foreign = |error| io::Error::other(format!("it does not speak RocketMQ's remoting protocol ({error})"));
-            let need = match split_within(&bytes, true, LARGE_FRAME_BYTES_MAX).map_err(foreign)? {
-                Split::More { need } => need.saturating_sub(bytes.len()).max(1),
-                Split::Whole { frame, bytes: length } => {
-                    let command = Command::decode(frame).map_err(io::Error::other)?;
-                    if command.is_response() {
-                        self.streams.borrow_mut().insert(address.to_owned(), stream);
-                        return Ok(OwnedCommand::from(&command));
-                    }
-                    bytes.drain(..length);
-                    continue;
-                }
-            };
-            if (&mut stream).take(need as u64).read_to_end(&mut bytes)? < need {
-                return Err(ErrorKind::UnexpectedEof.into());
+    fn exchange(&self, address: &str, request: Request<'_>) -> io::Result<OwnedCommand> {
+        let kept = self.clients.borrow_mut().remove(address).take_if(Client::is_reusable);
+        let mut client = kept.map_or_else(|| self.connect(address), Ok)?;
+        let response = client.call(request).map_err(|error| match error {
+            CallError::Frame(InvalidFrame::Prefix(error)) => {
+                io::Error::other(format!("it does not speak RocketMQ's remoting protocol ({error})"))
             }
-        }
+            error => error.into(),
+        })?;
+        self.clients.borrow_mut().insert(address.to_owned(), client);
+        Ok(response)
     }
 
     /// Runs `requests` with another timeout for the server at `address`.
     pub(crate) fn with_timeout<T>(&self, address: &str, timeout: Duration, requests: impl FnOnce() -> T) -> T {
         // A connection keeps the timeout that it was opened with.
         let set = |timeout| {
-            self.streams.borrow_mut().remove(address);
+            self.clients.borrow_mut().remove(address);
             self.timeout.replace(timeout)
         };
         let usual = set(timeout);
@@ -170,9 +153,7 @@ impl Cluster {
 
     /// Any response is a success.
     pub(crate) fn call(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
-        let mut frame = Vec::new();
-        signature::write_request(self.credentials.as_ref(), &mut frame, (code, 1, false), ext, body);
-        self.exchange(address, &frame).map_err(|error| {
+        self.exchange(address, Request { code, ext, body, signer: self.credentials.as_ref() }).map_err(|error| {
             match error.kind() {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{address} did not respond in time"),
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {

@@ -1,5 +1,5 @@
 //! Master election, as a pure function of the broker group, the request and the heartbeat data.
-use crate::state::Group;
+use crate::group::Group;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
@@ -65,7 +65,7 @@ fn first_of(alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Broker;
+    use crate::group::Broker;
 
     /// Brokers 1 to 4; 1, 2 and 3 in the set.
     fn group(master: Option<i64>) -> Group {

@@ -1,11 +1,11 @@
 //! The request target for connections. It is the controller once that has joined its Raft group (see [`crate::raft::rejoin`]). Until
 //! then it responds like a follower that knows no leader.
+use crate::call::Call;
 use crate::config::ControllerConfig;
 use crate::node::NodeError;
 use crate::raft::log_store::blocking;
 use crate::raft::network::{HISTORY, STATUS, ToPeer};
 use crate::raft::rejoin::History;
-use crate::server::Call;
 use crate::{Controller, ControllerError};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -47,9 +47,18 @@ impl Front {
     }
 
     pub async fn respond(&self, call: &Call<'_>) -> Response {
-        let admitted = self.config.transport.admit_node(call.peer.ip(), call.cmd);
-        let response = match (call.cmd.code, self.controller.get()) {
-            _ if admitted.is_err() => Ok(Response::err(response::NO_PERMISSION, admitted.err().unwrap_or_default())),
+        let admitted = self.config.transport.check_node(call.peer.ip(), call.cmd);
+        let response = match admitted {
+            Ok(()) => self.dispatch(call).await,
+            Err(error) => Ok(Response::err(response::NO_PERMISSION, error.to_string())),
+        };
+        let response = response.unwrap_or_else(|error| error.response());
+        self.warn(|log| log.line(call.peer, call.cmd.code, &response, Instant::now));
+        response
+    }
+
+    async fn dispatch(&self, call: &Call<'_>) -> Result<Response, ControllerError> {
+        match (call.cmd.code, self.controller.get()) {
             (HISTORY, _) => self.history(call).await,
             (_, Some(controller)) => crate::requests::dispatch(controller, call).await,
             (request::BROKER_HEARTBEAT, None) => Ok(Response::ok()),
@@ -59,10 +68,7 @@ impl Front {
             }
             (STATUS, None) => self.check_addressee(call).and(Err(NodeError::NotLeader(None).into())),
             (_, None) => Err(NodeError::NotLeader(None).into()),
-        };
-        let response = response.unwrap_or_else(|error| error.response());
-        self.warn(|log| log.line(call.peer, call.cmd.code, &response, Instant::now));
-        response
+        }
     }
 
     fn check_addressee(&self, call: &Call<'_>) -> Result<(), ControllerError> {

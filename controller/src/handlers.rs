@@ -1,6 +1,6 @@
 //! Request handlers. Each one takes a decoded header and returns the response.
+use crate::call::Call;
 use crate::raft::{log_store::blocking, network};
-use crate::server::Call;
 use crate::state::{Ask, Group, Outcome, Refusal};
 use crate::{Controller, ControllerError};
 use std::collections::BTreeSet;

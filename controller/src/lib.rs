@@ -1,9 +1,11 @@
 //! The controller, which elects the masters of broker groups. It behaves like Apache's controller and works with Apache brokers. The
 //! Raft library openraft orders and replicates the state among controllers. As part of the control plane, the controller runs on its
 //! own tokio runtime and shares nothing with the shards.
+mod call;
 pub mod config;
 pub mod elect;
 mod front;
+mod group;
 mod handlers;
 pub mod live;
 mod members;
@@ -15,7 +17,6 @@ pub mod requests;
 mod server;
 pub mod state;
 mod watch;
-mod wire;
 
 pub use config::ControllerConfig;
 
@@ -315,12 +316,13 @@ impl Controller {
 /// Serves until `stop` resolves, which is no error, or until the controller has failed: why.
 async fn serve(
     mut config: ControllerConfig,
-    mut stop: impl Future<Output = ()>,
+    stop: impl Future<Output = ()>,
     ready: impl FnOnce(SocketAddr),
 ) -> Result<Option<String>, StartError> {
+    let mut stop = std::pin::pin!(stop);
     let addr = config.listen_addrs()[0];
     let opened =
-        Transport::open_for("controller", &config.security, addr.ip(), "elect masters and change its configuration");
+        Transport::load_for("controller", &config.security, addr.ip(), "elect masters and change its configuration");
     config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;
     let mut listeners = Vec::new();
     for addr in config.listen_addrs() {

@@ -4,10 +4,10 @@
 //! 2. The leader waits until the learner has the log and the heartbeats of all live brokers. A later leader without those heartbeats
 //!    would take the masters for dead.
 //! 3. openraft replaces the voters through a joint membership. If the leader fails in between, [`finish_changes`] completes the change.
+use crate::call::Call;
 use crate::node::NodeError;
 use crate::peers::Peers;
 use crate::raft::network::{STATUS, ToPeer, Way};
-use crate::server::Call;
 use crate::{Controller, ControllerError, handlers};
 use openraft::{BasicNode, ChangeMembers};
 use serde::{Deserialize, Serialize};

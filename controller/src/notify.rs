@@ -2,17 +2,18 @@
 //! connection. A broker that misses it still learns of the change, because brokers poll with `CONTROLLER_GET_REPLICA_INFO` every few
 //! seconds.
 use crate::state::Group;
-use crate::wire;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tracing::warn;
+use uringmq_net::tokio::connect;
 use uringmq_proto::body::controller::SyncStateSet;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::NotifyBrokerRoleChanged;
 use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
 
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -39,7 +40,7 @@ pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
 /// Sends `frame` to the broker at `address`.
 pub async fn send(transport: Arc<Transport>, address: String, frame: Vec<u8>) {
     let told = async {
-        let mut stream = wire::connect(&transport, &address).await?;
+        let mut stream = connect(&address, transport.client_tls(Purpose::Remoting)).await?;
         stream.write_all(&frame).await?;
         stream.shutdown().await
     };

@@ -1,5 +1,5 @@
 //! The ids and addresses of the controllers in one Raft group, parsed from `controllerDLegerPeers` (`n0-host:port;n1-host:port`).
-use crate::raft::Membership;
+use openraft::{BasicNode, Membership};
 use std::collections::BTreeMap;
 
 /// By number: `n2-host:port` is number 2.
@@ -37,7 +37,7 @@ impl Peers {
     }
 
     /// The members of a stored membership. An address in `self` overrides the stored one.
-    pub(crate) fn locate(&self, stored: &Membership) -> Peers {
+    pub(crate) fn locate(&self, stored: &Membership<u64, BasicNode>) -> Peers {
         let address = |number: &u64, stored: &str| self.address(*number).unwrap_or(stored).to_owned();
         Peers(stored.nodes().map(|(number, node)| (*number, address(number, &node.addr))).collect())
     }

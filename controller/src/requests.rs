@@ -1,7 +1,7 @@
 //! Maps each request code to its handler. Any other code gets `REQUEST_CODE_NOT_SUPPORTED`.
+use crate::call::Call;
 use crate::handlers as h;
 use crate::raft::network::STATUS;
-use crate::server::Call;
 use crate::{Controller, ControllerError, members};
 use uringmq_proto::codes::request as codes;
 use uringmq_proto::command::Response;

@@ -1,7 +1,7 @@
 //! The controller's socket server, which reads frames and writes responses without interpreting them. Requests on a connection run
 //! concurrently, except for heartbeats, which take effect in arrival order.
+use crate::call::Call;
 use crate::front::Front;
-use crate::wire::{self, Stream};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,27 +10,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tracing::{debug, warn};
+use uringmq_net::tokio::{Acceptor, Incoming, Stream};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::{Command, Response, write_response};
 use uringmq_proto::frame::{self, Frame, Serialize, Split};
+use uringmq_security::transport::HANDSHAKE_MAX;
 
 /// Requests of one connection under way; beyond these nothing is read.
 const IN_FLIGHT_MAX: usize = 64;
 const CONNECTIONS_MAX: usize = 8192;
 /// A peer that takes no answer for so long is given up.
 const WRITE_MAX: Duration = Duration::from_secs(10);
-/// After a failed accept: without file descriptors it would fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
-
-/// A request with where it came from.
-pub struct Call<'a> {
-    pub cmd: &'a Command<'a>,
-    /// A number of this connection alone.
-    pub connection: u64,
-    /// Where the caller reached this controller.
-    pub local: SocketAddr,
-    pub peer: SocketAddr,
-}
 
 #[derive(Clone, Copy)]
 struct Ends {
@@ -42,26 +33,33 @@ struct Ends {
 /// Accepts until the task is dropped.
 pub async fn accept(server: Arc<Front>, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let acceptor = Acceptor {
+        listener,
+        pause: ACCEPT_PAUSE,
+        log_failure: |error| warn!("a connection could not be accepted: {error}"),
+    };
     loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                let Ok(place) = places.clone().try_acquire_owned() else {
-                    let line = || format!("closed the connection of {peer}: there are {CONNECTIONS_MAX} connections");
-                    server.warn(|log| log.paced(Instant::now(), line));
-                    continue;
-                };
-                let server = server.clone();
-                tokio::spawn(async move {
-                    connection(server, stream, peer).await;
-                    drop(place);
-                });
-            }
-            Err(error) => {
-                warn!("a connection could not be accepted: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let (stream, peer) = acceptor.next().await;
+        let Ok(place) = places.clone().try_acquire_owned() else {
+            let line = || format!("closed the connection of {peer}: there are {CONNECTIONS_MAX} connections");
+            server.warn(|log| log.paced(Instant::now(), line));
+            continue;
+        };
+        let server = server.clone();
+        tokio::spawn(async move {
+            connection(server, stream, peer).await;
+            drop(place);
+        });
     }
+}
+
+/// Returns the stream and the client's address. An `InvalidData` error names what the peer sent.
+async fn greet(server: &Front, socket: TcpStream, peer: SocketAddr) -> io::Result<(Stream, SocketAddr)> {
+    let mut incoming = Incoming::new(socket)?;
+    let greeting = incoming.greet(&server.config.transport, peer).await?;
+    let failed = |error: io::Error| io::Error::new(error.kind(), format!("a TLS handshake that failed: {error}"));
+    let stream = tokio::time::timeout(HANDSHAKE_MAX, incoming.into_stream(greeting.tls)).await?.map_err(failed)?;
+    Ok((stream, greeting.peer))
 }
 
 async fn connection(server: Arc<Front>, stream: TcpStream, peer: SocketAddr) {
@@ -79,8 +77,7 @@ async fn connection(server: Arc<Front>, stream: TcpStream, peer: SocketAddr) {
 
 async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Ends) -> io::Result<()> {
     let idle = Duration::from_secs(server.config.idle_seconds);
-    let (stream, peer) =
-        tokio::time::timeout(idle, wire::accept(&server.config.transport, stream, ends.peer)).await??;
+    let (stream, peer) = tokio::time::timeout(idle, greet(server, stream, ends.peer)).await??;
     ends.peer = peer;
     let (mut reader, writer) = tokio::io::split(stream);
     let writer = Arc::new(Mutex::new(writer));

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 use uringmq_proto::codes::response;
 
+pub use crate::group::{Broker, Group};
+
 /// The id that the first broker of a group gets.
 pub const FIRST_BROKER_ID: i64 = 1;
 
@@ -122,45 +124,6 @@ impl Refusal {
                 response::CONTROLLER_INVALID_CLEAN_BROKER_METADATA
             }
         }
-    }
-}
-
-/// One broker of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Broker {
-    /// `host:port` of its remoting port.
-    pub address: String,
-    /// With it a broker that got no answer may ask for its id again.
-    pub check_code: String,
-}
-
-/// Brokers that hold the same messages; one of them is the master.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Group {
-    pub cluster: String,
-    pub brokers: BTreeMap<i64, Broker>,
-    /// What 1012 proposes; never goes back while the group exists.
-    pub next_id: i64,
-    pub master: Option<i64>,
-    /// 0 until the first election; grows with every change of `master`.
-    pub master_epoch: i32,
-    pub sync_state_set: BTreeSet<i64>,
-    /// Grows with every change of the set.
-    pub sync_state_set_epoch: i32,
-}
-
-impl Group {
-    pub fn address(&self, id: i64) -> Option<&str> {
-        self.brokers.get(&id).map(|broker| broker.address.as_str())
-    }
-
-    pub fn master_address(&self) -> Option<&str> {
-        self.master.and_then(|id| self.address(id))
-    }
-
-    /// Nobody was ever its master.
-    pub fn is_new(&self) -> bool {
-        self.master_epoch == 0
     }
 }
 

@@ -10,18 +10,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Purpose;
 
 const WINDOW_BYTES: u32 = 4 << 20;
-
-trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 /// Clones share the connection, which closes with the last of them and of their calls.
 #[derive(Clone)]
@@ -44,16 +37,12 @@ pub struct Stream {
 impl Client {
     /// With the TLS settings and the credentials of `transport`.
     pub async fn connect(address: SocketAddr, client_id: &str, transport: &Transport) -> io::Result<Self> {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        let (socket, scheme): (Box<dyn Socket>, _) = match transport.client_tls(Purpose::Remoting) {
-            Some(config) => {
-                let mut config = ClientConfig::clone(&config);
-                config.alpn_protocols = vec![b"h2".to_vec()];
-                (Box::new(TlsConnector::from(Arc::new(config)).connect(address.ip().into(), socket).await?), "https")
-            }
-            None => (Box::new(socket), "http"),
-        };
+        let mut tls = transport.client_tls(Purpose::Remoting);
+        if let Some(config) = &mut tls {
+            Arc::make_mut(config).alpn_protocols = vec![b"h2".to_vec()];
+        }
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let socket = uringmq_net::tokio::connect(address, tls).await?;
         let mut http = h2::client::Builder::new();
         let handshake =
             http.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES).handshake(socket);

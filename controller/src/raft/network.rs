@@ -4,7 +4,6 @@
 use super::{Raft, Types};
 use crate::ControllerError;
 use crate::peers::Peers;
-use crate::wire::{self, Stream};
 use openraft::BasicNode;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
@@ -17,12 +16,13 @@ use serde::de::DeserializeOwned;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use uringmq_net::client::Request;
+use uringmq_net::tokio::{Client, connect};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
-use uringmq_proto::frame::{self, Split};
 use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_security::Transport;
+use uringmq_security::tls::Purpose;
 
 /// Followers get the log and the leader's signs of life by this.
 pub const APPEND: i32 = 61_001;
@@ -107,23 +107,22 @@ pub struct Way {
     target: u64,
     address: String,
     group: String,
-    /// Taken out while a message is under way: one that was given up leaves no half answer behind.
-    stream: Option<Stream>,
+    /// Taken out during a call, so that a cancelled call closes its connection.
+    client: Option<Client>,
     transport: Arc<Transport>,
-    opaque: i32,
 }
 
 type Failed<E> = RPCError<u64, BasicNode, E>;
 
 impl Way {
     pub(crate) fn new(target: u64, address: String, group: String, transport: Arc<Transport>) -> Self {
-        Way { target, address, group, stream: None, transport, opaque: 0 }
+        Way { target, address, group, client: None, transport }
     }
 
     /// One message on a connection of its own.
     pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, question: &Q) -> io::Result<A> {
-        let mut stream = self.connect().await?;
-        Ok(serde_json::from_slice(&self.exchange(&mut stream, code, question).await?)?)
+        let mut client = self.connect().await?;
+        Ok(serde_json::from_slice(&self.exchange(&mut client, code, question).await?)?)
     }
 
     async fn ask<Q: Serialize, A: DeserializeOwned, E: std::error::Error + DeserializeOwned>(
@@ -131,8 +130,8 @@ impl Way {
         code: i32,
         question: &Q,
     ) -> Result<A, Failed<E>> {
-        let mut stream = match self.stream.take() {
-            Some(stream) => stream,
+        let mut client = match self.client.take() {
+            Some(client) => client,
             None => self.connect().await.map_err(|error| Failed::Unreachable(Unreachable::new(&error)))?,
         };
         // openraft pauses before it tries an unreachable peer again, and only then.
@@ -140,46 +139,28 @@ impl Way {
             io::ErrorKind::ConnectionRefused => Failed::Unreachable(Unreachable::new(&error)),
             _ => Failed::Network(NetworkError::new(&error)),
         };
-        let answer = self.exchange(&mut stream, code, question).await.map_err(lost)?;
-        self.stream = Some(stream);
+        let answer = self.exchange(&mut client, code, question).await.map_err(lost)?;
+        self.client = Some(client);
         let answer: Result<A, E> =
             serde_json::from_slice(&answer).map_err(|error| lost(io::Error::other(error.to_string())))?;
         answer.map_err(|error| Failed::RemoteError(RemoteError::new(self.target, error)))
     }
 
-    async fn connect(&self) -> io::Result<Stream> {
-        wire::connect(&self.transport, &self.address).await
+    async fn connect(&self) -> io::Result<Client> {
+        connect(&self.address, self.transport.client_tls(Purpose::Remoting)).await.map(Client::new)
     }
 
-    async fn exchange(&mut self, stream: &mut Stream, code: i32, question: &impl Serialize) -> io::Result<Vec<u8>> {
-        self.opaque = self.opaque.wrapping_add(1);
+    async fn exchange(&self, client: &mut Client, code: i32, question: &impl Serialize) -> io::Result<Vec<u8>> {
         let body = serde_json::to_vec(question).map_err(io::Error::other)?;
         let ext = [("group", self.group.as_str().into()), ("to", self.target.into())];
-        let mut bytes = Vec::with_capacity(body.len() + 256);
-        self.transport.write_request(&mut bytes, (code, self.opaque, false), &ext, &body);
-        stream.write_all(&bytes).await?;
-        stream.flush().await?;
-        bytes.clear();
-        loop {
-            let split = frame::split(&bytes, false).map_err(io::Error::other)?;
-            if let Split::Whole { frame, .. } = split {
-                let answer = Command::decode(frame).map_err(io::Error::other)?;
-                return match answer.code {
-                    response::SUCCESS => Ok(answer.body.to_vec()),
-                    code => Err(io::Error::new(
-                        io::ErrorKind::ConnectionRefused,
-                        format!(
-                            "the controller at {} returned code {code}: {}",
-                            self.address,
-                            answer.remark.as_deref().unwrap_or_default()
-                        ),
-                    )),
-                };
-            }
-            if stream.read_buf(&mut bytes).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+        let answer =
+            client.call(Request { code, ext: &ext, body: &body, signer: self.transport.credentials() }).await?;
+        if answer.code == response::SUCCESS {
+            return Ok(answer.body);
         }
+        let remark = answer.remark.unwrap_or_default();
+        let refusal = format!("the controller at {} returned code {}: {remark}", self.address, answer.code);
+        Err(io::Error::new(io::ErrorKind::ConnectionRefused, refusal))
     }
 }
 

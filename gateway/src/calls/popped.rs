@@ -1,7 +1,7 @@
 //! Reads the response to a pop.
 use crate::base::fault::{Fault, Outcome};
 use crate::base::outgoing::record_in;
-use crate::clients::handle::{self, Handle, Subject};
+use crate::clients::client::handle::{self, Handle, Subject};
 use crate::cluster::link::Frame;
 use bytes::Bytes;
 use std::sync::Arc;

@@ -5,8 +5,8 @@ use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessag
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
-use crate::clients::handle::Subject;
-use crate::clients::renewal;
+use crate::clients::client::handle::Subject;
+use crate::clients::client::renewal;
 use crate::cluster::link::{Frame, Request};
 use futures_util::future::join_all;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 use super::{Call, Reply, lite};
 use crate::api::{ClientType, Code, HeartbeatRequest, NotifyClientTerminationRequest};
 use crate::base::fault::{Outcome, refuse};
+use crate::clients::client::renewal;
 use crate::clients::client::{Client, Role};
-use crate::clients::renewal;
 use crate::cluster::link::Request;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use crate::api::{
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse, status_of};
 use crate::clients::client::Client;
-use crate::clients::handle::{Handle, Subject};
+use crate::clients::client::handle::{Handle, Subject};
 use std::sync::Arc;
 
 const ENTRIES_MAX: usize = 1024;

@@ -6,8 +6,8 @@ use crate::api::{
 };
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse};
+use crate::clients::client::commands::{self, Stream};
 use crate::clients::client::{Client, Role};
-use crate::clients::commands::{self, Stream};
 use crate::cluster::group::Group;
 use std::sync::{Arc, Weak};
 use uringmq_security::acl::Actions;

@@ -107,14 +107,14 @@ fn authenticate(
     let signed = |user: &uringmq_security::signature::Credentials| {
         date.is_some_and(|date| user.signed_text(date.as_bytes(), &signature))
     };
-    match table.authenticate_by(name, peer.address.ip(), signed) {
+    match table.identify_by(name, peer.address.ip(), signed) {
         Ok(acl::Caller::User(user)) => Ok(Some(user.clone())),
         Ok(acl::Caller::WhiteAddress) => Ok(None),
         Ok(acl::Caller::Anonymous) => {
             Err("username cannot be null. The call is not signed: give the client credentials.".into())
         }
         Err(_) if date.is_none() => Err(format!("{} is missing, or is not a date", header::DATE_TIME)),
-        Err(why) => Err(why),
+        Err(error) => Err(error.to_string()),
     }
 }
 

@@ -1,8 +1,10 @@
 //! What the gateway keeps of one client.
-use super::acks::Acks;
+mod acks;
+pub mod commands;
+pub mod handle;
+pub mod renewal;
+
 use super::caller::Caller;
-use super::commands::{self, Commands};
-use super::renewal::Renewals;
 use crate::api::ClientType;
 use crate::base::budget::Charge;
 use crate::base::fault::Outcome;
@@ -11,7 +13,10 @@ use crate::base::peer::Peer;
 use crate::cluster::Cluster;
 use crate::cluster::link::{Frame, Listener, Request};
 use crate::cluster::links::Links;
+use acks::Acks;
+use commands::Commands;
 use futures_util::FutureExt;
+use renewal::Renewals;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -68,7 +73,7 @@ pub struct Client {
     pub links: Links,
     pub renewals: Renewals,
     pub commands: Commands,
-    pub(super) acks: Acks,
+    acks: Acks,
     role: Mutex<Option<Arc<Role>>>,
     contact: Mutex<Contact>,
     _charge: Charge,

@@ -1,10 +1,6 @@
 //! The clients that the gateway knows.
-mod acks;
 pub mod caller;
 pub mod client;
-pub mod commands;
-pub mod handle;
-pub mod renewal;
 pub mod transaction_id;
 
 use crate::base::fault::Outcome;

@@ -4,24 +4,23 @@ use crate::base::budget::{Budgets, Charge};
 use crate::base::fault::{Fault, Outcome};
 use crate::base::lock;
 use bytes::{BufMut, Bytes, BytesMut};
-use hashbrown::HashMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
+use uringmq_net::client::{self, Calls, Decoded, Framing};
+use uringmq_net::tokio::Stream;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{self, Command, Response, Value};
-use uringmq_proto::frame::{self, LARGE_FRAME_BYTES_MAX, Split};
-use uringmq_security::signature::{self, Credentials};
+use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
+use uringmq_security::signature::Credentials;
 
 const READ_BYTES: usize = 8192;
 const RESERVE_BYTES_MAX: usize = 128 * 1024;
 const ROOM_POLL: Duration = Duration::from_millis(5);
-
-pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+const FRAMING: Framing = Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: false };
 
 /// Takes the requests that a broker sends to a client.
 pub type Listener = Arc<dyn Fn(&Arc<Link>, Frame) + Send + Sync>;
@@ -109,11 +108,10 @@ struct State {
     out_charge: Option<Charge>,
     /// An idle link keeps no buffer, and a busy one takes the next at about the right size.
     last_write_bytes: usize,
-    /// By opaque, each with its deadline.
-    waiting: HashMap<i32, (oneshot::Sender<Frame>, Instant)>,
+    /// The pending calls, each with its deadline.
+    calls: Calls<(oneshot::Sender<Frame>, Instant)>,
     /// No request has an earlier one.
     first_deadline: Option<Instant>,
-    opaque: i32,
     /// Why it has ended.
     end: Option<Fault>,
 }
@@ -158,20 +156,18 @@ impl Link {
         if let Some(end) = &state.end {
             return Err(Fault { is_unsent: true, ..end.clone() });
         }
-        state.opaque = state.opaque.wrapping_add(1) & i32::MAX;
-        let (opaque, deadline) = (state.opaque, Instant::now() + request.patience);
-        state.waiting.insert(opaque, (sender, deadline));
+        let deadline = Instant::now() + request.patience;
+        let opaque = state.calls.start((sender, deadline));
         if state.first_deadline.is_none_or(|first| deadline < first) {
             state.first_deadline = Some(deadline);
             self.has_deadline.notify_one();
         }
-        let ids = (request.code, opaque, false);
-        let write = |out: &mut Vec<u8>| signature::write_request(signer, out, ids, request.ext, request.body);
+        let signed = client::Request { code: request.code, ext: request.ext, body: request.body, signer };
         self.queue(&mut state, &|out| match request.language {
-            None => write(out),
+            None => signed.write(out, opaque),
             Some(language) => {
                 let mut frame = Vec::new();
-                write(&mut frame);
+                signed.write(&mut frame, opaque);
                 command::set_language(&mut frame, language);
                 out.append(&mut frame);
             }
@@ -199,7 +195,7 @@ impl Link {
     }
 
     /// Serves the socket until either end closes.
-    pub async fn run(self: &Arc<Self>, socket: Box<dyn Socket>, listener: Option<Listener>) {
+    pub async fn run(self: &Arc<Self>, socket: Stream, listener: Option<Listener>) {
         let (mut reading, mut writing) = tokio::io::split(socket);
         let Err(error) = tokio::select! {
             ended = self.read(&mut reading, listener) => ended,
@@ -220,8 +216,8 @@ impl Link {
             };
             if timeout_at(first, self.has_deadline.notified()).await.is_err() {
                 let (mut state, now) = (lock(&self.state), Instant::now());
-                state.waiting.retain(|_, (_, deadline)| *deadline > now);
-                state.first_deadline = state.waiting.values().map(|(_, deadline)| *deadline).min();
+                state.calls.retain(|(_, deadline)| *deadline > now);
+                state.first_deadline = state.calls.waiters().map(|(_, deadline)| *deadline).min();
             }
         }
     }
@@ -248,13 +244,14 @@ impl Link {
     ) -> io::Result<std::convert::Infallible> {
         let (mut buffer, mut reserved) = (BytesMut::new(), None);
         loop {
-            let need = match frame::split_within(&buffer, false, LARGE_FRAME_BYTES_MAX).map_err(io::Error::other)? {
-                Split::More { need } => need,
-                Split::Whole { frame, bytes } => {
-                    let command = Command::decode(frame).map_err(io::Error::other)?;
-                    let (is_response, body_bytes) = (command.is_response(), command.body.len());
-                    let head = Head::of(&command, bytes - body_bytes);
-                    let body = buffer.split_to(bytes).freeze().slice(bytes - body_bytes..);
+            let decoded = FRAMING.decode(&buffer, |command, frame| {
+                let body_start = frame.len() - command.body.len();
+                (Head::of(command, body_start), body_start, command.is_response())
+            });
+            let need = match decoded.map_err(io::Error::other)? {
+                Decoded::Partial { need } => need,
+                Decoded::Complete { value: (head, body_start, is_response), bytes } => {
+                    let body = buffer.split_to(bytes).freeze().slice(body_start..);
                     if bytes > READ_BYTES {
                         // Else an idle link would keep the memory of its largest frame.
                         buffer = BytesMut::from(&buffer[..]);
@@ -281,7 +278,7 @@ impl Link {
 
     fn hand_over(self: &Arc<Self>, frame: Frame, is_response: bool, listener: &Option<Listener>) {
         if is_response {
-            let waiting = lock(&self.state).waiting.remove(&frame.head.opaque);
+            let waiting = lock(&self.state).calls.finish(frame.head.opaque);
             if let Some((sender, _)) = waiting {
                 let _ = sender.send(frame); // the caller may have given up
             }

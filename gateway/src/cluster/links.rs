@@ -1,6 +1,6 @@
 //! The connections of one client, or of the gateway itself, by the server's address. Brokers know a client by its connection: they send
 //! transaction checks there, and end its memberships and waiting pops when it closes.
-use super::link::{Link, Listener, Socket};
+use super::link::{Link, Listener};
 use crate::base::budget::Budgets;
 use crate::base::fault::Fault;
 use crate::base::lock;
@@ -8,9 +8,9 @@ use crate::base::settings::Settings;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use uringmq_net::tokio::Stream;
 use uringmq_remoting::listener::Seat;
 use uringmq_remoting::local::Party;
 use uringmq_security::tls::Purpose;
@@ -64,7 +64,7 @@ async fn run(link: Arc<Link>, settings: Arc<Settings>, party: Party, listener: O
     }
 }
 
-async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result<(Box<dyn Socket>, Seat)> {
+async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result<(Stream, Seat)> {
     let seat = Seat::take().map_err(io::Error::other)?;
     if address == settings.address {
         return Ok((Box::new(UnixStream::from_std(settings.entrance.connect(party)?)?), seat));
@@ -72,8 +72,6 @@ async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result
     // Routes have IPv6 addresses with brackets or without.
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port): (&str, u16) = parts.ok_or_else(|| io::Error::other("it is not HOST:PORT"))?;
-    let socket = TcpStream::connect((host.trim_matches(['[', ']']), port)).await?;
-    socket.set_nodelay(true)?;
-    let Some(tls) = settings.transport.client_tls(Purpose::Remoting) else { return Ok((Box::new(socket), seat)) };
-    Ok((Box::new(TlsConnector::from(tls).connect(socket.peer_addr()?.ip().into(), socket).await?), seat))
+    let tls = settings.transport.client_tls(Purpose::Remoting);
+    Ok((uringmq_net::tokio::connect((host.trim_matches(['[', ']']), port), tls).await?, seat))
 }

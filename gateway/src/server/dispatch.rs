@@ -11,7 +11,7 @@ use crate::calls::receive::{self, Delivery};
 use crate::calls::telemetry::Telemetry;
 use crate::calls::{Call, Reply, lite, route, send, session, settle};
 use crate::clients::caller::Caller;
-use crate::clients::commands;
+use crate::clients::client::commands;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

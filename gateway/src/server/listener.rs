@@ -2,28 +2,23 @@
 use super::framing::Unsent;
 use super::{Gateway, dispatch};
 use crate::base::peer::Peer;
-use crate::cluster::link::Socket;
 use futures_util::future::BoxFuture;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
+use tokio::time::timeout;
 use tracing::{debug, warn};
+use uringmq_net::tokio::{Acceptor, Incoming, Stream};
 use uringmq_remoting::listener::Seat;
 use uringmq_security::Transport;
 use uringmq_security::transport::HANDSHAKE_MAX;
 
-/// The longest PROXY protocol header, and a byte behind it.
-const GREETING_BYTES_MAX: usize = 4097;
-const GREETING_POLL: Duration = Duration::from_millis(10);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 const CALLS_MAX: u32 = 1024;
 const METADATA_BYTES_MAX: u32 = 8 * 1024;
 const WINDOW_BYTES: u32 = 1 << 20;
@@ -40,14 +35,15 @@ pub(super) async fn accept(
 ) {
     // Dropping the sender tells the connections.
     let (_serving, stopped) = watch::channel(());
+    let log_failure = |error: &io::Error| warn!(%error, "failed to accept a gRPC connection");
+    let acceptor = Acceptor { listener, pause: ACCEPT_PAUSE, log_failure };
     for thread in threads.iter().cycle() {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+        let (socket, from) = tokio::select! {
+            accepted = acceptor.next() => accepted,
             () = &mut stop => return,
         };
-        let accepted = accepted.and_then(|(socket, from)| Ok((socket.into_std()?, from)));
-        match (accepted, Seat::take()) {
-            (Ok((socket, from)), Ok(seat)) => {
+        match (socket.into_std(), Seat::take()) {
+            (Ok(socket), Ok(seat)) => {
                 let (gateway, stopped) = (gateway.clone(), stopped.clone());
                 thread.spawn(async move {
                     gateway.figures.connections.fetch_add(1, Relaxed);
@@ -58,38 +54,26 @@ pub(super) async fn accept(
                     drop(seat);
                 });
             }
-            (Ok((_, from)), Err(why)) => warn!(%from, why, "closed a gRPC connection"),
-            (Err(error), _) => {
-                warn!(%error, "failed to accept a gRPC connection");
-                sleep(Duration::from_millis(200)).await;
-            }
+            (Ok(_), Err(why)) => warn!(%from, why, "closed a gRPC connection"),
+            (Err(error), _) => log_failure(&error),
         }
     }
 }
 
 /// Reads the PROXY protocol header and completes the TLS handshake, if the connection has them.
-async fn greet(mut socket: TcpStream, from: SocketAddr, transport: &Transport) -> io::Result<(Box<dyn Socket>, Peer)> {
-    let mut first = vec![0; GREETING_BYTES_MAX];
-    let greeting = loop {
-        let got = socket.peek(&mut first).await?;
-        match transport.greet(from, &first[..got]) {
-            Ok(Some(greeting)) => break greeting,
-            Ok(None) if got == 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(None) => sleep(GREETING_POLL).await,
-            Err(what) => {
-                warn!(%from, received = what, "closed a gRPC connection");
-                return Err(io::Error::other(what));
-            }
-        }
-    };
-    socket.read_exact(&mut first[..greeting.header_bytes]).await?;
-    socket.set_nodelay(true)?;
+async fn greet(socket: TcpStream, from: SocketAddr, transport: &Transport) -> io::Result<(Stream, Peer)> {
     let local = socket.local_addr()?;
+    let mut incoming = Incoming::new(socket)?;
+    let mut greeting = incoming.greet(transport, from).await.inspect_err(|error| {
+        if error.kind() == io::ErrorKind::InvalidData {
+            warn!(%from, received = error.to_string(), "closed a gRPC connection");
+        }
+    })?;
+    if let Some(config) = &mut greeting.tls {
+        Arc::make_mut(config).alpn_protocols = vec![b"h2".to_vec()];
+    }
     let peer = Peer::new(greeting.peer, SocketAddr::new(local.ip().to_canonical(), local.port()));
-    let Some(config) = greeting.tls else { return Ok((Box::new(socket), peer)) };
-    let mut config = ServerConfig::clone(&config);
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok((Box::new(TlsAcceptor::from(Arc::new(config)).accept(socket).await?), peer))
+    Ok((incoming.into_stream(greeting.tls).await?, peer))
 }
 
 async fn serve(

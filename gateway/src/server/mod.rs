@@ -6,7 +6,8 @@ mod metrics;
 
 use crate::base::settings::Settings;
 use crate::calls::session;
-use crate::clients::{Clients, renewal};
+use crate::clients::Clients;
+use crate::clients::client::renewal;
 use crate::cluster::Cluster;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;

@@ -1,6 +1,6 @@
 //! A receipt handle, and the requests that settle its message.
+use super::Client;
 use super::acks::{self, SETTLE_MAX};
-use super::client::Client;
 use crate::api::{Code, now_ms};
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::cluster::link::{Frame, Request};

@@ -1,6 +1,6 @@
 //! Keeps the messages of a push consumer invisible while it works on them. The consumer goes on using the handle that it was given, so
 //! each of those is mapped to the current one.
-use super::client::Client;
+use super::Client;
 use super::handle::Handle;
 use crate::api::{Code, now_ms};
 use crate::base::budget::Charge;

@@ -1,6 +1,6 @@
 //! Joins the acknowledgements that a client sends at about the same time. Clients make a call for each message, and a broker would store a
 //! record for each; as a batch, those of one pop take one request and one record.
-use super::client::Client;
+use super::Client;
 use crate::base::fault::Outcome;
 use crate::base::lock;
 use crate::cluster::link::Request;

@@ -1,6 +1,5 @@
 //! Passes the requests of brokers on to a client's telemetry stream, and its replies back.
-use super::client::Client;
-use super::transaction_id::TransactionId;
+use super::Client;
 use crate::api::{
     Code, Command, Message, NotifyUnsubscribeLiteCommand, PrintThreadStackTraceCommand,
     RecoverOrphanedTransactionCommand, Status, TelemetryCommand, VerifyMessageCommand, frame,
@@ -8,6 +7,7 @@ use crate::api::{
 use crate::base::budget::{Budget, Charge};
 use crate::base::fault::{Fault, Outcome};
 use crate::base::{lock, outgoing};
+use crate::clients::transaction_id::TransactionId;
 use crate::cluster::link::{Frame, Link};
 use serde_json::json;
 use std::collections::VecDeque;
