@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
 # All tests of the repository. `./test.sh` is what CI runs: nearly all Rust tests, and a short run of each other kind. `./test.sh long` adds the rest.
-# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/development.md). Installs what is missing
-# with the system's package manager. Ends with "N passed, M failed"; no stage starts after one has failed.
+# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/development.md).
+# Installs missing tools if this user may, and otherwise skips what needs them. With FORBID_SKIPS=1, a skip for lack of
+# rights or tools is a failure. No stage starts after one has failed. Ends with the skips and "N passed, M failed".
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
+. scripts/needs.sh
 
+CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
 LOGS=$(mktemp -d "${TMPDIR:-/tmp}/uringmq-test.XXXXXX")
 trap 'rm -rf "$LOGS"' EXIT
 if [ -n "${CI:-}" ]; then export CARGO_INCREMENTAL=0; fi
@@ -12,14 +15,26 @@ export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 PASSED=0
 FAILED=0
 
+# Tests that run in one process together open more than the usual 1,024 files.
+ulimit -Sn "$(ulimit -Hn)"
+# All processes of a user share the locked-memory limit. Under a higher one, the first servers would register their
+# buffers and leave nothing for the rings of the others.
+if locked_memory_is_limited && has locked-memory; then ulimit -l "$LOCKED_KIB"; fi
+
 # stage NAME COMMAND...: prints what it is and how long it took; ends the whole run if it fails.
 stage() {
   local name=$1 begun=$SECONDS code=0
   shift
   echo "=== $name"
-  { "$@"; } > >(tee "$LOGS/$name.log") 2>&1 || code=$? # braces: else an outside command's tee is a child of the child
+  if can_run "$name"; then "$@"; fi > >(tee "$LOGS/$name.log") 2>&1 || code=$?
   wait "$!" # the log is complete only when tee has ended
   count "$LOGS/$name.log"
+  # Rust's test harness has counted the skipped tests as passed.
+  PASSED=$((PASSED - $(grep -ao '^skip  test [^ ]*' "$LOGS/$name.log" | sort -u | wc -l)))
+  if [ "$code" -eq 0 ] && [ -n "${FORBID_SKIPS:-}" ] && grep -qE '^skip  .*\[(rights|tool)\]$' "$LOGS/$name.log"; then
+    echo "FAILED: FORBID_SKIPS allows no skip for lack of rights or tools" >>"$LOGS/$name.log"
+    code=1
+  fi
   if [ "$code" -ne 0 ]; then
     echo "=== what failed, once more" # who is shown only the end of a long output finds it here
     failures "$LOGS/$name.log"
@@ -31,8 +46,17 @@ stage() {
 
 failures() { grep -E -A4 '\bFAIL(ED|URE)?\b|panicked at|^error' "$1" | cut -c1-400 | head -n 40; }
 
+# The "skip" lines come from can_run, from common/skip.rs of the integration tests, and from run-grpc.
+summary() {
+  local skips
+  skips=$(sed -n 's/^skip  //p' "$LOGS"/*.log | sort -u)
+  if [ -n "$skips" ]; then printf '=== skipped, and not counted as passed\n%s\n' "$skips"; fi
+  echo "$PASSED passed, $FAILED failed"
+}
+
 fail() {
-  echo "$PASSED passed, $((FAILED > 0 ? FAILED : 1)) failed"
+  FAILED=$((FAILED > 0 ? FAILED : 1))
+  summary
   exit 1
 }
 
@@ -66,94 +90,22 @@ count() {
   FAILED=$((FAILED + failed))
 }
 
-as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
-
-# go 1.19, the oldest that compiles the Go suite, is what Debian 12 has.
 tools() {
-  local missing=()
-  if ! command -v cargo >/dev/null; then
+  if ! cargo --version; then
     echo "cargo is missing: install Rust with rustup (stable, with rustfmt and clippy)"
     return 1
   fi
-  command -v cc >/dev/null && command -v make >/dev/null || missing+=(build-essential)
-  python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
-  javac --release 17 -version >/dev/null 2>&1 || missing+=(openjdk-17-jdk-headless)
-  command -v mvn >/dev/null || missing+=(maven)
-  command -v go >/dev/null || missing+=(golang-go)
-  command -v ip >/dev/null && command -v tc >/dev/null || missing+=(iproute2)
-  command -v strace >/dev/null || missing+=(strace)
-  command -v shellcheck >/dev/null || missing+=(shellcheck)
-  command -v dpkg-shlibdeps >/dev/null || missing+=(dpkg-dev)
-  command -v npm >/dev/null || missing+=(npm)
-  command -v "${CHROMIUM:-chromium}" >/dev/null || missing+=(chromium fonts-dejavu-core)
-  command -v systemd-analyze >/dev/null || missing+=(systemd)
-  [ -x /usr/bin/python3 ] || missing+=(python3)
-  if [ ${#missing[@]} -gt 0 ]; then
-    echo "installing ${missing[*]}"
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get update -q || return 1
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}" || return 1
-  fi
-  cargo --version && cargo fmt --version && cargo clippy --version && java -version && mvn -v && go version
+  install_tools
 }
 
 # What no compiler says: imports against the layers, broken links, sources that no `mod` names, leftovers, absolute paths of one machine.
 tree() {
-  python3 -B -m unittest discover -q -s scripts && python3 -B scripts/layers.py && python3 -B scripts/links.py || return
-  python3 - <<'PY'
-import re
-import subprocess
-import sys
-
-files = subprocess.run(["git", "ls-files"], check=True, capture_output=True, text=True).stdout.split("\n")
-faults = []
-
-def read(path):
-    with open(path, encoding="utf-8") as f:
-        return f.read()
-
-sources = [f for f in files if f.endswith(".rs") and f.count("/") >= 2 and f.split("/")[1] == "src"]
-tests = [f for f in files if f.endswith(".rs") and "/tests/integration/" in f]
-for path in sources + tests:
-    top = "/tests/integration/" if path in tests else "/src/"
-    crate, _, inner = path.partition(top)
-    if inner in ("lib.rs", "main.rs") or inner.startswith("bin/"):
-        continue
-    parts = inner[:-3].split("/")
-    if parts[-1] == "mod":
-        parts.pop()
-    name, parent = parts[-1], parts[:-1]
-    base = crate + top + "".join(p + "/" for p in parent)
-    places = [base + "mod.rs", base.rstrip("/") + ".rs"] if parent else [base + "lib.rs", base + "main.rs"]
-    named = re.compile(r"\bmod\s+" + name + r"\s*;|#\[path\s*=\s*\"[^\"]*" + name + r"\.rs\"\]")
-    if not any(p in sources + tests and named.search(read(p)) for p in places):
-        faults.append(f"{path}: no mod line in {' or '.join(places)}")
-
-binaries = [f for f in files if re.fullmatch(r"[^/]+/tests/[^/]+(/main)?\.rs", f)]
-for path in binaries:
-    if sum(other.split("/")[0] == path.split("/")[0] for other in binaries) > 1:
-        faults.append(f"{path}: a crate has one integration-test binary; make the others its modules")
-
-leftovers = {
-    r"\b(todo|unimplemented|dbg)!\s*[(\[{]": "a leftover macro",
-    r"\b(TODO|FIXME|XXX)\b": "a leftover note",
-    r"(?<![\w.])/(home|Users|root)/(?!mq\b)\w+": "a path of one machine", # /home/mq is the example of the tests
+  (cd scripts && GLOBIGNORE=test_public_api.py && python3 -B -m unittest -q test_*.py) \
+    && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/tree.py
 }
-for path in files:
-    if not path.endswith((".rs", ".java", ".go", ".sh", ".toml", ".md", ".xml", ".conf", ".py", ".js", ".yaml", ".yml")) or path == "test.sh":
-        continue
-    for number, line in enumerate(read(path).splitlines(), 1):
-        for pattern, what in leftovers.items():
-            if re.search(pattern, line):
-                faults.append(f"{path}:{number}: {what}: {line.strip()[:100]}")
-    if path.endswith(".rs") and path in sources and len(read(path).splitlines()) > 1000:
-        faults.append(f"{path}: over 1000 lines")
 
-for fault in faults:
-    print(fault)
-print(f"{len(sources)} sources and {len(files)} files looked at, {len(faults)} faults")
-sys.exit(bool(faults))
-PY
-}
+# Its own tests run here and not in `tree`, because they need the same rustdoc.
+api() { (cd scripts && python3 -B -m unittest -q test_public_api.py) && python3 -B scripts/public_api.py; }
 
 format() { cargo fmt --all --check && rustfmt --edition 2024 --check fuzz/targets/*.rs bench-harness/interop/grpc/rust/src/*.rs; }
 
@@ -162,7 +114,7 @@ build() { cargo test --no-run --quiet; }
 
 # with_interop COMMAND...: runs a function of target.sh.
 with_interop() (
-  HERE=$PWD/bench-harness/interop CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
+  HERE=$PWD/bench-harness/interop
   . "$HERE/target.sh"
   "$@"
 )
@@ -176,7 +128,7 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/eslint-9.39.1
   [ -x "$node/node_modules/.bin/eslint" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 || return
-  shellcheck -x scripts/check-* bench-harness/interop/run-{security,operations,grpc} bench-harness/interop/grpc/*.sh deploy/build-deb deploy/debian/* \
+  shellcheck -x .ci/run scripts/needs.sh scripts/check-* bench-harness/interop/run-{security,operations,grpc} bench-harness/interop/grpc/*.sh deploy/build-deb deploy/debian/* \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,grpc/python} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
@@ -184,7 +136,12 @@ lint() {
 }
 
 # Most of these tests wait for their servers, so more of them run at once than there are cores.
-unit() { RUST_TEST_THREADS=${RUST_TEST_THREADS:-6} cargo test --quiet --no-fail-fast -- --skip campaign::; }
+# Limited locked memory holds the rings of only a few tests, and only if no server starts a shard on each of many cores.
+unit() {
+  local threads=6 pinned=()
+  if locked_memory_is_limited; then threads=2 pinned=(taskset -c "$(two_cpus)"); fi
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$threads} "${pinned[@]}" cargo test --quiet --no-fail-fast -- --skip campaign::
+}
 
 # The store on the simulated disk, crashed at each of its I/O operations; SEEDS=n or MINUTES=n for another length.
 # It only computes, so it gives way to stages that have deadlines.
@@ -255,12 +212,6 @@ kill_loop() (
 cluster() (
   bin=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/debug/uringmq}
   dir=${TMPDIR:-/tmp}/uringmq-cluster
-  for tool in ip tc; do
-    if ! command -v "$tool" >/dev/null; then
-      echo "$tool is missing: './test.sh tools' installs iproute2"
-      return 1
-    fi
-  done
   if as_root timeout $(($1 + 600)) "$bin" bench cluster --dir "$dir" --seconds "$1" --nemesis "$2" ${SEED:+--seed "$SEED"}; then
     as_root rm -rf "$dir"
     echo "1 passed, 0 failed"
@@ -302,6 +253,7 @@ run_stage() {
     tools) stage tools tools ;;
     format) stage format format ;;
     clippy) stage clippy cargo clippy --all-targets --quiet -- -D warnings ;;
+    api) stage api api ;;
     lint) stage lint lint ;;
     tree) stage tree tree ;;
     unit) stage unit unit ;;
@@ -357,7 +309,7 @@ run_stage() {
 }
 
 # One by one: the compiler takes every core.
-FIRST=(tools format tree clients lint build clippy)
+FIRST=(tools format tree clients lint build clippy api)
 # Each list has its longest stages first.
 QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short campaign-short readme)
 # In place of QUICK, with the whole of each short stage.
@@ -382,4 +334,4 @@ case ${1:-} in
   *) for name in "$@"; do run_stage "$name"; done ;;
 esac
 echo "all stages done in $SECONDS s"
-echo "$PASSED passed, $FAILED failed"
+summary

@@ -1,0 +1,110 @@
+# shellcheck shell=bash
+# What the stages of test.sh need beyond the build's requirements, and how to get it. Sourced by test.sh.
+
+# Never asks for a password.
+as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo -n "$@"; fi; }
+
+# needs_of STAGE: prints the stage's needs, as `has` names them.
+needs_of() {
+  local clients='python3 venv jdk mvn'
+  case $1 in
+    tools | build | release | campaign* | deny) ;;
+    format) echo rustfmt ;;
+    clippy) echo clippy ;;
+    tree) echo python3 git ;;
+    api) echo python3 rustdoc ;;
+    lint) echo python3 venv shellcheck npm ;;
+    fuzz) echo rustup c++ ;;
+    clients) echo "$clients" ;;
+    unit) echo locked-memory ;;
+    kill* | chaos*) echo locked-memory python3 ;;
+    cluster*) echo root ip tc ;;
+    deb) echo root ip dpkg-shlibdeps systemd-analyze /usr/bin/python3 ;;
+    readme) echo "locked-memory $clients ip namespaces" ;;
+    install) echo "locked-memory $clients git" ;;
+    interop | interop-short | interop-3 | security*) echo "locked-memory $clients go" ;;
+    grpc | grpc-apache) echo "locked-memory $clients npm" ;;
+    operations*) echo "locked-memory $clients chromium promtool" ;;
+    *) echo "locked-memory $clients" ;;
+  esac
+}
+
+# The default limit since Linux 5.16.
+LOCKED_KIB=8192
+
+# Whether the kernel limits the locked memory of this user. CAP_IPC_LOCK, which is bit 14, lifts the limit.
+locked_memory_is_limited() {
+  [ "$(ulimit -Hl)" != unlimited ] && ! (("0x$(sed -n 's/^CapEff:\s*//p' /proc/self/status)" >> 14 & 1))
+}
+
+# The API check reads rustdoc's JSON, whose format changes between Rust releases.
+rustdoc_format_is_known() {
+  RUSTC_BOOTSTRAP=1 rustdoc - -Z unstable-options --output-format json -o - | PYTHONPATH=scripts python3 -B -c \
+    'import json, sys, api.rustdoc; sys.exit(json.load(sys.stdin)["format_version"] not in api.rustdoc.FORMATS)'
+}
+
+has() {
+  case $1 in
+    root) as_root true ;;
+    namespaces) unshare --net true || unshare --net --map-root-user true ;;
+    locked-memory) ! locked_memory_is_limited || [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ] ;;
+    rustfmt) cargo fmt --version ;;
+    clippy) cargo clippy --version ;;
+    rustdoc) rustdoc_format_is_known ;;
+    python3) python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ;;
+    venv) python3 -c 'import ensurepip' ;;
+    jdk) javac --release 17 -version ;;
+    chromium) command -v "${CHROMIUM:-chromium}" ;;
+    # run-operations unpacks it from Debian's package into its cache.
+    promtool) command -v promtool || [ -x "$CACHE/promtool" ] || apt-cache show prometheus ;;
+    *) command -v "$1" ;;
+  esac >/dev/null 2>&1 </dev/null
+}
+
+# can_run STAGE: fails and prints a "skip" line if one of the stage's needs is not met.
+can_run() {
+  local need missing='' lack=tool
+  for need in $(needs_of "$1"); do
+    if has "$need"; then continue; fi
+    case $need in
+      root) lack=rights need='root or sudo without a password' ;;
+      namespaces) lack=rights need='the right to create namespaces' ;;
+      locked-memory) lack=rights need="ulimit -l $LOCKED_KIB" ;;
+      python3) need='Python 3.11' ;;
+      venv) need="Python's venv" ;;
+      rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads' ;;
+      jdk) need='JDK 17' ;;
+    esac
+    missing+=${missing:+, }$need
+  done
+  if [ -n "$missing" ]; then
+    echo "skip  stage $1: needs $missing [$lack]"
+    return 1
+  fi
+}
+
+# Installs the missing tools, if this user may. Go 1.19, the oldest that compiles the Go suite, is what Debian 12 has.
+install_tools() {
+  local row missing=()
+  for row in cc:build-essential make:build-essential git:git /usr/bin/python3:python3 venv:python3-venv \
+    jdk:openjdk-17-jdk-headless mvn:maven go:golang-go ip:iproute2 tc:iproute2 strace:strace mkfs.ext4:e2fsprogs \
+    shellcheck:shellcheck dpkg-shlibdeps:dpkg-dev npm:npm chromium:chromium chromium:fonts-dejavu-core \
+    systemd-analyze:systemd; do
+    has "${row%:*}" || [[ " ${missing[*]} " == *" ${row#*:} "* ]] || missing+=("${row#*:}")
+  done
+  if [ ${#missing[@]} -eq 0 ]; then return; fi
+  if has apt-get && has root; then
+    echo "installing ${missing[*]}"
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get update -q \
+      && as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}"
+  else
+    echo "installing needs apt-get and root, so tests that use these Debian packages will be skipped: ${missing[*]}"
+  fi
+}
+
+# Prints the first two CPUs that this process may use, as a list for taskset.
+two_cpus() {
+  local range
+  sed -n 's/^Cpus_allowed_list:\s*//p' /proc/self/status | tr , '\n' \
+    | while read -r range; do seq "${range%-*}" "${range#*-}"; done | sed -n 1,2p | paste -sd,
+}

@@ -1,0 +1,42 @@
+"""tree.py finds each kind of fault, and accepts what only resembles one."""
+
+import unittest
+
+from tree import faults_of
+
+CLEAN = {
+    "a/src/lib.rs": 'pub mod flat;\nmod nested;\n#[path = "moved.rs"]\nmod renamed;',
+    "a/src/flat.rs": "mod child;",
+    "a/src/flat/child.rs": "\n" * 1000,
+    "a/src/nested/mod.rs": "mod child;",
+    "a/src/nested/child.rs": "",
+    "a/src/moved.rs": "",
+    "a/src/bin/tool.rs": "",
+    "a/tests/integration/main.rs": "mod long;",
+    "a/tests/integration/long.rs": "\n" * 1001,
+    "b/tests/wire.rs": "",
+    "README.md": "/home/mq/store, example.org/home/page, mktemp a.XXXXXX",
+}
+
+
+def faulty_places(path: str, text: str = "") -> list[str]:
+    return [fault.partition(": ")[0] for fault in faults_of({**CLEAN, path: text})]
+
+
+class Tree(unittest.TestCase):
+    def test_a_clean_tree_has_no_faults(self) -> None:
+        self.assertEqual(faults_of(CLEAN), [])
+
+    def test_a_module_must_be_declared_by_its_parent(self) -> None:
+        for path in ("a/src/child.rs", "a/src/flat/nested.rs", "a/src/new/mod.rs", "a/tests/integration/flat.rs"):
+            self.assertEqual(faulty_places(path), [path])
+
+    def test_a_crate_has_one_test_binary(self) -> None:
+        self.assertEqual(faulty_places("a/tests/more.rs"), ["a/tests/integration/main.rs", "a/tests/more.rs"])
+
+    def test_a_leftover_is_reported_with_its_line(self) -> None:
+        for line in ("dbg!(x)", "todo! {}", "// FIXME", "cd /home/alice"):
+            self.assertEqual(faulty_places("README.md", f"first\n{line}"), ["README.md:2"])
+
+    def test_a_source_has_at_most_1000_lines(self) -> None:
+        self.assertEqual(faulty_places("a/src/moved.rs", "\n" * 1001), ["a/src/moved.rs"])

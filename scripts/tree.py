@@ -1,0 +1,82 @@
+"""Checks the tracked files for faults that no compiler reports. Run from the repository's root.
+
+It finds Rust files that no `mod` line names, a crate's second integration-test binary, leftovers and overlong sources.
+"""
+
+import re
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+Files = Mapping[str, str]
+"""The text of each file, by its path from the repository's root."""
+
+SUFFIXES = (".rs", ".java", ".go", ".sh", ".toml", ".md", ".xml", ".conf", ".py", ".js", ".yaml", ".yml")
+SOURCE = re.compile(r"[^/]+/src/.+\.rs")
+MODULE = re.compile(r"(?P<root>[^/]+/(?:src|tests/integration))/(?P<module>.+?)(?:/mod)?\.rs")
+TEST_BINARY = re.compile(r"(?P<crate>[^/]+)/tests/[^/]+(?:/main)?\.rs")
+SOURCE_LINES_MAX = 1000
+LEFTOVERS = {
+    "a leftover macro": re.compile(r"\b(todo|unimplemented|dbg)!\s*[(\[{]"),
+    "a leftover note": re.compile(r"\b(TODO|FIXME|XXX)\b"),
+    # /home/mq is the example that the tests use.
+    "a path of one machine": re.compile(r"(?<![\w.])/(home|Users|root)/(?!mq\b)\w+"),
+}
+MAY_NAME_LEFTOVERS = ("scripts/tree.py", "scripts/test_tree.py")
+
+
+def undeclared_modules(files: Files) -> Iterator[str]:
+    for path in files:
+        match = MODULE.fullmatch(path)
+        if not match or match["module"] in ("lib", "main") or match["module"].startswith("bin/"):
+            continue
+        parent, _, name = match["module"].rpartition("/")
+        parent_files = (f"{parent}/mod.rs", f"{parent}.rs") if parent else ("lib.rs", "main.rs")
+        places = [f"{match['root']}/{file}" for file in parent_files]
+        declaration = re.compile(rf'\bmod\s+{name}\s*;|#\[path\s*=\s*"[^"]*{name}\.rs"\]')
+        if not any(declaration.search(files.get(place, "")) for place in places):
+            yield f"{path}: no mod line in {' or '.join(places)}"
+
+
+def extra_test_binaries(files: Files) -> Iterator[str]:
+    crates = {path: match["crate"] for path in files if (match := TEST_BINARY.fullmatch(path))}
+    counts = Counter(crates.values())
+    for path, crate in crates.items():
+        if counts[crate] > 1:
+            yield f"{path}: a crate has one integration-test binary; make the others its modules"
+
+
+def leftovers(files: Files) -> Iterator[str]:
+    for path, text in files.items():
+        if path in MAY_NAME_LEFTOVERS:
+            continue
+        for number, line in enumerate(text.splitlines(), 1):
+            for what, pattern in LEFTOVERS.items():
+                if pattern.search(line):
+                    yield f"{path}:{number}: {what}: {line.strip()[:100]}"
+
+
+def overlong_sources(files: Files) -> Iterator[str]:
+    for path, text in files.items():
+        if SOURCE.fullmatch(path) and len(text.splitlines()) > SOURCE_LINES_MAX:
+            yield f"{path}: over {SOURCE_LINES_MAX} lines"
+
+
+def faults_of(files: Files) -> list[str]:
+    return [*undeclared_modules(files), *extra_test_binaries(files), *leftovers(files), *overlong_sources(files)]
+
+
+def main() -> int:
+    tracked = subprocess.run(["git", "ls-files"], check=True, capture_output=True, text=True).stdout.splitlines()
+    paths = [Path(name) for name in tracked if name.endswith(SUFFIXES)]
+    # Git still lists a file whose deletion is not staged.
+    files = {str(path): path.read_text(encoding="utf-8") for path in paths if path.exists()}
+    faults = faults_of(files)
+    print(*faults, f"{len(faults)} faults in {len(files)} files", sep="\n")
+    return int(bool(faults))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
