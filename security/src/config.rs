@@ -4,9 +4,11 @@ use crate::signature::Credentials;
 use std::collections::HashMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use thiserror::Error;
+use tracing::warn;
 use uringmq_proto::settings::listed::{Fault, Listed};
 use uringmq_proto::settings::security::{self, HIDDEN};
-use uringmq_proto::settings::{ConfigValue, file};
+use uringmq_proto::settings::{ConfigError, ConfigValue, file};
 use uringmq_proto::{fastjson, listed_config, properties};
 
 const TLS_FILE_DEFAULT: &str = "/etc/rocketmq/tls.properties";
@@ -83,6 +85,28 @@ listed_config! {
     "migrateAuthFromV1Enabled" => migrates: bool = false;
 }
 
+/// Why the file that `tls.config.file` names cannot be used.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum TlsFileError {
+    #[error("tls.config.file: {0}")]
+    Read(#[source] Box<ConfigError>),
+    #[error("{path}, {source}")]
+    Syntax { path: PathBuf, source: properties::PropertiesError },
+    /// `why` is the error of [`ConfigValue::read`].
+    #[error("{path} line {line}: {key} {why}")]
+    Value { path: PathBuf, line: usize, key: String, why: String },
+}
+
+/// Why a secret holds no credentials. The text follows the key's name.
+#[derive(Debug, Error)]
+enum SecretError {
+    #[error("is the placeholder that -p prints; put the real value there")]
+    Placeholder,
+    #[error(r#"is not of the form {{"{name_member}":"…","{secret_member}":"…"}}, with all its quotes"#)]
+    Malformed { name_member: &'static str, secret_member: &'static str },
+}
+
 /// A value that is never shown.
 #[derive(Clone, Default)]
 pub struct Secret(String);
@@ -94,7 +118,7 @@ impl Secret {
     }
 
     /// The credentials in a JSON object with these two members. The error does not repeat the text.
-    fn credentials(&self, [name, secret]: [&str; 2]) -> Result<Option<Credentials>, String> {
+    fn credentials(&self, [name, secret]: [&'static str; 2]) -> Result<Option<Credentials>, SecretError> {
         if self.0.is_empty() {
             return Ok(None);
         }
@@ -102,8 +126,8 @@ impl Secret {
         let text = |member: &str| members.get(member)?.as_str().filter(|text| !text.trim().is_empty());
         match (text(name), text(secret)) {
             (Some(name), Some(secret)) => Ok(Some(Credentials::new(name, secret))),
-            _ if self.0 == HIDDEN => Err("is the placeholder that -p prints; put the real value there".to_owned()),
-            _ => Err(format!(r#"is not of the form {{"{name}":"…","{secret}":"…"}}, with all its quotes"#)),
+            _ if self.0 == HIDDEN => Err(SecretError::Placeholder),
+            _ => Err(SecretError::Malformed { name_member: name, secret_member: secret }),
         }
     }
 }
@@ -156,13 +180,13 @@ pub(crate) fn is_set(path: &Path) -> bool {
 impl SecurityConfig {
     /// The user of `initAuthenticationUser`.
     pub fn administrator(&self) -> Result<Option<Credentials>, Fault> {
-        self.first_user.credentials(["username", "password"]).map_err(|why| ("initAuthenticationUser", why))
+        self.first_user.credentials(["username", "password"]).map_err(|why| ("initAuthenticationUser", why.to_string()))
     }
 
     /// The user of `innerClientAuthenticationCredentials`.
     pub fn inner(&self) -> Result<Option<Credentials>, Fault> {
         let found = self.inner_user.credentials(["accessKey", "secretKey"]);
-        found.map_err(|why| ("innerClientAuthenticationCredentials", why))
+        found.map_err(|why| ("innerClientAuthenticationCredentials", why.to_string()))
     }
 
     pub(crate) fn connects_by_tls(&self) -> bool {
@@ -204,25 +228,30 @@ impl SecurityConfig {
     }
 
     /// A copy with the keys of `tls.config.file` filled in. Blocking.
-    pub(crate) fn with_tls_file(&self) -> Result<Self, String> {
+    pub(crate) fn with_tls_file(&self) -> Result<Self, TlsFileError> {
         let (path, mut all) = (&self.tls_file, self.clone());
         if !is_set(path) || (self.has_default_file() && std::fs::File::open(path).is_err()) {
             return Ok(all);
         }
-        let text = file::read(path).map_err(|error| format!("tls.config.file: {error}"))?;
-        let pairs = properties::parse(&text).map_err(|error| format!("{}, {error}", path.display()))?;
+        let text = file::read(path).map_err(|error| TlsFileError::Read(Box::new(error)))?;
+        let pairs = properties::parse(&text).map_err(|source| TlsFileError::Syntax { path: path.clone(), source })?;
         let (given, defaults) = (self.rows(), Self::default().rows());
         for pair in pairs {
-            let (key, place) = (pair.key.trim(), format!("{} line {}", path.display(), pair.line));
+            let (key, line) = (pair.key.trim(), pair.line);
             // Apache's servers do not take these two from the file, so an old one may hold values that never counted.
             let is_dormant = self.has_default_file() && ["tls.enable", "tls.server.mode"].contains(&key);
             if is_dormant || given.iter().any(|row| row.0 == key && !defaults.contains(row)) {
                 continue;
             }
             match key.starts_with("tls.").then(|| all.assign(key, pair.value.trim())).flatten() {
-                Some(outcome) => outcome.map_err(|why| format!("{place}: {key} {why}"))?,
+                Some(Ok(())) => {}
+                Some(Err(why)) => {
+                    return Err(TlsFileError::Value { path: path.clone(), line, key: key.to_owned(), why });
+                }
                 None if security::is_secret(key) => {}
-                None => tracing::warn!("{place}: {} is not a TLS key, and is ignored", key.escape_debug()),
+                None => {
+                    warn!("{} line {line}: {} is not a TLS key, and is ignored", path.display(), key.escape_debug())
+                }
             }
         }
         Ok(all)

@@ -1,6 +1,7 @@
 //! Who may connect and what they may do: request signatures, users and policies, TLS and address lists. Nothing here owns a socket or
 //! needs a particular runtime, so the broker, the NameServer and the controller share it.
 pub mod acl;
+mod compat;
 pub mod config;
 mod files;
 pub mod networks;

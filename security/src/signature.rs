@@ -8,13 +8,24 @@ use order::{Letters, Order, sort_by_name};
 use sha1::Sha1;
 use std::collections::HashMap;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use uringmq_proto::command::{self, Command, Value};
 
 pub const ACCESS_KEY: &str = "AccessKey";
 pub const SIGNATURE: &str = "Signature";
 /// Some clients add this field after they have signed.
 const SOMETIMES_UNSIGNED: &str = "_UNIQUE_KEY_QUERY";
+
+/// Why a file of credentials cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CredentialsError {
+    #[error("{path}: {source}")]
+    Read { path: PathBuf, source: std::io::Error },
+    /// The parser's error is not kept, because it may repeat the secret.
+    #[error("{path} is not YAML with accessKey and secretKey")]
+    Malformed { path: PathBuf },
+}
 
 /// A user's name and secret.
 #[derive(Clone)]
@@ -31,11 +42,12 @@ impl Credentials {
     }
 
     /// From a YAML file with `accessKey` and `secretKey`, like mqadmin's `tools.yml`. Blocking.
-    pub fn read(path: &Path) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    pub fn from_file(path: &Path) -> Result<Self, CredentialsError> {
+        let text =
+            std::fs::read_to_string(path).map_err(|source| CredentialsError::Read { path: path.to_owned(), source })?;
         let keys: HashMap<String, String> = serde_norway::from_str(&text).unwrap_or_default();
         let found = keys.get("accessKey").zip(keys.get("secretKey")).map(|(name, secret)| Self::new(name, secret));
-        found.ok_or_else(|| format!("{} is not YAML with accessKey and secretKey", path.display()))
+        found.ok_or_else(|| CredentialsError::Malformed { path: path.to_owned() })
     }
 
     pub fn name(&self) -> &str {

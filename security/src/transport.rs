@@ -3,7 +3,7 @@ use crate::config::{SecurityConfig, TlsMode, is_set};
 use crate::proxy;
 use crate::signature::{self, ACCESS_KEY, Credentials};
 use crate::tls::contexts::{self, Contexts};
-use crate::tls::{Purpose, Session};
+use crate::tls::{Purpose, Session, TlsError};
 use arc_swap::ArcSwap;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
@@ -37,9 +37,19 @@ pub struct Greeting {
     pub tls: Option<Arc<ServerConfig>>,
 }
 
+/// Why a peer is not accepted as a node of the cluster.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    #[error("{0} is not in nodeAddresses")]
+    UnlistedAddress(IpAddr),
+    #[error("the request is not signed with innerClientAuthenticationCredentials or initAuthenticationUser")]
+    NotSigned,
+}
+
 impl Transport {
     /// Reads the certificates, and watches their files from now on. Blocking.
-    pub fn open(config: &SecurityConfig) -> Result<Arc<Self>, String> {
+    pub fn load(config: &SecurityConfig) -> Result<Arc<Self>, TlsError> {
         // A file that the configuration does not name cannot keep a server from starting.
         let is_optional = config.has_default_file() && !config.promises_tls();
         let config = match config.with_tls_file() {
@@ -62,7 +72,7 @@ impl Transport {
     }
 
     /// A client for tools. With `tls` it takes any certificate.
-    pub fn client(credentials: Option<Credentials>, tls: bool) -> Result<Arc<Self>, String> {
+    pub fn for_client(credentials: Option<Credentials>, tls: bool) -> Result<Arc<Self>, TlsError> {
         let mut config = SecurityConfig::default();
         (config.mode, config.outgoing) = (TlsMode::Disabled, tls);
         let contexts = contexts::watched(&config, true)?;
@@ -111,23 +121,20 @@ impl Transport {
     }
 
     /// Refuses an address that is not one of the cluster's own.
-    pub fn admit_address(&self, peer: IpAddr) -> Result<(), String> {
+    pub fn check_address(&self, peer: IpAddr) -> Result<(), NodeError> {
         match self.config.node_addresses.admits(peer) {
             true => Ok(()),
-            false => Err(format!("{} is not in nodeAddresses", peer.to_canonical())),
+            false => Err(NodeError::UnlistedAddress(peer.to_canonical())),
         }
     }
 
     /// Refuses a request to a NameServer or a controller unless a node or the administrator sent it.
-    pub fn admit_node(&self, peer: IpAddr, cmd: &Command<'_>) -> Result<(), String> {
-        self.admit_address(peer)?;
+    pub fn check_node(&self, peer: IpAddr, cmd: &Command<'_>) -> Result<(), NodeError> {
+        self.check_address(peer)?;
         let signed = |user: &Credentials| cmd.ext.get(ACCESS_KEY) == Some(user.name()) && user.signed(cmd);
         match !self.config.authentication || self.users.iter().any(signed) {
             true => Ok(()),
-            false => {
-                Err("the request is not signed with innerClientAuthenticationCredentials or initAuthenticationUser"
-                    .into())
-            }
+            false => Err(NodeError::NotSigned),
         }
     }
 
@@ -137,9 +144,9 @@ impl Transport {
         self.config.node_addresses.is_empty() && !is_checked
     }
 
-    /// As [`Transport::open`], for a NameServer or a controller. `door` says what any host can do while it is unprotected.
-    pub fn open_for(server: &str, config: &SecurityConfig, bound: IpAddr, door: &str) -> Result<Arc<Self>, String> {
-        let (transport, door) = (Self::open(config)?, format!("{door} (authenticationEnabled, nodeAddresses)"));
+    /// As [`Transport::load`], for a NameServer or a controller. `door` says what any host can do while it is unprotected.
+    pub fn load_for(server: &str, config: &SecurityConfig, bound: IpAddr, door: &str) -> Result<Arc<Self>, TlsError> {
+        let (transport, door) = (Self::load(config)?, format!("{door} (authenticationEnabled, nodeAddresses)"));
         transport.warn_if_open(server, bound, &[(transport.is_open_to_nodes(Purpose::Remoting), &door)]);
         Ok(transport)
     }

@@ -20,8 +20,8 @@ pub(super) struct Asker<'a> {
     pub(super) is_slave: bool,
 }
 
-fn refused(remark: impl Into<String>) -> Response {
-    Response::err(response::NO_PERMISSION, remark.into())
+fn refused(remark: impl ToString) -> Response {
+    Response::err(response::NO_PERMISSION, remark.to_string())
 }
 
 fn json(value: Option<impl Serialize>) -> Response {

@@ -3,6 +3,7 @@
 //! [`Keeper::table`] takes no lock. The other methods block, and belong on a thread that is no shard.
 use super::admin::{self, Asker};
 use super::echo;
+use super::error::AclError;
 use super::plain::{Files, Place, Texts};
 use super::table::{Table, User};
 use super::wire::{AclInfo, UserInfo};
@@ -56,28 +57,37 @@ pub struct Keeper {
 struct State {
     /// Starts from the clock, so that it does not repeat after a restart.
     version: u128,
-    /// What the files of ACL 1.0 held at the last look.
-    seen: Result<Texts, String>,
+    seen: Seen,
+}
+
+/// The outcome of the last read of the files of ACL 1.0.
+#[derive(PartialEq)]
+enum Seen {
+    Texts(Texts),
+    /// The message is kept so that a lasting failure is logged only once.
+    Unreadable {
+        message: String,
+    },
 }
 
 impl Keeper {
     /// `dir` is the store's `config` directory, and `home` is Apache's installation, if it is known.
-    pub fn open(
+    pub fn load(
         security: &SecurityConfig,
         config: &AclConfig,
         dir: &Path,
         home: Option<&Path>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, AclError> {
         let place = || match home {
             _ if is_set(&config.plain_file) => Ok(Place { main: config.plain_file.clone(), more: None }),
             Some(home) => Ok(Place { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
-            None => Err("aclEnable and migrateAuthFromV1Enabled need aclFilePath or ROCKETMQ_HOME".to_owned()),
+            None => Err(AclError::NoPlainFile),
         };
         let version = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let authenticates = security.authentication || config.plain;
         let keeper = Keeper {
             table: ArcSwap::default(),
-            state: Mutex::new(State { version, seen: Ok(Texts::new()) }),
+            state: Mutex::new(State { version, seen: Seen::Texts(Texts::new()) }),
             path: dir.join(FILE_NAME),
             plain: config.plain.then(place).transpose()?,
             inner: security.inner().unwrap_or_default().filter(|_| authenticates),
@@ -93,10 +103,10 @@ impl Keeper {
                 warn!("{} has no account, so all clients are refused", place.main.display());
             }
             keeper.publish_plain(table);
-            keeper.state().seen = Ok(texts);
+            keeper.state().seen = Seen::Texts(texts);
             return Ok(keeper);
         }
-        let mut table = keeper.load()?;
+        let mut table = keeper.read_stored()?;
         keeper.table.store(Arc::new(table.clone()));
         if !security.authentication {
             return Ok(keeper);
@@ -117,7 +127,7 @@ impl Keeper {
         }
         keeper.add_inner(&mut table);
         if table.users.is_empty() {
-            return Err("authenticationEnabled needs a first user: set initAuthenticationUser".to_owned());
+            return Err(AclError::NoFirstUser);
         }
         keeper.commit(&mut keeper.state(), table)?;
         Ok(keeper)
@@ -156,22 +166,25 @@ impl Keeper {
         self.inner.iter().for_each(|inner| table.put(User::new(inner.clone(), true)));
     }
 
-    fn load(&self) -> Result<Table, String> {
-        let in_file = |why: String| format!("{}: {why}", self.path.display());
+    fn read_stored(&self) -> Result<Table, AclError> {
+        let path = || self.path.clone();
         let bytes = match std::fs::read(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Table::default()),
-            read => read.map_err(|error| in_file(error.to_string()))?,
+            read => read.map_err(|source| AclError::Read { path: path(), source })?,
         };
-        let stored: Stored = serde_json::from_slice(&bytes)
-            .map_err(|error| in_file(format!("it is damaged at line {} column {}", error.line(), error.column())))?;
+        let stored: Stored = serde_json::from_slice(&bytes).map_err(|error| AclError::Damaged {
+            path: path(),
+            line: error.line(),
+            column: error.column(),
+        })?;
         if stored.format != FORMAT {
-            return Err(in_file(format!("it has format {}, and this release reads format {FORMAT}", stored.format)));
+            return Err(AclError::UnknownFormat { path: path(), found: stored.format, supported: FORMAT });
         }
-        Table::from_infos(&stored.users, &stored.acls).map_err(in_file)
+        Table::from_infos(&stored.users, &stored.acls).map_err(|source| AclError::InvalidRule { path: path(), source })
     }
 
     /// Saves and publishes a table of ACL 2.0, unless it is the current one.
-    fn commit(&self, state: &mut State, table: Table) -> Result<(), String> {
+    fn commit(&self, state: &mut State, table: Table) -> Result<(), AclError> {
         if table == **self.table() {
             return Ok(());
         }
@@ -180,9 +193,9 @@ impl Keeper {
         let stored = Stored { format: FORMAT, users: users.iter().map(|user| user.info(true)).collect(), acls };
         let bytes = serde_json::to_vec(&stored).expect("texts and lists");
         if bytes.len() > FILE_BYTES_MAX {
-            return Err(format!("users and policies would take {} bytes, limit {FILE_BYTES_MAX}", bytes.len()));
+            return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
         }
-        write_private(&self.path, &bytes).map_err(|error| format!("cannot save {}: {error}", self.path.display()))?;
+        write_private(&self.path, &bytes).map_err(|source| AclError::Save { path: self.path.clone(), source })?;
         self.table.store(Arc::new(table));
         state.version += 1;
         Ok(())
@@ -207,25 +220,23 @@ impl Keeper {
         let outcome = admin::read(&self.table(), cmd, &asker).transpose().unwrap_or_else(|| {
             let mut table = Table::clone(&self.table());
             admin::change(&mut table, cmd, &asker)?;
-            self.commit(&mut state, table).map_err(|why| Response::err(response::SYSTEM_ERROR, why))?;
+            self.commit(&mut state, table).map_err(|why| Response::err(response::SYSTEM_ERROR, why.to_string()))?;
             Ok(Response::ok())
         });
         outcome.map_or_else(|refusal| refusal, |response| response.with(VERSION_FIELD, state.version.to_string()))
     }
 
     /// Replaces the table with a master's lists of users and of policies.
-    pub fn copy(&self, users: &[u8], acls: &[u8]) -> Result<(), String> {
-        fn list<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, String> {
+    pub fn copy_from_master(&self, users: &[u8], acls: &[u8]) -> Result<(), AclError> {
+        fn list<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, AclError> {
             let parsed = if body.is_empty() { Ok(Vec::new()) } else { fastjson::from_slice(body) };
-            parsed.map_err(|_| "the master's list is not valid JSON".to_owned())
+            parsed.map_err(|_| AclError::MasterListNotJson)
         }
         let users: Vec<UserInfo> = list(users)?;
         if users.is_empty() || users.iter().any(|user| user.password.is_none()) {
-            return Err(
-                "the master shows no passwords; it needs authenticationEnabled and this broker's inner user".into()
-            );
+            return Err(AclError::MasterHidesPasswords);
         }
-        let mut table = Table::from_infos(&users, &list(acls)?)?;
+        let mut table = Table::from_infos(&users, &list(acls)?).map_err(AclError::InvalidMasterRule)?;
         self.add_inner(&mut table);
         self.commit(&mut self.state(), table)
     }
@@ -242,14 +253,18 @@ impl Keeper {
     pub fn reload(&self) -> bool {
         let Some(place) = &self.plain else { return false };
         let (mut state, now) = (self.state(), place.read());
-        if now == state.seen {
+        let seen = match &now {
+            Ok(texts) => Seen::Texts(texts.clone()),
+            Err(error) => Seen::Unreadable { message: error.to_string() },
+        };
+        if seen == state.seen {
             return false;
         }
-        state.seen = now.clone();
+        state.seen = seen;
         let table = now.and_then(|texts| Files::parse(&texts)?.table()).and_then(|table| {
             // A file is empty for a moment while an editor saves it.
             let is_empty = table == Table::default();
-            if is_empty { Err(format!("{} has no account", place.main.display())) } else { Ok(table) }
+            if is_empty { Err(AclError::NoAccounts { path: place.main.clone() }) } else { Ok(table) }
         });
         match table.map(|table| self.publish_plain(table)) {
             Ok(()) => info!("ACL files reloaded"),
@@ -274,9 +289,9 @@ impl Keeper {
             let index = files.change(cmd)?;
             let (table, (path, document)) = (files.table()?, &files.0[index]);
             let text = serde_norway::to_string(document).expect("texts and lists");
-            write_private(path, text.as_bytes()).map_err(|error| format!("cannot save {}: {error}", path.display()))?;
+            write_private(path, text.as_bytes()).map_err(|source| AclError::Save { path: path.clone(), source })?;
             self.publish_plain(table);
-            state.seen = Ok(Texts::new());
+            state.seen = Seen::Texts(Texts::new());
             Ok(Response::ok())
         });
         outcome.unwrap_or_else(|why| {
@@ -287,7 +302,7 @@ impl Keeper {
                 _ => response::SYSTEM_ERROR,
             };
             let account = cmd.get("accessKey").map(|key| format!("accessKey {}: ", echo(key)));
-            Response::err(code, account.unwrap_or_default() + &why)
+            Response::err(code, account.unwrap_or_default() + &why.to_string())
         })
     }
 }

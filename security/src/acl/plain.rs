@@ -1,5 +1,5 @@
 //! ACL 1.0: the accounts of `plain_acl.yml` as users, and the requests that edit the file (50 to 53). All file access here is blocking.
-use super::echo;
+use super::error::{AclError, RuleError, YamlError};
 use super::policy::{Actions, Entry, Kind, Policy, Resource};
 use super::table::{Table, USERS_MAX, User};
 use crate::signature::Credentials;
@@ -52,14 +52,14 @@ struct Account {
 }
 
 /// The entries for one permission. What it does not allow is denied, so that a default cannot add to it.
-fn entries(resource: &Resource, permission: &str) -> Result<Vec<Entry>, String> {
+fn entries(resource: &Resource, permission: &str) -> Result<Vec<Entry>, RuleError> {
     let reads = Actions::SUB | Actions::GET;
     let allowed = match permission.replace(' ', "").as_str() {
         "PUB" => Actions::PUB,
         "SUB" => reads,
         "PUB|SUB" | "SUB|PUB" => Actions::PUB | reads,
         "DENY" => return Ok(vec![Entry::new(resource.clone(), Actions::ALL, false)]),
-        other => return Err(format!("the permission '{}' is not PUB, SUB, PUB|SUB or DENY", echo(other))),
+        other => return Err(RuleError::UnknownPermission(other.to_owned())),
     };
     // A check for "Sub or Update" must not meet a Deny of Update.
     let denied = [Actions::PUB, reads].into_iter().find(|actions| actions.meets(allowed.complement()));
@@ -68,9 +68,9 @@ fn entries(resource: &Resource, permission: &str) -> Result<Vec<Entry>, String> 
 }
 
 impl Account {
-    fn user(&self) -> Result<User, String> {
+    fn user(&self) -> Result<User, RuleError> {
         if [&self.access_key, &self.secret_key].iter().any(|key| key.chars().count() < KEY_CHARS_MIN) {
-            return Err(format!("accessKey and secretKey need at least {KEY_CHARS_MIN} characters"));
+            return Err(RuleError::ShortKey { chars_min: KEY_CHARS_MIN });
         }
         let mut user = User::new(Credentials::new(&self.access_key, &self.secret_key), self.admin == Some(true));
         user.white.add(self.white_remote_address.as_deref().unwrap_or_default())?;
@@ -85,8 +85,7 @@ impl Account {
             (Kind::Group, &self.group_perms, &self.default_group_perm),
         ] {
             for item in listed.iter().flatten() {
-                let (name, permission) =
-                    item.split_once('=').ok_or_else(|| format!("'{}' is not name=PERMISSION", echo(item)))?;
+                let (name, permission) = item.split_once('=').ok_or_else(|| RuleError::InvalidGrant(item.clone()))?;
                 custom.extend(entries(&Resource::literal(kind, name.trim()), permission)?);
             }
             if let Some(permission) = fallback.as_deref().filter(|text| !text.trim().is_empty()) {
@@ -132,7 +131,7 @@ pub(super) struct Place {
 pub(super) type Texts = Vec<(PathBuf, String)>;
 
 impl Place {
-    pub(super) fn read(&self) -> Result<Texts, String> {
+    pub(super) fn read(&self) -> Result<Texts, AclError> {
         let mut more = Vec::new();
         self.more.iter().filter(|dir| dir.is_dir()).try_for_each(|dir| find_yaml(dir, DEPTH_MAX, &mut more))?;
         more.sort();
@@ -144,15 +143,15 @@ impl Place {
     }
 }
 
-fn read(path: PathBuf) -> Result<(PathBuf, String), String> {
-    let bytes =
-        std::fs::read(&path).map_err(|error| format!("cannot read the ACL file {}: {error}", path.display()))?;
-    let text = String::from_utf8(bytes).map_err(|_| format!("{} is not UTF-8", path.display()))?;
+fn read(path: PathBuf) -> Result<(PathBuf, String), AclError> {
+    let bytes = std::fs::read(&path).map_err(|source| AclError::ReadPlainFile { path: path.clone(), source })?;
+    let text = String::from_utf8(bytes)
+        .map_err(|error| AclError::NotUtf8 { path: path.clone(), source: error.utf8_error() })?;
     Ok((path, text))
 }
 
-fn find_yaml(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), String> {
-    let failed = |error| format!("{}: {error}", dir.display());
+fn find_yaml(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), AclError> {
+    let failed = |source| AclError::Read { path: dir.to_owned(), source };
     for entry in std::fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         // A Kubernetes volume has a second copy of each file in a hidden directory.
@@ -170,16 +169,16 @@ fn find_yaml(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), S
 }
 
 /// The kind of fault in the parser's message, without any text of the file.
-fn fault_of(message: &str) -> String {
+fn fault_of(message: &str) -> YamlError {
     let is_missing = |key: &&str| message.contains(&format!("missing field `{key}`"));
     if message.contains("invalid type: ") || message.contains("invalid value: ") {
-        "a value of the wrong type".to_owned()
+        YamlError::WrongType
     } else if let Some((_, list)) = message.rsplit_once("`, expected one of ") {
-        format!("an unknown key; the keys here are {}", list.split(" at line").next().unwrap_or_default())
+        YamlError::UnknownKey { expected: list.split(" at line").next().unwrap_or_default().to_owned() }
     } else if let Some(key) = ["accessKey", "secretKey"].into_iter().find(is_missing) {
-        format!("an account without {key}")
+        YamlError::MissingKey(key)
     } else {
-        "invalid YAML, such as a tab, a repeated key or wrong indentation".to_owned()
+        YamlError::Syntax
     }
 }
 
@@ -188,51 +187,40 @@ fn fault_of(message: &str) -> String {
 pub(super) struct Files(pub(super) Vec<(PathBuf, Document)>);
 
 impl Files {
-    pub(super) fn parse(texts: &Texts) -> Result<Self, String> {
+    pub(super) fn parse(texts: &Texts) -> Result<Self, AclError> {
         let parse = |(path, text): &(PathBuf, String)| {
             let parsed = serde_norway::from_str::<Option<Document>>(text.trim_start_matches('\u{feff}'));
             // The parser's message may repeat a secret.
-            let wrong = |error: serde_norway::Error| {
-                let at = error.location().map(|at| format!(" line {} column {}", at.line(), at.column()));
-                format!("{}{}: {}", path.display(), at.unwrap_or_default(), fault_of(&error.to_string()))
+            let wrong = |error: serde_norway::Error| AclError::Yaml {
+                path: path.clone(),
+                line_and_column: error.location().map(|at| (at.line(), at.column())),
+                source: fault_of(&error.to_string()),
             };
             Ok((path.clone(), parsed.map_err(wrong)?.unwrap_or_default()))
         };
-        texts.iter().map(parse).collect::<Result<_, String>>().map(Files)
+        texts.iter().map(parse).collect::<Result<_, AclError>>().map(Files)
     }
 
-    pub(super) fn table(&self) -> Result<Table, String> {
+    pub(super) fn table(&self) -> Result<Table, AclError> {
         let mut table = Table::default();
         for (path, document) in &self.0 {
-            let in_file = |why: String| format!("{}: {why}", path.display());
-            let mut white = document.global_white_remote_addresses.iter().flatten();
-            white.try_for_each(|pattern| table.white.add(pattern)).map_err(in_file)?;
-            for account in document.accounts.iter().flatten() {
-                let of_account = |why: String| in_file(format!("account '{}': {why}", echo(&account.access_key)));
-                if table.user(&account.access_key).is_some() {
-                    return Err(of_account("it is defined twice".to_owned()));
-                }
-                if table.users.len() == USERS_MAX {
-                    return Err(in_file(format!("there are more than {USERS_MAX} accounts")));
-                }
-                table.put(account.user().map_err(of_account)?);
-            }
+            document.add_to(&mut table).map_err(|source| AclError::InvalidRule { path: path.clone(), source })?;
         }
         Ok(table)
     }
 
     /// Carries out request 50, 51 or 53, and returns the index of the file that changed.
-    pub(super) fn change(&mut self, cmd: &OwnedCommand) -> Result<usize, String> {
+    pub(super) fn change(&mut self, cmd: &OwnedCommand) -> Result<usize, AclError> {
         let key = cmd.get("accessKey").unwrap_or_default();
         let holds = |document: &Document| document.accounts.iter().flatten().any(|account| account.access_key == key);
         let holder = self.0.iter().position(|(_, document)| holds(document));
         let index = match (cmd.code, cmd.get("aclFileFullPath").filter(|path| !path.is_empty())) {
             (request::UPDATE_AND_CREATE_ACL_CONFIG, _) => holder.unwrap_or(0),
-            (request::DELETE_ACL_CONFIG, _) => holder.ok_or("there is no such account")?,
+            (request::DELETE_ACL_CONFIG, _) => holder.ok_or(AclError::UnknownAccount)?,
             (_, None) => 0,
             (_, Some(path)) => {
                 let found = self.0.iter().position(|file| file.0 == Path::new(path));
-                found.ok_or("aclFileFullPath is not one of this broker's ACL files")?
+                found.ok_or(AclError::UnknownFile)?
             }
         };
         let document = &mut self.0[index].1;
@@ -244,7 +232,7 @@ impl Files {
             }
             request::DELETE_ACL_CONFIG => accounts.retain(|account| account.access_key != key),
             _ => {
-                let listed = cmd.get("globalWhiteAddrs").ok_or("header field globalWhiteAddrs is missing")?;
+                let listed = cmd.get("globalWhiteAddrs").ok_or(AclError::MissingField("globalWhiteAddrs"))?;
                 document.global_white_remote_addresses = Some(items(listed));
             }
         }
@@ -256,6 +244,22 @@ impl Files {
 }
 
 impl Document {
+    fn add_to(&self, table: &mut Table) -> Result<(), RuleError> {
+        self.global_white_remote_addresses.iter().flatten().try_for_each(|pattern| table.white.add(pattern))?;
+        for account in self.accounts.iter().flatten() {
+            let in_account =
+                |error| RuleError::InAccount { access_key: account.access_key.clone(), source: Box::new(error) };
+            if table.user(&account.access_key).is_some() {
+                return Err(in_account(RuleError::DuplicateAccount));
+            }
+            if table.users.len() == USERS_MAX {
+                return Err(RuleError::TooManyAccounts { limit: USERS_MAX });
+            }
+            table.put(account.user().map_err(in_account)?);
+        }
+        Ok(())
+    }
+
     pub(super) fn version(&self) -> Version {
         self.data_version.iter().flatten().next().copied().unwrap_or_default()
     }
@@ -265,7 +269,7 @@ impl Document {
 mod tests {
     use super::*;
 
-    fn table(text: &str) -> Result<Table, String> {
+    fn table(text: &str) -> Result<Table, AclError> {
         Files::parse(&vec![("acl.yml".into(), text.to_owned())])?.table()
     }
 
@@ -300,7 +304,8 @@ mod tests {
             (account.replace("RocketMQ", "short"), "at least 7"),
         ] {
             let error = table(&text).unwrap_err();
-            assert!(error.contains(why) && !error.contains("topsecret"), "{error}");
+            assert!(error.to_string().contains(why), "{error}");
+            assert!(!format!("{error} {error:?}").contains("topsecret"), "{error:?}");
         }
         assert!(table("# nothing yet\n").unwrap().users.is_empty());
     }

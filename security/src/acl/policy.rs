@@ -1,5 +1,5 @@
 //! A policy: entries that allow or deny actions on resources, and which of them decides.
-use super::echo;
+use super::error::RuleError;
 use super::wire::EntryInfo;
 use crate::networks::Networks;
 use std::cmp::Reverse;
@@ -37,12 +37,12 @@ impl Actions {
         Actions(Self::ALL.0 & !self.0)
     }
 
-    fn named(name: &str) -> Result<Self, String> {
+    fn named(name: &str) -> Result<Self, RuleError> {
         match Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name)) {
             Some(bit) => Ok(Actions(1 << bit)),
             None if name.eq_ignore_ascii_case("All") => Ok(Self::ALL),
-            None if name.eq_ignore_ascii_case("Any") => Err("The actions can not be Any.".to_owned()),
-            None => Err(format!("The action '{}' is none of All, {}.", echo(name), Self::NAMES.join(", "))),
+            None if name.eq_ignore_ascii_case("Any") => Err(RuleError::AnyAction),
+            None => Err(RuleError::UnknownAction { given: name.to_owned(), known: &Self::NAMES }),
         }
     }
 
@@ -86,16 +86,11 @@ impl Resource {
         Resource { kind, name: String::new(), is_prefix: true }
     }
 
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, RuleError> {
         if text.trim() == "*" {
             return Ok(Self::all(Kind::Any));
         }
-        let wrong = || {
-            format!(
-                "The resource '{}' is not *, or Topic:, Group: or Cluster: and a name of at most {RESOURCE_BYTES_MAX} bytes that may end with *.",
-                echo(text)
-            )
-        };
+        let wrong = || RuleError::InvalidResource { given: text.to_owned(), limit: RESOURCE_BYTES_MAX };
         let (kind, name) = text.trim().split_once(':').ok_or_else(wrong)?;
         let kinds = [Kind::Cluster, Kind::Namespace, Kind::Topic, Kind::Group];
         let kind = kinds.into_iter().find(|known| format!("{known:?}").eq_ignore_ascii_case(kind)).ok_or_else(wrong)?;
@@ -140,20 +135,20 @@ impl Entry {
         &self.resource.name
     }
 
-    pub(super) fn parse(info: &EntryInfo) -> Result<Self, String> {
-        let resource = Resource::parse(info.resource.as_deref().ok_or("The resource is null.")?)?;
+    pub(super) fn parse(info: &EntryInfo) -> Result<Self, RuleError> {
+        let resource = Resource::parse(info.resource.as_deref().ok_or(RuleError::NoResource)?)?;
         let names = info.actions.iter().flatten().flat_map(|text| text.split(',')).map(str::trim);
-        let actions = names.map(Actions::named).reduce(|all, one| Ok(all? | one?)).ok_or("The actions is empty.")??;
+        let actions = names.map(Actions::named).reduce(|all, one| Ok(all? | one?)).ok_or(RuleError::NoActions)??;
         let listed = info.source_ips.as_deref().unwrap_or_default();
         if listed.len() > SOURCES_MAX {
-            return Err(format!("sourceIps has {} items, limit {SOURCES_MAX}.", listed.len()));
+            return Err(RuleError::TooManySources { count: listed.len(), limit: SOURCES_MAX });
         }
         let sources = Networks::parse(listed.iter().map(String::as_str))
-            .map_err(|item| format!("The source ip is invalid. '{}' is not an address or a CIDR range.", echo(item)))?;
+            .map_err(|item| RuleError::InvalidSource(item.to_owned()))?;
         let allows = match info.decision.as_deref().map(str::to_ascii_lowercase).as_deref() {
             Some("allow") => true,
             Some("deny") => false,
-            _ => return Err("The decision is null or illegal. It must be Allow or Deny.".to_owned()),
+            _ => return Err(RuleError::InvalidDecision),
         };
         Ok(Entry { resource, actions, sources, allows })
     }
@@ -183,15 +178,18 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    pub(super) fn new(mut entries: Vec<Entry>) -> Result<Self, String> {
+    pub(super) fn new(mut entries: Vec<Entry>) -> Result<Self, RuleError> {
         entries.sort_by(|a, b| a.rank().cmp(&b.rank()));
         entries.dedup();
         let literals = entries.partition_point(|entry| !entry.resource.is_prefix);
         let (all, patterns) = (entries.len(), entries.len() - literals);
         if all > ENTRIES_MAX || patterns > PATTERNS_MAX {
-            return Err(format!(
-                "The policy has {all} entries, {patterns} of them with *; the limits are {ENTRIES_MAX} and {PATTERNS_MAX}."
-            ));
+            return Err(RuleError::PolicyTooLarge {
+                entries: all,
+                patterns,
+                entries_max: ENTRIES_MAX,
+                patterns_max: PATTERNS_MAX,
+            });
         }
         Ok(Policy { entries, literals })
     }
@@ -225,7 +223,7 @@ mod tests {
     use super::*;
 
     /// Lines of resource, actions, decision and sources.
-    fn policy(lines: &[&str]) -> Result<Policy, String> {
+    fn policy(lines: &[&str]) -> Result<Policy, RuleError> {
         let entry = |line: &&str| {
             let words = Vec::from_iter(line.split(' ').map(str::to_owned));
             Entry::parse(&EntryInfo {
@@ -283,7 +281,7 @@ mod tests {
             ("Topic:a Pub Maybe", "decision"),
             ("Topic:a Pub Deny 10.0.0.*", "source ip"),
         ] {
-            assert!(policy(&[line]).unwrap_err().contains(why), "{line}");
+            assert!(policy(&[line]).unwrap_err().to_string().contains(why), "{line}");
         }
     }
 

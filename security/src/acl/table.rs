@@ -1,5 +1,6 @@
 //! An immutable table of users, which finds out who sent a request.
 use super::echo;
+use super::error::{AuthError, RuleError};
 use super::policy::{Actions, Entry, Kind, Policy};
 use super::white::WhiteList;
 use super::wire::{AclInfo, PolicyInfo, UserInfo};
@@ -55,20 +56,20 @@ impl User {
     }
 
     /// `old` with what `info` names; or a new user, who needs a password.
-    pub(super) fn from_info(name: &str, info: &UserInfo, old: Option<&User>) -> Result<Self, String> {
+    pub(super) fn from_info(name: &str, info: &UserInfo, old: Option<&User>) -> Result<Self, RuleError> {
         let given = |text: &Option<String>| text.clone().filter(|text| !text.trim().is_empty());
         let password = given(&info.password).or(old.map(|old| old.credentials.secret().to_owned()));
-        let password = password.ok_or("password can not be blank")?;
+        let password = password.ok_or(RuleError::BlankPassword)?;
         for (field, text) in [("username", name), ("password", &password)] {
             if text.len() > TEXT_BYTES_MAX || text.contains(char::is_control) {
-                return Err(format!("{field} has more than {TEXT_BYTES_MAX} bytes, or a control character"));
+                return Err(RuleError::InvalidText { field, limit: TEXT_BYTES_MAX });
             }
         }
-        let flag = |field: &str, text: &Option<String>, [yes, no]: [&str; 2], default: bool| match given(text) {
+        let flag = |field, text: &Option<String>, [yes, no]: [&'static str; 2], default: bool| match given(text) {
             None => Ok(default),
             Some(text) if text.eq_ignore_ascii_case(yes) => Ok(true),
             Some(text) if text.eq_ignore_ascii_case(no) => Ok(false),
-            Some(text) => Err(format!("{field} is '{}', not {yes} or {no}", echo(&text))),
+            Some(given) => Err(RuleError::UnknownChoice { field, given, choices: [yes, no] }),
         };
         let base = old.cloned().unwrap_or_else(|| User::new(Credentials::new(name, ""), false));
         Ok(User {
@@ -101,7 +102,7 @@ impl User {
     }
 
     /// Adds the entries of `acl` in place of those for the same resources.
-    pub(super) fn merge(&mut self, acl: &AclInfo) -> Result<(), String> {
+    pub(super) fn merge(&mut self, acl: &AclInfo) -> Result<(), RuleError> {
         let mut added = [Vec::new(), Vec::new()];
         for policy in acl.policies.iter().flatten() {
             let entries = policy.entries.iter().flatten().map(Entry::parse).collect::<Result<Vec<_>, _>>()?;
@@ -116,16 +117,16 @@ impl User {
     }
 }
 
-pub(super) fn policy_index(name: Option<&str>) -> Result<usize, String> {
+pub(super) fn policy_index(name: Option<&str>) -> Result<usize, RuleError> {
     let Some(name) = name.filter(|name| !name.trim().is_empty()) else { return Ok(0) };
     let found = POLICY_TYPES.iter().position(|known| known.eq_ignore_ascii_case(name));
-    found.ok_or_else(|| format!("policyType is '{}', not Custom or Default", echo(name)))
+    found.ok_or_else(|| RuleError::UnknownChoice { field: "policyType", given: name.to_owned(), choices: POLICY_TYPES })
 }
 
 /// The user's name in a subject.
-pub(super) fn subject_name(subject: &str) -> Result<&str, String> {
+pub(super) fn subject_name(subject: &str) -> Result<&str, RuleError> {
     let name = subject.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("User")).map(|(_, name)| name);
-    name.ok_or_else(|| format!("The subject '{}' is not of the form User:name.", echo(subject)))
+    name.ok_or_else(|| RuleError::InvalidSubject(subject.to_owned()))
 }
 
 /// Who sent a request.
@@ -169,22 +170,23 @@ impl Table {
         users
     }
 
-    pub(super) fn from_infos(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, String> {
+    pub(super) fn from_infos(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, RuleError> {
+        let in_user = |name: &str, error| RuleError::InUser { name: echo(name), source: Box::new(error) };
         let mut table = Table::default();
         for info in users {
-            let name = info.username.as_deref().ok_or("a user has no username")?;
-            table.put(User::from_info(name, info, None).map_err(|why| format!("user '{}': {why}", echo(name)))?);
+            let name = info.username.as_deref().ok_or(RuleError::NoUsername)?;
+            table.put(User::from_info(name, info, None).map_err(|error| in_user(name, error))?);
         }
         for acl in acls {
             let name = subject_name(acl.subject.as_deref().unwrap_or_default())?;
             if let Some(user) = table.users.get_mut(name) {
-                Arc::make_mut(user).merge(acl).map_err(|why| format!("user '{name}': {why}"))?;
+                Arc::make_mut(user).merge(acl).map_err(|error| in_user(name, error))?;
             }
         }
         Ok(table)
     }
 
-    /// The caller that a name stands for now. Only for requests that [`Table::authenticate`] has accepted.
+    /// The caller that a name stands for now. Only for requests that [`Table::identify`] has accepted.
     pub fn caller(&self, name: Option<&str>, peer: IpAddr) -> Caller<'_> {
         if self.white.contains(peer) {
             return Caller::WhiteAddress;
@@ -200,19 +202,19 @@ impl Table {
             && user.is_some_and(|user| user.is_super && user.is_enabled)
     }
 
-    /// A request that names a user must be signed by that user.
-    pub fn authenticate(&self, cmd: &Command<'_>, peer: IpAddr) -> Result<Caller<'_>, String> {
-        self.authenticate_by(cmd.ext.get(ACCESS_KEY), peer, |credentials| credentials.signed(cmd))
+    /// Authenticates the sender. A request that names a user must be signed by that user.
+    pub fn identify(&self, cmd: &Command<'_>, peer: IpAddr) -> Result<Caller<'_>, AuthError> {
+        self.identify_by(cmd.ext.get(ACCESS_KEY), peer, |credentials| credentials.signed(cmd))
     }
 
-    /// As [`Table::authenticate`], for any form of signature.
+    /// As [`Table::identify`], for any form of signature.
     #[inline]
-    pub fn authenticate_by(
+    pub fn identify_by(
         &self,
         name: Option<&str>,
         peer: IpAddr,
         signed: impl Fn(&Credentials) -> bool,
-    ) -> Result<Caller<'_>, String> {
+    ) -> Result<Caller<'_>, AuthError> {
         if self.white.contains(peer) {
             return Ok(Caller::WhiteAddress);
         }
@@ -221,8 +223,8 @@ impl Table {
         // An unknown name takes the same work and gets the same words, so that names cannot be probed.
         let is_signed = user.map_or_else(|| signed(&Credentials::new(name, "")), |user| signed(&user.credentials));
         let Some(user) = user.filter(|user| is_signed || user.white.contains(peer)) else {
-            return Err(format!("check signature failed. User:{} is not found, or has another password.", echo(name)));
+            return Err(AuthError::BadSignature { user: echo(name) });
         };
-        if user.is_enabled { Ok(Caller::User(user)) } else { Err(format!("User:{name} is disabled.")) }
+        if user.is_enabled { Ok(Caller::User(user)) } else { Err(AuthError::Disabled { user: name.to_owned() }) }
     }
 }

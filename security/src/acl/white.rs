@@ -1,5 +1,5 @@
 //! The address patterns of ACL 1.0, such as `10.0.*.*`, `10.0.0.1-9` and `10.0.0.{1,2}`. CIDR ranges are taken too.
-use super::echo;
+use super::error::RuleError;
 use crate::networks::Networks;
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -19,16 +19,16 @@ enum Pattern {
 pub(super) struct WhiteList(Vec<Pattern>);
 
 impl WhiteList {
-    pub(super) fn add(&mut self, text: &str) -> Result<(), String> {
+    pub(super) fn add(&mut self, text: &str) -> Result<(), RuleError> {
         let items: Vec<String> = match text.trim().strip_suffix('}').and_then(|text| text.split_once('{')) {
             Some((stem, lasts)) => lasts.split(',').map(|last| format!("{stem}{}", last.trim())).collect(),
             None => text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect(),
         };
         if self.0.len() + items.len() > PATTERNS_MAX {
-            return Err(format!("more than {PATTERNS_MAX} white addresses"));
+            return Err(RuleError::TooManyWhiteAddresses { limit: PATTERNS_MAX });
         }
         for item in items {
-            self.0.push(pattern(&item).ok_or_else(|| format!("'{}' is not an address pattern", echo(&item)))?);
+            self.0.push(pattern(&item).ok_or(RuleError::InvalidWhiteAddress(item))?);
         }
         Ok(())
     }

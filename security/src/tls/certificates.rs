@@ -1,4 +1,8 @@
 //! Makes certificates: the self-signed one of test mode, and a cluster's authority with those that it signs.
+#[doc(hidden)]
+pub use crate::compat::in_certificates::*;
+
+use super::error::TlsError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{
@@ -9,12 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-fn failed(error: rcgen::Error) -> String {
-    format!("cannot make a certificate: {error}")
-}
-
-pub(super) fn self_signed() -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(failed)?;
+pub(super) fn self_signed() -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     Ok((vec![made.cert.der().clone()], PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()).into()))
 }
 
@@ -33,29 +33,26 @@ pub struct Cluster {
 }
 
 /// A new authority and two certificates, valid for so many days. `hosts` are the names and addresses of the servers.
-pub fn cluster(hosts: &[String], days: u16) -> Result<Cluster, String> {
+pub fn generate_cluster(hosts: &[String], days: u16) -> Result<Cluster, TlsError> {
     let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let params = |name: &str, hosts: &[String]| {
-        let mut params = CertificateParams::new(hosts).map_err(failed)?;
+        let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name.push(DnType::CommonName, name);
         // A day early, for hosts whose clocks are behind.
         (params.not_before, params.not_after) = (now - DAY, now + DAY * u32::from(days));
-        Ok::<_, String>((params, KeyPair::generate().map_err(failed)?))
+        Ok::<_, TlsError>((params, KeyPair::generate()?))
     };
     let (mut root, key) = params("UringMQ cluster authority", &[])?;
     root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     root.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let authority = Pair { certificate: root.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem() };
+    let authority = Pair { certificate: root.self_signed(&key)?.pem(), key: key.serialize_pem() };
     let issuer = Issuer::new(root, key);
     let issue = |name, hosts, purposes: &[ExtendedKeyUsagePurpose]| {
         let (mut leaf, key) = params(name, hosts)?;
         leaf.extended_key_usages = purposes.to_vec();
         leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         leaf.use_authority_key_identifier_extension = true;
-        Ok::<_, String>(Pair {
-            certificate: leaf.signed_by(&key, &issuer).map_err(failed)?.pem(),
-            key: key.serialize_pem(),
-        })
+        Ok::<_, TlsError>(Pair { certificate: leaf.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
     };
     let both = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     Ok(Cluster {
@@ -66,9 +63,9 @@ pub fn cluster(hosts: &[String], days: u16) -> Result<Cluster, String> {
 }
 
 /// 192 random bits, as letters and digits that need no quoting.
-pub fn random_secret() -> Result<String, String> {
+pub fn generate_secret() -> Result<String, TlsError> {
     let mut bytes = [0; 24];
     let random = super::cryptography().secure_random;
-    random.fill(&mut bytes).map_err(|_| "the system gives no random numbers".to_owned())?;
+    random.fill(&mut bytes).map_err(|_| TlsError::NoRandomness)?;
     Ok(format!("s{}", URL_SAFE_NO_PAD.encode(bytes).replace(['-', '_'], "x")))
 }

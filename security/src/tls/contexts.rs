@@ -1,4 +1,5 @@
 //! Builds rustls's configurations from the keys, and builds them again when a file changes. Open connections keep the old ones.
+use super::error::TlsError;
 use super::verify::NodeVerifier;
 use super::{Purpose, certificates};
 use crate::config::{ClientAuth, SecurityConfig, TlsMode, is_set};
@@ -33,7 +34,7 @@ type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// The current contexts. A thread keeps them current while they are in use. Unless TLS `is_promised`, unusable files only turn it
 /// off. Blocking.
-pub(crate) fn watched(config: &SecurityConfig, is_promised: bool) -> Result<Arc<ArcSwap<Contexts>>, String> {
+pub(crate) fn watched(config: &SecurityConfig, is_promised: bool) -> Result<Arc<ArcSwap<Contexts>>, TlsError> {
     let mut seen = contents(config);
     let first = Contexts::build(config).or_else(|why| {
         if is_promised {
@@ -65,7 +66,7 @@ pub(crate) fn watched(config: &SecurityConfig, is_promised: bool) -> Result<Arc<
         }
     };
     let spawned = std::thread::Builder::new().name("certificates".to_owned()).spawn(watch);
-    spawned.map_err(|error| format!("cannot start the thread that reloads certificates: {error}"))?;
+    spawned.map_err(TlsError::ReloadThread)?;
     Ok(contexts)
 }
 
@@ -89,13 +90,13 @@ impl Contexts {
         }
     }
 
-    fn build(config: &SecurityConfig) -> Result<Self, String> {
+    fn build(config: &SecurityConfig) -> Result<Self, TlsError> {
         check(config)?;
         let maker = Maker { provider: Arc::new(provider(&config.ciphers)?), versions: versions(&config.protocols)? };
         let own = || identity("tls.server", &config.server_chain, &config.server_key);
         let nodes = || {
             let roots = roots("tls.client.trustCertPath", &config.trusted_for_servers)?;
-            Ok::<_, String>(Arc::new(NodeVerifier::new(roots, &maker.provider)))
+            Ok::<_, TlsError>(Arc::new(NodeVerifier::new(roots, &maker.provider)))
         };
         let mut all = Contexts::default();
         if config.mode != TlsMode::Disabled {
@@ -118,7 +119,7 @@ impl Contexts {
 }
 
 /// Refuses settings that would promise more than they give.
-fn check(c: &SecurityConfig) -> Result<(), String> {
+fn check(c: &SecurityConfig) -> Result<(), TlsError> {
     let requires = c.client_auth == ClientAuth::Require;
     let needs = [
         (
@@ -134,12 +135,10 @@ fn check(c: &SecurityConfig) -> Result<(), String> {
         (c.ha_tls, "haTlsEnable=true", "tls.client.trustCertPath", &c.trusted_for_servers),
     ];
     if let Some((_, setting, key, _)) = needs.iter().find(|need| need.0 && !is_set(need.3)) {
-        return Err(format!("{setting} needs {key}"));
+        return Err(TlsError::MissingSetting { setting, key });
     }
     match (requires, c.mode) {
-        (true, TlsMode::Disabled) => {
-            Err("tls.server.need.client.auth=require excludes tls.server.mode=disabled".into())
-        }
+        (true, TlsMode::Disabled) => Err(TlsError::ClientAuthWithoutTls),
         (true, TlsMode::Permissive) => {
             warn!("plain connections need no client certificate; set tls.server.mode=enforcing to refuse them");
             Ok(())
@@ -154,7 +153,7 @@ struct Maker {
 }
 
 impl Maker {
-    fn clients(&self, config: &SecurityConfig) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    fn clients(&self, config: &SecurityConfig) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         let roots = roots("tls.server.trustCertPath", &config.trusted_for_clients)?;
         let Some(roots) = roots.filter(|_| config.client_auth != ClientAuth::None) else {
             return Ok(WebPkiClientVerifier::no_client_auth());
@@ -162,18 +161,18 @@ impl Maker {
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), self.provider.clone());
         let builder =
             if config.client_auth == ClientAuth::Optional { builder.allow_unauthenticated() } else { builder };
-        builder.build().map_err(|error| format!("tls.server.trustCertPath: {error}"))
+        builder.build().map_err(TlsError::ClientVerifier)
     }
 
     fn server(
         &self,
         (chain, key): Identity,
         clients: Arc<dyn ClientCertVerifier>,
-    ) -> Result<Arc<ServerConfig>, String> {
+    ) -> Result<Arc<ServerConfig>, TlsError> {
         let builder = ServerConfig::builder_with_provider(self.provider.clone());
-        let builder = builder.with_protocol_versions(&self.versions).map_err(no_suite)?;
+        let builder = builder.with_protocol_versions(&self.versions).map_err(TlsError::CipherMismatch)?;
         let built = builder.with_client_cert_verifier(clients).with_single_cert(chain, key);
-        let mut config = built.map_err(|error| unusable("tls.server", &error))?;
+        let mut config = built.map_err(|error| unusable("tls.server", error))?;
         // Connections last long, and the cache of sessions has a lock.
         (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
         Ok(Arc::new(config))
@@ -181,15 +180,15 @@ impl Maker {
 
     fn client(
         &self,
-        keys: &str,
+        prefix: &'static str,
         shown: Option<Identity>,
         servers: Arc<NodeVerifier>,
-    ) -> Result<Arc<ClientConfig>, String> {
+    ) -> Result<Arc<ClientConfig>, TlsError> {
         let builder = ClientConfig::builder_with_provider(self.provider.clone());
-        let builder = builder.with_protocol_versions(&self.versions).map_err(no_suite)?;
+        let builder = builder.with_protocol_versions(&self.versions).map_err(TlsError::CipherMismatch)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(servers);
         let mut config = match shown {
-            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| unusable(keys, &error))?,
+            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| unusable(prefix, error))?,
             None => builder.with_no_client_auth(),
         };
         config.resumption = rustls::client::Resumption::disabled();
@@ -197,65 +196,62 @@ impl Maker {
     }
 }
 
-fn no_suite(error: rustls::Error) -> String {
-    format!("tls.ciphers does not fit tls.protocols: {error}")
-}
-
-fn unusable(keys: &str, error: &rustls::Error) -> String {
-    if matches!(error, rustls::Error::InconsistentKeys(_)) {
-        return format!("the key in {keys}.keyPath does not match the first certificate in {keys}.certPath");
+fn unusable(prefix: &'static str, error: rustls::Error) -> TlsError {
+    match error {
+        rustls::Error::InconsistentKeys(_) => TlsError::KeyMismatch { prefix },
+        source => TlsError::UnusableIdentity { prefix, source },
     }
-    format!("{keys}.certPath and {keys}.keyPath are not a usable pair of an X.509 v3 certificate and its key: {error}")
 }
 
 fn items(list: &str) -> Vec<&str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
-fn versions(list: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+fn versions(list: &str) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     let names = items(list);
     let known = [("TLSv1.2", &version::TLS12), ("TLSv1.3", &version::TLS13)];
     let chosen = Vec::from_iter(known.iter().filter(|row| names.is_empty() || names.contains(&row.0)).map(|row| row.1));
-    if chosen.is_empty() { Err("tls.protocols names neither TLSv1.2 nor TLSv1.3".to_owned()) } else { Ok(chosen) }
+    if chosen.is_empty() { Err(TlsError::NoProtocol) } else { Ok(chosen) }
 }
 
-fn provider(ciphers: &str) -> Result<CryptoProvider, String> {
+fn provider(ciphers: &str) -> Result<CryptoProvider, TlsError> {
     let (names, mut provider) = (items(ciphers), super::cryptography());
     let name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    let all = Vec::from_iter(provider.cipher_suites.iter().map(name)).join(", ");
+    let supported = Vec::from_iter(provider.cipher_suites.iter().map(name));
     provider.cipher_suites.retain(|suite| names.is_empty() || names.contains(&name(suite).as_str()));
-    if provider.cipher_suites.is_empty() { Err(format!("tls.ciphers names none of {all}")) } else { Ok(provider) }
+    if provider.cipher_suites.is_empty() { Err(TlsError::NoCipher { supported }) } else { Ok(provider) }
 }
 
-fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("{key}: cannot read '{}': {error}", path.display()))
+fn read(key: &str, path: &Path) -> Result<Vec<u8>, TlsError> {
+    std::fs::read(path).map_err(|source| TlsError::Read { key: key.to_owned(), path: path.to_owned(), source })
 }
 
-fn chain(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+fn chain(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found = CertificateDer::pem_slice_iter(&read(key, path)?).collect::<Result<Vec<_>, _>>();
-    found.ok().filter(|all| !all.is_empty()).ok_or_else(|| format!("{key}: {} is not PEM certificates", path.display()))
+    found
+        .ok()
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| TlsError::NoCertificates { key: key.to_owned(), path: path.to_owned() })
 }
 
-fn roots(key: &str, path: &Path) -> Result<Option<RootCertStore>, String> {
+fn roots(key: &'static str, path: &Path) -> Result<Option<RootCertStore>, TlsError> {
     if !is_set(path) {
         return Ok(None);
     }
     let mut roots = RootCertStore::empty();
     for certificate in chain(key, path)? {
-        roots.add(certificate).map_err(|error| format!("{key}: {}: {error}", path.display()))?;
+        roots.add(certificate).map_err(|source| TlsError::UnusableRoot { key, path: path.to_owned(), source })?;
     }
     Ok(Some(roots))
 }
 
-/// `keys` is the common start of the two keys' names.
-fn identity(keys: &str, chain_path: &Path, key_path: &Path) -> Result<Option<Identity>, String> {
+/// `prefix` is the common start of the two keys' names.
+fn identity(prefix: &'static str, chain_path: &Path, key_path: &Path) -> Result<Option<Identity>, TlsError> {
     if !is_set(chain_path) && !is_set(key_path) {
         return Ok(None);
     }
-    let chain = chain(&format!("{keys}.certPath"), chain_path)?;
-    let key = PrivateKeyDer::from_pem_slice(&read(&format!("{keys}.keyPath"), key_path)?).map_err(|_| {
-        let path = key_path.display();
-        format!("{keys}.keyPath: {path} has no unencrypted PEM key; `openssl pkey -in {path}` decrypts one")
-    })?;
+    let chain = chain(&format!("{prefix}.certPath"), chain_path)?;
+    let key = PrivateKeyDer::from_pem_slice(&read(&format!("{prefix}.keyPath"), key_path)?)
+        .map_err(|_| TlsError::NoPrivateKey { prefix, path: key_path.to_owned() })?;
     Ok(Some((chain, key)))
 }

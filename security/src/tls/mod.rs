@@ -2,9 +2,11 @@
 pub mod blocking;
 pub mod certificates;
 pub(crate) mod contexts;
+mod error;
 mod session;
 mod verify;
 
+pub use error::TlsError;
 pub use session::Session;
 
 #[allow(deprecated, reason = "ring has no post-quantum key exchange; docs/dependencies.md says why it is used")]
