@@ -30,7 +30,9 @@ pub use rates::Rates;
 pub use uringmq_proto::settings::key::Effect;
 pub use uringmq_proto::settings::listed::UpdateError;
 pub use uringmq_proto::settings::{ConfigError, ConfigValue, Place};
-pub use values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, HostPort, Hours, NamesrvAddrs};
+pub use values::{
+    AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, HostPort, HostPortError, Hours, NamesrvAddrs,
+};
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -180,19 +182,6 @@ impl BrokerConfig {
         }
         more(&mut reader)?;
         reader.finish(|config, warnings| config.complete(machine, warnings))
-    }
-
-    /// Sets one key as an operator would at run time. The value is trimmed; the text after the value says what is wrong with it.
-    /// Keys that take effect at the next start are checked and kept for [`BrokerConfig::effective`]; the running value stays as it is.
-    pub fn set(&mut self, key: &str, value: &str) -> Result<Option<Effect>, String> {
-        let mut update = Update::new(self, &self.pending);
-        let effect = update.set(key, value)?;
-        update.check().map_err(|error| match error {
-            UpdateError::Value { why, .. } => why,
-            other => other.to_string(),
-        })?;
-        *self = Self::after(update).0;
-        Ok(effect)
     }
 
     /// Applies the body of UPDATE_BROKER_CONFIG to a copy: all of it or nothing.

@@ -11,10 +11,12 @@ use std::process::Command;
 use std::rc::Rc;
 use std::thread::JoinHandle;
 use uringmq_admin::cli::NAMESRV_DEFAULT;
+use uringmq_broker::base::descriptors;
+use uringmq_broker::base::stop_signal::StopHandle;
 use uringmq_broker::config::{BrokerConfig, HostPort, Machine};
-use uringmq_broker::startup::Beside;
-use uringmq_broker::stop_signal::StopHandle;
-use uringmq_broker::{BrokerRun, Ended, descriptors, start_checks};
+use uringmq_broker::server::start_checks;
+use uringmq_broker::server::startup::Beside;
+use uringmq_broker::{BrokerRun, Ended};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::settings::listed::Settings;
@@ -198,7 +200,7 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
         }
         let mut namesrv = reader.config().namesrv_addr.0.clone();
         if namesrv.is_empty() {
-            namesrv.push(HostPort::read(NAMESRV_DEFAULT).expect("a right address"));
+            namesrv.push(NAMESRV_DEFAULT.parse::<HostPort>().expect("a right address"));
             reader.set("namesrvAddr", NAMESRV_DEFAULT, Place::Default)?;
         }
         let namesrv = args.namesrv_port.map(|port| {

@@ -179,7 +179,7 @@ fn admit_checked(
         return Ok(());
     }
     let (keeper, table, peer) = (&access.keeper, access.keeper.table(), conn.peer().ip());
-    let caller = table.authenticate(cmd, peer).map_err(|why| access.refusal(why))?;
+    let caller = table.identify(cmd, peer).map_err(|error| access.refusal(error.to_string()))?;
     if matches!(caller, Caller::Anonymous) && keeper.needs_signature(cmd.code) {
         return Err(access
             .refusal("username cannot be null. The request is not signed: give the client credentials.".to_owned()));

@@ -2,8 +2,22 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::IpAddr;
+use std::net::{AddrParseError, IpAddr};
+use uringmq_proto::names::{self, NameError};
 use uringmq_proto::settings::ConfigValue;
+
+/// Why a list of rates is invalid. The message follows the name of a key.
+#[derive(Debug, thiserror::Error)]
+enum RateError {
+    #[error("has '{0}', not NAME:RATE with a rate from 1 to {max}", max = u32::MAX)]
+    Malformed(String),
+    #[error("has a second rate in '{0}'")]
+    Duplicate(String),
+    #[error("has '{name}', not a valid topic name: {source}")]
+    Topic { name: String, source: NameError },
+    #[error("has '{name}', not an IP address")]
+    Address { name: String, source: AddrParseError },
+}
 
 /// Messages a second by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,17 +45,17 @@ impl<K: Ord + Display> Rates<K> {
         self.named.get(name).copied().or(self.others)
     }
 
-    fn parse(text: &str, key: impl Fn(&str) -> Result<K, String>) -> Result<Self, String> {
+    fn parse(text: &str, key: impl Fn(&str) -> Result<K, RateError>) -> Result<Self, RateError> {
         let mut rates = Rates::default();
         for item in text.split(';').map(str::trim).filter(|item| !item.is_empty()) {
             let parts = item.rsplit_once(':').and_then(|(name, rate)| Some((name.trim(), rate.trim().parse().ok()?)));
             let before = match parts {
                 Some(("*", rate @ 1..)) => rates.others.replace(rate),
                 Some((name, rate @ 1..)) => rates.named.insert(key(name)?, rate),
-                _ => return Err(format!("has '{item}', not NAME:RATE with a rate from 1 to {}", u32::MAX)),
+                _ => return Err(RateError::Malformed(item.to_owned())),
             };
             if before.is_some() {
-                return Err(format!("has a second rate in '{item}'"));
+                return Err(RateError::Duplicate(item.to_owned()));
             }
         }
         Ok(rates)
@@ -55,10 +69,11 @@ impl<K: Ord + Display> Rates<K> {
 
 impl ConfigValue for Rates<String> {
     fn read(text: &str) -> Result<Self, String> {
-        Rates::parse(text, |name| match uringmq_proto::names::check_topic(name) {
+        let topic = |name: &str| match names::check_topic(name) {
             Ok(()) => Ok(name.to_owned()),
-            Err(e) => Err(format!("has '{name}', not a valid topic name: {e}")),
-        })
+            Err(source) => Err(RateError::Topic { name: name.to_owned(), source }),
+        };
+        Rates::parse(text, topic).map_err(|error| error.to_string())
     }
     fn show(&self) -> String {
         self.text()
@@ -70,10 +85,11 @@ impl ConfigValue for Rates<String> {
 
 impl ConfigValue for Rates<IpAddr> {
     fn read(text: &str) -> Result<Self, String> {
-        Rates::parse(text, |name| match name.trim_matches(['[', ']']).parse::<IpAddr>() {
+        let address = |name: &str| match name.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(ip) => Ok(ip.to_canonical()),
-            Err(_) => Err(format!("has '{name}', not an IP address")),
-        })
+            Err(source) => Err(RateError::Address { name: name.to_owned(), source }),
+        };
+        Rates::parse(text, address).map_err(|error| error.to_string())
     }
     fn show(&self) -> String {
         self.text()

@@ -118,9 +118,9 @@ impl BrokerConfig {
             return fault("controllerAddr", "is blank; enableControllerMode requires the controller addresses");
         }
         if !self.ha_master_address.is_empty()
-            && let Err(why) = HostPort::read(&self.ha_master_address)
+            && let Err(why) = self.ha_master_address.parse::<HostPort>()
         {
-            return Err(("haMasterAddress", why));
+            return Err(("haMasterAddress", why.to_string()));
         }
         if self.namesrv_by_address_server {
             self.address_server_url()?;

@@ -1,5 +1,6 @@
 //! Parses and formats the broker-specific configuration value types. This module does not refer to individual keys.
 use std::fmt;
+use std::str::FromStr;
 use uringmq_proto::settings::ConfigValue;
 
 /// Names as Apache spells its enumerations.
@@ -66,41 +67,69 @@ impl fmt::Display for HostPort {
     }
 }
 
-impl HostPort {
-    /// Reads one entry; the error names what is wrong with it.
-    pub fn read(text: &str) -> Result<Self, String> {
+/// Why a text is not a [`HostPort`]. The message follows the name of a key.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HostPortError {
+    #[error("has ',' in '{0}': addresses are separated by ';'")]
+    Comma(String),
+    #[error("has a blank or comment in '{0}'")]
+    BlankOrComment(String),
+    #[error("has '{0}', which is a URL: give host:port")]
+    Url(String),
+    #[error("has '{0}', not [IPv6]:port")]
+    MalformedBrackets(String),
+    #[error("has '{0}', not an IPv6 address")]
+    InvalidIpv6(String),
+    #[error("has '{0}': an IPv6 address must be in brackets, [address]:port")]
+    MissingBrackets(String),
+    #[error("has '{0}' without a host")]
+    NoHost(String),
+    #[error("has '{0}' without a port")]
+    NoPort(String),
+    #[error("has '{0}' whose port is not 1 to 65535")]
+    InvalidPort(String),
+    #[error("has '{0}', which is not ASCII: write host:port;host:port")]
+    FullWidthSeparator(char),
+}
+
+impl FromStr for HostPort {
+    type Err = HostPortError;
+
+    fn from_str(text: &str) -> Result<Self, HostPortError> {
         if text.contains(',') {
-            return Err(format!("has ',' in '{text}': addresses are separated by ';'"));
+            return Err(HostPortError::Comma(text.to_owned()));
         }
         if text.contains(['#', '!']) || text.contains(char::is_whitespace) {
-            return Err(format!("has a blank or comment in '{text}'"));
+            return Err(HostPortError::BlankOrComment(text.to_owned()));
         }
         if text.contains("://") {
-            return Err(format!("has '{text}', which is a URL: give host:port"));
+            return Err(HostPortError::Url(text.to_owned()));
         }
         if let Some(wide) = text.chars().find(|c| matches!(c, '：' | '；' | '，')) {
-            return Err(format!("has '{wide}', which is not ASCII: write host:port;host:port"));
+            return Err(HostPortError::FullWidthSeparator(wide));
         }
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
-                let (host, port) = rest.split_once("]:").ok_or_else(|| format!("has '{text}', not [IPv6]:port"))?;
-                host.parse::<std::net::Ipv6Addr>().map_err(|_| format!("has '{host}', not an IPv6 address"))?;
+                let (host, port) =
+                    rest.split_once("]:").ok_or_else(|| HostPortError::MalformedBrackets(text.to_owned()))?;
+                host.parse::<std::net::Ipv6Addr>().map_err(|_| HostPortError::InvalidIpv6(host.to_owned()))?;
                 (host, port)
             }
             None => {
-                let (host, port) = text.rsplit_once(':').ok_or_else(|| format!("has '{text}' without a port"))?;
+                let (host, port) = text.rsplit_once(':').ok_or_else(|| HostPortError::NoPort(text.to_owned()))?;
                 if host.contains(':') {
-                    return Err(format!("has '{text}': an IPv6 address must be in brackets, [address]:port"));
+                    return Err(HostPortError::MissingBrackets(text.to_owned()));
                 }
                 (host, port)
             }
         };
         if host.is_empty() {
-            return Err(format!("has '{text}' without a host"));
+            return Err(HostPortError::NoHost(text.to_owned()));
         }
         let digits = port.bytes().all(|b| b.is_ascii_digit());
         let port = port.parse().ok().filter(|port| digits && *port > 0);
-        let port = port.ok_or_else(|| format!("has '{text}' whose port is not 1 to 65535"))?;
+        let port = port.ok_or_else(|| HostPortError::InvalidPort(text.to_owned()))?;
         Ok(HostPort { host: host.to_owned(), port })
     }
 }
@@ -118,7 +147,7 @@ impl ConfigValue for NamesrvAddrs {
         }
         let entry = |entry: &str| match entry.trim() {
             "" => Err("has an empty address between two ';'".to_owned()),
-            entry => HostPort::read(entry),
+            entry => entry.parse::<HostPort>().map_err(|error| error.to_string()),
         };
         Ok(NamesrvAddrs(text.split(';').map(entry).collect::<Result<_, _>>()?))
     }

@@ -6,7 +6,9 @@ use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
 use crate::control::Control;
 use crate::control::listing::{self, Range};
-use crate::control::persist::{self, RETRY, Saver};
+use crate::control::persist::{RETRY, Saver};
+use crate::control::table_file;
+use crate::metadata::error::DecodeError;
 use crate::shard::Shard;
 use futures_lite::future::{self, or};
 use glommio::Task;
@@ -67,9 +69,9 @@ impl Table for SubscriptionGroupWrapper {
 pub(super) async fn read<T: Journaled>(
     io: &Io,
     config: &BrokerConfig,
-    parse: impl Fn(&[u8]) -> Result<T, String>,
+    parse: impl Fn(&[u8]) -> Result<T, DecodeError>,
 ) -> Result<(Option<T>, Replayed), StoreError> {
-    let mut table = persist::read(io, config, T::FILE, parse).await?;
+    let mut table = table_file::load(io, config, T::FILE, parse).await?;
     let replayed = journal::replay(io, &config.store_root, &mut table).await?;
     Ok((table, replayed))
 }
@@ -88,7 +90,7 @@ impl JournaledFile {
     pub(super) async fn load<T: Journaled>(
         io: &Io,
         config: &BrokerConfig,
-        parse: impl Fn(&[u8]) -> Result<T, String>,
+        parse: impl Fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<(Option<T>, Self), StoreError> {
         let (mut table, replayed) = read(io, config, parse).await?;
         let version = table.as_mut().map(|table| *table.version()).unwrap_or_default().into();

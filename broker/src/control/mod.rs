@@ -4,11 +4,13 @@
 mod journaled;
 pub(crate) mod listing;
 pub mod making;
+pub(crate) mod offsets_file;
 pub mod peers;
 pub mod persist;
 pub mod registration;
 pub(crate) mod resets;
 pub(crate) mod slave_commits;
+pub(crate) mod table_file;
 
 #[doc(hidden)]
 pub use crate::compat::in_control::*;
@@ -35,8 +37,9 @@ use futures_lite::future;
 use glommio::timer::Timer;
 use journaled::JournaledFile;
 use making::{Deletions, Making};
+use offsets_file::OffsetsFile;
 use peers::Peers;
-use persist::{OffsetsFile, Saver};
+use persist::Saver;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -122,7 +125,7 @@ impl Control {
     /// A table that is there but unreadable, as its backup is too: the broker must not start from nothing.
     pub async fn load(io: &Io, config: &BrokerConfig, queues: &[QueueState]) -> Result<Self, StoreError> {
         let now_ms = io.now_ms();
-        let (file, topics_file) = JournaledFile::load(io, config, metadata::topics::parse_file).await?;
+        let (file, topics_file) = JournaledFile::load(io, config, metadata::topics::decode_file).await?;
         let (mut topics, mut topics_made) =
             Topics::load(&names::boot_topics(&boot_names(config)), file, on_disk(queues), now_ms);
         // The revive topic only grows, so that it tells a later start with a lower reviveQueueNum which queues were in use.
@@ -133,17 +136,18 @@ impl Control {
             topics.store(TopicConfig { read_queue_nums: count, write_queue_nums: count, ..revive }, now_ms);
             topics_made = true;
         }
-        let (file, groups_file) = JournaledFile::load(io, config, metadata::groups::parse_file).await?;
+        let (file, groups_file) = JournaledFile::load(io, config, metadata::groups::decode_file).await?;
         let (mut groups, groups_made) = Groups::load(file, now_ms);
         if config.light_queues() {
             topics.show_lights();
             groups.show_lights();
         }
         let modes =
-            Modes::load(persist::read(io, config, "messageRequestMode.json", metadata::modes::parse_file).await?);
-        let file = persist::read(io, config, "topicQueueMapping.json", metadata::mappings::parse_file).await?;
+            Modes::load(table_file::load(io, config, "messageRequestMode.json", metadata::modes::decode_file).await?);
+        let file = table_file::load(io, config, "topicQueueMapping.json", metadata::mappings::decode_file).await?;
         let mappings = Mappings::load(file);
-        let file = persist::read_if_any(io, config, "consumerFilter.json", metadata::filters::parse_file).await?;
+        let file =
+            table_file::load_if_readable(io, config, "consumerFilter.json", metadata::filters::decode_file).await?;
         let bloom = Bloom::new(config.filter_groups, config.filter_error_percent).expect("checked with the others");
         let filters = Filters::load(bloom, file, now_ms);
         info!(topics = topics.count(), groups = groups.count(), "tables loaded");
@@ -376,7 +380,7 @@ pub async fn topic_forms(
     io: &Io,
     config: &BrokerConfig,
 ) -> Result<std::collections::HashMap<String, Form>, StoreError> {
-    let (file, _) = journaled::read(io, config, metadata::topics::parse_file).await?;
+    let (file, _) = journaled::read(io, config, metadata::topics::decode_file).await?;
     let topics = file.into_iter().flat_map(|file| file.topic_config_table);
     Ok(topics.map(|(name, topic)| (name, metadata::attributes::form_of(&topic))).collect())
 }

@@ -3,22 +3,26 @@
 //! One save runs at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
 //! every `flushConsumerOffsetInterval`.
 #[doc(hidden)]
+pub use crate::compat::errors::in_control_persist::*;
+#[doc(hidden)]
 pub use crate::compat::in_control_persist::*;
+pub use crate::control::offsets_file::OffsetsFile;
+pub(crate) use crate::control::table_file::TableFile;
+pub use crate::control::table_file::{Watch, path};
 
-use crate::Io;
 use crate::base::aside::aside;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::event::Event;
 use crate::base::progress::Progress;
 use crate::config::BrokerConfig;
-use crate::control::{Control, is_stopping, make_lights, resets, slave_commits};
+use crate::control::offsets_file::{step_offsets_version, step_version};
+use crate::control::{Control, is_stopping, make_lights, resets, slave_commits, table_file};
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
 use futures_lite::future;
 use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +32,6 @@ use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
-use uringmq_store::io::Io as _;
-use uringmq_store::json_table::{self, Broken};
-use uringmq_store::turn::Turn;
 
 /// After a failed save, even when nothing else changes; also how often a file is compared with what was saved.
 pub(super) const RETRY: Duration = Duration::from_secs(5);
@@ -42,110 +43,6 @@ const LIGHT_OFFSETS_FILE: &str = "lmqConsumerOffset.json";
 
 fn offsets_file(config: &BrokerConfig) -> &'static str {
     if config.light_queues() { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE }
-}
-
-/// The path of a table.
-pub fn path(store_root: &Path, file: &str) -> PathBuf {
-    store_root.join("config").join(file)
-}
-
-/// Reads a table; `None` when it was never written, or is not readable and `startWithoutBrokenTables` is set.
-pub async fn read<T>(
-    io: &Io,
-    config: &BrokerConfig,
-    file: &str,
-    parse: impl Fn(&[u8]) -> Result<T, String>,
-) -> Result<Option<T>, StoreError> {
-    let broken = if config.start_without_broken_tables { Broken::StartWithout } else { Broken::Refuse };
-    json_table::load_or(io, &path(&config.store_root, file), broken, parse).await
-}
-
-/// As `read`, of a table that the broker can do without: an unreadable one counts as none.
-pub async fn read_if_any<T>(
-    io: &Io,
-    config: &BrokerConfig,
-    file: &str,
-    parse: impl Fn(&[u8]) -> Result<T, String>,
-) -> Result<Option<T>, StoreError> {
-    json_table::load_or(io, &path(&config.store_root, file), Broken::StartWithout, parse).await
-}
-
-/// Sees that a table's file is no longer the one that was read or saved last. Nobody else has a business with it, but an Apache broker
-/// started on this store by mistake rewrites tables, some of them emptied, even when the store is refused to it.
-#[derive(Default)]
-pub struct Watch {
-    /// Time and length of the file; `None` where there is none.
-    seen: Cell<Option<(i64, u64)>>,
-}
-
-impl Watch {
-    async fn look(shard: &Shard, file: &str) -> Option<(i64, u64)> {
-        let meta = shard.io.metadata(&path(&shard.config().store_root, file)).await.ok()?;
-        Some((meta.modified_ms, meta.bytes))
-    }
-
-    /// The file as it is now is ours.
-    pub async fn note(&self, shard: &Shard, file: &str) {
-        self.seen.set(Watch::look(shard, file).await);
-    }
-
-    /// Whether it has to be written again.
-    pub async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
-        let foreign = Watch::look(shard, file).await != self.seen.get();
-        if foreign {
-            warn!(file, "table file was modified by another process while the store is open; overwriting it");
-        }
-        foreign
-    }
-}
-
-/// The file of one table. Saves never overlap, a failed save is repeated by the next, and a file that another process rewrote is restored.
-#[derive(Default)]
-pub(crate) struct TableFile {
-    turn: Turn,
-    changed: Cell<bool>,
-    watch: Watch,
-    /// The file was loaded or saved, so `watch` knows it.
-    watched: Cell<bool>,
-}
-
-impl TableFile {
-    /// Takes the file as it is now for the broker's own.
-    pub(crate) async fn note(&self, shard: &Shard, file: &str) {
-        self.watch.note(shard, file).await;
-        self.watched.set(true);
-    }
-
-    pub(crate) fn mark_changed(&self) {
-        self.changed.set(true);
-    }
-
-    /// Whether another process rewrote it.
-    pub(super) async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
-        self.watched.get() && self.watch.is_foreign(shard, file).await
-    }
-
-    /// Saves `text` if the file is out of date, and returns whether it did. It first waits for a save under way, so every change that was
-    /// marked before the call is durable when it returns.
-    pub(crate) async fn save(
-        &self,
-        shard: &Shard,
-        file: &str,
-        text: impl Future<Output = Result<Vec<u8>, StoreError>>,
-    ) -> Result<bool, StoreError> {
-        let _turn = self.turn.take().await;
-        let is_due = self.changed.replace(false) || self.is_foreign(shard, file).await;
-        if !is_due {
-            return Ok(false);
-        }
-        let path = path(&shard.config().store_root, file);
-        let saved = async { json_table::save(&shard.io, &path, &text.await?).await }.await;
-        if saved.is_err() {
-            self.mark_changed();
-        }
-        self.note(shard, file).await;
-        saved.map(|()| true)
-    }
 }
 
 /// Saves a [`TableFile`] as soon as its table changes, for requests that wait for the save.
@@ -233,27 +130,16 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
     }
 }
 
-/// What the control role remembers of `consumerOffset.json`.
-#[derive(Default)]
-pub struct OffsetsFile {
-    table: TableFile,
-    version: Cell<DataVersion>,
-    /// Of the file at the start.
-    stored_version: Cell<DataVersion>,
-    /// Changes counted into the version so far.
-    counted: Cell<u64>,
-}
-
 /// Reads `consumerOffset.json` and gives every shard its part. On shard 0, before anything is served.
 pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let parse = |text: &[u8]| uringmq_proto::body::parse::<ConsumerOffsetTable>(text).map_err(|e| e.to_string());
+    let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
     let (config, name) = (shard.config(), offsets_file(&shard.config()));
-    let own = read(&shard.io, &config, name, parse).await?;
+    let own = table_file::load(&shard.io, &config, name, parse).await?;
     // Light queues may have been switched on or off since it was written.
     let other_name = if name == OFFSETS_FILE { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE };
     let stored = match own {
-        None => read(&shard.io, &config, other_name, parse).await?.unwrap_or_default(),
-        Some(own) => newer(own, read_if_any(&shard.io, &config, other_name, parse).await?),
+        None => table_file::load(&shard.io, &config, other_name, parse).await?.unwrap_or_default(),
+        Some(own) => newer(own, table_file::load_if_readable(&shard.io, &config, other_name, parse).await?),
     };
     let file = &shard.get::<Control>().offsets_file;
     file.table.note(shard, name).await;
@@ -282,16 +168,6 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     info!(entries = count, version = file.version.get().counter, "consumer offsets loaded");
     resets::load(shard).await?;
     slave_commits::load(shard).await
-}
-
-pub(crate) fn stored_offsets_version(shard: &Shard) -> DataVersion {
-    shard.get::<Control>().offsets_file.stored_version.get()
-}
-
-/// Makes the table newer than all copies of it.
-pub(super) fn step_offsets_version(shard: &Shard) {
-    let version = &shard.get::<Control>().offsets_file.version;
-    version.set(version.get().next(version.get().state_version, shard.now_ms()));
 }
 
 /// The table that was written later. Each start gives its table a new timestamp. Rows of light queues are kept from both.
@@ -357,18 +233,6 @@ async fn with_table<T: Send + 'static>(
 ) -> T {
     let count = parts.iter().map(Rows::count).sum();
     aside(count, move || then(table_of(version, parts.into_iter().flat_map(Rows::into_named), light))).await
-}
-
-/// One step for each `step` commits.
-fn step_version(file: &OffsetsFile, commits: u64, step: u64, now_ms: i64) {
-    let step = step.max(1);
-    let steps = (commits - file.counted.get()) / step;
-    if steps > 0 {
-        file.counted.set(file.counted.get() + steps * step);
-        let version = file.version.get();
-        let counter = version.counter + steps as i64;
-        file.version.set(DataVersion { counter, timestamp: now_ms, ..version });
-    }
 }
 
 /// The stored form.
@@ -476,16 +340,5 @@ mod tests {
              \"offsetTable\":{\"%RETRY%G@G\":{0:1},\"T@G\":{0:12,1:3}}}"
         );
         assert_eq!(uringmq_proto::body::parse::<ConsumerOffsetTable>(text.as_bytes()).unwrap(), table);
-    }
-
-    #[test]
-    fn the_version_steps_once_for_so_many_commits() {
-        let file = OffsetsFile::default();
-        step_version(&file, 499, 500, 1);
-        assert_eq!(file.version.get().counter, 0);
-        step_version(&file, 1_700, 500, 2);
-        assert_eq!(file.version.get(), DataVersion { counter: 3, state_version: 0, timestamp: 2 });
-        step_version(&file, 2_000, 500, 3);
-        assert_eq!(file.version.get().counter, 4, "the 200 left over count");
     }
 }

@@ -1,7 +1,8 @@
 //! The resets of consumer offsets that a master's slaves may not have copied yet, in `config/offsetResets.json`. Without this record, a master
 //! that restarts would take a slave's older and larger offset for progress.
 use super::Control;
-use super::persist::{self, TableFile};
+use super::offsets_file::step_offsets_version;
+use super::table_file::{self, TableFile};
 use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,16 +72,16 @@ pub(crate) fn record(shard: &Shard, topic: Option<&str>, group: &str) {
         let resets = &shard.get::<Control>().resets;
         resets.add(format!("{}@{group}", topic.unwrap_or_default()), Instant::now());
         resets.file.mark_changed();
-        persist::step_offsets_version(shard);
+        step_offsets_version(shard);
     }
 }
 
-fn parse(text: &[u8]) -> Result<Vec<String>, String> {
-    serde_json::from_slice(text).map_err(|e| e.to_string())
+fn parse(text: &[u8]) -> Result<Vec<String>, serde_json::Error> {
+    serde_json::from_slice(text)
 }
 
 pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
-    let stored = persist::read_if_any(&shard.io, &shard.config(), FILE, parse).await?;
+    let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?;
     stored.into_iter().flatten().for_each(|name| shard.get::<Control>().resets.add(name, Instant::now()));
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The consumer offsets that were committed at a slave and that its master may lack. The slave keeps them in `config/slaveCommits.json`, and
 //! gives the same text to a master that starts.
 use super::Control;
-use super::persist::{self, TableFile};
+use super::table_file::{self, TableFile};
 use crate::base::aside::{INLINE_ENTRIES_MAX, aside};
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -89,8 +89,8 @@ pub(crate) fn encode(commits: &[Commit]) -> Vec<u8> {
     serde_json::to_vec(commits).expect("numbers and texts")
 }
 
-pub(crate) fn parse(text: &[u8]) -> Result<Vec<Commit>, String> {
-    serde_json::from_slice(text).map_err(|e| e.to_string())
+pub(crate) fn parse(text: &[u8]) -> Result<Vec<Commit>, serde_json::Error> {
+    serde_json::from_slice(text)
 }
 
 #[derive(Default)]
@@ -101,7 +101,7 @@ pub(super) struct CommitsFile {
 
 /// After the offsets are loaded. A broker that is no longer a slave empties the file.
 pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let stored = persist::read_if_any(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
+    let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
     shard.get::<Control>().commits_file.has_rows.set(!stored.is_empty());
     if !are_recorded(shard) {
         return save(shard).await;

@@ -1,11 +1,42 @@
 //! Parses and validates topic and group attributes: the `+key=value,-key` syntax, the supported keys, and which of them may be changed.
 //! The functions are pure. The prefixes of the error messages are part of the compatibility contract.
+#[doc(hidden)]
+pub use crate::compat::errors::in_metadata_attributes::*;
+
 use std::collections::BTreeMap;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig};
 use uringmq_store::consume_queue::Form;
 
 /// What a topic carries besides its numbers; the key without its sign.
 pub type Attributes = BTreeMap<String, String>;
+
+/// Why a change of attributes is refused. The text is the remark.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AttributeError {
+    #[error("add/alter attribute format is wrong: {0}")]
+    MalformedAdd(String),
+    #[error("delete attribute format is wrong: {0}")]
+    MalformedDelete(String),
+    #[error("key duplication: {0}")]
+    DuplicateKey(String),
+    #[error("wrong format key: {0}")]
+    MissingSign(String),
+    #[error("only add attribute is supported while creating topic. key: {0}")]
+    DeleteOnCreate(String),
+    #[error("unsupported key: {0}")]
+    UnsupportedKey(String),
+    #[error("attempt to update an unchangeable attribute. key: {0}")]
+    Unchangeable(String),
+    #[error("attempt to delete a nonexistent key: {0}")]
+    NotPresent(String),
+    #[error("boolean attribute format is wrong: {0}")]
+    NotBoolean(String),
+    #[error("value is not in set: {0:?}")]
+    NotInSet(&'static [&'static str]),
+    #[error("value is not in range({min}, {max}): {value}")]
+    OutOfRange { min: i64, max: i64, value: String },
+}
 
 /// What a key's value may be.
 enum Kind {
@@ -133,23 +164,23 @@ pub fn form_of(topic: &TopicConfig) -> Form {
 /// Splits the header's text into signed keys and values: `+a=b,-c` gives `+a` -> `b`, `-c` -> ``. Blank text gives nothing.
 ///
 /// # Errors
-/// The remark: a piece that is neither `+key=value` nor `-key`, or a key that stands twice.
-pub fn parse(text: &str) -> Result<Attributes, String> {
+/// A piece that is neither `+key=value` nor `-key`, or a key that stands twice.
+pub fn parse_changes(text: &str) -> Result<Attributes, AttributeError> {
     let mut signed = Attributes::new();
     // As Java splits: empty pieces at the end are none.
     for piece in text.trim_end_matches(',').split(',').filter(|_| !text.trim_end_matches(',').trim().is_empty()) {
         let (key, value) = match piece.split_once('=') {
             Some((key, value)) if key.starts_with('+') => (key, value),
-            Some(_) => return Err(format!("add/alter attribute format is wrong: {piece}")),
+            Some(_) => return Err(AttributeError::MalformedAdd(piece.to_owned())),
             None if piece.starts_with('-') => (piece, ""),
-            None => return Err(format!("delete attribute format is wrong: {piece}")),
+            None => return Err(AttributeError::MalformedDelete(piece.to_owned())),
         };
         let bare = &key[1..];
         if bare.is_empty() {
-            return Err(format!("add/alter attribute format is wrong: {piece}"));
+            return Err(AttributeError::MalformedAdd(piece.to_owned()));
         }
         if signed.keys().any(|other| &other[1..] == bare) {
-            return Err(format!("key duplication: {bare}"));
+            return Err(AttributeError::DuplicateKey(bare.to_owned()));
         }
         signed.insert(key.to_owned(), value.to_owned());
     }
@@ -157,38 +188,35 @@ pub fn parse(text: &str) -> Result<Attributes, String> {
 }
 
 /// The attributes of a topic after `signed` was applied to `current` (`None`: it is being created).
-///
-/// # Errors
-/// The remark.
-pub fn alter_topic(current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, String> {
+pub fn apply_to_topic(current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, AttributeError> {
     alter(TOPIC_RULES, current, signed)
 }
 
-/// As [`alter_topic`] for a subscription group.
-pub fn alter_group(current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, String> {
+/// As [`apply_to_topic`] for a subscription group.
+pub fn apply_to_group(current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, AttributeError> {
     alter(GROUP_RULES, current, signed)
 }
 
-fn alter(rules: &[Rule], current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, String> {
+fn alter(rules: &[Rule], current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, AttributeError> {
     let mut after = current.cloned().unwrap_or_default();
     for (signed_key, value) in signed {
         let (sign, key) = match signed_key.chars().next() {
             Some(sign @ ('+' | '-')) => (sign, &signed_key[1..]),
-            _ => return Err(format!("wrong format key: {signed_key}")),
+            _ => return Err(AttributeError::MissingSign(signed_key.to_owned())),
         };
         if current.is_none() && sign == '-' {
-            return Err(format!("only add attribute is supported while creating topic. key: {key}"));
+            return Err(AttributeError::DeleteOnCreate(key.to_owned()));
         }
         let Some(rule) = rules.iter().find(|rule| rule.key == key) else {
-            return Err(format!("unsupported key: {key}"));
+            return Err(AttributeError::UnsupportedKey(key.to_owned()));
         };
         let unchanged = sign == '+' && after.get(key) == Some(value);
         if current.is_some() && !rule.changeable && !unchanged {
-            return Err(format!("attempt to update an unchangeable attribute. key: {key}"));
+            return Err(AttributeError::Unchangeable(key.to_owned()));
         }
         if sign == '-' {
             if after.remove(key).is_none() {
-                return Err(format!("attempt to delete a nonexistent key: {key}"));
+                return Err(AttributeError::NotPresent(key.to_owned()));
             }
             continue;
         }
@@ -198,16 +226,16 @@ fn alter(rules: &[Rule], current: Option<&Attributes>, signed: &Attributes) -> R
     Ok(after)
 }
 
-fn check_value(rule: &Rule, value: &str) -> Result<(), String> {
+fn check_value(rule: &Rule, value: &str) -> Result<(), AttributeError> {
     match rule.kind {
         Kind::OneOf(values) if values.contains(&value) => Ok(()),
-        Kind::OneOf(values) => Err(format!("value is not in set: {values:?}")),
+        Kind::OneOf(values) => Err(AttributeError::NotInSet(values)),
         Kind::Long(min, max) => match value.parse::<i64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(()),
-            _ => Err(format!("value is not in range({min}, {max}): {value}")),
+            _ => Err(AttributeError::OutOfRange { min, max, value: value.to_owned() }),
         },
         Kind::Switch if ["true", "false"].iter().any(|known| value.eq_ignore_ascii_case(known)) => Ok(()),
-        Kind::Switch => Err(format!("boolean attribute format is wrong: {value}")),
+        Kind::Switch => Err(AttributeError::NotBoolean(value.to_owned())),
         Kind::Text => Ok(()),
     }
 }
@@ -227,26 +255,32 @@ mod tests {
 
     #[test]
     fn the_text_form() {
-        assert_eq!(parse("").unwrap(), map(&[]));
-        assert_eq!(parse("  ").unwrap(), map(&[]));
-        assert_eq!(parse("+a=b,-c").unwrap(), map(&[("+a", "b"), ("-c", "")]));
-        assert_eq!(parse("+a=b=c").unwrap(), map(&[("+a", "b=c")]));
-        assert_eq!(parse("+a=b,,").unwrap(), map(&[("+a", "b")]));
-        assert_eq!(parse(",").unwrap(), map(&[]));
+        assert_eq!(parse_changes("").unwrap(), map(&[]));
+        assert_eq!(parse_changes("  ").unwrap(), map(&[]));
+        assert_eq!(parse_changes("+a=b,-c").unwrap(), map(&[("+a", "b"), ("-c", "")]));
+        assert_eq!(parse_changes("+a=b=c").unwrap(), map(&[("+a", "b=c")]));
+        assert_eq!(parse_changes("+a=b,,").unwrap(), map(&[("+a", "b")]));
+        assert_eq!(parse_changes(",").unwrap(), map(&[]));
         for bad in ["a=b", "-a=b", "+=b", "-"] {
-            assert!(parse(bad).unwrap_err().starts_with("add/alter attribute format is wrong: "), "{bad}");
+            assert!(
+                parse_changes(bad).unwrap_err().to_string().starts_with("add/alter attribute format is wrong: "),
+                "{bad}"
+            );
         }
         for bad in ["a", "+a", "+a=b,,-c"] {
-            assert!(parse(bad).unwrap_err().starts_with("delete attribute format is wrong: "), "{bad}");
+            assert!(
+                parse_changes(bad).unwrap_err().to_string().starts_with("delete attribute format is wrong: "),
+                "{bad}"
+            );
         }
-        assert!(parse("+a=b,-a").unwrap_err().starts_with("key duplication: "));
+        assert!(parse_changes("+a=b,-a").unwrap_err().to_string().starts_with("key duplication: "));
     }
 
     #[test]
     fn a_new_topic_takes_only_known_keys_with_known_values() {
         let given = map(&[("+queue.type", "BatchCQ"), ("+message.type", "FIFO"), ("+reserve.time", "-1")]);
         let made = map(&[("queue.type", "BatchCQ"), ("message.type", "FIFO"), ("reserve.time", "-1")]);
-        assert_eq!(alter_topic(None, &given).unwrap(), made);
+        assert_eq!(apply_to_topic(None, &given).unwrap(), made);
         for (key, value, begins) in [
             ("+nobody.knows", "1", "unsupported key: "),
             ("-message.type", "", "only add attribute is supported while creating topic. key: "),
@@ -255,24 +289,30 @@ mod tests {
             ("+reserve.time", "x", "value is not in range(-1, "),
             ("message.type", "FIFO", "wrong format key: "),
         ] {
-            assert!(alter_topic(None, &map(&[(key, value)])).unwrap_err().starts_with(begins), "{key}={value}");
+            assert!(
+                apply_to_topic(None, &map(&[(key, value)])).unwrap_err().to_string().starts_with(begins),
+                "{key}={value}"
+            );
         }
     }
 
     #[test]
     fn an_old_topic_keeps_what_cannot_change() {
         let old = map(&[("queue.type", "SimpleCQ"), ("message.type", "FIFO")]);
-        let after = alter_topic(Some(&old), &map(&[("+message.type", "DELAY")])).unwrap();
+        let after = apply_to_topic(Some(&old), &map(&[("+message.type", "DELAY")])).unwrap();
         assert_eq!(after["message.type"], "DELAY");
-        let after = alter_topic(Some(&old), &map(&[("-message.type", "")])).unwrap();
+        let after = apply_to_topic(Some(&old), &map(&[("-message.type", "")])).unwrap();
         assert!(!after.contains_key("message.type"));
-        assert_eq!(alter_topic(Some(&old), &map(&[("+queue.type", "SimpleCQ")])).unwrap(), old, "the same value");
+        assert_eq!(apply_to_topic(Some(&old), &map(&[("+queue.type", "SimpleCQ")])).unwrap(), old, "the same value");
         for (key, value, begins) in [
             ("+queue.type", "BatchCQ", "attempt to update an unchangeable attribute. key: "),
             ("-queue.type", "", "attempt to update an unchangeable attribute. key: "),
             ("-reserve.time", "", "attempt to delete a nonexistent key: "),
         ] {
-            assert!(alter_topic(Some(&old), &map(&[(key, value)])).unwrap_err().starts_with(begins), "{key}={value}");
+            assert!(
+                apply_to_topic(Some(&old), &map(&[(key, value)])).unwrap_err().to_string().starts_with(begins),
+                "{key}={value}"
+            );
         }
     }
 
@@ -283,7 +323,7 @@ mod tests {
             ("+lite.sub.reset.offset.exclusive", "TRUE"),
             ("+lite.sub.wildcard", ""),
         ]);
-        let made = alter_group(None, &given).unwrap();
+        let made = apply_to_group(None, &given).unwrap();
         assert_eq!((priority_factor(&made), priority_factor(&map(&[]))), (50, 100));
         for (key, value, begins) in [
             ("+priority.factor", "101", "value is not in range(0, 100)"),
@@ -292,7 +332,10 @@ mod tests {
             ("+lite.sub.model", "exclusive", "value is not in set: "),
             ("+message.type", "FIFO", "unsupported key: "),
         ] {
-            assert!(alter_group(None, &map(&[(key, value)])).unwrap_err().starts_with(begins), "{key}={value}");
+            assert!(
+                apply_to_group(None, &map(&[(key, value)])).unwrap_err().to_string().starts_with(begins),
+                "{key}={value}"
+            );
         }
     }
 

@@ -9,6 +9,9 @@
 //! The file must never list a filter as born once the shards have its replacement. It is therefore saved without the changed filters
 //! before the change is published to the shards. The Apache broker saves up to 10 s later, so a kill in that interval can make a group
 //! miss messages.
+#[doc(hidden)]
+pub use crate::compat::errors::in_metadata_filters::*;
+
 use crate::metadata::snapshot::{FilterTable, GroupFilter};
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
@@ -16,6 +19,7 @@ use std::sync::Arc;
 use tracing::warn;
 use uringmq_filter::Expression;
 use uringmq_filter::bloom::Bloom;
+use uringmq_proto::body::BodyError;
 use uringmq_proto::body::filter::{BloomFilterData, ConsumerFilterData, ConsumerFilterFile, TopicFilterData};
 use uringmq_proto::body::heartbeat::{ConsumerData, EXPRESSION_SQL92, SubscriptionData};
 use uringmq_proto::fastjson;
@@ -47,9 +51,9 @@ pub struct Filters {
     unsaved: bool,
 }
 
-/// `consumerFilter.json`, or why it is not one.
-pub fn parse_file(text: &[u8]) -> Result<ConsumerFilterFile, String> {
-    uringmq_proto::body::parse(text).map_err(|e| e.to_string())
+/// Decodes `consumerFilter.json`.
+pub fn decode_file(text: &[u8]) -> Result<ConsumerFilterFile, BodyError> {
+    uringmq_proto::body::parse(text)
 }
 
 impl Filters {
@@ -244,7 +248,7 @@ mod tests {
     }
 
     fn file(filters: &Filters) -> ConsumerFilterFile {
-        parse_file(&filters.file_text()).unwrap()
+        decode_file(&filters.file_text()).unwrap()
     }
 
     #[test]
@@ -304,7 +308,7 @@ mod tests {
         let text = r#"{ "filterDataByTopic":{ "T":{ "groupFilterData":{ "G":{ "bloomFilterData":{"bitNum":112,"bitPos":[105,17,70]},
             "bornTime":1, "clientVersion":1, "consumerGroup":"G", "dead":false, "deadTime":0, "expression":"a > 1",
             "expressionType":"SQL92", "topic":"T" } }, "topic":"T" } } }"#;
-        let stored = || Some(parse_file(text.as_bytes()).unwrap());
+        let stored = || Some(decode_file(text.as_bytes()).unwrap());
         let filters = Filters::load(bloom(), stored(), 100_000);
         let data = filters.table().by_topic["T"]["G"].data.clone();
         assert_eq!((data.born_time, data.dead, data.dead_time), (1, true, 70_000));

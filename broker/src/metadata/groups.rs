@@ -1,5 +1,9 @@
 //! The table of subscription groups and of the topics that each is forbidden to read. The control role owns this state.
+#[doc(hidden)]
+pub use crate::compat::errors::in_metadata_groups::*;
+
 use crate::metadata::attributes;
+use crate::metadata::error::DecodeError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -20,6 +24,12 @@ pub enum GroupError {
     Name(#[from] names::NameError),
     #[error("{0}")]
     Attributes(String),
+}
+
+impl From<attributes::AttributeError> for GroupError {
+    fn from(error: attributes::AttributeError) -> Self {
+        GroupError::Attributes(error.to_string())
+    }
 }
 
 impl GroupError {
@@ -52,15 +62,15 @@ pub struct Groups {
     unsaved: BTreeSet<Arc<str>>,
 }
 
-/// `subscriptionGroup.json`, or why it is not one.
-pub fn parse_file(text: &[u8]) -> Result<SubscriptionGroupWrapper, String> {
-    let mut file: SubscriptionGroupWrapper = uringmq_proto::body::parse(text).map_err(|e| e.to_string())?;
+/// Decodes `subscriptionGroup.json`.
+pub fn decode_file(text: &[u8]) -> Result<SubscriptionGroupWrapper, DecodeError> {
+    let mut file: SubscriptionGroupWrapper = uringmq_proto::body::parse(text)?;
     for (name, config) in &mut file.subscription_group_table {
         if config.group_name.is_empty() {
             config.group_name.clone_from(name);
         }
         if config.group_name != *name {
-            return Err(format!("group {name} has mismatched groupName {}", config.group_name));
+            return Err(DecodeError::GroupNameMismatch { key: name.clone(), name: config.group_name.clone() });
         }
     }
     Ok(file)
@@ -171,7 +181,7 @@ impl Groups {
     pub fn check(&self, mut wanted: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, GroupError> {
         names::check_group(&wanted.group_name)?;
         let current = self.configs.get(wanted.group_name.as_str()).map(|config| &config.attributes);
-        wanted.attributes = attributes::alter_group(current, &wanted.attributes).map_err(GroupError::Attributes)?;
+        wanted.attributes = attributes::apply_to_group(current, &wanted.attributes)?;
         Ok(wanted)
     }
 
@@ -291,7 +301,7 @@ mod tests {
         tools.retry_max_times = 3;
         let mut groups = fresh();
         groups.put(tools.clone(), 8).unwrap();
-        let file = parse_file(&groups.file_text()).unwrap();
+        let file = decode_file(&groups.file_text()).unwrap();
         let (again, made) = Groups::load(Some(file), 9);
         assert!(!made);
         assert_eq!((again.get("TOOLS_CONSUMER"), again.version()), (Some(&tools), groups.version()));
@@ -313,13 +323,13 @@ mod tests {
     #[test]
     fn a_file_of_fewer_groups_is_completed_as_a_new_version() {
         let file =
-            parse_file(br#"{"dataVersion":{"counter":4,"timestamp":1},"subscriptionGroupTable":{"g":{}}}"#).unwrap();
+            decode_file(br#"{"dataVersion":{"counter":4,"timestamp":1},"subscriptionGroupTable":{"g":{}}}"#).unwrap();
         let (groups, made) = Groups::load(Some(file), 9);
         assert!(made);
         assert_eq!(groups.get("g").unwrap().group_name, "g");
         assert_eq!(groups.version(), DataVersion { counter: 5, state_version: 0, timestamp: 9 });
-        assert!(parse_file(br#"{"subscriptionGroupTable":{"g":{"groupName":"h"}}}"#).is_err());
-        assert!(parse_file(b"\0\0\0").is_err());
+        assert!(decode_file(br#"{"subscriptionGroupTable":{"g":{"groupName":"h"}}}"#).is_err());
+        assert!(decode_file(b"\0\0\0").is_err());
     }
 
     #[test]
@@ -359,7 +369,7 @@ mod tests {
         let mut groups = fresh();
         assert!(groups.may_read("g", "t"));
         assert!(groups.set_readable("g", "t", false, 8) && !groups.set_readable("g", "t", false, 8));
-        let (mut groups, _) = Groups::load(Some(parse_file(&groups.file_text()).unwrap()), 9);
+        let (mut groups, _) = Groups::load(Some(decode_file(&groups.file_text()).unwrap()), 9);
         assert!(!groups.may_read("g", "t") && groups.may_read("g", "u"));
         assert_eq!(groups.unreadable("g"), ["t"]);
         assert!(groups.set_readable("g", "t", true, 10));

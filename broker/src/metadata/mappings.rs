@@ -1,10 +1,14 @@
 //! Queue mappings of static topics. Clients see logical queues. A mapping lists, in order, the physical queues and brokers that make up
 //! each logical queue; writes go to the last one. The control role owns this state and persists it in `topicQueueMapping.json`. Checked
 //! against the Apache broker 5.5.0.
+#[doc(hidden)]
+pub use crate::compat::errors::in_metadata_mappings::*;
+
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use thiserror::Error;
 use uringmq_proto::body::BareMap;
+use uringmq_proto::body::BodyError;
 use uringmq_proto::body::mapping::{
     LogicQueueMappingItem, TopicQueueMappingDetail, TopicQueueMappingFile, TopicQueueMappingInfo,
 };
@@ -117,9 +121,9 @@ pub struct Mappings {
     file: TopicQueueMappingFile,
 }
 
-/// `topicQueueMapping.json`, or why it is not one.
-pub fn parse_file(text: &[u8]) -> Result<TopicQueueMappingFile, String> {
-    uringmq_proto::body::parse(text).map_err(|e| e.to_string())
+/// Decodes `topicQueueMapping.json`.
+pub fn decode_file(text: &[u8]) -> Result<TopicQueueMappingFile, BodyError> {
+    uringmq_proto::body::parse(text)
 }
 
 impl Mappings {
@@ -334,10 +338,10 @@ mod tests {
     #[test]
     fn a_restart_knows_the_mappings() {
         let mut mappings = mappings(vec![vec![item("a", 0, 9, (0, -1))]]);
-        let again = Mappings::load(Some(parse_file(&mappings.file_text()).unwrap()));
+        let again = Mappings::load(Some(decode_file(&mappings.file_text()).unwrap()));
         assert_eq!((again.all(), again.version()), (mappings.all(), mappings.version()));
         assert!(!mappings.remove(["S"].into_iter(), 9) && mappings.remove(["T", "S"].into_iter(), 9));
         assert!(mappings.all().is_empty() && mappings.version().counter == again.version().counter + 1);
-        assert!(parse_file(b"[]").is_err());
+        assert!(decode_file(b"[]").is_err());
     }
 }

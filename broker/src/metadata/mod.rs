@@ -2,6 +2,7 @@
 pub mod assign;
 pub mod attributes;
 pub mod clients;
+pub mod error;
 pub mod filters;
 pub mod groups;
 pub mod locks;

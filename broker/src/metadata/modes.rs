@@ -1,5 +1,9 @@
 //! The request mode (pull or pop) of each group on each topic, set by `SET_MESSAGE_REQUEST_MODE` and returned by `QUERY_ASSIGNMENT`.
 //! The control role persists this state in `messageRequestMode.json`.
+#[doc(hidden)]
+pub use crate::compat::errors::in_metadata_modes::*;
+
+use uringmq_proto::body::BodyError;
 use uringmq_proto::body::pop::{MessageRequestMode, MessageRequestModeTable, SetMessageRequestMode};
 use uringmq_proto::fastjson;
 use uringmq_proto::names::RETRY_PREFIX;
@@ -9,9 +13,9 @@ pub struct Modes {
     table: MessageRequestModeTable,
 }
 
-/// `messageRequestMode.json`, or why it is not one.
-pub fn parse_file(text: &[u8]) -> Result<MessageRequestModeTable, String> {
-    uringmq_proto::body::parse(text).map_err(|e| e.to_string())
+/// Decodes `messageRequestMode.json`.
+pub fn decode_file(text: &[u8]) -> Result<MessageRequestModeTable, BodyError> {
+    uringmq_proto::body::parse(text)
 }
 
 impl Modes {
@@ -65,10 +69,10 @@ mod tests {
                 topic: topic.into(),
             });
         }
-        let modes = Modes::load(Some(parse_file(&modes.file_text()).unwrap()));
+        let modes = Modes::load(Some(decode_file(&modes.file_text()).unwrap()));
         assert_eq!(modes.get("t", "g"), (MessageRequestMode::Pop, 2));
         assert_eq!(modes.get("t", "h"), (MessageRequestMode::Pull, -1));
         assert_eq!(modes.get("%RETRY%g", "g"), (MessageRequestMode::Pull, -1));
-        assert!(parse_file(b"[]").is_err());
+        assert!(decode_file(b"[]").is_err());
     }
 }

@@ -4,7 +4,11 @@
 //! An id is never reused while the process runs. A topic that has queue files but no configuration at startup is *unlisted*. It has an
 //! id, so that its queues are loaded and kept, but clients cannot see it and it is not written to any table file. If the topic is
 //! recreated, it gets the same id and therefore its old queues.
+#[doc(hidden)]
+pub use crate::compat::errors::in_metadata_topics::*;
+
 use crate::metadata::attributes::{self, Attributes};
+use crate::metadata::error::DecodeError;
 use crate::metadata::snapshot::{Topic, TopicChange, TopicTable};
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +46,12 @@ pub enum TopicError {
     FilterType(String),
     #[error("{0}")]
     Attributes(String),
+}
+
+impl From<attributes::AttributeError> for TopicError {
+    fn from(error: attributes::AttributeError) -> Self {
+        TopicError::Attributes(error.to_string())
+    }
 }
 
 impl TopicError {
@@ -100,15 +110,15 @@ pub(crate) fn queues_of(config: &TopicConfig) -> u64 {
     config.read_queue_nums.max(config.write_queue_nums).max(0) as u64
 }
 
-/// `topics.json`, or why it is not one.
-pub fn parse_file(text: &[u8]) -> Result<TopicConfigSerializeWrapper, String> {
-    let mut file: TopicConfigSerializeWrapper = uringmq_proto::body::parse(text).map_err(|e| e.to_string())?;
+/// Decodes `topics.json`.
+pub fn decode_file(text: &[u8]) -> Result<TopicConfigSerializeWrapper, DecodeError> {
+    let mut file: TopicConfigSerializeWrapper = uringmq_proto::body::parse(text)?;
     for (name, config) in &mut file.topic_config_table {
         if config.topic_name.is_empty() {
             config.topic_name.clone_from(name);
         }
         if config.topic_name != *name {
-            return Err(format!("topic {name} has mismatched topicName {}", config.topic_name));
+            return Err(DecodeError::TopicNameMismatch { key: name.clone(), name: config.topic_name.clone() });
         }
     }
     Ok(file)
@@ -294,7 +304,7 @@ impl Topics {
             return Err(TopicError::Mixed);
         }
         let current = self.listed.get(name.as_str()).map(|topic| &topic.config.attributes);
-        wanted.attributes = attributes::alter_topic(current, &wanted.attributes).map_err(TopicError::Attributes)?;
+        wanted.attributes = attributes::apply_to_topic(current, &wanted.attributes)?;
         Ok(wanted)
     }
 
@@ -558,7 +568,7 @@ pub fn page_range(seq: Option<i32>, max: Option<i32>) -> (usize, usize) {
 /// The filter type, or the attributes' text.
 pub fn config_of_header(h: &uringmq_proto::headers::topic::CreateTopic<'_>) -> Result<TopicConfig, TopicError> {
     let filter = TopicFilterType::from_name(h.topic_filter_type);
-    let attributes: Attributes = attributes::parse(h.attributes.unwrap_or_default()).map_err(TopicError::Attributes)?;
+    let attributes: Attributes = attributes::parse_changes(h.attributes.unwrap_or_default())?;
     Ok(TopicConfig {
         attributes,
         order: h.order,

@@ -3,7 +3,7 @@
 //! slave therefore queries the master's broker port for the extent of its log (GET_BROKER_RUNTIME_INFO) and for the slave's last record
 //! (VIEW_MESSAGE_BY_ID). If the logs disagree, [`super::truncate`] decides what to do.
 use crate::control::registration::Master;
-use crate::replication::tables::{self, SyncError};
+use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -55,7 +55,7 @@ pub struct Bounds {
 impl<'a> Asked<'a> {
     pub async fn connect(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
         let conns = Rc::new(Conns::default());
-        let conn = RefCell::new(tables::connect(shard, &conns, &master.broker).await?);
+        let conn = RefCell::new(calls::connect(shard, &conns, &master.broker).await?);
         Ok(Asked { shard, master, conns, conn })
     }
 
@@ -65,7 +65,7 @@ impl<'a> Asked<'a> {
 
     /// Code 28.
     pub async fn bounds(&self) -> Result<Bounds, SyncError> {
-        let answer = tables::call(&self.conn(), request::GET_BROKER_RUNTIME_INFO, &[]).await?;
+        let answer = calls::call(&self.conn(), request::GET_BROKER_RUNTIME_INFO, &[]).await?;
         let unreadable = |why: String| SyncError::Body { code: request::GET_BROKER_RUNTIME_INFO, why };
         let told: KvTable = fastjson::from_slice(&answer.body).map_err(|e| unreadable(e.to_string()))?;
         let number = |key: &str| {
@@ -81,13 +81,13 @@ impl<'a> Asked<'a> {
     pub async fn has(&self, at: u64, ours: &[u8]) -> Result<bool, SyncError> {
         let ext = [("offset", Value::I64(at as i64))];
         for _ in 0..2 {
-            match tables::call(&self.conn(), request::VIEW_MESSAGE_BY_ID, &ext).await {
+            match calls::call(&self.conn(), request::VIEW_MESSAGE_BY_ID, &ext).await {
                 Ok(theirs) => return Ok(theirs.body == ours),
                 Err(SyncError::Refused { answered: response::SYSTEM_ERROR, .. }) => return Ok(false),
                 Err(SyncError::Call(CallError::Closed(_))) => {}
                 Err(e) => return Err(e),
             }
-            let again = tables::connect(self.shard, &self.conns, &self.master.broker).await?;
+            let again = calls::connect(self.shard, &self.conns, &self.master.broker).await?;
             self.conn.replace(again);
             self.bounds().await?;
         }

@@ -6,7 +6,7 @@ use crate::control::Control;
 use crate::control::registration::Master;
 use crate::metadata::attributes;
 use crate::replication::agree::Asked;
-use crate::replication::tables::{self, SyncError};
+use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
 use hashbrown::HashSet;
 use std::ops::Range;
@@ -134,7 +134,7 @@ fn number(answer: &OwnedCommand, code: i32, field: &str) -> Result<u64, SyncErro
 impl Source<'_> {
     async fn end(&self) -> Result<u64, SyncError> {
         let ext = [("topic", Value::from(self.topic)), ("queueId", Value::I64(self.queue.into()))];
-        number(&tables::call(&self.conn, request::GET_MAX_OFFSET, &ext).await?, request::GET_MAX_OFFSET, "offset")
+        number(&calls::call(&self.conn, request::GET_MAX_OFFSET, &ext).await?, request::GET_MAX_OFFSET, "offset")
     }
 
     /// Until the gap is closed or the draft is full. Returns the offset that it got to.

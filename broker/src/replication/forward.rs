@@ -1,7 +1,7 @@
 //! Before a slave copies its master's consumer offsets, it commits there what was committed here. This covers what
 //! [`super::pre_online`] cannot: clients that keep an old route after the master's start, a master that was only cut off or could not reach
 //! this slave, and an Apache master. Runs on shard 0.
-use super::tables::{self, SyncError};
+use super::calls::{self, SyncError};
 use crate::base::aside::aside;
 use crate::base::join::run_all;
 use crate::control::slave_commits::{self, Commit, pace};
@@ -66,7 +66,7 @@ async fn send(conn: &Conn, commit: &Commit) -> Result<bool, SyncError> {
         ("queueId", i64::from(commit.queue).into()),
         ("commitOffset", commit.offset.into()),
     ];
-    match tables::call(conn, request::UPDATE_CONSUMER_OFFSET, &ext).await {
+    match calls::call(conn, request::UPDATE_CONSUMER_OFFSET, &ext).await {
         Err(error @ SyncError::Refused { answered, .. }) if answered != response::SYSTEM_BUSY => {
             debug!(topic = %commit.topic, group = %commit.group, %error, "the master refused a consumer offset");
             Ok(false)

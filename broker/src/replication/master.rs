@@ -5,7 +5,8 @@
 //! Edge cases follow Apache's broker: a slave that requests deleted data receives only heartbeats, an empty slave starts at the last
 //! segment, and a slave that is silent for `haHousekeepingInterval` is disconnected. A slave that reports an offset it cannot have reached
 //! is also disconnected.
-use crate::base::event::Event;
+pub use crate::replication::connected_slave::{Rate, Slave};
+
 use crate::replication::Replication;
 use crate::replication::backlog::Backlog;
 use crate::replication::link::Link;
@@ -15,7 +16,7 @@ use crate::shard::Shard;
 use crate::shard::tail_cache::TailCache;
 use futures_lite::future;
 use glommio::timer::sleep;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -29,6 +30,7 @@ use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
 use uringmq_remoting::turn::yield_to_io;
+use uringmq_security::transport::NodeError;
 use uringmq_store::StoreError;
 
 /// Gathered from the tail cache for one write to the socket.
@@ -39,81 +41,21 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 const REPORTS_BYTES: usize = 4096;
 /// Slaves beyond this are turned away: nobody runs so many, and each has its buffers.
 const SLAVES_MAX: usize = 64;
+/// Limits on the TLS handshakes that are in progress.
+const HANDSHAKES_MAX: usize = 1024;
+const HANDSHAKES_PER_HOST_MAX: usize = 16;
 
-/// One connection from a slave.
-pub struct Slave {
-    pub link: Link,
-    /// Its first report: what it had before this connection.
-    pub brought: Cell<u64>,
-    /// Its newest report.
-    pub acked: Cell<u64>,
-    /// Where the next byte for it stands in the log; known from its first report on.
-    pub next: Cell<Option<u64>>,
-    /// Rung when there is more to send, or its first report came.
-    pub bell: Event,
-    pub sent: Rate,
-    /// Controller mode: its number there, once it has said so; and whether it is never to be in the SyncStateSet.
-    pub replica: Cell<Option<i64>>,
-    pub learner: Cell<bool>,
-    from_last_file: Cell<bool>,
-    /// Where the log ended at some moment: with a report from there on it had everything then.
-    goal: Cell<(u64, Instant)>,
-}
-
-/// Bytes a second, over the last whole second.
-pub struct Rate {
-    since: Cell<Instant>,
-    bytes: Cell<u64>,
-    last: Cell<u64>,
-}
-
-impl Default for Rate {
-    fn default() -> Self {
-        Rate { since: Cell::new(Instant::now()), bytes: Cell::default(), last: Cell::default() }
-    }
-}
-
-impl Rate {
-    pub fn add(&self, bytes: usize) {
-        self.turn_over();
-        self.bytes.set(self.bytes.get() + bytes as u64);
-    }
-
-    pub fn per_second(&self) -> u64 {
-        self.turn_over();
-        self.last.get()
-    }
-
-    fn turn_over(&self) {
-        let past = self.since.get().elapsed();
-        if past >= Duration::from_secs(1) {
-            let bytes = self.bytes.take();
-            self.last.set((bytes as f64 / past.as_secs_f64()) as u64);
-            self.since.set(Instant::now());
-        }
-    }
-}
-
-impl Slave {
-    /// When it had the whole log last, by its report of `acked` while the log ends at `written`; `None` when that is no news.
-    fn caught_up(&self, acked: u64, written: u64) -> Option<Instant> {
-        let now = Instant::now();
-        let (goal, at) = self.goal.get();
-        if acked < goal {
-            return None;
-        }
-        self.goal.set((written, now));
-        Some(if acked >= written { now } else { at })
-    }
-
-    /// Behind the last byte that it has for sure. What it reports counts as far as it was sent: a slave whose log goes on where ours ends
-    /// has other bytes there, and its report says nothing about ours.
-    pub fn confirmed(&self, shard: &Shard) -> u64 {
-        match self.next.get() {
-            Some(next) if next <= shard.marks.written.load(Ordering::Acquire) => self.acked.get().min(next),
-            _ => 0,
-        }
-    }
+/// Why a connection to the HA port is refused.
+#[derive(Debug, thiserror::Error)]
+enum AdmitError {
+    #[error(transparent)]
+    NotNode(#[from] NodeError),
+    #[error("too many TLS handshakes are under way, limit {HANDSHAKES_PER_HOST_MAX} a host")]
+    TooManyHandshakes,
+    #[error("{0} (haTlsEnable)")]
+    Handshake(#[source] io::Error),
+    #[error("too many slaves, limit {SLAVES_MAX}")]
+    TooManySlaves,
 }
 
 /// Takes slaves in until the shard's doors close.
@@ -140,23 +82,21 @@ pub async fn serve(shard: Rc<Shard>, bound: Bound) {
 }
 
 /// `greeting` has the address of each connection that is in its TLS handshake. One host cannot take all places.
-async fn admit(shard: &Shard, link: Link, greeting: &RefCell<Vec<IpAddr>>) -> Result<Link, String> {
-    const GREETING_MAX: usize = 1024;
-    const OF_ONE_HOST_MAX: usize = 16;
+async fn admit(shard: &Shard, link: Link, greeting: &RefCell<Vec<IpAddr>>) -> Result<Link, AdmitError> {
     let (transport, host) = (shard.config().transport.clone(), link.peer.ip());
-    transport.admit_address(host)?;
+    transport.check_address(host)?;
     let of_host = greeting.borrow().iter().filter(|other| **other == host).count();
-    if of_host >= OF_ONE_HOST_MAX || greeting.borrow().len() >= GREETING_MAX {
-        return Err(format!("too many TLS handshakes are under way, limit {OF_ONE_HOST_MAX} a host"));
+    if of_host >= HANDSHAKES_PER_HOST_MAX || greeting.borrow().len() >= HANDSHAKES_MAX {
+        return Err(AdmitError::TooManyHandshakes);
     }
     greeting.borrow_mut().push(host);
     let secured = link.secure_as_master(&transport).await;
     let place = greeting.borrow().iter().position(|other| *other == host);
     greeting.borrow_mut().swap_remove(place.expect("added above"));
-    let link = secured.map_err(|error| format!("{error} (haTlsEnable)"))?;
+    let link = secured.map_err(AdmitError::Handshake)?;
     match replication(shard).slaves.borrow().len() < SLAVES_MAX {
         true => Ok(link),
-        false => Err(format!("too many slaves, limit {SLAVES_MAX}")),
+        false => Err(AdmitError::TooManySlaves),
     }
 }
 
@@ -165,18 +105,7 @@ fn replication(shard: &Shard) -> &Replication {
 }
 
 async fn run(shard: Rc<Shard>, link: Link) {
-    let slave = Rc::new(Slave {
-        link,
-        acked: Cell::default(),
-        next: Cell::default(),
-        bell: Event::default(),
-        sent: Rate::default(),
-        replica: Cell::default(),
-        brought: Cell::default(),
-        learner: Cell::default(),
-        from_last_file: Cell::default(),
-        goal: Cell::new((0, Instant::now())),
-    });
+    let slave = Rc::new(Slave::new(link));
     let peer = slave.link.peer;
     info!(%peer, "a slave connected");
     replication(&shard).come(&shard, slave.clone());

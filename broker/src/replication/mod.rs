@@ -4,7 +4,9 @@
 pub mod acting;
 pub mod agree;
 mod backlog;
+mod calls;
 pub(crate) mod compacted;
+mod connected_slave;
 pub mod controller;
 pub mod epoch_file;
 pub(crate) mod forward;
@@ -23,7 +25,7 @@ use crate::base::placement::ShardId;
 use crate::base::stop_signal::StopHandle;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
-use master::Slave;
+use connected_slave::Slave;
 use slave::Following;
 use smallvec::SmallVec;
 use std::cell::RefCell;

@@ -2,9 +2,11 @@
 //! before the broker accepts connections, so no client reads an old offset, and no slave copies one over its own.
 use super::acting::hand_over::FIELD;
 use super::agree::{Asked, Bounds};
-use super::tables::{self, SyncError};
+use super::calls::{self, SyncError};
+use super::tables;
 use crate::base::aside::aside;
 use crate::base::join::run_all;
+use crate::control::offsets_file::stored_offsets_version;
 use crate::control::peers::PeerError;
 use crate::control::registration::{Master, slaves};
 use crate::control::resets::Recent;
@@ -18,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
-use uringmq_proto::body::large::{self, COMPRESSED};
+use uringmq_proto::body::large::COMPRESSED;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::request;
@@ -103,21 +105,21 @@ async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, Unta
     let (log, slave, conn) = future::or(reached, late).await?;
     let code = request::GET_ALL_CONSUMER_OFFSET;
     let ext = [(FIELD, true.into()), (COMPRESSED, true.into())];
-    let answer = tables::call_within(&conn, code, &ext, tables::OFFSETS_TIMEOUT).await?;
-    let stored = persist::stored_offsets_version(shard);
+    let answer = calls::call_within(&conn, code, &ext, tables::OFFSETS_TIMEOUT).await?;
+    let stored = stored_offsets_version(shard);
     let commits = aside(usize::MAX, move || commits_of(answer, stored)).await;
-    Ok(Offer { slave, conn, log, commits: Arc::new(commits.map_err(|why| SyncError::Body { code, why })?) })
+    Ok(Offer { slave, conn, log, commits: Arc::new(commits?) })
 }
 
 /// A UringMQ slave returns its own commits, and an Apache slave its whole table. Of that table count the queues that were pulled there; the
 /// rest counts only if its version is not older than the master's, as in the Apache broker.
-fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, String> {
-    let (is_own, is_compressed) = (answer.get(FIELD).is_some(), answer.get(COMPRESSED) == Some("true"));
-    let text = if is_compressed { large::decompress(&answer.body)? } else { answer.body };
+fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, SyncError> {
+    let (code, is_own) = (request::GET_ALL_CONSUMER_OFFSET, answer.get(FIELD).is_some());
+    let text = calls::decompressed_body(code, answer)?;
     if is_own {
-        return slave_commits::parse(&text);
+        return slave_commits::parse(&text).map_err(SyncError::body(code));
     }
-    let table: ConsumerOffsetTable = fastjson::from_slice(&text).map_err(|e| e.to_string())?;
+    let table: ConsumerOffsetTable = fastjson::from_slice(&text).map_err(SyncError::body(code))?;
     let commit = |(name, queue, offset): (&str, u32, i64)| {
         let was_pulled = table.pull_offset_table.get(name).is_some_and(|queues| queues.contains_key(&(queue as i32)));
         let basis = if was_pulled { Basis::Pulled } else { (table.data_version >= stored).then_some(Basis::Listed)? };

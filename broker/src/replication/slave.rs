@@ -7,7 +7,7 @@
 use crate::base::event::Event;
 use crate::config::HostPort;
 use crate::control::registration::Master;
-use crate::control::registration::resolve::resolve;
+use crate::control::registration::resolve::look_up;
 use crate::control::{self, Control};
 use crate::delivery::light_queues::admit;
 use crate::delivery::lite::expiry;
@@ -16,7 +16,7 @@ use crate::replication::link::Link;
 use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
 use crate::replication::sync_set::Switch;
-use crate::replication::{Replication, epoch_file, tables, truncate};
+use crate::replication::{Replication, calls, epoch_file, truncate};
 use crate::shard::Shard;
 use crate::writer::{Writer, copy};
 use futures_lite::future;
@@ -240,8 +240,8 @@ async fn take_notes(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
 async fn ha_address(shard: &Rc<Shard>, master: &str) -> Result<String, Ended> {
     let conns = Rc::new(Conns::default());
     let asked = async {
-        let conn = tables::connect(shard, &conns, master).await?;
-        tables::call(&conn, request::EXCHANGE_BROKER_HA_INFO, &[]).await
+        let conn = calls::connect(shard, &conns, master).await?;
+        calls::call(&conn, request::EXCHANGE_BROKER_HA_INFO, &[]).await
     };
     let asked = asked.await;
     conns.close_all("asked");
@@ -263,8 +263,8 @@ async fn follow_once(shard: &Rc<Shard>, master: &str) -> Result<(), Ended> {
         Some(_) => ha_address(shard, master).await?,
         None => master.to_owned(),
     };
-    let at = HostPort::read(master).map_err(|why| Ended::Resolve(master.to_owned(), why))?;
-    let found = resolve(&at).await.map_err(|why| Ended::Resolve(master.to_owned(), why))?;
+    let at = master.parse::<HostPort>().map_err(|error| Ended::Resolve(master.to_owned(), error.to_string()))?;
+    let found = look_up(&at).await.map_err(|error| Ended::Resolve(master.to_owned(), error.to_string()))?;
     let address = *found.first().expect("a resolved name has an address");
     let link = Link::connect(address, Duration::from_millis(config.connect_timeout_ms)).await?;
     let link = link.secure_as_slave(&config.transport).await?;

@@ -6,8 +6,8 @@
 //! no response, they keep doing so until a newer set shows the outcome. A new member is proposed only once it has everything that was
 //! acknowledged before acknowledgements began to wait for it. The rules are in [`uringmq_proto::in_sync`].
 use crate::base::event::Event;
+use crate::replication::connected_slave::Slave;
 use crate::replication::controller::{AlterError, Replicas, View};
-use crate::replication::master::Slave;
 use crate::replication::{Replication, epoch_file};
 use crate::shard::Shard;
 use futures_lite::future;

@@ -1,34 +1,33 @@
 //! Copies the master's tables to a slave, like Apache's `SlaveSynchronize`: topics with static topic mappings, groups, consumer offsets,
 //! delay offsets, timer progress and request modes. Runs on shard 0 and uses ordinary requests to the master's broker port. Tables arrive
 //! in pages, as Apache's brokers return them, or in a single response from older brokers.
+pub use crate::replication::calls::{SyncError, ask, call, connect};
+
 use crate::base::aside::aside;
-use crate::config::HostPort;
-use crate::control::registration::resolve::resolve;
 use crate::control::{Control, making};
 use crate::delivery::delay::Delay;
 use crate::delivery::lite::expiry;
 use crate::delivery::timer;
+use crate::metadata::error::DecodeError;
 use crate::metadata::{groups, modes, topics};
+use crate::replication::calls::{TIMEOUT, call_within, decompressed_body};
 use crate::replication::forward;
 use crate::shard::Shard;
 use futures_lite::future;
 use glommio::timer::sleep;
-use serde::de::DeserializeOwned;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
-use uringmq_proto::body::large::{self, AFTER, COMPRESSED};
+use uringmq_proto::body::large::{AFTER, COMPRESSED};
 use uringmq_proto::body::offset::{ConsumerOffsetTable, DelayOffsetTable};
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
-use uringmq_proto::codes::{request, response};
+use uringmq_proto::codes::request;
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::types::{PhyOffset, TopicId};
-use uringmq_remoting::Limits;
-use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::timer_check::{CHECK_BYTES, TimerCheck};
@@ -38,8 +37,6 @@ use uringmq_store::timer_check::{CHECK_BYTES, TimerCheck};
 const GLANCE: Duration = Duration::from_millis(500);
 /// Whether the master is there is looked at so often: what it feeds at first is served only with its tables.
 const LOOK: Duration = Duration::from_millis(50);
-/// For one answer.
-const TIMEOUT: Duration = Duration::from_secs(3);
 /// For the table of all offsets.
 pub(super) const OFFSETS_TIMEOUT: Duration = Duration::from_secs(30);
 /// About what an entry takes in a response.
@@ -48,21 +45,6 @@ const ENTRY_BYTES: usize = 100;
 const PAGE: i32 = 2000;
 /// A table that changes while its pages are fetched is begun anew so often, then next time.
 const PAGE_TRIES: usize = 3;
-
-/// Why the master could not be asked.
-#[derive(Debug, thiserror::Error)]
-pub enum SyncError {
-    #[error("{0}")]
-    Address(String),
-    #[error("{0}")]
-    Call(#[from] CallError),
-    #[error("request {code} failed with response code {answered}: {remark}")]
-    Refused { code: i32, answered: i32, remark: String },
-    #[error("cannot use the response to request {code}: {why}")]
-    Body { code: i32, why: String },
-    #[error("the table for request {0} changes faster than its pages can be fetched")]
-    Unsteady(i32),
-}
 
 /// What was copied last, so that the same is not copied again.
 #[derive(Default)]
@@ -147,15 +129,6 @@ pub async fn follow(shard: Rc<Shard>) {
     conns.close_all("the broker is stopping");
 }
 
-pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<Rc<Conn>, SyncError> {
-    let at = HostPort::read(master).map_err(SyncError::Address)?;
-    let found = resolve(&at).await.map_err(SyncError::Address)?;
-    let address = *found.first().expect("a resolved name has an address");
-    let timeout = Duration::from_millis(shard.config().connect_timeout_ms);
-    conns.secure(&shard.config().transport);
-    Ok(client::connect(address, conns, Rc::new(NoService), Limits::default(), timeout).await?)
-}
-
 /// Topics and groups, and the other tables when they are due.
 async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Seen) -> Result<(), SyncError> {
     let period = Duration::from_millis(shard.config().slave_tables_period_ms);
@@ -202,7 +175,7 @@ async fn copy_progress(shard: &Rc<Shard>, conn: &Conn, patience: Patience) -> Re
     copy_timers(shard, conn).await?;
     let answer = call(conn, request::GET_ALL_MESSAGE_REQUEST_MODE, &[]).await?;
     let code = request::GET_ALL_MESSAGE_REQUEST_MODE;
-    let table = modes::parse_file(&answer.body).map_err(|why| SyncError::Body { code, why })?;
+    let table = modes::decode_file(&answer.body).map_err(SyncError::body(code))?;
     let changed = shard.get::<Control>().modes.borrow_mut().copy(table);
     if changed {
         shard.get::<Control>().modes_copied();
@@ -217,11 +190,8 @@ async fn fetch_offsets(conn: &Conn, timeout: Duration) -> Result<(ConsumerOffset
     let is_compressed = answer.get(COMPRESSED) == Some("true");
     let has_resets = answer.get(forward::HAS_RESETS).is_some();
     let entries = if is_compressed { usize::MAX } else { answer.body.len() / ENTRY_BYTES };
-    let parse = move || {
-        let text = if is_compressed { large::decompress(&answer.body)? } else { answer.body };
-        fastjson::from_slice(&text).map_err(|e| e.to_string())
-    };
-    Ok((aside(entries, parse).await.map_err(|why| SyncError::Body { code, why })?, has_resets))
+    let parse = move || fastjson::from_slice(&decompressed_body(code, answer)?).map_err(SyncError::body(code));
+    Ok((aside(entries, parse).await?, has_resets))
 }
 
 /// How far the master's timers are, and what waits there; a master without timers refuses to say.
@@ -240,29 +210,6 @@ async fn copy_timers(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
     };
     let copied = timer::copy(shard, &TimerCheck::decode(&answer.body), waiting).await;
     copied.map_err(|e| SyncError::Body { code, why: format!("failed to save it: {e}") })
-}
-
-pub async fn call(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<OwnedCommand, SyncError> {
-    call_within(conn, code, ext, TIMEOUT).await
-}
-
-pub(super) async fn call_within(
-    conn: &Conn,
-    code: i32,
-    ext: &[(&str, Value<'_>)],
-    timeout: Duration,
-) -> Result<OwnedCommand, SyncError> {
-    let answer = conn.call(code, ext, &[], timeout).await?;
-    match answer.code {
-        response::SUCCESS => Ok(answer),
-        answered => Err(SyncError::Refused { code, answered, remark: answer.remark.unwrap_or_default() }),
-    }
-}
-
-/// The same, and what its body says.
-pub async fn ask<T: DeserializeOwned>(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<T, SyncError> {
-    let answer = call(conn, code, ext).await?;
-    fastjson::from_slice(&answer.body).map_err(|e| SyncError::Body { code, why: e.to_string() })
 }
 
 /// One page, of at most so many entries from one on, and how many there are in all; without that number it is the whole table.
@@ -288,7 +235,7 @@ trait Paged: Sized {
     const CODE: i32;
     /// Header fields: first index, entries wanted, entries there are.
     const NAMES: [&'static str; 3];
-    fn parse(text: &[u8]) -> Result<Self, String>;
+    fn parse(text: &[u8]) -> Result<Self, DecodeError>;
     fn versions(&self) -> Versions;
     fn count(&self) -> usize;
     fn last_name(&self) -> Option<&String>;
@@ -298,8 +245,8 @@ trait Paged: Sized {
 impl Paged for TopicConfigSerializeWrapper {
     const CODE: i32 = request::GET_ALL_TOPIC_CONFIG;
     const NAMES: [&'static str; 3] = ["topicSeq", "maxTopicNum", "totalTopicNum"];
-    fn parse(text: &[u8]) -> Result<Self, String> {
-        topics::parse_file(text)
+    fn parse(text: &[u8]) -> Result<Self, DecodeError> {
+        topics::decode_file(text)
     }
     fn versions(&self) -> Versions {
         [self.data_version, self.mapping_data_version.unwrap_or_default()]
@@ -319,8 +266,8 @@ impl Paged for TopicConfigSerializeWrapper {
 impl Paged for SubscriptionGroupWrapper {
     const CODE: i32 = request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG;
     const NAMES: [&'static str; 3] = ["groupSeq", "maxGroupNum", "totalGroupNum"];
-    fn parse(text: &[u8]) -> Result<Self, String> {
-        groups::parse_file(text)
+    fn parse(text: &[u8]) -> Result<Self, DecodeError> {
+        groups::decode_file(text)
     }
     fn versions(&self) -> Versions {
         [self.data_version, DataVersion::default()]
@@ -344,10 +291,7 @@ async fn fetch<T: Paged>(
     unpaged: &mut bool,
     timeout: Duration,
 ) -> Result<Option<T>, SyncError> {
-    let parse = |answer: &OwnedCommand| {
-        let parsed = T::parse(&answer.body);
-        parsed.map_err(|why| SyncError::Body { code: T::CODE, why })
-    };
+    let parse = |answer: &OwnedCommand| T::parse(&answer.body).map_err(SyncError::body(T::CODE));
     'anew: for _ in 0..PAGE_TRIES {
         let first = if known.is_some() { 1 } else { PAGE };
         let (answer, total) = page(conn, T::CODE, T::NAMES, (0, "", first), None, timeout).await?;

@@ -1,5 +1,5 @@
 //! Copies the master's users and policies to a slave, by the requests that mqadmin uses. Runs on shard 0.
-use super::tables::{SyncError, call};
+use super::calls::{SyncError, call};
 use crate::access::upkeep::with_keeper;
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -41,6 +41,6 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<Option<Stri
     if acls.get(VERSION_FIELD) != version.as_deref() {
         return Ok(Some(String::new())); // it changed in between: next time
     }
-    let copied = with_keeper(shard, move |keeper| keeper.copy(&users.body, &acls.body)).await;
-    copied.map(|()| version).map_err(|why| SyncError::Body { code, why })
+    let copied = with_keeper(shard, move |keeper| keeper.copy_from_master(&users.body, &acls.body)).await;
+    copied.map(|()| version).map_err(SyncError::body(code))
 }

@@ -1,5 +1,6 @@
 //! Opens a broker's security settings at its start, and tells what they leave unprotected.
 use crate::config::BrokerConfig;
+use crate::server::error::RunError;
 use std::path::PathBuf;
 use std::sync::Arc;
 use uringmq_proto::settings::listed::Settings;
@@ -8,11 +9,11 @@ use uringmq_security::acl::Keeper;
 use uringmq_security::tls::Purpose;
 
 /// Sets the configuration's transport, and loads the users. Blocking; the store must be locked.
-pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, String> {
-    config.transport = Transport::open(&config.security)?;
+pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, RunError> {
+    config.transport = Transport::load(&config.security)?;
     let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
     let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
-    let keeper = Keeper::open(&config.security, &config.acl, &config.store_root.join("config"), home.as_deref())?;
+    let keeper = Keeper::load(&config.security, &config.acl, &config.store_root.join("config"), home.as_deref())?;
     let doors = [
         (
             !keeper.authenticates(),

@@ -2,7 +2,9 @@
 use crate::base::aside::aside_at;
 use crate::config::BrokerConfig;
 use crate::control::registration;
+use crate::server::error::RunError;
 use crate::shard::Shard;
+use crate::shard::mesh::Msg;
 use arc_swap::ArcSwap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +33,15 @@ pub struct Host {
     pub cpus: Vec<usize>,
     /// The parts of the memory ceiling for requests that arrive, responses that leave, and consumers that wait.
     pub pools: [Arc<Pool>; 3],
+    pub(super) shard_zero: flume::Sender<Msg>,
+}
+
+impl Host {
+    /// Has shard 0 run `job`, which must not block. This is how a program that embeds the broker reaches a [`Shard`].
+    /// Blocks while the shard's inbox is full, and returns false if the broker has stopped.
+    pub fn with_shard(&self, job: impl FnOnce(Rc<Shard>) + Send + 'static) -> bool {
+        self.shard_zero.send(Msg::Run(Box::new(job))).is_ok()
+    }
 }
 
 pub(super) fn cpus_beside(writer: usize, allowed: &[usize]) -> Vec<usize> {
@@ -39,10 +50,10 @@ pub(super) fn cpus_beside(writer: usize, allowed: &[usize]) -> Vec<usize> {
 }
 
 /// On shard 0.
-pub(super) async fn welcome(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), String> {
+pub(super) async fn welcome(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), RunError> {
     let (watched, config) = (shard.clone(), Arc::downgrade(&host.config));
     // The guest's threads inherit the priority.
-    aside_at(|| (), usize::MAX, move || guest(host)).await?;
+    aside_at(|| (), usize::MAX, move || guest(host)).await.map_err(RunError::EmbeddedServer)?;
     glommio::spawn_local(async move {
         while let Some(config) = config.upgrade() {
             config.store(registration::config_in_use(&watched));

@@ -18,7 +18,7 @@ use std::time::Duration;
 use uringmq_proto::types::TopicId;
 
 /// The receive loop's body.
-pub(super) fn handle(shard: &Rc<Shard>, msg: Msg) {
+pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
     shard.take_quiet_hints();
     match msg {
         Msg::Append(group) => {

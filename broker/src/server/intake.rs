@@ -187,7 +187,7 @@ fn handle(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
 }
 
 fn note_time(shard: &Shard, origin: Origin, code: i32, took: Duration) {
-    shard.traffic.task(code, took);
+    shard.count_task(code, took);
     if took >= shard.slow_limit() {
         tracing::warn!(peer = %origin.peer, request = code::name(code), total_ms = took.as_millis() as u64, "slow request");
     }

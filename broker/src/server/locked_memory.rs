@@ -2,14 +2,17 @@
 //! with, against a limit shared by all of a user's processes. The rings are required. Buffer registration is optional: without it, an
 //! executor only does more work per write.
 use crate::base::machine;
-use crate::server::start_checks::IO_MEMORY_BYTES;
 
+/// Buffers of one executor that the runtime registers with the kernel (its own default is far more). Where the limit is
+/// too low for them it runs without the registration.
+pub const IO_MEMORY_BYTES: usize = 4 << 20;
 /// The rings of one executor, rounded up.
 const RINGS_BYTES: u64 = 200 << 10;
 /// glommio does not start with a lower limit.
 const LIMIT_BYTES_MIN: u64 = 512 << 10;
 
-/// The least limit for so many executors. The one that recovered the store gives its memory back only some time after its end.
+/// The least limit for so many executors. The one that recovered the store gives its memory back only some time after
+/// its end.
 pub fn needed_bytes(executors: usize) -> u64 {
     (RINGS_BYTES * (executors as u64 + 1)).max(LIMIT_BYTES_MIN)
 }
@@ -19,7 +22,8 @@ pub fn wanted_bytes(executors: usize) -> u64 {
     (RINGS_BYTES + 3 * IO_MEMORY_BYTES as u64) * (executors as u64 + 1)
 }
 
-/// The limit that the kernel enforces on this process. It counts nothing with CAP_IPC_LOCK, unless that is of a user namespace.
+/// The limit that the kernel enforces on this process. It counts nothing with CAP_IPC_LOCK, unless that is of a user
+/// namespace.
 pub fn enforced_bytes(limit_bytes: u64) -> u64 {
     const CAP_IPC_LOCK: u64 = 1 << 14;
     let read = |file: &str| std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();

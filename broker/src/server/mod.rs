@@ -1,11 +1,14 @@
 //! Startup, shutdown, message routing between shards, and request intake.
 pub(crate) mod cores;
 mod doors;
+mod error;
 pub mod guest;
-mod inbox;
+pub(crate) mod inbox;
 pub mod intake;
 pub(crate) mod locked_memory;
 pub mod requests;
 mod shutdown;
 pub mod start_checks;
 pub mod startup;
+#[doc(hidden)]
+pub mod state;

@@ -1,6 +1,8 @@
 //! Checks the host once, before any shard starts: io_uring, locked memory, the open-file limit, a filesystem with direct I/O, and the store
 //! lock. Each error is one sentence that includes the remedy. Also finds the core that handles the disk's interrupts. The writer performs
 //! best on that core, because completions of direct writes run there.
+pub use crate::server::locked_memory::IO_MEMORY_BYTES;
+
 use crate::base::machine;
 use crate::server::locked_memory;
 use std::ffi::CString;
@@ -16,9 +18,6 @@ use uringmq_store::lock::StoreLock;
 
 /// glommio opens files with a `statx` of `/proc/self/fd/N` through the ring, which older kernels do not resolve.
 const KERNEL_MIN: (u32, u32) = (5, 12);
-/// Buffers of one executor that the runtime registers with the kernel (its own default is far more). Where the limit is too low for
-/// them it runs without the registration.
-pub const IO_MEMORY_BYTES: usize = 4 << 20;
 /// Below this many descriptors a busy broker runs out: connections, segments, queue files.
 const OPEN_FILES_WANTED: u64 = 4096;
 const DIRECT_BYTES: usize = 4096;

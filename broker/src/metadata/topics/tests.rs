@@ -43,13 +43,13 @@ fn a_new_broker_has_the_built_in_topics_and_a_file_wins_over_them() {
     assert_eq!(topics.version(), DataVersion { counter: 0, state_version: 0, timestamp: 7 });
     assert_eq!(topics.get("TBW102").map(|t| (t.config.perm, t.config.write_queue_nums)), Some((7, 8)));
 
-    let file = parse_file(&topics.file_text()).unwrap();
+    let file = decode_file(&topics.file_text()).unwrap();
     let (same, made) = Topics::load(&boot(), Some(file), [], 99);
     assert!(!made);
     assert_eq!((names(&same), same.version()), (names(&topics), topics.version()));
 
     let text = br#"{"dataVersion":{"counter":3,"timestamp":1},"topicConfigTable":{"TBW102":{"perm":6,"writeQueueNums":4},"T":{}}}"#;
-    let (old, made) = Topics::load(&boot(), Some(parse_file(text).unwrap()), [], 9);
+    let (old, made) = Topics::load(&boot(), Some(decode_file(text).unwrap()), [], 9);
     assert!(made, "others were missing");
     assert_eq!(old.version(), DataVersion { counter: 4, state_version: 0, timestamp: 9 });
     assert_eq!(old.get("TBW102").map(|t| (t.config.perm, t.config.write_queue_nums)), Some((6, 4)));
@@ -60,7 +60,7 @@ fn a_new_broker_has_the_built_in_topics_and_a_file_wins_over_them() {
 fn a_file_that_is_none_is_refused() {
     for bad in ["", "null", "[]", "{\"topicConfigTable\":{\"a\":{\"topicName\":\"b\"}}}", "{\"topicConfigTable\":[1]}"]
     {
-        assert!(parse_file(bad.as_bytes()).is_err(), "{bad}");
+        assert!(decode_file(bad.as_bytes()).is_err(), "{bad}");
     }
 }
 

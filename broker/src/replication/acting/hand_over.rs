@@ -2,11 +2,13 @@
 //! (GET_ALL_DELAY_OFFSET, with the UringMQ-specific field `handOver`). Offsets are meaningful only within one log, so each report names the
 //! last record of its log and is accepted only by a broker that has that exact record. Runs on shard 0.
 use crate::base::join::run_all;
-use crate::control::{Control, persist};
+use crate::control::peers::PeerError;
+use crate::control::{Control, table_file};
 use crate::delivery::delay::{self, Delay};
 use crate::delivery::escape::done::Done;
 use crate::delivery::escape::{Escape, TIMEOUT};
-use crate::replication::{agree, tables};
+use crate::replication::agree;
+use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
 use futures_lite::future;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,19 @@ const ASK_MAX: Duration = Duration::from_secs(3);
 /// How long what is under way is waited for.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 const GLANCE: Duration = Duration::from_millis(10);
+
+/// Why a hand-over report is not available.
+#[derive(Debug, thiserror::Error)]
+enum ReportError {
+    #[error(transparent)]
+    Connect(#[from] PeerError),
+    #[error(transparent)]
+    Request(#[from] SyncError),
+    #[error("no response within {ASK_MAX:?}")]
+    Timeout,
+    #[error("hand-over report does not identify its commit log: {0}")]
+    Malformed(#[source] serde_json::Error),
+}
 
 /// A record, by its place and the checksum of all its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,8 +81,8 @@ async fn last_anchor(shard: &Rc<Shard>) -> Result<Option<Anchor>, StoreError> {
 }
 
 impl Report {
-    fn parse(text: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(text).map_err(|e| format!("hand-over report does not identify its commit log: {e}"))
+    fn parse(text: &[u8]) -> Result<Self, ReportError> {
+        serde_json::from_slice(text).map_err(ReportError::Malformed)
     }
 
     /// This slave's, as text.
@@ -127,7 +142,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
     if !config.slave_acting_master || config.controller_mode {
         return Ok(levels);
     }
-    if let Some(own) = persist::read_if_any(&shard.io, &config, FILE, Report::parse).await?
+    if let Some(own) = table_file::load_if_readable(&shard.io, &config, FILE, Report::parse).await?
         && own.is_of_this_log(shard).await?
     {
         done.merge(own.done);
@@ -148,7 +163,10 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
             Ok(report) => {
                 warn!(addr, last = ?report.last, "slave's commit log differs from this one; ignoring its hand-over report")
             }
-            Err(why) => warn!(addr, why, "failed to get a slave's hand-over report; messages may be redelivered"),
+            Err(error) => {
+                let why = error.to_string();
+                warn!(addr, why, "failed to get a slave's hand-over report; messages may be redelivered")
+            }
         }
     }
     shard.run_on_all(move |s| future::ready(s.get::<Escape>().done.replace(done.clone()))).await;
@@ -166,15 +184,15 @@ async fn slaves(shard: &Shard) -> BTreeSet<String> {
     groups.into_iter().flat_map(|group| group.broker_addrs.0).filter(|(id, _)| *id > 0).map(|(_, addr)| addr).collect()
 }
 
-async fn ask(shard: &Shard, addr: &str) -> Result<Report, String> {
+async fn ask(shard: &Shard, addr: &str) -> Result<Report, ReportError> {
     let asked = async {
-        let conn = shard.get::<Control>().peers.connect("slave", addr, TIMEOUT).await.map_err(|e| e.to_string())?;
-        let answer = tables::call(&conn, request::GET_ALL_DELAY_OFFSET, &[(FIELD, true.into())]).await;
-        Report::parse(&answer.map_err(|e| e.to_string())?.body)
+        let conn = shard.get::<Control>().peers.connect("slave", addr, TIMEOUT).await?;
+        let answer = calls::call(&conn, request::GET_ALL_DELAY_OFFSET, &[(FIELD, true.into())]).await;
+        Report::parse(&answer?.body)
     };
     let late = async {
         shard.sleep(ASK_MAX).await;
-        Err(format!("no response within {ASK_MAX:?}"))
+        Err(ReportError::Timeout)
     };
     future::or(asked, late).await
 }

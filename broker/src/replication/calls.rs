@@ -1,0 +1,79 @@
+//! Remoting requests between a master and its slaves.
+use crate::config::HostPort;
+use crate::control::registration::resolve::look_up;
+use crate::shard::Shard;
+use serde::de::DeserializeOwned;
+use std::rc::Rc;
+use std::time::Duration;
+use uringmq_proto::body::large::{self, COMPRESSED};
+use uringmq_proto::codes::response;
+use uringmq_proto::command::{OwnedCommand, Value};
+use uringmq_proto::fastjson;
+use uringmq_remoting::Limits;
+use uringmq_remoting::client::{self, NoService};
+use uringmq_remoting::connection::{CallError, Conn, Conns};
+
+/// The time allowed for one response.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a request to the master, or to a slave, failed.
+#[derive(Debug, thiserror::Error)]
+pub enum SyncError {
+    #[error("{0}")]
+    Address(String),
+    #[error("{0}")]
+    Call(#[from] CallError),
+    #[error("request {code} failed with response code {answered}: {remark}")]
+    Refused { code: i32, answered: i32, remark: String },
+    #[error("cannot use the response to request {code}: {why}")]
+    Body { code: i32, why: String },
+    #[error("the table for request {0} changes faster than its pages can be fetched")]
+    Unsteady(i32),
+}
+
+impl SyncError {
+    /// For `map_err`: the response to request `code` has an unusable body.
+    pub(super) fn body<E: ToString>(code: i32) -> impl Fn(E) -> Self {
+        move |error| SyncError::Body { code, why: error.to_string() }
+    }
+}
+
+pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<Rc<Conn>, SyncError> {
+    let at = master.parse::<HostPort>().map_err(|error| SyncError::Address(error.to_string()))?;
+    let found = look_up(&at).await.map_err(|error| SyncError::Address(error.to_string()))?;
+    let address = *found.first().expect("a resolved name has an address");
+    let timeout = Duration::from_millis(shard.config().connect_timeout_ms);
+    conns.secure(&shard.config().transport);
+    Ok(client::connect(address, conns, Rc::new(NoService), Limits::default(), timeout).await?)
+}
+
+pub async fn call(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<OwnedCommand, SyncError> {
+    call_within(conn, code, ext, TIMEOUT).await
+}
+
+pub(super) async fn call_within(
+    conn: &Conn,
+    code: i32,
+    ext: &[(&str, Value<'_>)],
+    timeout: Duration,
+) -> Result<OwnedCommand, SyncError> {
+    let answer = conn.call(code, ext, &[], timeout).await?;
+    match answer.code {
+        response::SUCCESS => Ok(answer),
+        answered => Err(SyncError::Refused { code, answered, remark: answer.remark.unwrap_or_default() }),
+    }
+}
+
+/// As [`call`], and decodes the response's JSON body.
+pub async fn ask<T: DeserializeOwned>(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<T, SyncError> {
+    let answer = call(conn, code, ext).await?;
+    fastjson::from_slice(&answer.body).map_err(SyncError::body(code))
+}
+
+/// The body of the response to request `code`, decompressed if its header says that it is compressed.
+pub(super) fn decompressed_body(code: i32, response: OwnedCommand) -> Result<Vec<u8>, SyncError> {
+    match response.get(COMPRESSED) {
+        Some("true") => large::decompress(&response.body).map_err(SyncError::body(code)),
+        _ => Ok(response.body),
+    }
+}

@@ -1,0 +1,99 @@
+//! A master's state for one connected slave.
+use crate::base::event::Event;
+use crate::replication::link::Link;
+use crate::shard::Shard;
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// One connection from a slave.
+pub struct Slave {
+    pub link: Link,
+    /// Its first report: what it had before this connection.
+    pub brought: Cell<u64>,
+    /// Its newest report.
+    pub acked: Cell<u64>,
+    /// The log offset of the next byte to send; known once it has reported.
+    pub next: Cell<Option<u64>>,
+    /// Set when there is more to send, or its first report arrives.
+    pub bell: Event,
+    pub sent: Rate,
+    /// Controller mode: its broker id, known after the handshake. A learner never joins the SyncStateSet.
+    pub replica: Cell<Option<i64>>,
+    pub learner: Cell<bool>,
+    pub(super) from_last_file: Cell<bool>,
+    /// The log's end at some moment. A report that reaches this offset shows that the slave is in sync as of then.
+    goal: Cell<(u64, Instant)>,
+}
+
+/// Bytes per second, over the last whole second.
+pub struct Rate {
+    since: Cell<Instant>,
+    bytes: Cell<u64>,
+    last: Cell<u64>,
+}
+
+impl Default for Rate {
+    fn default() -> Self {
+        Rate { since: Cell::new(Instant::now()), bytes: Cell::default(), last: Cell::default() }
+    }
+}
+
+impl Rate {
+    pub fn add(&self, bytes: usize) {
+        self.turn_over();
+        self.bytes.set(self.bytes.get() + bytes as u64);
+    }
+
+    pub fn per_second(&self) -> u64 {
+        self.turn_over();
+        self.last.get()
+    }
+
+    fn turn_over(&self) {
+        let past = self.since.get().elapsed();
+        if past >= Duration::from_secs(1) {
+            let bytes = self.bytes.take();
+            self.last.set((bytes as f64 / past.as_secs_f64()) as u64);
+            self.since.set(Instant::now());
+        }
+    }
+}
+
+impl Slave {
+    pub(super) fn new(link: Link) -> Self {
+        Slave {
+            link,
+            acked: Cell::default(),
+            next: Cell::default(),
+            bell: Event::default(),
+            sent: Rate::default(),
+            replica: Cell::default(),
+            brought: Cell::default(),
+            learner: Cell::default(),
+            from_last_file: Cell::default(),
+            goal: Cell::new((0, Instant::now())),
+        }
+    }
+
+    /// The latest time as of which the slave has the whole log, given its report `acked` and the log's end `written`.
+    /// `None` if that time has not advanced.
+    pub(super) fn caught_up(&self, acked: u64, written: u64) -> Option<Instant> {
+        let now = Instant::now();
+        let (goal, at) = self.goal.get();
+        if acked < goal {
+            return None;
+        }
+        self.goal.set((written, now));
+        Some(if acked >= written { now } else { at })
+    }
+
+    /// The offset up to which the slave certainly has this log. Its report counts only as far as the log was sent: a
+    /// slave whose log is longer than the master's has different bytes there.
+    pub fn confirmed(&self, shard: &Shard) -> u64 {
+        match self.next.get() {
+            Some(next) if next <= shard.marks.written.load(Ordering::Acquire) => self.acked.get().min(next),
+            _ => 0,
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Recovers the store before the shards start.
+use super::executor;
+use crate::Io;
+use crate::config::{BrokerConfig, BrokerRole};
+use crate::control;
+use crate::delivery::timer;
+use crate::server::error::OpenError;
+use glommio::Placement;
+use std::time::Instant;
+use tracing::{info, warn};
+use uringmq_store::commit_log::replay::replay;
+use uringmq_store::open::{self, Opened, Progress};
+use uringmq_store::timer::TimerFiles;
+use uringmq_store::{StoreConfig, StoreError, checkpoint, cut};
+
+/// Recovery, on an executor of its own that ends with it.
+pub(super) fn open_store(
+    config: &BrokerConfig,
+    store: &StoreConfig,
+    cpu: usize,
+) -> Result<(Opened, TimerFiles), OpenError> {
+    let (config, mut store) = (config.clone(), store.clone());
+    // A slave may be told only later that it is one.
+    let slave = config.role == BrokerRole::Slave || config.controller_mode;
+    executor("recovery", Placement::Fixed(cpu))
+        .spawn(move || async move {
+            let io = Io::starting();
+            let started = Instant::now();
+            let show = |p: Progress| {
+                let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
+                info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
+            };
+            if !slave {
+                withdraw_cut(&io, &store).await?;
+            }
+            store.topic_forms = control::topic_forms(&io, &config).await?;
+            let replayed = replay(&io, &store).await?;
+            let opened = open::open_after(io.clone(), &store, &replayed, show).await?;
+            let timers = timer::stored_files(&io, &config, opened.clean).await?;
+            if opened.report.ordered_cut.is_some() {
+                timer::cut(&io, &timers, &opened).await?;
+            }
+            checkpoint::mark_running(&io, &store.root).await?;
+            info!(
+                min = %opened.min, end = %opened.end, clean = opened.clean, queues = opened.queues.len(),
+                scanned = opened.report.scanned_bytes, ms = started.elapsed().as_millis() as u64, "store open"
+            );
+            Ok((opened, timers))
+        })
+        .map_err(OpenError::SpawnExecutor)?
+        .join()
+        .map_err(OpenError::RunExecutor)?
+}
+
+/// Cancels a scheduled truncation, because only a slave can get the removed bytes back from a master.
+async fn withdraw_cut(io: &Io, store: &StoreConfig) -> Result<(), StoreError> {
+    let Some(order) = cut::read(io, &store.root).await? else { return Ok(()) };
+    warn!(at = order.at, why = order.why, "cancelled the scheduled commit log truncation: this broker is not a slave");
+    cut::done(io, &store.root).await
+}

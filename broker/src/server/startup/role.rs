@@ -1,0 +1,62 @@
+//! Takes the role that the controller assigns, before the shards start.
+use super::executor;
+use crate::Io;
+use crate::base::stop_signal::StopHandle;
+use crate::config::{BrokerConfig, BrokerRole};
+use crate::replication::controller::{Agent, Replicas, Role, Told, Who};
+use crate::replication::epoch_file;
+use crate::server::error::RoleError;
+use glommio::Placement;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use uringmq_proto::epochs::Epochs;
+use uringmq_store::open::Opened;
+
+/// Controller mode: waits for a role, and brings configuration and epochs into line with it. `None` when a stop was
+/// asked for meanwhile.
+pub(super) fn take_role(
+    config: &mut BrokerConfig,
+    opened: &Opened,
+    port: u16,
+    cpu: usize,
+    stop: &StopHandle,
+) -> Result<Option<(Replicas, Epochs)>, RoleError> {
+    let end = opened.end.0;
+    let read = epoch_file::read(&config.store_root)?;
+    let mut own = read.clone();
+    own.cut(end);
+    let told = Arc::new(Told::default());
+    told.set_log(end, end);
+    told.epoch.store(own.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
+    let who = Who {
+        cluster: config.cluster_name.clone(),
+        broker: config.broker_name.clone(),
+        address: config.store_host(port),
+    };
+    let newest = read.last().map(|last| last.epoch); // also where the log has lost its bytes
+    let Some((role, replicas)) = Agent::launch(config, who, told.clone(), newest, stop)? else {
+        return Ok(None);
+    };
+    let epochs = epoch_file::in_role(read.clone(), end, &role)?;
+    if epochs != read {
+        save_epochs(config, &epochs, cpu)?;
+    }
+    told.epoch.store(epochs.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
+    (config.role, config.broker_id) = match role {
+        Role::Master { .. } => (BrokerRole::SyncMaster, 0),
+        Role::Slave => (BrokerRole::Slave, replicas.id),
+    };
+    Ok(Some((replicas, epochs)))
+}
+
+fn save_epochs(config: &BrokerConfig, epochs: &Epochs, cpu: usize) -> Result<(), RoleError> {
+    let (root, epochs) = (config.store_root.clone(), epochs.clone());
+    executor("epochs", Placement::Fixed(cpu))
+        .spawn(move || async move {
+            let saved = epoch_file::save(&Io::starting(), &root, &epochs).await;
+            saved.map_err(RoleError::SaveEpochs)
+        })
+        .map_err(RoleError::SpawnExecutor)?
+        .join()
+        .map_err(RoleError::RunExecutor)?
+}

@@ -1,0 +1,118 @@
+//! Loads the stored state on shard 0, then starts the listeners and the broker's background services.
+use super::{Beside, Parts};
+use crate::access;
+use crate::control::{self, Control};
+use crate::delivery::delay;
+use crate::delivery::escape;
+use crate::delivery::pop;
+use crate::delivery::timer;
+use crate::delivery::transaction;
+use crate::handlers::stats;
+use crate::replication;
+use crate::replication::acting::{follow, hand_over};
+use crate::server::error::RunError;
+use crate::shard::Shard;
+use crate::shard::queue_info::bounds;
+use crate::writer::checkpoint::checkpoint_periodically;
+use crate::writer::{Writer, compaction};
+use glommio::spawn_local;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::rc::Rc;
+use tracing::{info, warn};
+use uringmq_remoting::listener::{self, Bound};
+use uringmq_store::{StoreError, cut};
+
+pub(super) async fn start_services(
+    shard: &Rc<Shard>,
+    parts: &Parts,
+    bound: Bound,
+    fast: Option<Bound>,
+    beside: Option<Beside>,
+) -> Result<SocketAddr, RunError> {
+    if let (Some((replicas, _)), false) = (&parts.replicas, shard.follows()) {
+        shard.get::<Control>().topics.borrow_mut().begin_epoch(replicas.first.epoch, shard.now_ms());
+    }
+    shard.get::<Control>().publish(shard);
+    let topics = shard.topics.borrow().clone();
+    let opened = parts.opened.clone();
+    shard
+        .run_on_all(move |s| {
+            let (topics, opened) = (topics.clone(), opened.clone());
+            async move {
+                *s.topics.borrow_mut() = topics.clone();
+                s.queues.adopt(&opened.queues, opened.end, &topics, s.id, s.shards);
+            }
+        })
+        .await;
+    compaction::load(shard).await?;
+    set_next_offsets(shard).await;
+    control::load_offsets(shard).await?;
+    pop::load_orders(shard).await?;
+    if let Some(cut) = &parts.opened.report.ordered_cut {
+        settle_cut(shard, &parts.store.root).await?;
+        info!(at = cut.at, bytes = cut.end - cut.at, records = cut.records, kept = ?cut.kept, "commit log truncated");
+    }
+    if !parts.opened.clean {
+        pop::recover::restore(shard).await?;
+    }
+    transaction::load(shard).await?;
+    if let Some(beside) = beside {
+        beside(shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
+    }
+    replication::pre_online::take_offsets(shard).await;
+    let addr = bound.addr;
+    spawn_local(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
+    if let Some(fast) = fast {
+        spawn_local(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
+    }
+    spawn_local(delay::save_periodically(shard.clone())).detach();
+    spawn_local(access::upkeep::watch_files(shard.clone())).detach();
+    control::start(shard).await;
+    let levels = hand_over::take(shard).await?;
+    transaction::start_checks(shard);
+    delay::start(shard, &levels).await?;
+    if shard.follows() {
+        let following = |s: Rc<Shard>| async move { drop(spawn_local(replication::slave::follow(s)).detach()) };
+        shard.run_on(shard.ha_shard, following).await;
+        spawn_local(replication::tables::follow(shard.clone())).detach();
+        spawn_local(replication::compacted::follow(shard.clone())).detach();
+        if escape::may_act(shard) {
+            spawn_local(follow(shard.clone())).detach();
+        }
+    }
+    timer::start(shard, parts.opened.end).await?;
+    pop::revive::start(shard).await;
+    crate::delivery::lite::expiry::start(shard);
+    spawn_local(pop::save_orders_periodically(shard.clone())).detach();
+    spawn_local(stats::sample(shard.clone())).detach();
+    spawn_local(stats::metrics::answer(shard.clone())).detach();
+    parts.config.monitor.watch.start();
+    spawn_local(checkpoint_periodically(shard.clone())).detach();
+    Ok(addr)
+}
+
+/// Completes a truncation of the log. A consumer offset beyond its queue's end would skip the next messages, so it is
+/// lowered to the end, as a pull at that offset would be.
+async fn settle_cut(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
+    let lowered = shard.run_on_all(|s| async move { s.offsets.lower_to(|key| bounds(&s, key).1) }).await;
+    let lowered: usize = lowered.into_iter().sum();
+    if lowered > 0 {
+        warn!(lowered, "consumer offsets beyond the end of their queues were corrected");
+    }
+    control::persist::save_offsets(shard).await?;
+    cut::done(&shard.io, root).await
+}
+
+/// Gives the writer the next offset of every queue.
+async fn set_next_offsets(shard: &Rc<Shard>) {
+    let next = shard
+        .run_on_all(|s| async move { s.queues.all().iter().map(|q| (q.key, q.cq.max())).collect::<Vec<_>>() })
+        .await;
+    shard
+        .run_on(shard.writer_shard, move |s| async move {
+            let writer = s.get::<Writer>();
+            writer.set_next(next.into_iter().flatten().collect());
+        })
+        .await;
+}

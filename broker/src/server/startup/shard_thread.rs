@@ -1,0 +1,244 @@
+//! The life of one shard's thread: it builds the shard, spawns its tasks and serves until shutdown.
+use super::services::start_services;
+use super::{First, Parts};
+use crate::access::Access;
+use crate::base::placement::ShardId;
+use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
+use crate::control::Control;
+use crate::replication::sync_set::{self, Switch};
+use crate::replication::{self, Replication};
+use crate::server::error::{OpenError, RunError};
+use crate::server::guest;
+use crate::server::inbox::{self, watch_flushes};
+use crate::server::intake::BrokerService;
+use crate::server::shutdown;
+use crate::server::state::{self, Roles};
+use crate::shard::appends::Appends;
+use crate::shard::memory::Memory;
+use crate::shard::mesh::Mesh;
+use crate::shard::stages::Stages;
+use crate::shard::{self, Shard};
+use crate::writer::copy::Copier;
+use crate::writer::{self, Writer, compaction, held, upkeep};
+use crate::{Index, Io, Log, LogReader};
+use glommio::{Latency, Shares, spawn_local, spawn_local_into};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{info, warn};
+use uringmq_remoting::Limits;
+use uringmq_remoting::listener::{self, Bound};
+use uringmq_remoting::stop::Gate;
+use uringmq_store::StoreError;
+use uringmq_store::commit_log::ring::Ring;
+use uringmq_store::io::glommio::OpLog;
+use uringmq_store::open;
+
+/// A shutdown that takes longer is abandoned; the store never depends on a clean one. Creating tens of thousands of new
+/// queues takes tens of seconds on a slow disk.
+const STOP_MAX: Duration = Duration::from_secs(60);
+
+pub(super) async fn run_shard(id: ShardId, parts: Parts, first: Option<First>, ha: Option<Bound>) {
+    let outcome = parts.outcome.clone();
+    match start_shard(id, &parts).await {
+        Ok(shard) => {
+            if let Some(ha) = ha {
+                spawn_local(replication::master::serve(shard.clone(), ha)).detach();
+            }
+            if id == parts.ha_shard && parts.replicas.is_some() {
+                spawn_local(sync_set::watch(shard.clone())).detach();
+                spawn_local(sync_set::tell(shard.clone())).detach();
+                if !shard.follows() {
+                    spawn_local(sync_set::check(shard.clone())).detach();
+                }
+            }
+            serve(shard, parts, first).await;
+        }
+        Err(error) => {
+            let _ = outcome
+                .send(Err(RunError::OpenStore { root: parts.config.store_root.clone(), source: Box::new(error) }));
+        }
+    }
+}
+
+async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError> {
+    let io = Io::new();
+    let config = &parts.config;
+    let opened = &parts.opened;
+    let mut log = None;
+    let mut writer = None;
+    if id == parts.writer_shard {
+        let ops = (!config.operation_log_path.is_empty()).then(OpLog::default);
+        let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
+        let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await?;
+        appender.set_store_timestamp_min(opened.last_store_timestamp_ms);
+        if config.uses_ring() {
+            let ring = Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await;
+            appender.attach_ring(ring.map_err(OpenError::Ring)?);
+        }
+        let keeper = appender.keeper();
+        let copier = match config.role {
+            BrokerRole::Slave => Some(Copier::new(appender)),
+            _ => {
+                log = Some(appender);
+                None
+            }
+        };
+        writer = Some(Writer::new(keeper, ops, copier));
+    }
+    let index = match id == 0 && config.index_enabled {
+        true => Some(open_index(&io, parts).await?),
+        false => None,
+    };
+    let control = match id {
+        0 => Some(Control::load(&io, config, &opened.queues).await?),
+        _ => None,
+    };
+    let switch = || parts.replicas.clone().map(|(replicas, epochs)| Switch::new(replicas, epochs));
+    let roles = Roles {
+        writer,
+        control,
+        replication: (id == parts.ha_shard).then(|| Replication::new(parts.stop.clone(), switch())),
+        replicas: parts.replicas.as_ref().map(|(replicas, _)| replicas.clone()),
+    };
+    let dispatch = shard::dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
+    let components = state::components(roles, Access::new(parts.users.clone()), &dispatch);
+    let shard = Rc::new(Shard {
+        id,
+        shards: parts.shards,
+        writer_shard: parts.writer_shard,
+        ha_shard: parts.ha_shard,
+        // A copy a core: its counter is touched on every request.
+        config: RefCell::new(Arc::new(BrokerConfig::clone(config))),
+        store_host: parts.store_host,
+        memory_bytes: parts.memory_bytes,
+        mesh: Mesh::new(id, &parts.wires),
+        memory: Memory::new(&parts.pools),
+        conns: Rc::new(parts.pools.conns()),
+        gate: Gate::new(),
+        doors: Gate::new(),
+        topics: RefCell::default(),
+        mappings: RefCell::default(),
+        groups: RefCell::default(),
+        marks: parts.marks.clone(),
+        on_disk: parts.on_disk.clone(),
+        stirred: Default::default(),
+        reader: LogReader::new(io.clone(), &parts.store),
+        tail: RefCell::new(shard::tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
+        appends: Appends::new(parts.store.delay_levels_ms.clone(), config.stamp.clone())
+            .within(parts.pools.sends.clone()),
+        queues: shard::queues::Queues::new(io.clone(), parts.store.clone()),
+        offsets: shard::offsets::Offsets::default(),
+        dispatch,
+        group_filters: RefCell::default(),
+        filters: uringmq_filter::Cache::default(),
+        counters: shard::Counters::default(),
+        traffic: Default::default(),
+        stages: Stages::default(),
+        slow: Default::default(),
+        components,
+        events: &inbox::Events,
+        index,
+        checkpoint_turn: Default::default(),
+        io,
+    });
+    shard.conns.secure(&config.transport);
+    shard.reader.trim(opened.min);
+    spawn_roles(&shard, log, config);
+    Ok(shard)
+}
+
+async fn open_index(io: &Io, parts: &Parts) -> Result<Index, StoreError> {
+    let index = Index::open(io.clone(), &parts.store).await?;
+    open::index_again(io, &parts.store, &parts.opened, &index).await?;
+    Ok(index)
+}
+
+fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
+    let receiving = shard.clone();
+    spawn_local(async move {
+        loop {
+            receiving.mesh.receive(|msg| inbox::handle(&receiving, msg)).await;
+        }
+    })
+    .detach();
+    for to in (0..shard.shards).filter(|to| *to != shard.id) {
+        let sending = shard.clone();
+        spawn_local(async move { sending.mesh.run_outbox(to).await }).detach();
+    }
+    // Background work gets a small share of the core when requests want it.
+    let background = glommio::executor().create_task_queue(Shares::Static(100), Latency::NotImportant, "background");
+    let _ = spawn_local_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_local_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
+    let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
+    if sync_flush {
+        spawn_local(watch_flushes(shard.clone())).detach();
+    }
+    if shard.try_get::<Writer>().is_none() {
+        return;
+    }
+    match log {
+        Some(log) => {
+            match config.uses_ring() {
+                true => spawn_local(writer::memory::run(shard.clone(), log)).detach(),
+                false => spawn_local(writer::run(shard.clone(), log, sync_flush)).detach(),
+            };
+            spawn_local(held::expire(shard.clone())).detach();
+        }
+        None => {
+            shard
+                .get::<Writer>()
+                .copier
+                .iter()
+                .filter(|_| config.uses_ring())
+                .for_each(|copier| copier.use_ring(shard));
+            spawn_local(writer::refuse_appends(shard.clone())).detach();
+        }
+    }
+    let _ = spawn_local_into(upkeep::keep_segments(shard.clone()), background).map(|t| t.detach());
+    let _ = spawn_local_into(upkeep::retain(shard.clone()), background).map(|t| t.detach());
+    if !sync_flush {
+        let _ = spawn_local_into(upkeep::sync_periodically(shard.clone()), background).map(|t| t.detach());
+    }
+}
+
+/// Serves until stopped, then closes in order.
+async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
+    for (spread, fast) in [(parts.spread.clone(), false), (parts.fast_spread.clone(), true)] {
+        let service = Rc::new(BrokerService { shard: shard.clone(), fast });
+        let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
+        spawn_local(listener::serve(spread, shard.id, shard.conns.clone(), service, limits, shard.doors.clone()))
+            .detach();
+    }
+    let Some(First { bound, fast, beside, guest, ready, started }) = first else {
+        // The other shards stop when shard 0 has closed what depends on them.
+        shard.gate.closed().await;
+        return;
+    };
+    let opened = match (start_services(&shard, &parts, bound, fast, beside).await, guest) {
+        (Ok(addr), Some((guest, host))) => guest::welcome(&shard, guest, host).await.map(|()| addr),
+        (opened, _) => opened,
+    };
+    match opened {
+        Ok(addr) => {
+            info!(%addr, ms = started.elapsed().as_millis() as u64, "broker is accepting requests");
+            ready(addr);
+        }
+        Err(error) => {
+            let _ = parts.outcome.send(Err(error));
+            return;
+        }
+    }
+    parts.stop.wait().await;
+    if glommio::timer::timeout(STOP_MAX, async {
+        shutdown::stop(&shard, &parts.store.root).await;
+        Ok::<(), glommio::GlommioError<()>>(())
+    })
+    .await
+    .is_err()
+    {
+        warn!("graceful shutdown timed out; the next start will run recovery");
+        std::process::exit(1);
+    }
+}

@@ -1,0 +1,91 @@
+//! The state that the layers above `shard/` keep on each shard.
+#![expect(deprecated, reason = "only this module names the fields")]
+use crate::access::Access;
+use crate::control::Control;
+use crate::delivery::delay::Delay;
+use crate::delivery::escape::Escape;
+use crate::delivery::lite::Lite;
+use crate::delivery::pop::Pop;
+use crate::delivery::timer::Timers;
+use crate::delivery::transaction::HalfMessages;
+use crate::handlers::stats::Figures;
+use crate::replication::Replication;
+use crate::replication::controller::Replicas;
+use crate::shard::components::{ComponentSet, Components, Slot};
+use crate::shard::dispatch::Cursor;
+use crate::writer::Writer;
+use std::any::Any;
+
+/// A shard's components. The public ones were fields of `Shard` in release 05535dc, and `compat` still offers them as
+/// such. They are deprecated so that no lower layer reaches them that way.
+pub struct ShardState {
+    access: Access,
+    #[deprecated(note = "use `shard.try_get::<Writer>()`")]
+    pub writer: Option<Writer>,
+    #[deprecated(note = "use `shard.try_get::<Control>()`")]
+    pub control: Option<Control>,
+    #[deprecated(note = "use `shard.get::<Escape>()`")]
+    pub escape: Escape,
+    #[deprecated(note = "use `shard.get::<Delay>()`")]
+    pub delay: Delay,
+    #[deprecated(note = "use `shard.get::<HalfMessages>()`")]
+    pub half_messages: HalfMessages,
+    #[deprecated(note = "use `shard.get::<Timers>()`")]
+    pub timer: Timers,
+    #[deprecated(note = "use `shard.get::<Pop>()`")]
+    pub pop: Pop,
+    #[deprecated(note = "use `shard.get::<Lite>()`")]
+    pub lite: Lite,
+    #[deprecated(note = "use `shard.try_get::<Replication>()`")]
+    pub replication: Option<Replication>,
+    #[deprecated(note = "use `shard.try_get::<Replicas>()`")]
+    pub replicas: Option<Replicas>,
+    #[deprecated(note = "use `shard.get::<Figures>()`")]
+    pub figures: Figures,
+}
+
+/// The components that only some shards have.
+pub(super) struct Roles {
+    pub writer: Option<Writer>,
+    pub control: Option<Control>,
+    pub replication: Option<Replication>,
+    pub replicas: Option<Replicas>,
+}
+
+pub(super) fn components(roles: Roles, access: Access, dispatch: &Cursor) -> Components {
+    Components(Box::new(ShardState {
+        access,
+        writer: roles.writer,
+        control: roles.control,
+        escape: Escape::default(),
+        delay: Delay::default(),
+        half_messages: HalfMessages::default(),
+        timer: Timers::default(),
+        pop: Pop::default(),
+        lite: Lite { generations: dispatch.generations.clone(), ..Lite::default() },
+        replication: roles.replication,
+        replicas: roles.replicas,
+        figures: Figures::default(),
+    }))
+}
+
+impl ComponentSet for ShardState {
+    fn slot(&self, slot: Slot) -> Option<&dyn Any> {
+        Some(match slot {
+            Slot::Access => &self.access,
+            Slot::Writer => self.writer.as_ref()?,
+            Slot::Control => self.control.as_ref()?,
+            Slot::Escape => &self.escape,
+            Slot::Delay => &self.delay,
+            Slot::HalfMessages => &self.half_messages,
+            Slot::Timers => &self.timer,
+            Slot::Pop => &self.pop,
+            Slot::Lite => &self.lite,
+            Slot::Replication => self.replication.as_ref()?,
+            Slot::Replicas => self.replicas.as_ref()?,
+            Slot::Figures => &self.figures,
+            Slot::LiteSends => &self.lite.sends,
+            Slot::History => &self.figures.history,
+        })
+    }
+}
