@@ -10,7 +10,7 @@ impl BrokerConfig {
         let (domain, group) = (&self.address_server, &self.address_server_group);
         let has_port = domain.contains(':') && !domain.ends_with(']');
         let at = if has_port { domain.clone() } else { format!("{domain}:{ADDRESS_SERVER_PORT}") };
-        let at = HostPort::read(&at).map_err(|why| ("rmqAddressServerDomain", why))?;
+        let at = at.parse::<HostPort>().map_err(|error| ("rmqAddressServerDomain", error.to_string()))?;
         if at.host.contains('/') {
             return Err(("rmqAddressServerDomain", "has a path; give host or host:port".to_owned()));
         }

@@ -8,7 +8,7 @@
 //! Checked against the Apache broker 5.5.0 (`RpcClientImpl`, `ClientMetadata`).
 use crate::config::HostPort;
 use crate::control::Control;
-use crate::control::registration::resolve::resolve;
+use crate::control::registration::resolve::look_up;
 use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::RefCell;
@@ -88,16 +88,17 @@ impl Peers {
     /// The open connection to `addr`, made when there is none.
     ///
     /// # Errors
-    /// It is no address, or cannot be reached within `timeout`.
+    /// `addr` does not resolve, or none of its addresses can be reached. Each address gets the whole `timeout`.
     pub async fn connect(&self, broker: &str, addr: &str, timeout: Duration) -> Result<Rc<Conn>, PeerError> {
         self.open.borrow_mut().retain(|_, conn| conn.is_open());
         if let Some(conn) = self.open.borrow().get(addr) {
             return Ok(conn.clone());
         }
         let wrong = |why| PeerError::Address { broker: broker.to_owned(), at: addr.to_owned(), why };
-        let at = HostPort::read(addr).map_err(wrong)?;
-        let peer = *resolve(&at).await.map_err(wrong)?.first().expect("a resolved name has an address");
-        let opened = client::connect(peer, &self.conns, Rc::new(NoService), Limits::default(), timeout).await;
+        let at = addr.parse::<HostPort>().map_err(|error| wrong(error.to_string()))?;
+        let addresses = look_up(&at).await.map_err(|error| wrong(error.to_string()))?;
+        let connect = |peer| client::connect(peer, &self.conns, Rc::new(NoService), Limits::default(), timeout);
+        let opened = addresses.try_each(connect).await;
         let conn = opened.map_err(|source| PeerError::Call { broker: broker.to_owned(), source })?;
         self.open.borrow_mut().insert(addr.to_owned(), conn.clone());
         Ok(conn)

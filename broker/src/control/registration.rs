@@ -6,6 +6,7 @@
 //! NameServer in the same process is contacted by its address like any other.
 mod address_server;
 pub(crate) mod discovery;
+mod off_shard;
 mod payload;
 pub(crate) mod resolve;
 mod server;

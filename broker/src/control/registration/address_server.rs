@@ -1,124 +1,171 @@
 //! Fetches the list of NameServers from an address server: one HTTP GET, whose response has the list in its first line.
-use super::resolve::resolve;
+use super::off_shard;
 use crate::config::{HostPort, NamesrvAddrs};
-use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
-use glommio::net::TcpStream;
-use glommio::timer::sleep;
-use httparse::Status;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
+use thiserror::Error;
+use ureq::Agent;
 use uringmq_proto::settings::ConfigValue;
 
-/// For the whole exchange.
+/// Covers the whole exchange, including redirects. ureq divides it among the addresses of a name, so that a silent one
+/// leaves time for the next.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// For each of the server's addresses, so that a silent one leaves time for the next.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Applies to the head and to the body.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
-const HEADERS_MAX: usize = 64;
-/// Of a line that is no list, for the log.
+const REDIRECTS_MAX: u32 = 5;
+/// How much of an invalid list is logged.
 const SHOWN_CHARS_MAX: usize = 80;
 
-/// At least one NameServer, or the reason for a log line.
-pub(super) async fn fetch(at: &HostPort, path: &str) -> Result<Vec<HostPort>, String> {
-    let late = async {
-        sleep(TIMEOUT).await;
-        Err(format!("no complete response within {TIMEOUT:?}"))
-    };
-    list_of(&future::or(get(at, path), late).await?)
+#[derive(Debug, Error)]
+pub(super) enum FetchError {
+    #[error("no complete response within {TIMEOUT:?}")]
+    Timeout,
+    #[error("the connection closed before the response was complete")]
+    Truncated,
+    #[error("the response is longer than {RESPONSE_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("the response is not HTTP: {0}")]
+    NotHttp(String),
+    #[error("the response has status {0}, not 200")]
+    Status(u16),
+    #[error("the response is empty")]
+    Empty,
+    #[error("the response is not host:port;host:port but {0:?}")]
+    NotAList(String),
+    #[error(transparent)]
+    Other(#[from] io::Error),
 }
 
-async fn connect(at: &HostPort) -> Result<TcpStream, String> {
-    let mut why = String::new();
-    for addr in resolve(at).await? {
-        match TcpStream::connect_timeout(addr, CONNECT_TIMEOUT).await {
-            Ok(stream) => return Ok(stream),
-            Err(e) => why = format!("cannot connect to {addr}: {}", std::io::Error::from(e)),
+impl From<ureq::Error> for FetchError {
+    fn from(error: ureq::Error) -> Self {
+        match error {
+            ureq::Error::Timeout(_) => FetchError::Timeout,
+            ureq::Error::Io(error) if error.kind() == ErrorKind::UnexpectedEof => FetchError::Truncated,
+            ureq::Error::BodyExceedsLimit(_) | ureq::Error::LargeResponseHeader(..) => FetchError::TooLong,
+            ureq::Error::Protocol(error) => FetchError::NotHttp(error.to_string()),
+            other => FetchError::Other(other.into_io()),
         }
     }
-    Err(why)
 }
 
-async fn get(at: &HostPort, path: &str) -> Result<Vec<u8>, String> {
-    let mut stream = connect(at).await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {at}\r\nUser-Agent: UringMQ\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.map_err(|e| e.to_string())?;
-    let (mut received, mut piece) = (Vec::new(), vec![0; RESPONSE_BYTES_MAX]);
-    while received.len() <= RESPONSE_BYTES_MAX {
-        let count = stream.read(&mut piece).await.map_err(|e| e.to_string())?;
-        received.extend_from_slice(&piece[..count]);
-        match body_of(&received, count == 0)? {
-            Some(body) if received.len() <= RESPONSE_BYTES_MAX => return Ok(body),
-            None if count == 0 => return Err("the connection closed before the response was complete".to_owned()),
-            _ => {}
-        }
-    }
-    Err(format!("the response is longer than {RESPONSE_BYTES_MAX} bytes"))
+/// Returns at least one NameServer.
+pub(super) async fn fetch(url: String) -> Result<Vec<HostPort>, FetchError> {
+    list_of(&off_shard::run("address-server", move || get(&url)).await??)
 }
 
-/// `None` while it is incomplete: a part of a list may look like a list.
-fn body_of(received: &[u8], is_closed: bool) -> Result<Option<Vec<u8>>, String> {
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut head = httparse::Response::new(&mut headers);
-    let parsed = head.parse(received).map_err(|e| format!("the response is not HTTP: {e}"))?;
-    let Status::Complete(head_bytes) = parsed else { return Ok(None) };
-    if let Some(status) = head.code.filter(|status| *status != 200) {
-        return Err(format!("the response has status {status}, not 200"));
-    }
-    let header = |name: &str| head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
-    let rest = &received[head_bytes..];
-    match (header("transfer-encoding"), header("content-length")) {
-        (Some(_), _) => join_chunks(rest),
-        (None, Some(length)) => {
-            let length = std::str::from_utf8(length.value).ok().and_then(|text| text.parse::<usize>().ok());
-            Ok(rest.get(..length.ok_or("its Content-Length is not a number")?).map(<[u8]>::to_vec))
-        }
-        (None, None) => Ok(is_closed.then(|| rest.to_vec())),
+/// Blocks for at most [`TIMEOUT`].
+fn get(url: &str) -> Result<Vec<u8>, FetchError> {
+    let config = Agent::config_builder()
+        .proxy(None) // the default comes from the environment
+        .timeout_global(Some(TIMEOUT))
+        .max_redirects(REDIRECTS_MAX)
+        .max_response_header_size(RESPONSE_BYTES_MAX)
+        .http_status_as_error(false)
+        .user_agent("UringMQ")
+        .build();
+    let mut response = config.new_agent().get(url).header("Connection", "close").call()?;
+    match response.status().as_u16() {
+        200 => Ok(response.body_mut().with_config().limit(RESPONSE_BYTES_MAX as u64).read_to_vec()?),
+        status => Err(FetchError::Status(status)),
     }
 }
 
-fn join_chunks(mut rest: &[u8]) -> Result<Option<Vec<u8>>, String> {
-    let mut body = Vec::new();
-    while let Status::Complete((start, size)) = httparse::parse_chunk_size(rest).map_err(|e| e.to_string())? {
-        if size == 0 {
-            return Ok(Some(body));
-        }
-        let size = size.min(RESPONSE_BYTES_MAX as u64) as usize;
-        let Some((chunk, after)) = rest[start..].split_at_checked(size + 2) else { break };
-        body.extend_from_slice(chunk.strip_suffix(b"\r\n").ok_or("a chunk is longer than its size")?);
-        rest = after;
-    }
-    Ok(None)
-}
-
-fn list_of(body: &[u8]) -> Result<Vec<HostPort>, String> {
+fn list_of(body: &[u8]) -> Result<Vec<HostPort>, FetchError> {
     let text = String::from_utf8_lossy(body);
-    let line = text.trim().lines().next().ok_or("the response is empty")?;
+    let line = text.trim().lines().next().ok_or(FetchError::Empty)?;
     let is_name = |at: &HostPort| at.host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c));
     match NamesrvAddrs::read(line) {
         Ok(list) if !list.0.is_empty() && list.0.iter().all(is_name) => Ok(list.0),
-        _ => {
-            let shown = String::from_iter(line.chars().take(SHOWN_CHARS_MAX));
-            Err(format!("the response is not host:port;host:port but {shown:?}"))
-        }
+        _ => Err(FetchError::NotAList(line.chars().take(SHOWN_CHARS_MAX).collect())),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_lite::future::block_on;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+    use std::process::Command;
+
+    const LIST: &str = "HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\na:1;b:2";
+
+    /// Starts a server that responds to one request, and returns its URL.
+    fn serve(response: &str) -> String {
+        let (listener, response) = (TcpListener::bind("127.0.0.1:0").unwrap(), response.to_owned());
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            BufReader::new(&socket).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).for_each(drop);
+            let _ = socket.write_all(response.as_bytes()); // the client does not read a long response to its end
+        });
+        url
+    }
+
+    fn redirect_to(url: &str) -> String {
+        serve(&format!("HTTP/1.1 302 Found\r\nLocation: {url}\r\nContent-Length: 0\r\n\r\n"))
+    }
+
+    /// The list, or the text of the error.
+    fn fetched(url: String) -> String {
+        block_on(fetch(url)).map_or_else(|error| error.to_string(), |list| NamesrvAddrs(list).show())
+    }
 
     #[test]
     fn only_a_complete_body_is_returned() {
-        for rest in
-            ["Content-Length: 7\r\n\r\na:1;b:2", "transfer-encoding: chunked\r\n\r\n3\r\na:1\r\n4\r\n;b:2\r\n0\r\n"]
-        {
-            let whole = format!("HTTP/1.1 200 OK\r\n{rest}").into_bytes();
-            assert_eq!(body_of(&whole, false), Ok(Some(b"a:1;b:2".to_vec())));
-            (0..whole.len()).for_each(|cut| assert_eq!(body_of(&whole[..cut], true), Ok(None), "{cut} of {rest}"));
+        let chunked = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\na:1\r\n4\r\n;b:2\r\n0\r\n";
+        for whole in [LIST, chunked] {
+            assert_eq!(fetched(serve(whole)), "a:1;b:2");
+            for part in (0..whole.len()).map(|end| &whole[..end]) {
+                assert_eq!(fetched(serve(part)), FetchError::Truncated.to_string(), "{part:?}");
+            }
         }
-        let until_closed = |is_closed| body_of(b"HTTP/1.0 200 OK\r\n\r\na:1", is_closed).unwrap();
-        assert_eq!((until_closed(false), until_closed(true)), (None, Some(b"a:1".to_vec())));
-        assert_eq!(join_chunks(b"ffffffffffffffff\r\na:1\r\n"), Ok(None));
-        assert!(join_chunks(b"2\r\na:1\r\n0\r\n").is_err() && join_chunks(b"xyz\r\n").is_err());
+        assert_eq!(fetched(serve("HTTP/1.0 200 OK\r\n\r\na:1")), "a:1");
+    }
+
+    #[test]
+    fn redirects_are_followed_up_to_the_limit() {
+        let chain = |redirects| (0..redirects).fold(serve(LIST), |url, _| redirect_to(&url));
+        assert_eq!(fetched(chain(REDIRECTS_MAX)), "a:1;b:2");
+        assert_eq!(fetched(chain(REDIRECTS_MAX + 1)), "too many redirects");
+    }
+
+    #[test]
+    fn a_redirect_to_another_scheme_is_an_error() {
+        for scheme in ["https", "ftp"] {
+            assert!(get(&redirect_to(&serve(LIST).replace("http", scheme))).is_err(), "{scheme}");
+        }
+    }
+
+    #[test]
+    fn errors_name_what_is_wrong_with_the_response() {
+        let long = "a".repeat(RESPONSE_BYTES_MAX + 1);
+        for (response, expected) in [
+            (LIST.replace("200", "503"), "status 503"),
+            (LIST.replace("200", "206"), "status 206"),
+            ("a.test:9876\n".to_owned(), "not HTTP"),
+            ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nxyz\r\n".to_owned(), "not HTTP"),
+            (format!("HTTP/1.0 200 OK\r\n\r\n{long}"), "longer than 16384 bytes"),
+            (format!("HTTP/1.0 200 OK\r\nServer: {long}\r\n\r\na:1"), "longer than 16384 bytes"),
+        ] {
+            let error = fetched(serve(&response));
+            assert!(error.contains(expected), "{error}, not {expected}");
+        }
+    }
+
+    #[test]
+    fn a_silent_server_times_out() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        assert_eq!(fetched(format!("http://{}/", listener.local_addr().unwrap())), "no complete response within 3s");
+    }
+
+    /// Runs another test in a child process, because all tests of a process share its environment.
+    #[test]
+    fn a_proxy_in_the_environment_is_ignored() {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.arg("redirects_are_followed_up_to_the_limit").env_clear().env("ALL_PROXY", serve(""));
+        let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
+        assert!(output.contains("ok. 1 passed"), "{output}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Finds the NameServers by DNS (`fetchNameSrvAddrByDnsLookup`) or at an address server (`fetchNamesrvAddrByAddressServer`). As in the Apache
 //! broker, `namesrvAddr` takes precedence over the address server. A failed lookup keeps the last list. Runs on shard 0.
-use super::address_server;
-use super::resolve::resolve;
+use super::address_server::{self, FetchError};
+use super::resolve::look_up;
 use crate::base::event::Event;
 use crate::base::join::run_all;
 use crate::base::progress::Progress;
@@ -11,8 +11,10 @@ use crate::shard::Shard;
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
+use thiserror::Error;
 use tracing::{debug, info, warn};
 use uringmq_proto::settings::ConfigValue;
 
@@ -21,6 +23,18 @@ const SERVERS_MAX: usize = 64;
 const FETCH_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// The longest pause after a failure.
 const RETRY: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Error)]
+enum LookupError {
+    #[error("{key} {why}")]
+    Config { key: &'static str, why: String },
+    #[error("{url}: {source}")]
+    AddressServer { url: String, source: FetchError },
+    #[error("{name} cannot be resolved: {source}")]
+    Dns { name: HostPort, source: io::Error },
+    #[error("{0} NameServers were found, and at most {SERVERS_MAX} are used")]
+    TooMany(usize),
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
@@ -95,9 +109,9 @@ async fn run(shard: Rc<Shard>) {
         match list.len() {
             0 => {}
             1..=SERVERS_MAX => adopt(&shard, list),
-            count => why = Some(format!("{count} NameServers were found, and at most {SERVERS_MAX} are used")),
+            count => why = Some(LookupError::TooMany(count)),
         }
-        log_change(&shard, &mut failure, why);
+        log_change(&shard, &mut failure, why.map(|error| error.to_string()));
         state.rounds.raise(state.rounds.at() + 1);
         let pause = if failure.is_some() { period.min(RETRY) } else { period };
         future::or(shard.sleep(pause), state.changed.wait()).await;
@@ -131,25 +145,26 @@ fn log_change(shard: &Shard, last: &mut Option<String>, now: Option<String>) {
     *last = now;
 }
 
-async fn by_address_server(config: &BrokerConfig) -> Result<Vec<HostPort>, String> {
-    let (at, path) = config.address_server_url().map_err(|(key, why)| format!("{key} {why}"))?;
-    address_server::fetch(&at, &path).await.map_err(|why| format!("http://{at}{path}: {why}"))
+async fn by_address_server(config: &BrokerConfig) -> Result<Vec<HostPort>, LookupError> {
+    let (at, path) = config.address_server_url().map_err(|(key, why)| LookupError::Config { key, why })?;
+    let url = format!("http://{at}{path}");
+    address_server::fetch(url.clone()).await.map_err(|source| LookupError::AddressServer { url, source })
 }
 
 /// The addresses of all names, and a failure if there was one. A name that fails keeps its addresses in `resolved`.
 async fn by_dns(
     names: &[HostPort],
     resolved: &mut HashMap<HostPort, Vec<HostPort>>,
-) -> (Vec<HostPort>, Option<String>) {
+) -> (Vec<HostPort>, Option<LookupError>) {
     resolved.retain(|name, _| names.contains(name));
     let mut failure = None;
-    for (name, result) in names.iter().zip(run_all(names.iter().map(resolve).collect()).await) {
+    for (name, result) in names.iter().zip(run_all(names.iter().map(look_up).collect()).await) {
         match result {
             Ok(addrs) => {
                 let addrs = addrs.iter().map(|addr| HostPort { host: addr.ip().to_string(), port: addr.port() });
                 resolved.insert(name.clone(), addrs.collect());
             }
-            Err(why) => failure = Some(format!("{name} cannot be resolved: {why}")),
+            Err(source) => failure = Some(LookupError::Dns { name: name.clone(), source }),
         }
     }
     (resolved.values().flatten().cloned().collect(), failure)

@@ -1,33 +1,24 @@
 //! Resolves host names outside the shard's thread, because the system resolver can block for half a minute.
+use super::off_shard;
 use crate::config::HostPort;
+use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use uringmq_net::client::Addresses;
 
 /// The addresses of `at` in the resolver's order, IPv4 first; literals need no resolver.
-///
-/// # Errors
-/// What the resolver says, ready for a log line.
-pub async fn resolve(at: &HostPort) -> Result<Vec<SocketAddr>, String> {
+pub async fn look_up(at: &HostPort) -> io::Result<Addresses> {
     if let Ok(ip) = at.host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(ip, at.port)]);
+        return Addresses::new([SocketAddr::new(ip, at.port)]);
     }
-    let (answer, answered) = flume::bounded(1);
-    let (host, port) = (at.host.clone(), at.port);
-    // A thread of its own: the runtime's one blocking thread also opens and renames files, which must not wait for a name.
-    let asking = std::thread::Builder::new().name("resolve".to_owned()).spawn(move || {
-        let found = (host.as_str(), port).to_socket_addrs().map(Iterator::collect::<Vec<_>>);
-        let _ = answer.send(found); // nobody waits any more: the broker stops
-    });
-    asking.map_err(|error| error.to_string())?;
-    let mut found = match answered.recv_async().await {
-        Ok(Ok(found)) => found,
-        Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err("the resolver returned no result".to_owned()),
-    };
+    let name = (at.host.clone(), at.port);
+    let mut found = Vec::from_iter(off_shard::run("resolve", move || name.to_socket_addrs()).await??);
     found.sort_by_key(SocketAddr::is_ipv6);
-    match found.is_empty() {
-        true => Err("the name has no address".to_owned()),
-        false => Ok(found),
-    }
+    Addresses::new(found)
+}
+
+/// As [`look_up`], with the error as text.
+pub async fn resolve(at: &HostPort) -> Result<Addresses, String> {
+    look_up(at).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -41,14 +32,14 @@ mod tests {
 
     #[test]
     fn literals_need_no_resolver() {
-        assert_eq!(block_on(resolve(&at("10.0.0.1", 9876))).unwrap(), ["10.0.0.1:9876".parse().unwrap()]);
-        assert_eq!(block_on(resolve(&at("::1", 9876))).unwrap(), ["[::1]:9876".parse().unwrap()]);
+        assert_eq!(*block_on(look_up(&at("10.0.0.1", 9876))).unwrap(), ["10.0.0.1:9876".parse().unwrap()]);
+        assert_eq!(*block_on(look_up(&at("::1", 9876))).unwrap(), ["[::1]:9876".parse().unwrap()]);
     }
 
     #[test]
     fn names_are_asked_for_and_a_wrong_one_says_so() {
-        let found = block_on(resolve(&at("localhost", 1))).unwrap();
+        let found = block_on(look_up(&at("localhost", 1))).unwrap();
         assert!(found.iter().all(|addr| addr.ip().is_loopback() && addr.port() == 1), "{found:?}");
-        assert!(block_on(resolve(&at("no such host", 1))).is_err());
+        assert!(block_on(look_up(&at("no such host", 1))).is_err());
     }
 }

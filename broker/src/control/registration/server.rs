@@ -3,11 +3,12 @@
 use crate::base::event::Event;
 use crate::base::progress::Progress;
 use crate::config::HostPort;
-use crate::control::registration::resolve::resolve;
+use crate::control::registration::resolve::look_up;
 use futures_lite::future;
 use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::io;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -65,15 +66,17 @@ pub struct Server {
     not_before: Cell<Option<Instant>>,
 }
 
-/// Why a NameServer could not be told.
+/// Why a request to a NameServer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     #[error("{0} cannot be resolved: {1}")]
-    Resolve(HostPort, String),
+    Resolve(HostPort, io::Error),
     #[error("{0}")]
     Call(#[from] CallError),
     #[error("NameServer returned code {code}: {remark}")]
     Refused { code: i32, remark: String },
+    #[error(transparent)]
+    Body(#[from] serde_json::Error),
 }
 
 impl Server {
@@ -163,25 +166,17 @@ impl Server {
         if let Some(conn) = self.open_conn() {
             return Ok(conn);
         }
-        let addrs = resolve(&self.at).await.map_err(|why| LinkError::Resolve(self.at.clone(), why))?;
-        let mut last = None;
-        for addr in addrs {
-            let watch = Rc::new(Watch { server: Rc::downgrade(self) });
-            match client::connect(addr, conns, watch, limits.clone(), timeout).await {
-                Ok(conn) => {
-                    *self.conn.borrow_mut() = Some(conn.clone());
-                    return Ok(conn);
-                }
-                Err(error) => last = Some(error),
-            }
-        }
-        Err(LinkError::Call(last.expect("a resolved name has an address")))
+        let addrs = look_up(&self.at).await.map_err(|why| LinkError::Resolve(self.at.clone(), why))?;
+        let watch = Rc::new(Watch { server: Rc::downgrade(self) });
+        let conn = addrs.try_each(|addr| client::connect(addr, conns, watch.clone(), limits.clone(), timeout)).await?;
+        *self.conn.borrow_mut() = Some(conn.clone());
+        Ok(conn)
     }
 
     /// Closes the connection when the name does not lead to its peer any more.
     pub async fn check_address(&self) {
         let Some(conn) = self.open_conn() else { return };
-        if let Ok(addrs) = resolve(&self.at).await
+        if let Ok(addrs) = look_up(&self.at).await
             && !leads_to(&addrs, conn.peer())
         {
             conn.close("the NameServer's host name now resolves to a different address");

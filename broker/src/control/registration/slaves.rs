@@ -1,6 +1,6 @@
 //! Asks the NameServers for a master's slaves before the master registers, and so before routes lead clients to it.
 use super::discovery;
-use super::server::Server;
+use super::server::{LinkError, Server};
 use crate::base::event::Event;
 use crate::base::join::run_all;
 use crate::config::HostPort;
@@ -35,7 +35,7 @@ pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<
             found.borrow_mut().get_or_insert_with(BTreeSet::new).extend(slaves);
             responded.set();
         }
-        Err(error) => debug!(namesrv = %at, error, "failed to get the slaves from NameServer"),
+        Err(error) => debug!(namesrv = %at, error = error.to_string(), "failed to get the slaves from NameServer"),
     };
     let all = async {
         discovery::first(shard).await;
@@ -52,11 +52,11 @@ pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<
 }
 
 /// By GET_BROKER_CLUSTER_INFO, because a NameServer of 4.x lacks GET_BROKER_MEMBER_GROUP.
-async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<String>, String> {
-    let conn = Server::new(at.clone()).connect(conns, &Limits::default(), limit).await.map_err(|e| e.to_string())?;
-    let answer = conn.call(request::GET_BROKER_CLUSTER_INFO, &[], &[], limit).await.map_err(|e| e.to_string())?;
-    let answer = super::expect_ok(answer).map_err(|e| e.to_string())?;
-    let cluster: ClusterInfo = fastjson::from_slice(&answer.body).map_err(|e| e.to_string())?;
+async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<String>, LinkError> {
+    let conn = Server::new(at.clone()).connect(conns, &Limits::default(), limit).await?;
+    let answer = conn.call(request::GET_BROKER_CLUSTER_INFO, &[], &[], limit).await?;
+    let answer = super::expect_ok(answer)?;
+    let cluster: ClusterInfo = fastjson::from_slice(&answer.body)?;
     let replicas = cluster.broker_addr_table.get(broker).into_iter().flat_map(|group| group.broker_addrs.iter());
     Ok(replicas.filter(|(id, _)| **id > 0).map(|(_, addr)| addr.clone()).collect())
 }

@@ -1,7 +1,7 @@
 //! The agent thread: finds the controller leader, obtains this broker's id, reports that the broker is alive, and polls for the state of
 //! its replica group.
 use super::beats::Beats;
-use super::call::{CallError, Line};
+use super::call::Line;
 use super::identity::{self, Files, Identity, IdentityError};
 use super::roster::Roster;
 use super::{AlterError, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, Who};
@@ -9,10 +9,12 @@ use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, HostPort};
 use flume::RecvTimeoutError;
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 use tracing::{debug, info, warn};
+use uringmq_net::client::CallError;
 use uringmq_proto::body::controller::{Elected, SyncStateSet};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
@@ -53,6 +55,17 @@ enum AskError {
     Unanswered,
 }
 
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum AgentError {
+    #[error("failed to start the heartbeat threads: {0}")]
+    HeartbeatThreads(io::Error),
+    #[error("failed to start the controller client thread: {0}")]
+    AgentThread(io::Error),
+    #[error(transparent)]
+    Identity(IdentityError),
+}
+
 /// The periods and limits of the configuration.
 struct Times {
     look: Duration,
@@ -85,17 +98,17 @@ impl Agent {
     ///
     /// # Errors
     /// A store that is another broker's.
-    pub fn start(
+    pub fn launch(
         config: &BrokerConfig,
         who: Who,
         told: Arc<Told>,
         own: Option<i32>,
         stop: &StopHandle,
-    ) -> Result<Option<(Role, Replicas)>, String> {
+    ) -> Result<Option<(Role, Replicas)>, AgentError> {
         let (orders, to_agent) = flume::bounded(ORDERS_MAX);
         let (to_shards, views) = flume::bounded(ORDERS_MAX);
-        let mut agent = Agent::new(config, who, told.clone(), to_agent, to_shards)
-            .map_err(|e| format!("failed to start the heartbeat threads: {e}"))?;
+        let mut agent =
+            Agent::new(config, who, told.clone(), to_agent, to_shards).map_err(AgentError::HeartbeatThreads)?;
         agent.own = own;
         let role = loop {
             if stop.requested() {
@@ -103,7 +116,7 @@ impl Agent {
             }
             match agent.look() {
                 Ok(()) => agent.complaint.clear(),
-                Err(AskError::Identity(e)) => return Err(e.to_string()),
+                Err(AskError::Identity(e)) => return Err(AgentError::Identity(e)),
                 Err(e) => agent.complain(&e),
             }
             agent.beat();
@@ -118,9 +131,7 @@ impl Agent {
         let replicas = Replicas { id, told, orders, views, first: agent.view.clone() };
         let (running, stop) = (role.clone(), stop.clone());
         let thread = std::thread::Builder::new().name("replicas".to_owned());
-        thread
-            .spawn(move || agent.run(running, &stop))
-            .map_err(|e| format!("failed to start the controller client thread: {e}"))?;
+        thread.spawn(move || agent.run(running, &stop)).map_err(AgentError::AgentThread)?;
         Ok(Some((role, replicas)))
     }
 
@@ -130,7 +141,7 @@ impl Agent {
         told: Arc<Told>,
         orders: flume::Receiver<Order>,
         to_shards: flume::Sender<View>,
-    ) -> std::io::Result<Self> {
+    ) -> io::Result<Self> {
         let ms = |ms: u64| Duration::from_millis(ms);
         let controllers = Roster::open(config)?;
         let beats = Beats::start(config, who.clone(), told, &controllers.all())?;
@@ -485,9 +496,10 @@ impl Agent {
             if answer.get("isLeader") == Some("true") {
                 return Ok(line);
             }
-            match HostPort::read(leader)
-                .map_err(|e| e.to_string())
-                .and_then(|at| Line::connect(&self.transport, &at).map_err(|e| e.to_string()))
+            match leader
+                .parse::<HostPort>()
+                .map_err(io::Error::other)
+                .and_then(|at| Line::connect(&self.transport, &at))
             {
                 Ok(line) => return Ok(line),
                 Err(e) => why = format!("{leader}: {e}"),
@@ -529,6 +541,20 @@ fn set_of(code: i32, answer: &OwnedCommand) -> Result<SyncStateSet, AskError> {
 
 fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
+}
+
+impl Agent {
+    #[doc(hidden)]
+    #[deprecated(note = "use Agent::launch")]
+    pub fn start(
+        config: &BrokerConfig,
+        who: Who,
+        told: Arc<Told>,
+        own: Option<i32>,
+        stop: &StopHandle,
+    ) -> Result<Option<(Role, Replicas)>, String> {
+        Self::launch(config, who, told, own, stop).map_err(|error| error.to_string())
+    }
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ impl Kept {
     fn of_text(text: &str) -> Self {
         let entry = |entry: &str| {
             let (at, fd) = entry.rsplit_once('=')?;
-            let (at, fd) = (HostPort::read(at).ok()?, fd.parse::<RawFd>().ok().filter(|fd| *fd > 2)?);
+            let (at, fd) = (at.parse::<HostPort>().ok()?, fd.parse::<RawFd>().ok().filter(|fd| *fd > 2)?);
             close_on_exec(fd, true).ok()?;
             // SAFETY: the number was handed on by this process before it executed this program, which has opened no descriptor by a number of
             // its own; nobody else owns it.

@@ -11,7 +11,7 @@ pub mod identity;
 mod kept;
 mod roster;
 
-pub use agent::Agent;
+pub use agent::{Agent, AgentError};
 pub use kept::Kept;
 
 use crate::shard::components::{Component, Slot};

@@ -4,13 +4,14 @@
 //! - with `fetchControllerAddrByDnsLookup`, every address of its host names, which a thread looks up again and again;
 //! - the members that the leader lists once they have changed. They are saved in `controllerMembers` in the store's root, because all
 //!   configured controllers may be gone by the next start.
-use crate::config::{BrokerConfig, HostPort};
+use crate::config::{BrokerConfig, HostPort, HostPortError};
 use flume::TrySendError;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::time::Duration;
+use thiserror::Error;
 use tracing::{info, warn};
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 
@@ -128,10 +129,18 @@ fn joined(all: &[HostPort]) -> String {
     Vec::from_iter(all.iter().map(HostPort::to_string)).join(";")
 }
 
-fn read_list(text: &str) -> Result<Vec<HostPort>, String> {
+#[derive(Debug, Error)]
+enum ListError {
+    #[error(transparent)]
+    Address(#[from] HostPortError),
+    #[error("has {0} addresses, limit {LISTED_MAX}")]
+    TooLong(usize),
+}
+
+fn read_list(text: &str) -> Result<Vec<HostPort>, ListError> {
     match text.split(';').count() {
-        ..=LISTED_MAX => text.split(';').map(HostPort::read).collect(),
-        count => Err(format!("has {count} addresses, limit {LISTED_MAX}")),
+        ..=LISTED_MAX => text.split(';').map(|entry| Ok(entry.parse()?)).collect(),
+        count => Err(ListError::TooLong(count)),
     }
 }
 
