@@ -1,4 +1,10 @@
 //! The module paths of release 05535dc, for programs outside this crate. Code inside uses the real paths; `./test.sh tree` checks that.
+mod components;
+mod figures;
+mod shard_members;
+
+pub(crate) mod errors;
+
 pub use crate::base::{descriptors, error, machine, placement, responses, stop_signal};
 pub use crate::control::registration;
 pub use crate::delivery::transaction as half_message;

@@ -13,7 +13,7 @@ use crate::base::join::run_all;
 use crate::base::placement::ShardId;
 use crate::base::quiet::Quiet;
 use crate::control::is_stopping;
-use crate::control::persist::{self, TableFile};
+use crate::control::table_file::{self, TableFile};
 use crate::delivery::append::{self, destination, real_topic};
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
@@ -142,6 +142,7 @@ const FILE: &str = "delayOffset.json";
 /// Writes `delayOffset.json` when something moved since it was last written, or it is not ours any more. Before [`start`] has read it
 /// nothing is written.
 pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    shard.assert_shard_zero();
     let delay = shard.get::<Delay>();
     if delay.levels.borrow().is_empty() {
         return Ok(());
@@ -152,9 +153,10 @@ pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Reads how far the levels were and starts their tasks; they end when the shard's doors close. On shard 0, once every shard has its
 /// queues. `handed_over`: how far slaves brought each level.
 pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
+    shard.assert_shard_zero();
     let config = shard.config();
-    let parse = |text: &[u8]| fastjson::from_slice::<DelayOffsetTable>(text).map_err(|e| e.to_string());
-    let stored = persist::read(&shard.io, &config, FILE, parse).await?.unwrap_or_default();
+    let parse = |text: &[u8]| fastjson::from_slice::<DelayOffsetTable>(text);
+    let stored = table_file::load(&shard.io, &config, FILE, parse).await?.unwrap_or_default();
     shard.get::<Delay>().file.note(shard, FILE).await;
     let mut delays_ms = config.delay_levels.ms.clone();
     delays_ms.resize(delays_ms.len().max(last_stored_level(shard).await), REMOVED_LEVEL_MS);

@@ -105,6 +105,7 @@ pub struct Fetched {
 
 /// The next entries of a queue, on its owner.
 pub async fn fetch(owner: Rc<Shard>, key: QueueKey, from: u64) -> Result<Fetched, StoreError> {
+    owner.assert_owns(key);
     let Some(queue) = owner.queues.get(key) else {
         return Ok(Fetched { min: 0, max: 0, entries: Vec::new() });
     };

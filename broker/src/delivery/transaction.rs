@@ -106,6 +106,7 @@ pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
 /// Learns what was ended and what was put back before this start, and notes ends from now on, until the shard's doors close. On shard 0
 /// of a master, once every shard has its queues and offsets and before any client is served.
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    shard.assert_shard_zero();
     if shard.config().broker_id == 0 {
         shard.get::<HalfMessages>().halves.replace(read_halves(shard).await?);
         glommio::spawn_local(write_ops(shard.clone())).detach();
@@ -115,6 +116,7 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// Has a master ask producers, until the shard's doors close. Once it knows which halves its slaves brought elsewhere.
 pub fn start_checks(shard: &Rc<Shard>) {
+    shard.assert_shard_zero();
     if shard.config().broker_id == 0 {
         let halves = shard.get::<HalfMessages>().halves.borrow();
         let escaped = halves.copies().filter(|(_, newest)| escape::was_done(shard, &Item::Half(*newest)));
@@ -194,6 +196,7 @@ async fn write_ops(shard: Rc<Shard>) {
 
 /// Notes in the op topic what was ended so far. Also the last thing before the writer stops, so that a clean stop forgets nothing.
 pub async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    shard.assert_shard_zero();
     let bytes = shard.config.borrow().transaction_op_bytes;
     loop {
         let offsets = shard.get::<HalfMessages>().halves.borrow_mut().take_unwritten(bytes);

@@ -216,7 +216,6 @@ pub async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     add_process(&mut table, shard);
     add_memory(&mut table, shard);
     add_counts(&mut table, shard, &totals);
-    shard.get::<History>().collect(shard).await;
     add_times(&mut table, shard.get());
     add_log(&mut table, shard).await;
     add_disk(&mut table, shard).await;
@@ -260,8 +259,8 @@ fn up_time(seconds: u64) -> String {
 }
 
 fn add_counts(table: &mut Table, shard: &Shard, totals: &Totals) {
-    let figures = shard.get::<Figures>();
-    let (today, yesterday) = figures.mornings();
+    let samples = shard.get::<History>().samples.borrow();
+    let (today, yesterday) = samples.mornings;
     for (name, count) in
         [("msgPutTotal", (|t| t.put_messages) as fn(&Totals) -> u64), ("msgGetTotal", |t| t.get_messages)]
     {
@@ -273,11 +272,11 @@ fn add_counts(table: &mut Table, shard: &Shard, totals: &Totals) {
     put(table, "putMessageFailedTimes", totals.put_failed);
     put(table, "putMessageSizeTotal", totals.put_bytes);
     put(table, "putMessageAverageSize", format!("{:?}", totals.put_bytes as f64 / totals.put_messages.max(1) as f64));
-    put(table, "putTps", figures.rates(|t| t.put_messages));
-    put(table, "getFoundTps", figures.rates(|t| t.get_messages));
-    put(table, "getMissTps", figures.rates(|t| t.get_missed));
-    put(table, "getTotalTps", figures.rates(|t| t.get_messages + t.get_missed));
-    put(table, "getTransferredTps", figures.rates(|t| t.get_messages));
+    put(table, "putTps", samples.rates(|t| t.put_messages));
+    put(table, "getFoundTps", samples.rates(|t| t.get_messages));
+    put(table, "getMissTps", samples.rates(|t| t.get_missed));
+    put(table, "getTotalTps", samples.rates(|t| t.get_messages + t.get_missed));
+    put(table, "getTransferredTps", samples.rates(|t| t.get_messages));
     // Ours.
     put(table, "filterBitsExcluded", totals.bits_excluded);
 }

@@ -7,7 +7,7 @@ use crate::delivery::pop::ask::no_pop;
 use crate::delivery::timer::put;
 use crate::delivery::{append, light_queues};
 use crate::handlers::request::{Answer, Request};
-use crate::handlers::send::{make_uniq_key, with_region};
+use crate::handlers::send_common::{make_uniq_key, with_region};
 use crate::metadata::ranges;
 use crate::metadata::snapshot::Topic;
 use crate::metadata::topics::{self, Template};

@@ -8,22 +8,24 @@ pub use crate::base::error::stopping;
 use crate::base::responses;
 use crate::control::{self, Control, persist, resets};
 use crate::handlers::relay;
+#[doc(hidden)]
+pub use crate::handlers::relay::reset_body;
 use crate::handlers::request::{Answer, Request};
+pub use crate::handlers::time_search::{Boundary, offset_by_time, search, time_target};
 use crate::metadata::ranges;
-use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
-use crate::shard::queue_info::entry_from;
 #[doc(hidden)]
-pub use crate::shard::queue_info::{base_at, bounds, entry_at, store_time_at};
+pub use crate::shard::queue_info::{
+    base_at, bounds, entry_at, groups_of_topic, queue_key, store_time_at, topics_of_group,
+};
 use crate::shard::queues::Queue;
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{info, warn};
-use uringmq_proto::body::MessageQueue;
-use uringmq_proto::body::offset::{CorrectionOffsetBody, QueueOffsets, ResetOffsetBody};
+use uringmq_proto::body::offset::{CorrectionOffsetBody, QueueOffsets};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::admin::{CloneGroupOffset, QueryCorrectionOffset, ResetConsumerOffset};
@@ -34,13 +36,6 @@ use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Form;
-
-/// The key of a queue as a request names it; `None` when no such topic is known or the id cannot be one.
-pub fn queue_key(shard: &Shard, topic: &str, queue_id: i32) -> Option<QueueKey> {
-    let queue = u32::try_from(queue_id).ok()?;
-    Some(QueueKey { topic: shard.topics.borrow().get(topic)?.id, queue })
-}
 
 /// The queue on its owner shard; `None` when it is empty, or none.
 fn find_queue(shard: &Shard, topic: &str, queue_id: i32) -> Option<Rc<Queue>> {
@@ -192,80 +187,6 @@ pub async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     Ok(offset_answer(found.await.ok_or_else(stopping)??))
 }
 
-/// Which message a search by time is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Boundary {
-    /// The first one stored at that time or later; behind the last when all are older.
-    Lower,
-    /// The last one stored at that time or earlier; the first when all are newer.
-    Upper,
-}
-
-impl Boundary {
-    /// As a header names it: any case, absent means lower.
-    fn of(text: Option<&str>) -> Result<Self, BrokerError> {
-        match text {
-            None => Ok(Boundary::Lower),
-            Some(text) if text.eq_ignore_ascii_case("lower") => Ok(Boundary::Lower),
-            Some(text) if text.eq_ignore_ascii_case("upper") => Ok(Boundary::Upper),
-            Some(text) => {
-                Err(HeaderError::Bad { field: "boundaryType", want: "LOWER or UPPER", value: text.to_owned() }.into())
-            }
-        }
-    }
-}
-
-/// Searches a queue of this shard by store time; see [`search`].
-pub async fn offset_by_time(
-    shard: &Shard,
-    queue: &Queue,
-    timestamp_ms: i64,
-    boundary: Boundary,
-) -> Result<u64, StoreError> {
-    let (min, max) = (queue.min(), queue.cq.max().0);
-    let found =
-        search(min, max, timestamp_ms, boundary, async |offset| store_time_at(shard, queue, offset).await).await?;
-    if queue.cq.form() == Form::Plain || min == max {
-        return Ok(found);
-    }
-    // Return the start of a record, or of the last one if all are older, as Apache's broker does for batch queues.
-    Ok(entry_from(shard, queue, found.min(max - 1)).await?.map_or(found, |entry| entry.base))
-}
-
-/// The offset in `min..=max` that `boundary` asks for. `time_at` gives the store time of an offset, `None` where the message is gone
-/// already: such offsets stand at the queue's head and are stepped over.
-pub async fn search<E>(
-    min: u64,
-    max: u64,
-    timestamp_ms: i64,
-    boundary: Boundary,
-    time_at: impl AsyncFn(u64) -> Result<Option<i64>, E>,
-) -> Result<u64, E> {
-    // `low` ends behind the last message that is older (Lower) or not newer (Upper).
-    let (mut low, mut high) = (min, max);
-    let mut below_is_gone = true;
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let time_ms = time_at(middle).await?;
-        let before = match (time_ms, boundary) {
-            (None, _) => true,
-            (Some(time_ms), Boundary::Lower) => time_ms < timestamp_ms,
-            (Some(time_ms), Boundary::Upper) => time_ms <= timestamp_ms,
-        };
-        if before {
-            low = middle + 1;
-            below_is_gone = time_ms.is_none();
-        } else {
-            high = middle;
-        }
-    }
-    Ok(match boundary {
-        Boundary::Lower => low,
-        Boundary::Upper if below_is_gone => low,
-        Boundary::Upper => low - 1,
-    })
-}
-
 pub use super::replicas::all_consumer_offsets;
 
 /// Where a reset is to lead.
@@ -324,18 +245,6 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     Ok(Response::ok().body(reset_body(shard, &topic, &reset)))
 }
 
-/// Body of 222 and 220: offsets by queue.
-pub fn reset_body(shard: &Shard, topic: &Topic, offsets: &BTreeMap<u32, u64>) -> Vec<u8> {
-    let broker = shard.config().broker_name.clone();
-    let table = offsets.iter().map(|(queue, offset)| {
-        (
-            MessageQueue { topic: topic.name.to_string(), broker_name: broker.clone(), queue_id: *queue as i32 },
-            *offset as i64,
-        )
-    });
-    fastjson::to_vec(&ResetOffsetBody { offset_table: table.collect() })
-}
-
 async fn reset_queue(owner: Rc<Shard>, key: QueueKey, group: String, target: Target) -> Result<Reset, StoreError> {
     if let Err(e) = check_queue(&owner, key) {
         return Ok(Reset::Refused(e.to_string()));
@@ -354,15 +263,6 @@ async fn reset_queue(owner: Rc<Shard>, key: QueueKey, group: String, target: Tar
         owner.events.queue_changed(&owner, &queue);
     }
     Ok(Reset::To(offset))
-}
-
-/// Where a reset by time leads on one queue of this shard: its end for a negative time.
-pub async fn time_target(owner: &Shard, key: QueueKey, timestamp_ms: i64) -> Result<u64, StoreError> {
-    match owner.queues.get(key) {
-        None => Ok(0),
-        Some(queue) if timestamp_ms < 0 => Ok(queue.cq.max().0),
-        Some(queue) => offset_by_time(owner, &queue, timestamp_ms, Boundary::Lower).await,
-    }
 }
 
 /// One queue's part of a [`correct`]ion: its first offset and the offsets that groups committed on it.
@@ -452,28 +352,6 @@ pub async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     Ok(Response::ok())
 }
 
-/// Topics on which a group committed anything, on all shards.
-pub async fn topics_of_group(shard: &Rc<Shard>, group: &str) -> Vec<TopicId> {
-    let group: Arc<str> = group.into();
-    let gathered = shard.run_on_all(move |owner| {
-        let group = group.clone();
-        async move { owner.offsets.topics_of(&group) }
-    });
-    let mut topics: Vec<TopicId> = gathered.await.into_iter().flatten().collect();
-    topics.sort_unstable();
-    topics.dedup();
-    topics
-}
-
-/// Groups that committed anything on a topic, on all shards; sorted.
-pub async fn groups_of_topic(shard: &Rc<Shard>, topic: TopicId) -> Vec<Arc<str>> {
-    let gathered = shard.run_on_all(move |owner| async move { owner.offsets.groups_of(topic) });
-    let mut groups: Vec<Arc<str>> = gathered.await.into_iter().flatten().collect();
-    groups.sort_unstable();
-    groups.dedup();
-    groups
-}
-
 /// cleanOffset of 207: forgets a group's offsets on every queue.
 pub async fn clean_group(shard: &Rc<Shard>, group: &str) {
     let group: Arc<str> = group.into();
@@ -496,52 +374,6 @@ pub async fn committed_by(shard: &Rc<Shard>, topic: TopicId, group: &str) -> Has
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_lite::future::block_on;
-
-    /// Offsets from 10 on; `None` is gone.
-    fn found(times: &[Option<i64>], timestamp_ms: i64, boundary: Boundary) -> u64 {
-        let max = 10 + times.len() as u64;
-        let time_at = async |offset: u64| Ok::<_, ()>(times[(offset - 10) as usize]);
-        block_on(search(10, max, timestamp_ms, boundary, time_at)).expect("no error is made here")
-    }
-
-    /// Known fault F03, against a plain walk.
-    #[test]
-    fn search_by_time_agrees_with_a_walk() {
-        let tables: [&[i64]; 5] = [&[], &[100], &[100, 200, 300], &[100, 100, 200, 200, 200, 300], &[5; 7]];
-        for times in tables {
-            let some: Vec<Option<i64>> = times.iter().copied().map(Some).collect();
-            for timestamp_ms in [i64::MIN, -1, 0, 4, 5, 6, 99, 100, 101, 200, 250, 300, 301, i64::MAX] {
-                let older = times.iter().filter(|time| **time < timestamp_ms).count() as u64;
-                assert_eq!(found(&some, timestamp_ms, Boundary::Lower), 10 + older, "{times:?} {timestamp_ms}");
-                let not_newer = times.iter().filter(|time| **time <= timestamp_ms).count() as u64;
-                let upper = 10 + not_newer.saturating_sub(1);
-                assert_eq!(found(&some, timestamp_ms, Boundary::Upper), upper, "{times:?} {timestamp_ms}");
-            }
-        }
-    }
-
-    #[test]
-    fn messages_that_are_gone_are_stepped_over() {
-        let times = [None, None, None, Some(300), Some(400)];
-        for timestamp_ms in [-1, 0, 300] {
-            assert_eq!(found(&times, timestamp_ms, Boundary::Lower), 13);
-            assert_eq!(found(&times, timestamp_ms, Boundary::Upper), 13, "never below the first kept");
-        }
-        assert_eq!(found(&times, 301, Boundary::Lower), 14);
-        assert_eq!((found(&times, 401, Boundary::Lower), found(&times, 401, Boundary::Upper)), (15, 14));
-        assert_eq!(found(&[None, None], 5, Boundary::Upper), 12, "nothing is left");
-    }
-
-    #[test]
-    fn boundaries_come_in_any_case() {
-        for (text, want) in
-            [(None, Boundary::Lower), (Some("LOWER"), Boundary::Lower), (Some("Upper"), Boundary::Upper)]
-        {
-            assert_eq!(Boundary::of(text).expect("a boundary"), want);
-        }
-        assert!(matches!(Boundary::of(Some("middle")), Err(BrokerError::Header(_))));
-    }
 
     /// Known fault F01: what is asked about stays out of the answer, and only of that.
     #[test]

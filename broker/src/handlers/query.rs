@@ -1,11 +1,11 @@
 //! Message lookup by offset id (33) and by key (12), and listing of consume queue entries (321). See known faults S01, S03, S04, S05.
 use crate::access::Sender;
 use crate::base::error::BrokerError;
-use crate::handlers::offset::queue_key;
 use crate::handlers::request::Request;
 use crate::handlers::stats::subscription_data;
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
+use crate::shard::queue_info::queue_key;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;

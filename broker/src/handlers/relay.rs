@@ -2,9 +2,9 @@
 //! relayed as 221), and the legacy offset reset, which notifies every client (220). Runs on the control shard, which tracks the clients.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::Control;
-use crate::handlers::offset::{reset_body, time_target};
 use crate::handlers::query;
 use crate::handlers::request::Request;
+use crate::handlers::time_search::time_target;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use std::collections::BTreeMap;
@@ -12,7 +12,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
-use uringmq_proto::body::offset::{ConsumerStatusBody, MessageQueueForC, ResetOffsetBodyForC};
+use uringmq_proto::body::MessageQueue;
+use uringmq_proto::body::offset::{ConsumerStatusBody, MessageQueueForC, ResetOffsetBody, ResetOffsetBodyForC};
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{OwnedCommand, Response, Value};
 use uringmq_proto::headers::Header;
@@ -206,6 +207,18 @@ pub async fn reset_by_clients(
     }
     info!(topic = h.topic, group = h.group, members = members.len(), "notified clients to reset their offsets");
     Ok(Response::ok().body(answer))
+}
+
+/// Encodes the new offsets by queue, for the response to a reset and for `RESET_CONSUMER_CLIENT_OFFSET`.
+pub fn reset_body(shard: &Shard, topic: &Topic, offsets: &BTreeMap<u32, u64>) -> Vec<u8> {
+    let broker = shard.config().broker_name.clone();
+    let table = offsets.iter().map(|(queue, offset)| {
+        (
+            MessageQueue { topic: topic.name.to_string(), broker_name: broker.clone(), queue_id: *queue as i32 },
+            *offset as i64,
+        )
+    });
+    fastjson::to_vec(&ResetOffsetBody { offset_table: table.collect() })
 }
 
 fn list_body(shard: &Shard, topic: &Topic, offsets: &BTreeMap<u32, u64>) -> Vec<u8> {

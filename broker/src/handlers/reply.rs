@@ -7,7 +7,7 @@ use crate::base::responses;
 use crate::control::Control;
 use crate::delivery::append;
 use crate::handlers::request::Request;
-use crate::handlers::send::{admit, with_region};
+use crate::handlers::send_common::{admit, with_region};
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use std::net::SocketAddr;
@@ -19,6 +19,7 @@ use uringmq_proto::command::{Response, Value};
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, prop, sys_flag};
+use uringmq_remoting::connection::CallError;
 
 /// How long the client that asked may take to take its reply.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +72,7 @@ async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
             }
         }
     }
-    let answer = pushed.map_or_else(|remark| Response::err(code::SYSTEM_ERROR, remark), |()| Response::ok());
+    let answer = pushed.map_or_else(|e| Response::err(code::SYSTEM_ERROR, e.to_string()), |()| Response::ok());
     let (id, offset) = match stored {
         Some(receipt) => {
             let mut id = String::new();
@@ -83,16 +84,25 @@ async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
     Ok(answer.with("msgId", id).with("queueId", queue).with("queueOffset", offset))
 }
 
-/// Hands the reply to the client that asked. What went wrong is a remark for the one who replied.
-async fn push(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, now_ms: i64) -> Result<(), String> {
-    let Some(asker) = message::property(h.properties, prop::REPLY_TO_CLIENT) else {
-        return Err("reply message properties[REPLY_TO_CLIENT] is null".to_owned());
-    };
+/// Why a reply did not reach the requesting client. The text is the remark for the replying client.
+#[derive(Debug, thiserror::Error)]
+enum PushError {
+    #[error("reply message properties[REPLY_TO_CLIENT] is null")]
+    NoClientNamed,
+    #[error("push reply message fail, channel of <{0}> not found.")]
+    NotConnected(String),
+    #[error("push reply message to {client} fail, code {code}: {remark}")]
+    Refused { client: String, code: i32, remark: String },
+    #[error("push reply message to {client} fail: {source}")]
+    Call { client: String, source: CallError },
+}
+
+/// Pushes the reply to the requesting client.
+async fn push(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, now_ms: i64) -> Result<(), PushError> {
+    let asker = message::property(h.properties, prop::REPLY_TO_CLIENT).ok_or(PushError::NoClientNamed)?;
     let conns = shard.get::<Control>().clients.borrow().producer_conns(asker);
     let conn = shard.get::<Access>().last_of_owner(asker, &conns);
-    let Some(conn) = conn else {
-        return Err(format!("push reply message fail, channel of <{asker}> not found."));
-    };
+    let conn = conn.ok_or_else(|| PushError::NotConnected(asker.into()))?;
     let mut properties = message::without(h.properties, &[prop::PUSH_REPLY_TIME]);
     message::push_property(&mut properties, prop::PUSH_REPLY_TIME, &now_ms.to_string());
     let text = |text: &str| Value::Str(text.to_owned().into());
@@ -117,11 +127,11 @@ async fn push(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, now_ms:
     let answer = shard.call_client(conn, request::PUSH_REPLY_MESSAGE_TO_CLIENT, ext, body, PUSH_TIMEOUT).await;
     match answer {
         Ok(answer) if answer.code == code::SUCCESS => Ok(()),
-        Ok(answer) => Err(format!(
-            "push reply message to {asker} fail, code {}: {}",
-            answer.code,
-            answer.remark.as_deref().unwrap_or_default()
-        )),
-        Err(e) => Err(format!("push reply message to {asker} fail: {e}")),
+        Ok(answer) => Err(PushError::Refused {
+            client: asker.into(),
+            code: answer.code,
+            remark: answer.remark.unwrap_or_default(),
+        }),
+        Err(source) => Err(PushError::Call { client: asker.into(), source }),
     }
 }

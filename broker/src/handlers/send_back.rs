@@ -160,7 +160,7 @@ impl Back {
         // A message that fails again still counts for the topic that it came from.
         let first_topic = message::property(record.properties, prop::RETRY_TOPIC).unwrap_or(record.topic);
         if let Some(topic) = shard.topic(first_topic) {
-            shard.traffic.sent_back(topic.id, &self.group.name, stored.len());
+            shard.count_sent_back(topic.id, &self.group.name, stored.len());
         }
         Ok(())
     }

@@ -300,7 +300,7 @@ async fn ask(
     let ext: Vec<(&str, Value<'_>)> = ext.iter().map(|(name, value)| (&**name, Value::from(&**value))).collect();
     let mut frame = Vec::new();
     write_request(&mut frame, asked.code, 0, false, &ext, b"");
-    let key = crate::handlers::offset::queue_key(shard, &asked.topic, place.queue as i32);
+    let key = crate::shard::queue_info::queue_key(shard, &asked.topic, place.queue as i32);
     let owner = key.map_or(shard.id, |key| shard.owner(key));
     let handled = shard.run_on(owner, move |owner| async move {
         match row.handler {

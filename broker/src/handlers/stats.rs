@@ -5,18 +5,21 @@ mod forecast;
 pub(crate) mod history;
 pub(crate) mod metrics;
 pub(crate) mod report;
+mod samples;
 mod survey;
 
+pub use crate::shard::traffic::Totals;
 pub use expiring::unconsumed_expiry;
-pub use figures::{Figures, Totals, sample, totals};
+pub use figures::{Figures, sample};
+pub use history::totals;
 
 use crate::base::error::BrokerError;
-use crate::handlers::offset;
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 #[doc(hidden)]
 pub use crate::shard::queue_info::{Facts, Wanted, facts_of};
+use crate::shard::queue_info::{groups_of_topic, topics_of_group};
 use crate::shard::traffic::Series;
 use history::{DAY, HOUR, History, MINUTE};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +112,7 @@ fn is_unsubscribed(group: Option<&Group>, topic: &str) -> bool {
 /// Topics that a group has offsets on or subscribes now.
 async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
     let topics = shard.topics.borrow().clone();
-    let with_offsets = offset::topics_of_group(shard, group).await;
+    let with_offsets = topics_of_group(shard, group).await;
     let mut names: BTreeSet<Arc<str>> =
         with_offsets.iter().filter_map(|id| Some(topics.by_id(*id)?.name.clone())).collect();
     if let Some(online) = find_group(shard, group).as_ref().and_then(|group| group.online.as_ref()) {
@@ -148,7 +151,7 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
         let group = groups.get(name).map(|group| &**group);
         let topics = shard.topics.borrow().clone();
         let mut per_topic = Vec::new();
-        for id in offset::topics_of_group(shard, name).await {
+        for id in topics_of_group(shard, name).await {
             let Some(topic) = topics.by_id(id) else { continue };
             if (h.is_order && !topic.config.order) || is_unsubscribed(group, &topic.name) {
                 continue;
@@ -206,7 +209,7 @@ pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
         |group: &&Arc<Group>| group.online.as_ref().is_some_and(|online| online.subscriptions.contains_key(h.topic));
     let mut names: BTreeSet<Arc<str>> = groups.by_name.values().filter(subscribes).map(|g| g.name.clone()).collect();
     if let Some(topic) = shard.topic(h.topic) {
-        names.extend(offset::groups_of_topic(shard, topic.id).await);
+        names.extend(groups_of_topic(shard, topic.id).await);
     }
     let group_list = names.iter().map(|name| name.to_string()).collect();
     Ok(Response::ok().body(fastjson::to_vec(&GroupList { group_list })))
@@ -215,7 +218,7 @@ pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
 /// 343: topics that a group has offsets on.
 pub async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
-    let ids = offset::topics_of_group(shard, h.group).await;
+    let ids = topics_of_group(shard, h.group).await;
     let topics = shard.topics.borrow().clone();
     let mut topic_list: Vec<String> = ids.iter().filter_map(|id| Some(topics.by_id(*id)?.name.to_string())).collect();
     topic_list.sort_unstable();

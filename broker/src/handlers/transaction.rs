@@ -97,7 +97,7 @@ async fn end(
     }
     if claim == Claim::Open {
         shard.get::<HalfMessages>().end(offset, shard.config.borrow().transaction_op_bytes);
-        shard.topic(real_topic(&half)).iter().for_each(|topic| shard.traffic.ended(topic.id, commit));
+        shard.topic(real_topic(&half)).iter().for_each(|topic| shard.count_transaction_end(topic.id, commit));
     }
     Ok(Response::ok())
 }

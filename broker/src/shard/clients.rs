@@ -1,8 +1,8 @@
 //! Sends error responses, one-way requests and calls to a client from any shard.
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
+pub use crate::shard::origin::Origin;
 use std::cell::RefCell;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -10,19 +10,6 @@ use uringmq_proto::command::{OwnedCommand, Response, Value};
 use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::CallError;
-
-/// Whom to answer; plain data that crosses cores.
-#[derive(Clone, Copy, Debug)]
-pub struct Origin {
-    pub conn: ConnId,
-    pub opaque: i32,
-    pub oneway: bool,
-    pub peer: SocketAddr,
-    pub version: i32,
-    pub language: u8,
-    /// The port it came in by is listenPort - 2.
-    pub fast: bool,
-}
 
 impl Shard {
     /// Responds to a request, and logs a refusal: clients often hide it, and a one-way request gets no response at all.

@@ -1,70 +1,15 @@
 //! Reads the queues of compaction topics. Their messages move from the commit log to the compacted files, and within these, at any time.
 //! So their entries carry an address in place of a position in the log: it names the queue and the offset, and the queue's owner finds the
 //! record when it is read.
-use crate::Io;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
+use crate::shard::addresses::{Compacted, address, parts};
 use crate::shard::queues::Queue;
-use hashbrown::HashMap;
-use std::cell::{Cell, RefCell};
 use tracing::error;
-use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
+use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
-use uringmq_store::derived::compaction::Kept;
-
-/// An address is this bit, the queue's number and the offset.
-const ADDRESS: u64 = 1 << 63;
-const OFFSET_BITS: u32 = 43;
-const NUMBERS: u32 = 1 << (63 - OFFSET_BITS);
-
-/// What the queue of a compaction topic has beside its consume queue.
-pub(crate) struct Compacted {
-    pub kept: Kept<Io>,
-    /// Stands for the queue in addresses, from the first read on. Its remainder by the number of shards is the owner.
-    number: Cell<Option<u32>>,
-}
-
-impl Compacted {
-    pub(super) fn new(kept: Kept<Io>) -> Box<Self> {
-        Box::new(Compacted { kept, number: Cell::new(None) })
-    }
-}
-
-/// The numbers of this shard's queues. They are given out in a cycle, so that an address is long out of use before it names another queue.
-#[derive(Default)]
-pub(super) struct Numbers {
-    keys: RefCell<HashMap<u32, QueueKey>>,
-    given: Cell<u32>,
-}
-
-impl Numbers {
-    fn of(&self, shard: &Shard, key: QueueKey, compacted: &Compacted) -> u32 {
-        let mut keys = self.keys.borrow_mut();
-        if let Some(number) = compacted.number.get().filter(|number| keys.get(number) == Some(&key)) {
-            return number;
-        }
-        let shards = u32::from(shard.shards);
-        let number = self.given.replace((self.given.get() + 1) % (NUMBERS / shards)) * shards + u32::from(shard.id);
-        keys.insert(number, key);
-        compacted.number.set(Some(number));
-        number
-    }
-
-    pub(super) fn forget(&self, compacted: &Compacted) {
-        compacted.number.take().map(|number| self.keys.borrow_mut().remove(&number));
-    }
-}
-
-pub(super) fn is_address(phy: PhyOffset) -> bool {
-    phy.0 & ADDRESS != 0
-}
-
-/// The queue's number and the offset.
-fn parts(address: PhyOffset) -> (u32, u64) {
-    (((address.0 & !ADDRESS) >> OFFSET_BITS) as u32, address.0 % (1 << OFFSET_BITS))
-}
 
 impl Shard {
     /// Appends up to `count` entries of one of this shard's queues to `out`, from the one that holds `from` on. The offsets of a
@@ -91,9 +36,9 @@ impl Shard {
             }
             out.truncate(first); // the consume queue may have been trimmed meanwhile
         }
-        let number = u64::from(self.queues.numbers.of(self, queue.key, compacted));
+        let number = self.queues.numbers.of(self, queue.key, compacted);
         for entry in &mut out[first..] {
-            entry.phy = PhyOffset(ADDRESS | (number << OFFSET_BITS) | (entry.base % (1 << OFFSET_BITS)));
+            entry.phy = address(number, entry.base);
         }
         Ok(())
     }
@@ -116,7 +61,7 @@ impl Shard {
     async fn read_own(&self, addresses: &[PhyOffset]) -> Result<Vec<u8>, StoreError> {
         let mut records = Vec::new();
         for (number, offset) in addresses.iter().copied().map(parts) {
-            let key = self.queues.numbers.keys.borrow().get(&number).copied();
+            let key = self.queues.numbers.key(number);
             let Some(queue) = key.and_then(|key| self.queues.get(key)) else { break };
             let Some(Compacted { kept, .. }) = queue.compacted() else { break };
             if offset >= kept.end() {

@@ -24,29 +24,19 @@ pub enum Slot {
     Figures,
 }
 
-const SLOTS: usize = Slot::Figures as usize + 1;
-
 /// A type that has a slot of its own.
 pub trait Component: Any {
     const SLOT: Slot;
 }
 
-/// Filled once, at startup.
-#[derive(Default)]
-pub struct Components([Option<Box<dyn Any>>; SLOTS]);
-
-impl Components {
-    /// Adds a component; `None` for a role that this shard does not have.
-    pub fn with<T: Component>(mut self, component: Option<T>) -> Self {
-        self.0[T::SLOT as usize] = component.map(|component| Box::new(component) as Box<dyn Any>);
-        self
-    }
-
-    /// Adds a component that every shard has.
-    pub fn with_default<T: Component + Default>(self) -> Self {
-        self.with(Some(T::default()))
-    }
+/// Holds a shard's components. `server` implements it.
+pub(crate) trait ComponentSet: Any {
+    /// Returns `None` for a role that the shard does not have.
+    fn slot(&self, slot: Slot) -> Option<&dyn Any>;
 }
+
+/// Filled once, at startup.
+pub struct Components(pub(crate) Box<dyn ComponentSet>);
 
 impl super::Shard {
     /// A component of this shard. Panics if the shard lacks that role.
@@ -56,6 +46,6 @@ impl super::Shard {
 
     /// A component that only some shards have.
     pub fn try_get<T: Component>(&self) -> Option<&T> {
-        self.components.0[T::SLOT as usize].as_ref()?.downcast_ref()
+        self.components.0.slot(T::SLOT)?.downcast_ref()
     }
 }

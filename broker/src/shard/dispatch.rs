@@ -45,7 +45,13 @@ pub struct Cursor {
     /// The queue whose growth is reported once a batch: the timer queue.
     pub watched: Cell<Option<QueueKey>>,
     watched_grew: Cell<bool>,
-    /// On a slave: catching up goes by names, and must not put old records into a recreated lite topic.
+    pub(crate) generations: Rc<LiteGenerations>,
+}
+
+/// On a slave, where the current generation of each recreated lite topic starts. Catching up finds queues by name, and
+/// must not put older records into them.
+#[derive(Default)]
+pub struct LiteGenerations {
     pub lives: RefCell<Lives>,
 }
 
@@ -64,11 +70,16 @@ impl Cursor {
             got_entries: Cell::new(false),
             watched: Cell::new(None),
             watched_grew: Cell::new(false),
-            lives: RefCell::default(),
+            generations: Rc::default(),
         }
     }
     pub fn at(&self) -> PhyOffset {
         PhyOffset(self.at.get())
+    }
+    /// The cursor only grows, except in [`Shard::dispatch_again`].
+    fn advance(&self, to: u64) {
+        let from = self.at.replace(to);
+        assert!(from <= to, "the dispatch cursor moved back from {from} to {to}");
     }
     pub fn last(&self) -> (PhyOffset, i64) {
         self.last.get()
@@ -198,7 +209,7 @@ impl Shard {
             let hashes = &c.hashes[e.hash_from as usize..][..e.hash_count as usize];
             self.dispatch_one(e, hashes, None, woken);
         }
-        cursor.at.set(c.to.0);
+        cursor.advance(c.to.0);
         cursor.indexed.set(cursor.indexed.get().max(c.to.0));
         if let Some(e) = c.entries.last() {
             cursor.last.set((e.phy, e.store_timestamp_ms));
@@ -319,7 +330,7 @@ impl Shard {
             self.take_quiet_hints();
             let limit = self.marks.readable();
             // A slave that had nothing begins where its master's last segment does.
-            self.dispatch.at.set(self.dispatch.at.get().max(self.marks.min().0));
+            self.dispatch.advance(self.dispatch.at.get().max(self.marks.min().0));
             let at = self.dispatch.at();
             if at >= limit {
                 return;
@@ -348,7 +359,7 @@ impl Shard {
                 self.dispatch_one(&e, &hashes, Some(d.properties), &mut woken);
                 if light {
                     dispatch::light_places(&d, |d| {
-                        let former = is_former(&self.dispatch.lives.borrow(), d.topic, d.phy);
+                        let former = is_former(&self.dispatch.generations.lives.borrow(), d.topic, d.phy);
                         let Some(topic) = topics.stored(d.topic).filter(|_| !former) else { return };
                         self.dispatch_one(&entry_of(&d, topic.id, 0, 0), &[], Some(d.properties), &mut woken);
                     });
@@ -360,7 +371,7 @@ impl Shard {
             match walked {
                 Ok(to) if to > at => {
                     let to = to.0.min(limit.0);
-                    self.dispatch.at.set(to);
+                    self.dispatch.advance(to);
                     let indexed = self.dispatch.indexed.get();
                     self.dispatch.indexed.set(indexed.max(to));
                     if to >= indexed {
@@ -390,4 +401,16 @@ pub type Lives = HashMap<Arc<str>, PhyOffset>;
 /// Whether the record at `phy` is of a life of this queue that is over.
 pub fn is_former(lives: &Lives, queue: &str, phy: PhyOffset) -> bool {
     lives.get(queue).is_some_and(|begins| phy < *begins)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "moved back from 20 to 19")]
+    fn cursor_may_stay_or_grow_but_not_move_back() {
+        let cursor = Cursor::new(PhyOffset(10), 0);
+        [10, 20, 19].into_iter().for_each(|to| cursor.advance(to));
+    }
 }

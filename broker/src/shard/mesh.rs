@@ -3,10 +3,10 @@ use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::metadata::snapshot::{GroupTable, TopicTable};
 use crate::shard::Shard;
-use crate::shard::appends::{AppendGroup, Appended};
-use crate::shard::clients::Origin;
+use crate::shard::append_messages::{AppendGroup, Appended};
 use crate::shard::committed::{Committed, Span};
-use crate::shard::pulls::{PullAsk, PullFound};
+use crate::shard::origin::Origin;
+use crate::shard::pull_messages::{PullAsk, PullFound};
 use futures_lite::future;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -88,6 +88,11 @@ impl Wires {
         let (senders, receivers) = (0..shards).map(|_| flume::bounded(CHANNEL_MESSAGES)).unzip();
         let (quiet_senders, quiet_receivers) = (0..shards).map(|_| flume::bounded(QUIET_HINTS_MAX)).unzip();
         Wires { senders, receivers, quiet_senders, quiet_receivers, work: Arc::default() }
+    }
+
+    /// A sender to a shard, for a thread that is not a shard.
+    pub(crate) fn sender(&self, to: ShardId) -> flume::Sender<Msg> {
+        self.senders[usize::from(to)].clone()
     }
 
     /// Requests on their way count against `work`.

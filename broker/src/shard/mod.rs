@@ -1,5 +1,7 @@
 //! The data path of one core: appends, dispatch, queues, offsets and pulls. State is held in cells, which are never borrowed across an
 //! await.
+mod addresses;
+mod append_messages;
 pub mod appends;
 pub mod clients;
 pub mod committed;
@@ -11,7 +13,9 @@ mod held;
 pub(crate) mod memory;
 pub mod mesh;
 pub mod offsets;
+mod origin;
 pub mod property_filter;
+mod pull_messages;
 pub mod pulls;
 pub mod queue_info;
 pub mod queues;
@@ -25,6 +29,7 @@ pub mod upkeep;
 
 #[doc(hidden)]
 pub use crate::compat::in_shard::*;
+pub use traffic::Counters;
 
 use crate::base::placement::{self, ShardId};
 use crate::config::{BrokerConfig, BrokerRole};
@@ -36,7 +41,7 @@ use crate::shard::stages::Stages;
 use crate::{Index, Io, LogReader};
 use futures_lite::future;
 use glommio::timer::Timer;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -94,19 +99,6 @@ impl Marks {
     }
 }
 
-/// Counters of one shard, added up when asked for.
-#[derive(Debug, Default)]
-pub struct Counters {
-    pub put_messages: Cell<u64>,
-    pub put_bytes: Cell<u64>,
-    pub put_failed: Cell<u64>,
-    pub get_messages: Cell<u64>,
-    pub get_bytes: Cell<u64>,
-    pub get_missed: Cell<u64>,
-    /// Messages that a pull passed over by their bit maps.
-    pub bits_excluded: Cell<u64>,
-}
-
 pub struct Shard {
     pub id: ShardId,
     pub shards: u16,
@@ -145,8 +137,10 @@ pub struct Shard {
     pub group_filters: RefCell<Arc<FilterTable>>,
     /// SQL92 expressions that requests brought.
     pub filters: uringmq_filter::Cache,
+    /// Traffic since startup. Only the `count_*` methods write it.
     pub counters: Counters,
-    pub(crate) traffic: traffic::Meter,
+    /// Traffic by topic and group since shard 0 last collected it.
+    pub(crate) traffic: RefCell<traffic::Counted>,
     pub stages: Stages,
     pub(crate) slow: slow::Slow,
     /// Shard 0 only, when messageIndexEnable.
@@ -166,6 +160,16 @@ impl Shard {
     }
     pub fn owner(&self, key: QueueKey) -> ShardId {
         placement::owner(key, self.shards)
+    }
+    /// Panics unless this shard owns the queue. Use it only where the work was routed by this same key. A request that
+    /// is routed by topic name can reach another shard, because the topic may be created or recreated on the way.
+    #[track_caller]
+    pub(crate) fn assert_owns(&self, key: QueueKey) {
+        assert_eq!(self.id, self.owner(key), "only its owner may use queue {key:?}");
+    }
+    #[track_caller]
+    pub(crate) fn assert_shard_zero(&self) {
+        assert_eq!(self.id, 0, "only shard 0 may use this state");
     }
     pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
         self.topics.borrow().get(name).cloned()

@@ -1,13 +1,13 @@
 //! Evaluates a subscription's property filter on the shard that owns the queue. That shard reads the record from the tail cache or the
 //! commit log and tests it before sending its position to the connection's shard.
 use crate::metadata::filters::UNBORN_MS;
-use crate::metadata::snapshot::{Group, GroupFilter};
+use crate::metadata::snapshot::GroupFilter;
 use crate::shard::Shard;
-use crate::shard::pulls::PullAsk;
+pub use crate::shard::pull_messages::PropertyFilter;
+use crate::shard::pull_messages::PullAsk;
 use crate::shard::queues::Queue;
 use std::sync::Arc;
 use tracing::error;
-use uringmq_filter::Expression;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_store::StoreError;
@@ -15,15 +15,6 @@ use uringmq_store::consume_queue::Entry;
 
 /// Bytes of records that one pull reads from the log to find what matches. It answers with the offset it got to.
 const COLD_BYTES: usize = 8 << 20;
-
-#[derive(Clone)]
-pub enum PropertyFilter {
-    /// Nothing.
-    None,
-    Sql(Arc<Expression>),
-    /// `filterSupportRetry`, on the retry topic of this group: what the group asks of the topic that the message was sent to.
-    OfOrigin(Arc<Group>),
-}
 
 impl PropertyFilter {
     pub fn is_none(&self) -> bool {
@@ -152,9 +143,8 @@ impl Shard {
 mod tests {
     use super::*;
     use crate::base::testing;
-    use crate::metadata::snapshot::OnlineGroup;
-    use crate::metadata::snapshot::Sql;
-    use crate::metadata::snapshot::Subscription;
+    use crate::metadata::snapshot::{Group, OnlineGroup, Sql, Subscription};
+    use uringmq_filter::Expression;
 
     fn sql(text: &str) -> Arc<Expression> {
         Arc::new(Expression::parse(text).unwrap())

@@ -2,11 +2,10 @@
 //! shard reads the records and sends the response.
 use crate::base::descriptors;
 use crate::config::BrokerRole;
-use crate::metadata::snapshot::{Group, Subscription};
 use crate::shard::Shard;
-use crate::shard::clients::Origin;
 use crate::shard::mesh::Msg;
-use crate::shard::property_filter::{Excluded, PropertyFilter};
+use crate::shard::property_filter::Excluded;
+pub use crate::shard::pull_messages::{Held, Positions, PullAsk, PullFound, PullStatus, SysFlags};
 use crate::shard::queues::Queue;
 use crate::shard::records::Records;
 use crate::shard::traffic::{Count, Source};
@@ -14,7 +13,6 @@ use glommio::sync::Semaphore;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Instant;
 use tracing::error;
 use uringmq_proto::codes::response as code;
@@ -27,102 +25,6 @@ use uringmq_store::consume_queue::Entry;
 
 /// Entries looked at by one pull with a filter (`maxFilterMessageSize` 16000 / 20).
 const FILTERED_ENTRIES: usize = 800;
-
-/// shard of the connection -> owner of the queue.
-pub struct PullAsk {
-    pub origin: Origin,
-    pub key: QueueKey,
-    pub group: Arc<Group>,
-    pub offset: i64,
-    pub max_count: u32,
-    pub filter: Arc<Subscription>,
-    pub by_properties: PropertyFilter,
-    /// How long it may be held when there is nothing.
-    pub suspend_ms: Option<u64>,
-    /// An offset to store for the group, once.
-    pub commit: Option<i64>,
-    /// Of a static topic: what the logical queue's offsets are more than those here.
-    pub delta: Option<i64>,
-    pub sys_flags: SysFlags,
-}
-
-/// The topic's and the group's, which every answer to a pull tells (checked on 5.5.0).
-#[derive(Clone, Copy, Debug)]
-pub struct SysFlags {
-    pub topic: i32,
-    pub group: i32,
-}
-
-/// A pull waiting for messages, on the queue's owner.
-pub struct Held {
-    pub ask: PullAsk,
-    /// Entries before this one were looked at and do not match.
-    pub looked_to: i64,
-    pub until_ms: i64,
-    pub recheck_ms: i64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PullStatus {
-    Found,
-    NoMatchedMessage,
-    NoMessageInQueue,
-    OffsetFoundNull,
-    OffsetOverflowOne,
-    OffsetOverflowBadly,
-    OffsetTooSmall,
-    OffsetReset,
-    MessageWasRemoving,
-}
-
-impl PullStatus {
-    /// The response remark, which clients print.
-    pub fn name(self) -> &'static str {
-        match self {
-            PullStatus::Found => "FOUND",
-            PullStatus::NoMatchedMessage => "NO_MATCHED_MESSAGE",
-            PullStatus::NoMessageInQueue => "NO_MESSAGE_IN_QUEUE",
-            PullStatus::OffsetFoundNull => "OFFSET_FOUND_NULL",
-            PullStatus::OffsetOverflowOne => "OFFSET_OVERFLOW_ONE",
-            PullStatus::OffsetOverflowBadly => "OFFSET_OVERFLOW_BADLY",
-            PullStatus::OffsetTooSmall => "OFFSET_TOO_SMALL",
-            PullStatus::OffsetReset => "OFFSET_RESET",
-            PullStatus::MessageWasRemoving => "MESSAGE_WAS_REMOVING",
-        }
-    }
-    pub(super) fn code(self, asked: i64) -> i32 {
-        match self {
-            PullStatus::Found => code::SUCCESS,
-            PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving => code::PULL_RETRY_IMMEDIATELY,
-            PullStatus::NoMessageInQueue if asked != 0 => code::PULL_OFFSET_MOVED,
-            PullStatus::NoMessageInQueue | PullStatus::OffsetFoundNull | PullStatus::OffsetOverflowOne => {
-                code::PULL_NOT_FOUND
-            }
-            PullStatus::OffsetOverflowBadly | PullStatus::OffsetTooSmall | PullStatus::OffsetReset => {
-                code::PULL_OFFSET_MOVED
-            }
-        }
-    }
-}
-
-/// Place in the log, size, and how far its (first) message is from the offset that was looked from.
-pub type Positions = SmallVec<[(PhyOffset, u32, u32); 32]>;
-
-/// owner of the queue -> shard of the connection.
-pub struct PullFound {
-    pub origin: Origin,
-    pub status: PullStatus,
-    pub code: i32,
-    pub next: i64,
-    pub min: i64,
-    pub max: i64,
-    /// The id of the broker that the client had better ask next.
-    pub suggested: i64,
-    pub positions: Positions,
-    /// As asked.
-    pub delta: Option<i64>,
-    pub sys_flags: SysFlags,
-}
 
 /// What one look at the queue gave.
 pub struct Look {
@@ -159,6 +61,7 @@ impl Caps {
 
 impl Shard {
     pub(crate) fn on_pull(self: &Rc<Self>, ask: PullAsk) {
+        self.assert_owns(ask.key);
         if let Some(to) = self.offsets.take_reset(ask.key, &ask.group.name) {
             let found = Look::nothing(PullStatus::OffsetReset, to);
             return self.answer_pull(&ask, found);
@@ -302,8 +205,7 @@ impl Shard {
     /// Counts those that the pull has passed over, up to the offset `next`.
     fn count_excluded(&self, excluded: &Excluded, entries: &[Entry], next: i64) {
         let passed = entries.iter().enumerate().filter(|(index, e)| excluded.has(*index) && (e.base as i64) < next);
-        let count = &self.counters.bits_excluded;
-        count.set(count.get() + passed.count() as u64);
+        self.count_skipped_by_bitmap(passed.count());
     }
 
     /// Picks the entries that match, up to the caps. The first one is taken however large it is. `entries` begin at the offset `from`;
@@ -399,10 +301,9 @@ impl Shard {
             sys_flags: ask.sys_flags,
         };
         if look.status == PullStatus::Found {
-            self.counters.get_messages.set(self.counters.get_messages.get() + look.messages);
-            self.traffic.delivered(ask.key.topic, &ask.group.name, Count::of(look.messages, bytes));
+            self.count_found(ask.key.topic, Some(&ask.group.name), Count::of(look.messages, bytes));
         } else {
-            self.counters.get_missed.set(self.counters.get_missed.get() + 1);
+            self.count_empty_pull();
         }
         self.offsets.asked(ask.key, &ask.group.name, Some(found.next), (self.now_ms(), ask.origin.conn.serial));
         if ask.origin.conn.shard == self.id {
@@ -441,7 +342,7 @@ impl Shard {
             }
         }
         if chunks.len() == found.positions.len() {
-            self.traffic.found_in(Source::TailCache);
+            self.count_read(Source::TailCache);
             return self.write_found(&found, &chunks);
         }
         drop(chunks);
@@ -449,7 +350,7 @@ impl Shard {
         let mut records = Records::default();
         let cached = self.gather_cached(&found.positions, &mut records);
         if cached == found.positions.len() {
-            self.traffic.found_in(Source::BlockCache);
+            self.count_read(Source::BlockCache);
             return self.answer_cold(found, &records);
         }
         let shard = self.clone();
@@ -457,8 +358,7 @@ impl Shard {
             let (_reserved, since) = (reserved, Instant::now());
             let gathered = shard.gather_records(&found.positions[cached..], &mut records).await;
             let waited = since.elapsed();
-            shard.traffic.read(waited);
-            shard.traffic.found_in(Source::Disk);
+            shard.count_disk_read(waited);
             if waited >= shard.slow_limit() {
                 tracing::warn!(peer = %found.origin.peer, read_ms = waited.as_millis() as u64, "slow pull");
             }
@@ -483,7 +383,7 @@ impl Shard {
     fn write_found(&self, found: &PullFound, chunks: &[&[u8]]) {
         let Some(conn) = self.conns.get(found.origin.conn) else { return };
         let bytes: usize = chunks.iter().map(|c| c.len()).sum();
-        self.counters.get_bytes.set(self.counters.get_bytes.get() + bytes as u64);
+        self.count_response_bytes(bytes);
         let delta = found.delta.unwrap_or(0);
         let ext: [(Cow<'_, str>, Value<'_>); 7] = [
             (Cow::Borrowed("suggestWhichBrokerId"), Value::I64(found.suggested)),

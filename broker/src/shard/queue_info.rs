@@ -1,4 +1,4 @@
-//! Reads the offset bounds, entries and store times of queues on the shards that own them.
+//! Reads the offset bounds, entries, store times and consumer groups of queues on the shards that own them.
 use crate::base::error::stopping;
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
@@ -7,9 +7,37 @@ use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::body::stats::TopicOffset;
 use uringmq_proto::record;
-use uringmq_proto::types::{QueueKey, QueueOffset};
+use uringmq_proto::types::{QueueKey, QueueOffset, TopicId};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
+
+/// The key of the queue that a request names, or `None` for an unknown topic or a negative id.
+pub fn queue_key(shard: &Shard, topic: &str, queue_id: i32) -> Option<QueueKey> {
+    let queue = u32::try_from(queue_id).ok()?;
+    Some(QueueKey { topic: shard.topics.borrow().get(topic)?.id, queue })
+}
+
+/// Topics on which a group committed anything, on all shards.
+pub async fn topics_of_group(shard: &Rc<Shard>, group: &str) -> Vec<TopicId> {
+    let group: Arc<str> = group.into();
+    let gathered = shard.run_on_all(move |owner| {
+        let group = group.clone();
+        async move { owner.offsets.topics_of(&group) }
+    });
+    let mut topics: Vec<TopicId> = gathered.await.into_iter().flatten().collect();
+    topics.sort_unstable();
+    topics.dedup();
+    topics
+}
+
+/// Groups that committed anything on a topic, on all shards; sorted.
+pub async fn groups_of_topic(shard: &Rc<Shard>, topic: TopicId) -> Vec<Arc<str>> {
+    let gathered = shard.run_on_all(move |owner| async move { owner.offsets.groups_of(topic) });
+    let mut groups: Vec<Arc<str>> = gathered.await.into_iter().flatten().collect();
+    groups.sort_unstable();
+    groups.dedup();
+    groups
+}
 
 /// First offset and next offset of a queue of this shard.
 pub fn bounds(shard: &Shard, key: QueueKey) -> (u64, u64) {

@@ -2,7 +2,7 @@
 //! readable before they are on the disk; one that the tail cache lacks is waited for.
 use crate::Io;
 use crate::shard::Shard;
-use crate::shard::compacted::is_address;
+use crate::shard::addresses::is_address;
 use futures_lite::future::poll_once;
 use glommio::timer::sleep;
 use smallvec::SmallVec;

@@ -1,7 +1,9 @@
-//! Counts what a shard stores and delivers, by topic and group. Shard 0 takes the counts away every few seconds and keeps their history.
+//! Counts a shard's traffic. Each event is reported once, to a `Shard::count_*` method. Shard 0 collects the counts
+//! every few seconds, and computes all rates, statistics and metrics from them.
+use crate::shard::Shard;
 use hashbrown::HashMap;
 use hdrhistogram::Histogram;
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::ops::AddAssign;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,10 +37,51 @@ impl AddAssign for Count {
     }
 }
 
-/// What a shard has counted since it was last asked.
+/// One shard's running totals since startup.
+#[derive(Clone, Debug, Default)]
+pub struct Counters {
+    /// Messages that clients sent, without those that the broker stores itself.
+    pub put_messages: Cell<u64>,
+    pub put_bytes: Cell<u64>,
+    pub put_failed: Cell<u64>,
+    /// Messages that were pulled, popped or peeked.
+    pub get_messages: Cell<u64>,
+    /// Bytes of records in responses.
+    pub get_bytes: Cell<u64>,
+    /// Pulls that found nothing.
+    pub get_missed: Cell<u64>,
+    /// Messages that pulls skipped because of their filter bitmaps.
+    pub bits_excluded: Cell<u64>,
+}
+
+/// The sum of all shards' [`Counters`] at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    pub put_messages: u64,
+    pub put_bytes: u64,
+    pub put_failed: u64,
+    pub get_messages: u64,
+    pub get_bytes: u64,
+    pub get_missed: u64,
+    pub bits_excluded: u64,
+}
+
+impl Totals {
+    pub(crate) fn include(&mut self, shard: &Counters) {
+        self.put_messages += shard.put_messages.get();
+        self.put_bytes += shard.put_bytes.get();
+        self.put_failed += shard.put_failed.get();
+        self.get_messages += shard.get_messages.get();
+        self.get_bytes += shard.get_bytes.get();
+        self.get_missed += shard.get_missed.get();
+        self.bits_excluded += shard.bits_excluded.get();
+    }
+}
+
+/// What a shard has counted since the last collection.
 #[derive(Default)]
 pub(crate) struct Counted {
-    pub sent: Count,
+    /// Pulls and pops, without peeks.
     pub delivered: Count,
     pub series: HashMap<Series, Count>,
     /// From the arrival of each send to its response, in microseconds.
@@ -92,6 +135,18 @@ impl Spreads {
 }
 
 impl Counted {
+    fn add_stored(&mut self, topic: TopicId, count: Count) {
+        match &mut self.run {
+            Some((same, run)) if *same == topic => *run += count,
+            _ => self.end_run(Some((topic, count))),
+        }
+    }
+
+    fn take(&mut self) -> Counted {
+        self.end_run(None);
+        std::mem::take(self)
+    }
+
     fn end_run(&mut self, next: Option<(TopicId, Count)>) {
         if let Some((topic, count)) = std::mem::replace(&mut self.run, next) {
             self.add(Series::Put(topic), count);
@@ -111,61 +166,78 @@ pub(crate) fn no_times() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LONGEST_US, 2).expect("constant bounds that are right")
 }
 
-#[derive(Default)]
-pub(crate) struct Meter(RefCell<Counted>);
+fn increase(total: &Cell<u64>, by: u64) {
+    total.set(total.get() + by);
+}
 
-impl Meter {
-    /// `waited` is given for a client's send.
-    pub fn stored(&self, topic: TopicId, count: Count, waited: Option<Duration>) {
-        let counted = &mut *self.0.borrow_mut();
-        match &mut counted.run {
-            Some((same, run)) if *same == topic => *run += count,
-            _ => counted.end_run(Some((topic, count))),
+impl Shard {
+    /// Counts stored messages. `waited` is the latency of a client's send, and `None` for the broker's own messages.
+    pub(crate) fn count_stored(&self, topic: TopicId, count: Count, waited: Option<Duration>) {
+        let counted = &mut *self.traffic.borrow_mut();
+        counted.add_stored(topic, count);
+        let Some(waited) = waited else { return };
+        increase(&self.counters.put_messages, count.messages);
+        increase(&self.counters.put_bytes, count.bytes);
+        let micros = waited.as_micros() as u64;
+        counted.send_times.get_or_insert_with(no_times).saturating_record(micros);
+        counted.spreads.sends.record(micros, 1);
+        let each = if count.messages > 1 { count.bytes / count.messages } else { count.bytes };
+        counted.spreads.sizes.record(each, count.messages);
+    }
+
+    pub(crate) fn count_failed_send(&self) {
+        increase(&self.counters.put_failed, 1);
+    }
+
+    /// Counts the messages that a read found. `consumer` is `None` for a peek, which delivers to no group.
+    pub(crate) fn count_found(&self, topic: TopicId, consumer: Option<&Arc<str>>, count: Count) {
+        increase(&self.counters.get_messages, count.messages);
+        if let Some(group) = consumer {
+            let counted = &mut *self.traffic.borrow_mut();
+            counted.delivered += count;
+            counted.add(Series::Get(topic, group.clone()), count);
         }
-        if let Some(waited) = waited {
-            counted.sent += count;
-            let micros = waited.as_micros() as u64;
-            counted.send_times.get_or_insert_with(no_times).saturating_record(micros);
-            counted.spreads.sends.record(micros, 1);
-            let each = if count.messages > 1 { count.bytes / count.messages } else { count.bytes };
-            counted.spreads.sizes.record(each, count.messages);
-        }
     }
 
-    pub fn delivered(&self, topic: TopicId, group: &Arc<str>, count: Count) {
-        let counted = &mut *self.0.borrow_mut();
-        counted.delivered += count;
-        counted.add(Series::Get(topic, group.clone()), count);
+    pub(crate) fn count_empty_pull(&self) {
+        increase(&self.counters.get_missed, 1);
     }
 
-    pub fn sent_back(&self, topic: TopicId, group: &Arc<str>, bytes: usize) {
-        self.0.borrow_mut().add(Series::SendBack(topic, group.clone()), Count::of(1, bytes));
+    pub(crate) fn count_response_bytes(&self, bytes: usize) {
+        increase(&self.counters.get_bytes, bytes as u64);
     }
 
-    pub fn ended(&self, topic: TopicId, is_commit: bool) {
-        self.0
-            .borrow_mut()
-            .add(if is_commit { Series::Commit(topic) } else { Series::Rollback(topic) }, Count::of(1, 0));
+    pub(crate) fn count_skipped_by_bitmap(&self, messages: usize) {
+        increase(&self.counters.bits_excluded, messages as u64);
     }
 
-    pub fn task(&self, code: i32, took: Duration) {
-        self.0.borrow_mut().spreads.task(code).record(took.as_micros() as u64, 1);
+    pub(crate) fn count_sent_back(&self, topic: TopicId, group: &Arc<str>, bytes: usize) {
+        self.traffic.borrow_mut().add(Series::SendBack(topic, group.clone()), Count::of(1, bytes));
     }
 
-    pub fn found_in(&self, source: Source) {
-        self.0.borrow_mut().spreads.reads[source as usize] += 1;
+    pub(crate) fn count_transaction_end(&self, topic: TopicId, is_commit: bool) {
+        let series = if is_commit { Series::Commit(topic) } else { Series::Rollback(topic) };
+        self.traffic.borrow_mut().add(series, Count::of(1, 0));
     }
 
-    /// A pull has waited this long for the disk.
-    pub fn read(&self, took: Duration) {
-        let longest = &mut self.0.borrow_mut().longest_read;
+    /// Counts a request with an async handler.
+    pub(crate) fn count_task(&self, code: i32, took: Duration) {
+        self.traffic.borrow_mut().spreads.task(code).record(took.as_micros() as u64, 1);
+    }
+
+    pub(crate) fn count_read(&self, source: Source) {
+        self.traffic.borrow_mut().spreads.reads[source as usize] += 1;
+    }
+
+    pub(crate) fn count_disk_read(&self, took: Duration) {
+        self.count_read(Source::Disk);
+        let longest = &mut self.traffic.borrow_mut().longest_read;
         *longest = took.max(*longest);
     }
 
-    pub fn take(&self) -> Counted {
-        let mut counted = self.0.take();
-        counted.end_run(None);
-        counted
+    /// Returns the running totals, and takes what was counted since the last call.
+    pub(crate) fn take_traffic(&self) -> (Counters, Counted) {
+        (self.counters.clone(), self.traffic.borrow_mut().take())
     }
 }
 
@@ -174,14 +246,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_totals_go_on_when_the_series_are_full() {
-        let meter = Meter::default();
+    fn known_series_are_still_counted_when_the_table_is_full() {
+        let mut counted = Counted::default();
         for topic in (0..=SERIES_MAX as u32).chain([0]) {
-            meter.stored(TopicId(topic), Count::of(2, 10), Some(Duration::ZERO));
+            counted.add_stored(TopicId(topic), Count::of(2, 10));
         }
-        let counted = meter.take();
-        assert_eq!((counted.series.len(), counted.sent.requests), (SERIES_MAX, SERIES_MAX as u64 + 2));
-        assert_eq!(counted.series[&Series::Put(TopicId(0))], Count { requests: 2, messages: 4, bytes: 20 });
-        assert!(meter.take().series.is_empty());
+        let series = counted.take().series;
+        assert_eq!(series.len(), SERIES_MAX);
+        assert_eq!(series[&Series::Put(TopicId(0))], Count { requests: 2, messages: 4, bytes: 20 });
+        assert!(counted.take().series.is_empty());
     }
 }

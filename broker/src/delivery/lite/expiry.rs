@@ -24,7 +24,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
     let told = lives.clone();
     let note = move |s: Rc<Shard>| {
-        let mut lives = s.dispatch.lives.borrow_mut();
+        let mut lives = s.get::<Lite>().generations.lives.borrow_mut();
         lives.retain(|_, begins| *begins > s.marks.min());
         lives.extend(told.clone());
         std::future::ready(())
@@ -48,6 +48,7 @@ pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl 
 
 /// Starts both checks; they end when the doors close.
 pub fn start(shard: &Rc<Shard>) {
+    shard.assert_shard_zero();
     glommio::spawn_local(drop_silent_clients(shard.clone())).detach();
     if shard.config().light_queues() {
         glommio::spawn_local(expire_periodically(shard.clone())).detach();

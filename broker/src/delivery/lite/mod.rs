@@ -11,12 +11,14 @@ pub mod waiters;
 
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
+use crate::delivery::light_queues::Sends;
 use crate::delivery::lite::waiters::Waiters;
 use crate::delivery::pop::Pop;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
+use crate::shard::dispatch::LiteGenerations;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use std::cell::RefCell;
@@ -37,6 +39,10 @@ pub struct Lite {
     pub(crate) waiters: Waiters,
     /// Held while subscriptions change, which may take several awaits; shard 0 only.
     pub(crate) subscribing: Turn,
+    /// Keeps a lite topic from expiring while this shard sends to it.
+    pub sends: Sends,
+    /// Shared with the shard's dispatch cursor.
+    pub(crate) generations: Rc<LiteGenerations>,
 }
 
 impl Component for Lite {
@@ -60,6 +66,7 @@ pub fn announce(owner: &Shard, queue: &Queue) {
 }
 
 fn take_notice(shard: &Shard, queue: &Arc<str>) {
+    shard.assert_shard_zero();
     shard
         .get::<Lite>()
         .registry
@@ -82,6 +89,7 @@ pub fn is_lite(owner: &Shard, key: QueueKey) -> bool {
 
 /// Of a deleted group neither subscriptions stay nor what it had in hand. On shard 0.
 pub async fn forget_group(shard: &Rc<Shard>, group: &str) {
+    shard.assert_shard_zero();
     shard.get::<Lite>().registry.borrow_mut().retain(|_, known| known != group);
     shard.get::<Lite>().waiters.wake(group, None);
     let group: Arc<str> = group.into();

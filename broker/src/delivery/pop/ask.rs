@@ -206,8 +206,7 @@ impl Job {
             self.write_part(shard, ask, part, &mut infos, &mut body).await?;
         }
         shard.read_ahead();
-        let bytes = shard.counters.get_bytes.get();
-        shard.counters.get_bytes.set(bytes + body.len() as u64);
+        shard.count_response_bytes(body.len());
         let found = !body.is_empty();
         Ok(Outcome { response: self.response(ask, infos, &taken, found).body(body), found })
     }

@@ -1,6 +1,6 @@
 //! Periodically collects the ordered pop state of all shards and saves it to `consumerOrderInfo.json`. Runs on shard 0.
 use crate::base::error::stopping;
-use crate::control::persist;
+use crate::control::table_file;
 use crate::delivery::pop::Pop;
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -19,8 +19,8 @@ const LEVEL: &str = "QUEUE";
 
 /// Gives every shard what it owns of the file.
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let parse = |text: &[u8]| fastjson::from_slice::<OrderInfoTable>(text).map_err(|e| e.to_string());
-    let stored = persist::read(&shard.io, &shard.config(), FILE, parse).await?;
+    let parse = |text: &[u8]| fastjson::from_slice::<OrderInfoTable>(text);
+    let stored = table_file::load(&shard.io, &shard.config(), FILE, parse).await?;
     shard.get::<Pop>().order_file.note(shard, FILE).await;
     let Some(stored) = stored.map(Arc::new) else { return Ok(()) };
     let import = move |s: Rc<Shard>| {

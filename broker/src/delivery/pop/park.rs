@@ -249,6 +249,7 @@ fn look(
     let mut all = Watched::default();
     for target in targets {
         let key = target.key();
+        shard.assert_owns(key);
         let queue = match from {
             Some(_) => shard.queues.get_or_make(key, &topics),
             None => shard.queues.get(key),

@@ -117,6 +117,7 @@ pub(crate) async fn take_more(
 ) -> Taken {
     let mut taken = Taken::default();
     for target in targets {
+        shard.assert_owns(target.key());
         let left = want - taken.count().min(want);
         let outcome = match left {
             0 => pop_rest(&shard, &ask, &target).await,
@@ -289,10 +290,8 @@ async fn note_taken(
             shard.get::<Pop>().in_flight.note(of.0, of.1, check_point.visible_ms(), part.offsets());
         }
     }
-    shard.counters.get_messages.set(shard.counters.get_messages.get() + messages);
-    if ask.mode != Mode::Peek {
-        shard.traffic.delivered(target.topic.id, &ask.group.name, Count::of(messages, bytes_of(&part.positions)));
-    }
+    let consumer = (ask.mode != Mode::Peek).then_some(&ask.group.name);
+    shard.count_found(target.topic.id, consumer, Count::of(messages, bytes_of(&part.positions)));
     parts.push(part);
     Ok(())
 }

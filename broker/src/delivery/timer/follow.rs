@@ -1,8 +1,8 @@
 //! Enqueues timer messages: consumes the timer topic's queue and adds each message to the slot for its delivery time, in the timer log and
 //! on the wheel.
-use super::near::Waiting;
+use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::put::Wish;
-use super::{count, load, note_failure, note_skip, queue_of, sleep, sleep_or};
+use super::{count, note_failure, note_skip, queue_of, sleep, sleep_or};
 use crate::base::error::stopping;
 use crate::base::join::run_all;
 use crate::config::BrokerConfig;
@@ -241,9 +241,9 @@ fn hang(shard: &Shard, hung: Hung) {
     let mut near = timers.near.borrow_mut();
     if !near.has(hung.slot_ms) {
         let ahead_ms = hung.slot_ms - shard.now_ms();
-        if !fresh || ahead_ms > load::LEAD_MS {
+        if !fresh || ahead_ms > LEAD_MS {
             // The loader finds it, now or later.
-            if ahead_ms <= load::LEAD_MS_MAX {
+            if ahead_ms <= LEAD_MS_MAX {
                 timers.slot.set();
             }
             return;

@@ -1,5 +1,5 @@
 //! Loads the slots that are nearly due: reads each slot's chain from the timer log, then the records, which determine the delivery order.
-use super::near::Waiting;
+use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::{follow, note_failure, note_skip, sleep, sleep_or};
 use crate::base::join::run_all;
 use crate::delivery::timer::Timers;
@@ -12,9 +12,6 @@ use uringmq_store::StoreError;
 use uringmq_store::timer_log::{Unit, Window};
 use uringmq_store::timer_wheel::Slot;
 
-/// A slot is read so long before it begins, and longer the more hangs on it.
-pub const LEAD_MS: i64 = 1000;
-pub const LEAD_MS_MAX: i64 = 60_000;
 /// Messages read per ms of lead, at least.
 const PACE: i64 = 10;
 /// Records read at a time.

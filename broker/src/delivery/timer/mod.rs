@@ -202,6 +202,7 @@ pub async fn behind(shard: &Rc<Shard>) -> u64 {
 /// tasks; they end when the shard's doors close. On shard 0, once every shard has its queues; does nothing but on a master whose
 /// timers are in use.
 pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreError> {
+    shard.assert_shard_zero();
     let config = shard.config();
     if config.broker_id != 0 || !is_in_use(shard) {
         return Ok(());
@@ -470,6 +471,7 @@ async fn save_periodically(shard: Rc<Shard>) {
 
 /// Makes durable what was enqueued and saves how far the timers are. `last`: at a stop, when the log is written and synced to its end.
 pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
+    shard.assert_shard_zero();
     let timers = shard.get::<Timers>();
     let Some(store) = timers.store.get() else { return Ok(()) };
     let _turn = timers.saving.take().await;
@@ -517,6 +519,7 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
 /// What is enqueued late hangs on the slot of the read time, or before it. So when that has passed after the whole queue was enqueued, all
 /// of it is delivered.
 pub async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> {
+    shard.assert_shard_zero();
     let timers = shard.get::<Timers>();
     if timers.store.get().is_none() {
         return Ok(None);

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, HashSet};
 use uringmq_proto::types::PhyOffset;
 
+/// A slot is loaded at least this long before it is due, and earlier the more messages it has.
+pub(super) const LEAD_MS: i64 = 1000;
+pub(super) const LEAD_MS_MAX: i64 = 60_000;
 /// Bytes of records kept from the reading of a slot until they are due; beyond, they are read again.
 const HELD_BYTES_MAX: usize = 32 << 20;
 

@@ -5,13 +5,12 @@ use crate::delivery::lite::{Lite, check_bound, find_group, find_parent, invalid,
 use crate::delivery::pop::Pop;
 use crate::handlers::balance::queues_of_route;
 use crate::handlers::client::json_answer;
-use crate::handlers::offset::queue_key;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::stats::lag;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::queue_info::{Facts, Wanted, facts_of};
+use crate::shard::queue_info::{Facts, Wanted, facts_of, queue_key};
 use hashbrown::HashSet;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -184,6 +184,6 @@ async fn take_one(
             }
         }
     }
-    owner.counters.get_bytes.set(owner.counters.get_bytes.get() + given.body.len() as u64);
+    owner.count_response_bytes(given.body.len());
     taken.failed.map_or(Ok(given), Err)
 }

@@ -1,7 +1,9 @@
-//! The counts of the last minute, hour and day by topic and group, and the recent send times. Shard 0 keeps them.
+//! Collects the traffic of all shards on shard 0: the totals, the counts of the last minute, hour and day by topic and
+//! group, and the recent send times.
+use super::samples::{Sample, Samples};
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
-use crate::shard::traffic::{Count, Counted, SERIES_MAX, Series, Spreads, no_times};
+use crate::shard::traffic::{Count, Counted, Counters, SERIES_MAX, Series, Spreads, Totals, no_times};
 use hashbrown::DefaultHashBuilder;
 use hdrhistogram::Histogram;
 use indexmap::IndexMap;
@@ -93,6 +95,8 @@ pub(crate) struct History {
     started: Instant,
     /// The uptime at the last collection. All figures are as of then.
     as_of: Cell<Duration>,
+    latest: Cell<Sample>,
+    pub samples: RefCell<Samples>,
     series: RefCell<IndexMap<Series, Past, DefaultHashBuilder>>,
     /// Since the start.
     pub spreads: RefCell<Spreads>,
@@ -116,6 +120,8 @@ impl Default for History {
         History {
             started: Instant::now(),
             as_of: Cell::default(),
+            latest: Cell::default(),
+            samples: RefCell::default(),
             series: RefCell::default(),
             spreads: RefCell::default(),
             send_times: RefCell::default(),
@@ -162,12 +168,25 @@ impl History {
         sum
     }
 
+    /// The totals at the last collection.
+    pub fn totals(&self) -> Totals {
+        self.latest.get().totals
+    }
+
+    /// Collects, and keeps the totals as a sample. Called once a tick.
+    pub async fn sample(&self, shard: &Rc<Shard>) {
+        self.collect(shard).await;
+        self.samples.borrow_mut().push(self.latest.get());
+    }
+
     /// Takes what all shards have counted since the last call.
     pub async fn collect(&self, shard: &Rc<Shard>) {
         let _turn = self.turn.take().await;
         let (tick, uptime) = (tick_of(self.as_of.get()), self.started.elapsed());
-        for counted in shard.run_on_all(|each| async move { each.traffic.take() }).await {
-            self.add_totals(tick, &counted);
+        let taken = shard.run_on_all(|each| async move { each.take_traffic() }).await;
+        self.add_totals(tick, shard.now_ms(), &taken);
+        for (_, counted) in taken {
+            self.add_times(tick, &counted);
             for (nth, (series, count)) in counted.series.into_iter().enumerate() {
                 if is_kept(shard, &series) {
                     self.add(tick, series, count);
@@ -197,10 +216,23 @@ impl History {
         }
     }
 
-    fn add_totals(&self, tick: u32, counted: &Counted) {
+    fn add_totals(&self, tick: u32, at_ms: i64, taken: &[(Counters, Counted)]) {
+        let (mut totals, mut requests, mut delivered) = (Totals::default(), 0, Count::default());
+        for (counters, counted) in taken {
+            totals.include(counters);
+            requests += counted.send_times.as_ref().map_or(0, Histogram::len);
+            delivered += counted.delivered;
+        }
+        // The totals can shrink during shutdown, when some shards no longer respond.
+        let before = self.latest.replace(Sample { at_ms, totals }).totals;
+        let messages = totals.put_messages.saturating_sub(before.put_messages);
+        let bytes = totals.put_bytes.saturating_sub(before.put_bytes);
+        self.add(tick, Series::Sent, Count { requests, messages, bytes });
+        self.add(tick, Series::Delivered, delivered);
+    }
+
+    fn add_times(&self, tick: u32, counted: &Counted) {
         self.spreads.borrow_mut().add(&counted.spreads);
-        self.add(tick, Series::Sent, counted.sent);
-        self.add(tick, Series::Delivered, counted.delivered);
         self.longest_read.set(self.longest_read.get().max(counted.longest_read));
         let Some(times) = &counted.send_times else { return };
         self.longest_send.set(self.longest_send.get().max(Duration::from_micros(times.max())));
@@ -233,6 +265,16 @@ pub(super) async fn pace(row: usize) {
     if row % ROWS_A_TURN == ROWS_A_TURN - 1 {
         yield_to_io().await;
     }
+}
+
+/// Collects the traffic of all shards and returns its totals. Callable on any shard.
+pub async fn totals(shard: &Rc<Shard>) -> Totals {
+    let collected = shard.run_on(0, |first| async move {
+        let history = first.get::<History>();
+        history.collect(&first).await;
+        history.totals()
+    });
+    collected.await.unwrap_or_default()
 }
 
 /// From any shard: messages a second, in the minute before the last collection.

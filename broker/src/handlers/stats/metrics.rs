@@ -1,6 +1,6 @@
 //! Answers the HTTP port's questions about health and metrics, on shard 0. That port's thread does the joins and the encoding.
 use super::history::{History, pace};
-use super::{Figures, broker_addr, report, totals};
+use super::{Figures, broker_addr, report};
 use crate::access::Access;
 use crate::control::Control;
 use crate::control::registration::discovery;
@@ -60,7 +60,7 @@ async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
     let undispatched =
         shard.run_on_all(|each| async move { each.marks.readable().0.saturating_sub(each.dispatch.at().0) }).await;
     let (failed, timers_behind, earliest_ms) =
-        (totals(shard).await.put_failed, timer::behind(shard).await, report::earliest_ms(shard).await);
+        (shard.get::<History>().totals().put_failed, timer::behind(shard).await, report::earliest_ms(shard).await);
     let (written, now_ms) = (marks.written.load(Ordering::Acquire), shard.now_ms());
     for (metric, value) in [
         (m::TOPICS, shard.topics.borrow().by_name.len() as u64),

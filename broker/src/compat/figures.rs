@@ -1,0 +1,16 @@
+//! The released accessors of the traffic statistics, which `History` now keeps.
+use crate::handlers::stats::{Figures, Totals};
+
+impl Figures {
+    #[doc(hidden)]
+    #[deprecated(note = "use `handlers::admin::runtime_info`")]
+    pub fn mornings(&self) -> (Totals, Totals) {
+        self.history.samples.borrow().mornings
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `handlers::admin::runtime_info`")]
+    pub fn rates(&self, count: impl Fn(&Totals) -> u64 + Copy) -> String {
+        self.history.samples.borrow().rates(count)
+    }
+}

@@ -1,0 +1,191 @@
+//! Decides where a send is stored. The order of the checks determines which error a client sees.
+use super::properties::SendProps;
+use super::{AdmittedSend, TargetQueue, illegal};
+use crate::base::error::BrokerError;
+use crate::delivery::light_queues::{self, LightKeys};
+use crate::delivery::timer::put::{self, Fate};
+use crate::metadata::attributes;
+use crate::metadata::snapshot::Topic;
+use crate::shard::Shard;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::message::{self, sys_flag};
+use uringmq_proto::names;
+use uringmq_store::consume_queue::{BATCH_COUNT_MAX, Form};
+
+pub(super) enum Decision<'a> {
+    Store(Destination<'a>),
+    /// Control has to create the message's light queues first.
+    NeedsLightQueues,
+    /// Control has to check first that the timer slot is not full.
+    NeedsTimerCheck,
+}
+
+/// Where one message is stored.
+pub(super) struct Destination<'a> {
+    /// For a deferred message, a queue of the system topic in which it waits.
+    pub target: TargetQueue<'a>,
+    /// The queue of its own topic in which consumers will find it.
+    pub real_queue: u32,
+    pub deferral: Option<Deferral>,
+    /// Empty for a deferred message, which joins its light queues when it is delivered.
+    pub light_queues: LightKeys,
+    /// The number of messages in an inner batch, otherwise 0.
+    pub inner_messages: u16,
+    /// Half, timed and ordered messages lose their priority property, as on the Apache broker 5.5.0.
+    pub drops_priority: bool,
+}
+
+/// What a message waits for before consumers see it.
+#[derive(Clone, Copy)]
+pub(super) enum Deferral {
+    Commit,
+    Timer { out_ms: i64 },
+    DelayLevel(i32),
+}
+
+/// How a batch is stored. It always goes to the requested queue.
+pub(super) enum BatchForm {
+    /// One record for each message.
+    Records,
+    /// One record for the whole batch. Requires a batch with its own key, and a topic with batch queues.
+    Inner { messages: u16 },
+}
+
+pub(super) fn of_message<'a>(send: &AdmittedSend<'a>, props: &SendProps<'_>) -> Result<Decision<'a>, BrokerError> {
+    let (config, topic) = (send.config, send.requested.topic);
+    if attributes::is_compaction(&topic.config) && props.keys.keys.is_none_or(|keys| keys.trim().is_empty()) {
+        return Err(BrokerError::refused(code::MESSAGE_ILLEGAL, "Required message key is missing"));
+    }
+    let level = delay_level(send.shard, props)?;
+    let is_half = props.half && !(send.header.reconsume_times > 0 && level > 0);
+    if is_half && config.reject_transaction_message {
+        let remark = format!("the broker[{}] sending transaction message is forbidden", config.broker_ip1);
+        return Err(BrokerError::refused(code::NO_PERMISSION, remark));
+    }
+    let waits = level > 0 || is_half || props.timer.has_time();
+    let inner_messages = inner_messages(send.header.sys_flag, props.inner_num, topic, waits || props.lights.is_some())?;
+    let Some(light_queues) = light_keys(send, props)? else { return Ok(Decision::NeedsLightQueues) };
+    let deferral = deferral(send, props, level, is_half)?;
+    if matches!(deferral, Some(Deferral::Timer { .. })) && !send.req.retried && put::has_limit(config) {
+        return Ok(Decision::NeedsTimerCheck);
+    }
+    let priority = props.priority.and_then(|text| u32::try_from(text.parse::<i32>().ok()?).ok());
+    let drops_priority = priority.is_some() && (props.half || props.timed || props.in_order);
+    let real = by_priority(send.requested, priority.filter(|_| !drops_priority));
+    Ok(Decision::Store(Destination {
+        target: deferral.map_or(Ok(real), |deferral| system_queue(send, deferral))?,
+        real_queue: real.queue,
+        deferral,
+        light_queues: if waits { LightKeys::new() } else { light_queues },
+        inner_messages,
+        drops_priority,
+    }))
+}
+
+pub(super) fn of_batch(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result<BatchForm, BrokerError> {
+    let (flags, topic) = (send.header.sys_flag, send.requested.topic);
+    if topic.name.len() > names::PLAIN_TOPIC_BYTES_MAX || topic.name.starts_with(names::RETRY_PREFIX) {
+        let remark = format!("batch request does not support retry group {}", topic.name);
+        return Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark));
+    }
+    if flags & sys_flag::TRANSACTION_MASK != 0
+        || props.timer.has_time()
+        || delay_level(send.shard, props)? > 0
+        || props.half
+    {
+        return Err(illegal(send.config.message_bytes_max));
+    }
+    if topic.form() != Form::Batch || props.keys.uniq_key.is_none() {
+        inner_messages(flags, None, topic, true)?;
+        return Ok(BatchForm::Records);
+    }
+    let count = message::batch_items(send.req.cmd.body)
+        .try_fold(0usize, |count, item| item.map(|_| count + 1))
+        .map_err(|e| BrokerError::refused(code::MESSAGE_ILLEGAL, e.to_string()))?;
+    let messages = inner_messages(sys_flag::INNER_BATCH, Some(&count.to_string()), topic, props.lights.is_some())?;
+    Ok(BatchForm::Inner { messages })
+}
+
+/// A transaction takes precedence over a delay level, and a delay level over a timer.
+fn deferral(
+    send: &AdmittedSend<'_>,
+    props: &SendProps<'_>,
+    level: i32,
+    is_half: bool,
+) -> Result<Option<Deferral>, BrokerError> {
+    // A half message's timer is validated too, because its commit is not validated again.
+    let timer = if level == 0 { props.timer.fate(send.config, send.now_ms)? } else { Fate::Now };
+    Ok(match timer {
+        _ if is_half => Some(Deferral::Commit),
+        Fate::Waits { out_ms } => Some(Deferral::Timer { out_ms }),
+        Fate::Now => (level > 0).then_some(Deferral::DelayLevel(level)),
+    })
+}
+
+/// The queue in which a deferred message waits. The response still names the requested queue.
+fn system_queue<'a>(send: &AdmittedSend<'a>, deferral: Deferral) -> Result<TargetQueue<'a>, BrokerError> {
+    let (name, queue) = match deferral {
+        Deferral::Commit => (names::TRANS_HALF_TOPIC, 0),
+        Deferral::Timer { .. } => (names::WHEEL_TIMER_TOPIC, 0),
+        Deferral::DelayLevel(level) => (names::SCHEDULE_TOPIC, level as u32 - 1),
+    };
+    let topic = send.topics.get(name).ok_or_else(|| BrokerError::NoTopic(name.into()))?;
+    Ok(TargetQueue { reported_queue: send.requested.reported_queue, ..TargetQueue::physical(topic, queue) })
+}
+
+/// A priority selects the queue with that number, or the last one.
+fn by_priority(requested: TargetQueue<'_>, priority: Option<u32>) -> TargetQueue<'_> {
+    match (priority, u32::try_from(requested.topic.config.write_queue_nums)) {
+        (Some(priority), Ok(queues @ 1..)) => TargetQueue::physical(requested.topic, priority.min(queues - 1)),
+        _ => requested,
+    }
+}
+
+/// The light queues that a message names, or `None` if control has to create some of them.
+fn light_keys(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result<Option<LightKeys>, BrokerError> {
+    let Some(lights) = light_queues::wanted(send.config, &send.requested.topic.name, props.lights) else {
+        return Ok(Some(LightKeys::new()));
+    };
+    light_queues::check(lights)?;
+    let keys = light_queues::keys(send.shard, send.topics, lights);
+    // A lite topic may have expired since control created it.
+    if keys.is_none() && send.req.retried && names::lite_parts(lights).is_none() {
+        return Err(BrokerError::NoTopic(lights.to_owned()));
+    }
+    Ok(keys)
+}
+
+/// The requested delay level, clamped to the configured levels; 0 for none.
+fn delay_level(shard: &Shard, props: &SendProps<'_>) -> Result<i32, BrokerError> {
+    let Some(text) = props.delay else { return Ok(0) };
+    let level: i32 = text.trim().parse().map_err(|_| {
+        BrokerError::refused(code::MESSAGE_ILLEGAL, format!("property DELAY is not a number: '{text}'"))
+    })?;
+    Ok(level.clamp(0, shard.appends.delay_levels_ms().len() as i32))
+}
+
+/// Validates an inner batch and returns its number of messages; 0 if the message is not an inner batch.
+/// `elsewhere` means that it is deferred or names light queues, which is not allowed for an inner batch.
+fn inner_messages(flags: i32, inner_num: Option<&str>, topic: &Topic, elsewhere: bool) -> Result<u16, BrokerError> {
+    let refused =
+        |what: String| Err(BrokerError::refused(code::MESSAGE_ILLEGAL, format!("the message is illegal: {what}")));
+    if flags & sys_flag::INNER_BATCH == 0 {
+        return match inner_num {
+            None => Ok(0),
+            Some(_) => refused("property INNER_NUM is only valid on an inner batch (sysFlag 0x80)".to_owned()),
+        };
+    }
+    if topic.form() != Form::Batch {
+        return refused(format!("an inner batch (sysFlag 0x80) requires queue.type=BatchCQ on topic {}", topic.name));
+    }
+    if elsewhere {
+        return refused(
+            "an inner batch cannot be delayed, transactional, or in light queues (INNER_MULTI_DISPATCH)".to_owned(),
+        );
+    }
+    let count = inner_num.map_or(Some(1), |text| text.parse().ok()).filter(|n| (1..=BATCH_COUNT_MAX).contains(n));
+    match count {
+        Some(count) => Ok(count),
+        None => refused(format!("INNER_NUM is '{}', not from 1 to {BATCH_COUNT_MAX}", inner_num.unwrap_or_default())),
+    }
+}

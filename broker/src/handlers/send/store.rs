@@ -1,0 +1,204 @@
+//! Encodes a send's records for their destination, and adds them to the shard's append group.
+use super::destination::{BatchForm, Deferral, Destination};
+use super::properties::{SET_BY_BROKER, SendProps};
+use super::{AdmittedSend, TargetQueue, illegal};
+use crate::base::error::BrokerError;
+use crate::delivery::light_queues;
+use crate::delivery::timer::put;
+use crate::handlers::send_common::make_uniq_key;
+use crate::shard::appends::{KeyProps, PendingSend, RunBuilder};
+use smallvec::SmallVec;
+use std::borrow::Cow;
+use uringmq_proto::body::topic::TopicFilterType;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::message::{self, prop, sys_flag};
+use uringmq_proto::record::{EncodeError, NewRecord};
+use uringmq_proto::types::QueueKey;
+use uringmq_proto::{names, recall};
+
+/// Properties of a half message that only the broker may set.
+const SET_ON_HALVES: &[&str] = &[
+    prop::REAL_TOPIC,
+    prop::REAL_QID,
+    prop::TRANSACTION_ID,
+    prop::TRANSACTION_CHECK_TIMES,
+    prop::TRAN_PREPARED_QUEUE_OFFSET,
+];
+
+pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Destination<'_>) -> Result<(), BrokerError> {
+    let mut stored = StoredProps { kept: props.text.into(), added: send.config.stamp.as_str().into() };
+    if to.drops_priority {
+        stored.remove(&[prop::PRIORITY]);
+    }
+    let generated;
+    let uniq_key = match props.keys.uniq_key {
+        Some(key) => key,
+        None => {
+            generated = make_uniq_key(send.shard, send.now_ms);
+            stored.add(prop::UNIQ_KEY, &generated);
+            &generated
+        }
+    };
+    let mut keys = KeyProps { uniq_key: Some(uniq_key), ..props.keys };
+    let (real_topic, mut wait, mut recall) = (&*send.requested.topic.name, props.wait, Box::default());
+    match to.deferral {
+        None => {}
+        Some(Deferral::Commit) => {
+            stored.remove(SET_ON_HALVES);
+            stored.add_real_queue(real_topic, to.real_queue);
+            stored.add(prop::TRANSACTION_ID, uniq_key);
+            // END_TRANSACTION reads it from the log, so it must be readable when the producer gets the response.
+            wait = true;
+        }
+        Some(Deferral::Timer { out_ms }) => {
+            put::push_times(stored.added.to_mut(), out_ms, real_topic, to.real_queue);
+            if !real_topic.starts_with(names::RETRY_PREFIX) {
+                recall = recall::handle(real_topic, &send.config.broker_name, out_ms + 1, uniq_key).into();
+            }
+        }
+        Some(Deferral::DelayLevel(level)) => {
+            keys.delay_level = level;
+            stored.add_real_queue(real_topic, to.real_queue);
+            // A clamped level is rewritten, and the timer properties that a level overrules are removed.
+            if props.delay.and_then(|text| text.parse().ok()) != Some(level) || props.timer.has_time() {
+                stored.remove(&[prop::DELAY, prop::TIMER_DELAY_SEC, prop::TIMER_DELAY_MS, prop::TIMER_DELIVER_MS]);
+                stored.add(prop::DELAY, &level.to_string());
+            }
+        }
+    }
+    append(send, to.target, uniq_key, wait, |run, pending| {
+        let (record, max) = (record(send, to.target, &stored.kept, &stored.added), send.config.message_bytes_max);
+        run.record_late(&record, &keys, to.inner_messages, &to.light_queues).map_err(|e| encode_refusal(e, max))?;
+        if !to.light_queues.is_empty() && run.bytes() > max {
+            return Err(illegal(max)); // with light queues, the Apache broker applies the limit to the whole record
+        }
+        pending.recall = recall;
+        Ok(())
+    })
+}
+
+pub(super) fn batch(send: &AdmittedSend<'_>, props: &SendProps<'_>, form: BatchForm) -> Result<(), BrokerError> {
+    append(send, send.requested, props.keys.uniq_key.unwrap_or_default(), props.wait, |run, pending| {
+        match form {
+            BatchForm::Records => {
+                encode_items(send, run)?;
+                pending.batch_lens = run.lens().into();
+            }
+            BatchForm::Inner { messages } => {
+                encode_inner_batch(send, props, messages, run)?;
+                pending.batch_key = true;
+            }
+        }
+        Ok(())
+    })
+}
+
+fn encode_items(send: &AdmittedSend<'_>, run: &mut RunBuilder<'_>) -> Result<(), BrokerError> {
+    let max = send.config.message_bytes_max;
+    for item in message::batch_items(send.req.cmd.body) {
+        let item = item.map_err(|e| BrokerError::refused(code::MESSAGE_ILLEGAL, e.to_string()))?;
+        light_queues::check_item(send.config, item.properties)?;
+        let record =
+            NewRecord { flag: item.flag, body: item.body, ..record(send, send.requested, item.properties, "") };
+        let keys = KeyProps { delay_level: 0, ..KeyProps::of(item.properties, send.config.index_enabled) };
+        run.record(&record, &keys).map_err(|e| encode_refusal(e, max))?;
+        if run.bytes() > max {
+            let remark = format!("message batch of {} bytes stored, limit {max}", run.bytes());
+            return Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark));
+        }
+    }
+    Ok(())
+}
+
+fn encode_inner_batch(
+    send: &AdmittedSend<'_>,
+    props: &SendProps<'_>,
+    messages: u16,
+    run: &mut RunBuilder<'_>,
+) -> Result<(), BrokerError> {
+    let kept = message::without(props.text, &[SET_BY_BROKER, &[prop::INNER_NUM]].concat());
+    let mut added = send.config.stamp.clone();
+    message::push_property(&mut added, prop::INNER_NUM, &messages.to_string());
+    let mut record = record(send, send.requested, &kept, &added);
+    record.sys_flag |= sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH;
+    run.record_late(&record, &props.keys, messages, &[]).map_err(|e| encode_refusal(e, send.config.message_bytes_max))
+}
+
+/// Appends the records that `encode` adds, and keeps what the response needs. Does nothing if the client has gone.
+fn append(
+    send: &AdmittedSend<'_>,
+    target: TargetQueue<'_>,
+    uniq_key: &str,
+    wait_durable: bool,
+    encode: impl FnOnce(&mut RunBuilder<'_>, &mut PendingSend) -> Result<(), BrokerError>,
+) -> Result<(), BrokerError> {
+    let origin = &send.req.origin;
+    let Some(conn) = send.shard.conns.get(origin.conn) else { return Ok(()) };
+    let mut run = RunBuilder::new(send.shard, QueueKey { topic: target.topic.id, queue: target.queue });
+    let mut pending = PendingSend {
+        conn,
+        opaque: origin.opaque,
+        oneway: origin.oneway,
+        queue_id: target.reported_queue,
+        offset_delta: target.offset_delta,
+        uniq_key: SmallVec::from_slice(uniq_key.as_bytes()),
+        batch_lens: Box::default(),
+        recall: Box::default(),
+        batch_key: false,
+        held_bytes: 0,
+    };
+    encode(&mut run, &mut pending)?;
+    pending.held_bytes = run.bytes();
+    pending.conn.hold(pending.held_bytes);
+    send.shard.append_send(run, pending, true, wait_durable);
+    Ok(())
+}
+
+fn record<'a>(send: &AdmittedSend<'a>, target: TargetQueue<'a>, kept: &'a str, added: &'a str) -> NewRecord<'a> {
+    let mut flags = send.header.sys_flag & !sys_flag::OF_BROKER;
+    if target.topic.config.topic_filter_type == TopicFilterType::MultiTag {
+        flags |= sys_flag::MULTI_TAGS;
+    }
+    NewRecord {
+        topic: &target.topic.name,
+        queue_id: target.queue,
+        flag: send.header.flag,
+        sys_flag: flags,
+        born_timestamp_ms: send.header.born_timestamp_ms,
+        born_host: send.req.origin.peer,
+        store_host: send.shard.store_host,
+        reconsume_times: send.header.reconsume_times,
+        prepared_transaction_offset: 0,
+        body: send.req.cmd.body,
+        properties: kept,
+        more_properties: added,
+    }
+}
+
+fn encode_refusal(e: EncodeError, max: usize) -> BrokerError {
+    match e {
+        EncodeError::Topic { .. } => BrokerError::refused(code::MESSAGE_ILLEGAL, e.to_string()),
+        EncodeError::Properties { .. } => illegal(max),
+    }
+}
+
+/// A record's properties: the client's, then the broker's. For a plain send both stay borrowed.
+struct StoredProps<'a> {
+    kept: Cow<'a, str>,
+    added: Cow<'a, str>,
+}
+
+impl StoredProps<'_> {
+    fn remove(&mut self, names: &[&str]) {
+        self.kept = message::without(&self.kept, names).into();
+    }
+
+    fn add(&mut self, name: &str, value: &str) {
+        message::push_property(self.added.to_mut(), name, value);
+    }
+
+    fn add_real_queue(&mut self, topic: &str, queue: u32) {
+        self.add(prop::REAL_TOPIC, topic);
+        self.add(prop::REAL_QID, &queue.to_string());
+    }
+}

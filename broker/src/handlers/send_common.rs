@@ -1,0 +1,45 @@
+//! The parts that sends share with replies and with sends that control handles.
+use crate::base::error::BrokerError;
+use crate::shard::Shard;
+use std::cell::RefCell;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::command::Response;
+use uringmq_proto::message::{UniqKeys, prop};
+use uringmq_proto::names;
+
+/// Adds the region and trace switch, which every send response carries, including errors.
+pub(super) fn with_region(shard: &Shard, response: Response) -> Response {
+    let config = shard.config.borrow();
+    response.with(prop::MSG_REGION, config.region_id.clone()).with(prop::TRACE_ON, config.trace_on)
+}
+
+/// Checks that the broker accepts sends now, and that a topic with this name may be sent to.
+pub(super) fn admit(shard: &Shard, topic: &str, now_ms: i64) -> Result<(), BrokerError> {
+    let until = shard.config.borrow().accept_sends_from_ms;
+    if now_ms < until {
+        return Err(BrokerError::refused(code::SYSTEM_ERROR, format!("broker unable to service, until {until}")));
+    }
+    names::check_topic(topic).map_err(|e| BrokerError::refused(code::INVALID_PARAMETER, e.to_string()))?;
+    if shard.config.borrow().light_queues() && names::is_light_queue(topic) {
+        let remark = format!("topic[{topic}] is a light queue: send to a topic with property INNER_MULTI_DISPATCH");
+        return Err(BrokerError::refused(code::NO_PERMISSION, remark));
+    }
+    if names::is_send_forbidden(topic) || topic.starts_with(names::SYSTEM_TOPIC_PREFIX) {
+        let remark = format!("Sending message to topic[{topic}] is forbidden.");
+        return Err(BrokerError::refused(code::NO_PERMISSION, remark));
+    }
+    Ok(())
+}
+
+thread_local! {
+    /// One generator per shard. The shard's id keeps their keys distinct.
+    static UNIQ_KEYS: RefCell<Option<UniqKeys>> = const { RefCell::new(None) };
+}
+
+pub(super) fn make_uniq_key(shard: &Shard, now: i64) -> String {
+    UNIQ_KEYS.with(|keys| {
+        keys.borrow_mut()
+            .get_or_insert_with(|| UniqKeys::new(shard.store_host.ip(), std::process::id(), shard.id as u32))
+            .next(now)
+    })
+}

@@ -1,0 +1,143 @@
+//! Finds the offset in a queue that corresponds to a store time.
+use crate::base::error::BrokerError;
+use crate::shard::Shard;
+use crate::shard::queue_info::{entry_from, store_time_at};
+use crate::shard::queues::Queue;
+use uringmq_proto::headers::HeaderError;
+use uringmq_proto::types::QueueKey;
+use uringmq_store::StoreError;
+use uringmq_store::consume_queue::Form;
+
+/// Which message a search by time is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Boundary {
+    /// The first one stored at that time or later; behind the last when all are older.
+    Lower,
+    /// The last one stored at that time or earlier; the first when all are newer.
+    Upper,
+}
+
+impl Boundary {
+    /// Parses the header field, ignoring case. The default is `Lower`.
+    pub(super) fn of(text: Option<&str>) -> Result<Self, BrokerError> {
+        match text {
+            None => Ok(Boundary::Lower),
+            Some(text) if text.eq_ignore_ascii_case("lower") => Ok(Boundary::Lower),
+            Some(text) if text.eq_ignore_ascii_case("upper") => Ok(Boundary::Upper),
+            Some(text) => {
+                Err(HeaderError::Bad { field: "boundaryType", want: "LOWER or UPPER", value: text.to_owned() }.into())
+            }
+        }
+    }
+}
+
+/// Searches a queue of this shard by store time; see [`search`].
+pub async fn offset_by_time(
+    shard: &Shard,
+    queue: &Queue,
+    timestamp_ms: i64,
+    boundary: Boundary,
+) -> Result<u64, StoreError> {
+    let (min, max) = (queue.min(), queue.cq.max().0);
+    let found =
+        search(min, max, timestamp_ms, boundary, async |offset| store_time_at(shard, queue, offset).await).await?;
+    if queue.cq.form() == Form::Plain || min == max {
+        return Ok(found);
+    }
+    // Return the start of a record, or of the last one if all are older, as Apache's broker does for batch queues.
+    Ok(entry_from(shard, queue, found.min(max - 1)).await?.map_or(found, |entry| entry.base))
+}
+
+/// The offset in `min..=max` that `boundary` asks for. `time_at` gives the store time of an offset, or `None` if the
+/// message has expired. Expired offsets are at the start of the queue and are skipped.
+pub async fn search<E>(
+    min: u64,
+    max: u64,
+    timestamp_ms: i64,
+    boundary: Boundary,
+    time_at: impl AsyncFn(u64) -> Result<Option<i64>, E>,
+) -> Result<u64, E> {
+    // `low` ends behind the last message that is older (Lower) or not newer (Upper).
+    let (mut low, mut high) = (min, max);
+    let mut below_is_gone = true;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        let time_ms = time_at(middle).await?;
+        let before = match (time_ms, boundary) {
+            (None, _) => true,
+            (Some(time_ms), Boundary::Lower) => time_ms < timestamp_ms,
+            (Some(time_ms), Boundary::Upper) => time_ms <= timestamp_ms,
+        };
+        if before {
+            low = middle + 1;
+            below_is_gone = time_ms.is_none();
+        } else {
+            high = middle;
+        }
+    }
+    Ok(match boundary {
+        Boundary::Lower => low,
+        Boundary::Upper if below_is_gone => low,
+        Boundary::Upper => low - 1,
+    })
+}
+
+/// The target offset of a reset by time, on the queue's owner. A negative time means the end of the queue.
+pub async fn time_target(owner: &Shard, key: QueueKey, timestamp_ms: i64) -> Result<u64, StoreError> {
+    match owner.queues.get(key) {
+        None => Ok(0),
+        Some(queue) if timestamp_ms < 0 => Ok(queue.cq.max().0),
+        Some(queue) => offset_by_time(owner, &queue, timestamp_ms, Boundary::Lower).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_lite::future::block_on;
+
+    /// Offsets from 10 on; `None` is gone.
+    fn found(times: &[Option<i64>], timestamp_ms: i64, boundary: Boundary) -> u64 {
+        let max = 10 + times.len() as u64;
+        let time_at = async |offset: u64| Ok::<_, ()>(times[(offset - 10) as usize]);
+        block_on(search(10, max, timestamp_ms, boundary, time_at)).expect("no error is made here")
+    }
+
+    /// Known fault F03, against a plain walk.
+    #[test]
+    fn search_by_time_agrees_with_a_walk() {
+        let tables: [&[i64]; 5] = [&[], &[100], &[100, 200, 300], &[100, 100, 200, 200, 200, 300], &[5; 7]];
+        for times in tables {
+            let some: Vec<Option<i64>> = times.iter().copied().map(Some).collect();
+            for timestamp_ms in [i64::MIN, -1, 0, 4, 5, 6, 99, 100, 101, 200, 250, 300, 301, i64::MAX] {
+                let older = times.iter().filter(|time| **time < timestamp_ms).count() as u64;
+                assert_eq!(found(&some, timestamp_ms, Boundary::Lower), 10 + older, "{times:?} {timestamp_ms}");
+                let not_newer = times.iter().filter(|time| **time <= timestamp_ms).count() as u64;
+                let upper = 10 + not_newer.saturating_sub(1);
+                assert_eq!(found(&some, timestamp_ms, Boundary::Upper), upper, "{times:?} {timestamp_ms}");
+            }
+        }
+    }
+
+    #[test]
+    fn messages_that_are_gone_are_skipped() {
+        let times = [None, None, None, Some(300), Some(400)];
+        for timestamp_ms in [-1, 0, 300] {
+            assert_eq!(found(&times, timestamp_ms, Boundary::Lower), 13);
+            assert_eq!(found(&times, timestamp_ms, Boundary::Upper), 13, "never below the first kept");
+        }
+        assert_eq!(found(&times, 301, Boundary::Lower), 14);
+        assert_eq!((found(&times, 401, Boundary::Lower), found(&times, 401, Boundary::Upper)), (15, 14));
+        assert_eq!(found(&[None, None], 5, Boundary::Upper), 12, "nothing is left");
+    }
+
+    #[test]
+    fn boundaries_come_in_any_case() {
+        for (text, want) in
+            [(None, Boundary::Lower), (Some("LOWER"), Boundary::Lower), (Some("Upper"), Boundary::Upper)]
+        {
+            assert_eq!(Boundary::of(text).expect("a boundary"), want);
+        }
+        assert!(matches!(Boundary::of(Some("middle")), Err(BrokerError::Header(_))));
+    }
+}

@@ -1,0 +1,68 @@
+//! The addresses that entries of compaction topics carry in place of log offsets.
+use crate::Io;
+use crate::shard::Shard;
+use hashbrown::HashMap;
+use std::cell::{Cell, RefCell};
+use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_store::derived::compaction::Kept;
+
+/// An address is this bit, the queue's number and the offset.
+const ADDRESS: u64 = 1 << 63;
+const OFFSET_BITS: u32 = 43;
+const NUMBERS: u32 = 1 << (63 - OFFSET_BITS);
+
+/// What the queue of a compaction topic has beside its consume queue.
+pub(crate) struct Compacted {
+    pub kept: Kept<Io>,
+    /// Stands for the queue in addresses, from the first read on. Its remainder by the number of shards is the owner.
+    number: Cell<Option<u32>>,
+}
+
+impl Compacted {
+    pub(super) fn new(kept: Kept<Io>) -> Box<Self> {
+        Box::new(Compacted { kept, number: Cell::new(None) })
+    }
+}
+
+/// The numbers of this shard's queues. They are given out in a cycle, so that an address is long out of use
+/// before it names another queue.
+#[derive(Default)]
+pub(super) struct Numbers {
+    keys: RefCell<HashMap<u32, QueueKey>>,
+    given: Cell<u32>,
+}
+
+impl Numbers {
+    pub(super) fn key(&self, number: u32) -> Option<QueueKey> {
+        self.keys.borrow().get(&number).copied()
+    }
+
+    pub(super) fn of(&self, shard: &Shard, key: QueueKey, compacted: &Compacted) -> u32 {
+        let mut keys = self.keys.borrow_mut();
+        if let Some(number) = compacted.number.get().filter(|number| keys.get(number) == Some(&key)) {
+            return number;
+        }
+        let shards = u32::from(shard.shards);
+        let number = self.given.replace((self.given.get() + 1) % (NUMBERS / shards)) * shards + u32::from(shard.id);
+        keys.insert(number, key);
+        compacted.number.set(Some(number));
+        number
+    }
+
+    pub(super) fn forget(&self, compacted: &Compacted) {
+        compacted.number.take().map(|number| self.keys.borrow_mut().remove(&number));
+    }
+}
+
+pub(super) fn address(number: u32, offset: u64) -> PhyOffset {
+    PhyOffset(ADDRESS | (u64::from(number) << OFFSET_BITS) | (offset % (1 << OFFSET_BITS)))
+}
+
+pub(super) fn is_address(phy: PhyOffset) -> bool {
+    phy.0 & ADDRESS != 0
+}
+
+/// The queue's number and the offset.
+pub(super) fn parts(address: PhyOffset) -> (u32, u64) {
+    (((address.0 & !ADDRESS) >> OFFSET_BITS) as u32, address.0 % (1 << OFFSET_BITS))
+}

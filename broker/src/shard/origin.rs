@@ -1,0 +1,16 @@
+//! Identifies the sender of a request.
+use std::net::SocketAddr;
+use uringmq_remoting::ConnId;
+
+/// What any shard needs to respond to a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    pub conn: ConnId,
+    pub opaque: i32,
+    pub oneway: bool,
+    pub peer: SocketAddr,
+    pub version: i32,
+    pub language: u8,
+    /// Whether it arrived on the fast port, listenPort - 2.
+    pub fast: bool,
+}
