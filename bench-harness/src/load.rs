@@ -184,7 +184,7 @@ impl Load {
             });
             lanes.push((dial(broker, &table, lane.clone()).await?, lane));
         }
-        let _refilling = spawn(self.clone().refill(lanes.clone(), refills));
+        let _refilling = glommio::spawn_local(self.clone().refill(lanes.clone(), refills));
         self.started.set(Instant::now());
         let pacer = match self.plan.pace {
             Pace::Closed(inflight) => {

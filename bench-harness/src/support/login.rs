@@ -1,6 +1,7 @@
 //! The credentials and the TLS with which a load reaches a secured broker. They hold for the whole process.
 use crate::support::error::BenchError;
 use clap::Args;
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use uringmq_security::Transport;
@@ -20,8 +21,11 @@ pub(crate) struct Login {
 
 impl Login {
     pub(crate) fn apply(self) -> Result<(), BenchError> {
-        let open = || Transport::client(self.credentials.as_deref().map(Credentials::read).transpose()?, self.tls);
-        let transport = open().map_err(|why| BenchError::io("--credentials")(std::io::Error::other(why)))?;
+        let open = || {
+            let credentials = self.credentials.as_deref().map(Credentials::from_file).transpose();
+            Transport::for_client(credentials.map_err(io::Error::other)?, self.tls).map_err(io::Error::other)
+        };
+        let transport = open().map_err(BenchError::io("--credentials"))?;
         TRANSPORT.get_or_init(|| transport);
         Ok(())
     }
