@@ -13,6 +13,7 @@ mod html;
 mod latency;
 mod loads;
 mod manual;
+mod outcome;
 mod pairs;
 mod rmqload;
 mod rounds;
@@ -29,9 +30,10 @@ use crate::support::process::Server;
 use calm::Rest;
 use clap::Args;
 use fio::{Fio, Log};
-use generator::{Load, Outcome, RECORD_BYTES, Span};
+use generator::{Load, RECORD_BYTES, Span};
 use loads::{Figure, Row, Sends, Work};
 use nix::sys::signal::Signal;
+use outcome::Outcome;
 use rounds::{Rounds, Ticks};
 use server::{Costs, answered_after, broker, log_end, memory_kb, stage, stages, stop};
 use sides::{Flush, Side};
@@ -238,7 +240,7 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
         }
         lab.run(&entrants);
     }
-    let names = entrants.iter().map(|entrant| entrant.side.name()).chain(lab.fio.is_some().then_some(table::FIO));
+    let names = entrants.iter().map(|entrant| entrant.side.name()).chain(lab.fio.is_some().then_some(loads::FIO));
     report(&args, &lab.measured, &names.collect::<Vec<_>>())?;
     match lab.failures.is_empty() {
         true => Ok(()),
@@ -337,7 +339,7 @@ impl Bench<'_> {
             let ticks = Ticks::now();
             let value = measure(fio)?;
             eprintln!("  {}{}, by fio: {value:.3}", row.load, row.figure.told());
-            self.measured.note(row, table::FIO, value, Some(ticks.steal_since()));
+            self.measured.note(row, loads::FIO, value, Some(ticks.steal_since()));
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Evaluates an expression for one message. A value that cannot be compared aborts the evaluation, but only if it is reached: AND and OR
 //! short-circuit.
 use crate::number;
-use crate::parse::{Node, Order, Search, Value};
+use crate::parse::{Node, Order, Search};
+use crate::value::{Value, compare_numbers};
 use std::cmp::Ordering;
 
 /// Why an expression has no value for a message.
@@ -143,29 +144,4 @@ fn as_number<'v>(value: Value<'v>, other: Value<'_>) -> Result<Value<'v>, Evalua
         Value::Null | Value::Bool(_) => None,
     }
     .ok_or(EvaluateError::NoNumber)
-}
-
-/// The order of two numbers, in the wider of their types; `None` when one is none.
-pub fn compare_numbers(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
-    let whole = |value| match value {
-        Value::Int(n) => Some(i64::from(n)),
-        Value::Long(n) => Some(n),
-        _ => None,
-    };
-    let double = |value| match value {
-        Value::Double(n) => Some(n),
-        other => whole(other).map(|n| n as f64),
-    };
-    match (whole(left), whole(right)) {
-        (Some(left), Some(right)) => Some(left.cmp(&right)),
-        _ => Some(compare_doubles(double(left)?, double(right)?)),
-    }
-}
-
-/// As Java orders them: -0.0 below 0.0, NaN equal to itself and above all.
-fn compare_doubles(left: f64, right: f64) -> Ordering {
-    match (left.is_nan(), right.is_nan()) {
-        (false, false) => left.total_cmp(&right),
-        (left, right) => left.cmp(&right),
-    }
 }

@@ -9,6 +9,7 @@
 //! | `token.rs` | tokenizer |
 //! | `parse.rs` | grammar and compile-time checks |
 //! | `evaluate.rs` | three-valued evaluation |
+//! | `value.rs` | values and the order of numbers |
 //! | `number.rs` | Java-compatible parsing of numbers in property values |
 //! | `cache.rs` | cache of compiled expressions, keyed by text |
 //! | `bloom.rs` | bit positions of a subscription in a message's bitmap |
@@ -21,6 +22,7 @@ mod evaluate;
 mod number;
 mod parse;
 mod token;
+mod value;
 
 pub use cache::Cache;
 pub use evaluate::EvaluateError;

@@ -9,6 +9,7 @@
 //! | | `>` `>=` `<` `<=` `[NOT] BETWEEN` `[NOT] IN` `[NOT] CONTAINS` `[NOT] STARTSWITH` `[NOT] ENDSWITH` |
 //! | highest | `+` `-` `NOT` |
 use crate::token::Token;
+use crate::value::{Value, compare_numbers};
 use logos::{Lexer, Logos};
 use std::cmp::Ordering;
 
@@ -32,17 +33,6 @@ pub enum ParseError {
     Ended { wanted: &'static str },
     #[error("{what}, near byte {at}")]
     Type { at: usize, what: &'static str },
-}
-
-/// A constant or a property's value.
-#[derive(Clone, Copy, Debug)]
-pub enum Value<'v> {
-    Null,
-    Bool(bool),
-    Int(i32),
-    Long(i64),
-    Double(f64),
-    Text(&'v str),
 }
 
 #[derive(Debug)]
@@ -366,7 +356,7 @@ impl<'t> Parser<'t> {
         let high = self.unary()?;
         [&subject, &low, &high].into_iter().try_for_each(|node| self.check_ordered(node))?;
         if let (false, Node::Constant(low), Node::Constant(high)) = (negated, &low, &high)
-            && crate::evaluate::compare_numbers(low.value(), high.value()).is_some_and(Ordering::is_gt)
+            && compare_numbers(low.value(), high.value()).is_some_and(Ordering::is_gt)
         {
             return Err(self.wrong("the lower bound of BETWEEN is above the upper one"));
         }

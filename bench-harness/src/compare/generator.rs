@@ -1,9 +1,9 @@
 //! Runs the load generator in a process of its own: `bench send` and `bench pull` of this binary, or `rmqload` when `--rmqload` names it.
+use super::outcome::Outcome;
 use super::rounds::Ticks;
 use super::server::{asked, broker};
 use super::{CompareArgs, QUEUES, rmqload, sides};
 use crate::support::error::BenchError;
-use serde::Deserialize;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -28,34 +28,6 @@ pub(super) enum Span {
     Timed { warm: f64, secs: f64 },
     /// Without a warm-up, until this many messages are sent or `secs_max` have passed.
     Counted { messages: u64, secs_max: f64 },
-}
-
-/// The result of one run. The field names are those of `bench send --json`.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-pub(super) struct Outcome {
-    pub(super) msg_per_s: f64,
-    pub(super) p50_ms: f64,
-    pub(super) p99_ms: f64,
-    pub(super) p999_ms: f64,
-    pub(super) p9999_ms: f64,
-    pub(super) max_ms: f64,
-    /// Rising percentiles, each with its latency.
-    pub(super) percentiles_ms: Vec<(f64, f64)>,
-    /// For a send load, the messages that were acknowledged, the warm-up included.
-    #[serde(default)]
-    pub(super) acknowledged: u64,
-    /// For a send load, the messages that were not.
-    #[serde(default)]
-    pub(super) refused: u64,
-    /// Steal time during the run, in percent.
-    #[serde(skip)]
-    pub(super) steal: f64,
-}
-
-impl Outcome {
-    pub(super) fn refused_percent(&self) -> f64 {
-        self.refused as f64 * 100.0 / (self.acknowledged + self.refused).max(1) as f64
-    }
 }
 
 /// The generator's name in the report.

@@ -31,7 +31,7 @@ fn position(percentile: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::generator::Outcome;
+    use super::super::outcome::Outcome;
     use super::super::tests::args;
     use super::*;
 

@@ -1,6 +1,9 @@
 //! The loads of a comparison and the metrics for each. The runs, the table and the report are all derived from this one list.
-use super::generator::Outcome;
+use super::outcome::Outcome;
 use super::sides::Flush;
+
+/// The name of the column that holds fio's measurements of the disk.
+pub(super) const FIO: &str = "fio";
 
 /// A figure of a load or of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,7 +114,7 @@ impl Wanted {
             Wanted::Part(part) => of(load, "apache")? / part,
             Wanted::AtMost(most) => most,
             Wanted::Own(times, other, _) => of(other, "uringmq")? * times,
-            Wanted::Disk(share) => of(load, super::table::FIO)? * share,
+            Wanted::Disk(share) => of(load, FIO)? * share,
             Wanted::Said(_) | Wanted::Nothing => return None,
         };
         Some(match (figure, of(load, "null")) {

@@ -206,7 +206,7 @@ fn number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::generator::Outcome;
+    use super::super::outcome::Outcome;
     use super::super::tests::args;
     use super::*;
 

@@ -20,9 +20,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// From the master's port to the others; each broker also binds the ones beside its own.
+/// The slave's port minus the master's. Each broker also binds the ports next to its own.
 const SLAVE: u16 = 10;
-const NAMES: u16 = 20;
 /// How long a slave may take to be in step, or to have the rest of the log.
 const IN_STEP_MAX: Duration = Duration::from_secs(120);
 
@@ -159,7 +158,7 @@ impl Bench<'_> {
     pub(super) fn name_server(&self, dir: &Path) -> Result<Server, BenchError> {
         std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
         let file = dir.join("namesrv.conf");
-        let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", self.args.port + NAMES);
+        let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", sides::name_server_port(self.args));
         std::fs::write(&file, text).map_err(BenchError::io(format!("writing {}", file.display())))?;
         let server = Server::start(&format!("{} namesrv -c {}", shown(&sides::binary(self.args)?), shown(&file)))?;
         on_executor(None, move || async move {
@@ -172,18 +171,13 @@ impl Bench<'_> {
         lines.extend([
             format!("listenPort={}", at.port()),
             format!("haListenPort={}", at.port() + 1),
-            name_server_line(self.args.port),
+            sides::name_server_line(self.args),
             "brokerIP2=127.0.0.1".to_owned(),
         ]);
         let server = Server::start(&self.side.command_with(dir, flush, &lines)?)?;
         first_answer(at, &server)?;
         Ok(server)
     }
-}
-
-/// For the configuration of a broker that is to register there; `port` is `--port`.
-pub(super) fn name_server_line(port: u16) -> String {
-    format!("namesrvAddr={}", loopback(port + NAMES))
 }
 
 fn loopback(port: u16) -> SocketAddr {

@@ -1,5 +1,5 @@
 //! Parses the result line of `rmqload`, an optional load generator that belongs to neither broker.
-use super::generator::Outcome;
+use super::outcome::Outcome;
 use crate::support::error::BenchError;
 
 /// Reads `... msg/s=N ... p99.9=N ... codes={0: N, ...}`. The codes count requests, each of `batch` messages.

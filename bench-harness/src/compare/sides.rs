@@ -232,6 +232,16 @@ fn memory(args: &CompareArgs, shared_memory: &Path) -> Result<Side, BenchError> 
     Ok(Side { name: "memory", rings: Some(rings), ..side })
 }
 
+/// The NameServer's port, above those that a master and its slave bind.
+pub(super) fn name_server_port(args: &CompareArgs) -> u16 {
+    args.port + 20
+}
+
+/// The configuration line that makes a broker register with the NameServer.
+pub(super) fn name_server_line(args: &CompareArgs) -> String {
+    format!("namesrvAddr=127.0.0.1:{}", name_server_port(args))
+}
+
 /// The broker of the crate `rocketmq-broker`.
 fn rust(args: &CompareArgs) -> Result<Side, BenchError> {
     let Some(binary) = &args.rocketmq_rust else {
@@ -241,7 +251,7 @@ fn rust(args: &CompareArgs) -> Result<Side, BenchError> {
     let binary = binary.canonicalize().map_err(BenchError::io(format!("finding {}", binary.display())))?;
     let command = pinned(args, [shown(&binary), "--config-format properties".to_owned()]);
     let mut conf = conf(args);
-    conf.push(super::pairs::name_server_line(args.port));
+    conf.push(name_server_line(args));
     Ok(Side { name: "rust", command, conf, kind: Kind::Rust, rings: None })
 }
 

@@ -1,8 +1,8 @@
 //! Formats the results as Markdown or JSON lines, and inserts the table into a README.
-use super::generator::{self, Outcome};
-use super::loads::{self, Figure, Row};
+use super::loads::{self, FIO, Figure, Row};
+use super::outcome::Outcome;
 use super::rounds::Rounds;
-use super::{CompareArgs, QUEUES};
+use super::{CompareArgs, QUEUES, generator};
 use crate::support::error::BenchError;
 use crate::support::report::median;
 use serde::Serialize;
@@ -11,9 +11,6 @@ use std::path::Path;
 
 const BEGIN: &str = "<!-- speed -->";
 const END: &str = "<!-- end speed -->";
-
-/// The column of what the disk itself gives.
-pub(super) const FIO: &str = "fio";
 
 /// One round's value of a figure.
 struct Sample {

@@ -1,5 +1,6 @@
 //! Verifies after a timed send load that every acknowledged message is stored.
-use super::generator::{Load, Outcome};
+use super::generator::Load;
+use super::outcome::Outcome;
 use super::server::{asked, broker};
 use super::{CompareArgs, QUEUES};
 use crate::load::pull::{Drain, drain_all};
