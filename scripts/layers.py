@@ -108,7 +108,8 @@ def old_paths(module: Module, code: str) -> set[Module]:
             continue
         holder = block[1] or module[-1]
         parent = tuple(holder.split("_")[1:]) if holder.startswith("in_") else ()
-        added |= {(*parent, name) for name in re.findall(r"(\w+)\s*[,;}]", block[2] or block[0])}
+        exports = "".join(re.findall(r"\bpub use [^;]*;", block[0]))
+        added |= {(*parent, name) for name in re.findall(r"(\w+)\s*[,;}]", exports)}
     return added
 
 

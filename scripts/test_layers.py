@@ -71,3 +71,7 @@ class Layers(unittest.TestCase):
         for name, path in [("compat/mod.rs", "old"), ("compat/more.rs", "old"), ("compat/in_a.rs", "a::old")]:
             sources = {name: "pub use crate::new as old;", "b.rs": f"use crate::{path};"}
             self.assertIn("is a re-export", check(sources)[0])
+
+    def test_what_a_shim_only_imports_is_not_an_old_path(self):
+        compat = "pub(crate) mod in_a {\n    use crate::a::A;\n    pub fn old(a: A, b: u8) {}\n}\n"
+        self.assertEqual(check({"compat.rs": compat, "b.rs": "use crate::a::A;"}), [])
