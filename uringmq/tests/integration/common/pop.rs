@@ -101,7 +101,8 @@ pub fn popped_offsets(answer: &OwnedCommand) -> Vec<(String, i32, Vec<i64>)> {
         let offsets = offsets.split(',').map(|offset| offset.parse().expect("an offset")).collect();
         (mark.to_owned(), queue.parse().expect("a queue id"), offsets)
     };
-    answer.get("msgOffsetInfo").unwrap_or_default().split_terminator(';').map(parse).collect()
+    let field = answer.get("msgOffsetInfo").filter(|field| !field.is_empty());
+    field.map_or_else(Vec::new, |field| field.split(';').map(parse).collect())
 }
 
 /// The topic that stores a popped message with this retry mark.
