@@ -295,7 +295,7 @@ fn both_kinds_of_file_do_what_the_seam_says() {
 #[test]
 fn a_filesystem_without_direct_io_answers_with_an_error_or_falls_back() {
     // tmpfs: glommio falls back to the page cache, which the start check warns of.
-    let Ok(dir) = tempfile::tempdir_in("/dev/shm") else { return };
+    let dir = tempfile::tempdir_in("/dev/shm").unwrap();
     let root = dir.path().to_owned();
     run(move || async move {
         let config = config(&root);

@@ -6,9 +6,11 @@ pub mod halves;
 mod launch;
 pub mod lite;
 mod messages;
+pub mod needs;
 mod pair;
 mod pop;
 mod server;
+mod skip;
 mod wait;
 
 pub use client::{Client, binary_frame, frame_of_parts, json_frame};
@@ -17,4 +19,5 @@ pub use messages::{Message, Pull, Sent, batch_of, props, send_ext};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms, popped_offsets, stored_topic};
 pub use server::{Lease, Process, Server, Shared, free_port, test_dir};
+pub use skip::{Lack, skip};
 pub use wait::{eventually, pause, stays, until};

@@ -101,17 +101,18 @@ fn talk(addr: SocketAddr) -> Vec<(String, bool, String)> {
     answers
 }
 
-/// Writes Apache's answers where its controller is named; otherwise there is nothing to do.
-#[test]
-fn apaches_answers_are_written() {
-    let Ok(addr) = std::env::var(APACHE_KEY) else { return };
-    let answers = talk(addr.parse().expect("host:port"));
+fn record_apache(addr: SocketAddr) {
+    let answers = talk(addr);
     let text: String = answers.iter().map(|(request, _, answer)| format!("> {request}\n{answer}\n")).collect();
     std::fs::write(here("apache-5.5.0.txt"), text).expect("the answers");
 }
 
+/// With [`APACHE_KEY`] set, Apache's responses are recorded again first.
 #[test]
 fn ours_answers_as_apaches() {
+    if let Ok(addr) = std::env::var(APACHE_KEY) {
+        record_apache(addr.parse().expect("host:port"));
+    }
     let port = free_port();
     let mut controller = Process::new("controller", test_dir("controller-against-apache"));
     let conf = format!(

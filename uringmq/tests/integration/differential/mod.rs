@@ -83,9 +83,13 @@ fn text_of(all: &[(Case, String)]) -> String {
     all.iter().map(|(case, answers)| format!("== {}\n{}\n\n", case.name, answers.trim_end())).collect()
 }
 
-/// Ours go into `answers/` when `DIFFERENTIAL_WRITE` is set.
+/// With [`BROKER_KEY`] set, Apache's responses are recorded again first.
+/// UringMQ's go into `answers/` when `DIFFERENTIAL_WRITE` is set.
 #[test]
 fn ours_answers_as_apaches() {
+    if std::env::var_os(BROKER_KEY).is_some() {
+        record_apache();
+    }
     compare(2, std::env::var_os("DIFFERENTIAL_WRITE").is_some());
 }
 
@@ -134,14 +138,8 @@ fn compare(shards: u16, write: bool) {
     server.check_healthy("all cases");
 }
 
-/// Writes Apache's answers. Only where a broker of Apache's is named.
-#[test]
-fn apaches_answers_are_written() {
-    let named = |key| {
-        let addr = std::env::var(key).ok()?;
-        Some(addr.parse().unwrap_or_else(|e| panic!("{key}={addr}: {e}")))
-    };
-    let (Some(broker), Some(namesrv)) = (named(BROKER_KEY), named(NAMESRV_KEY)) else { return };
+fn record_apache() {
+    let [broker, namesrv] = [BROKER_KEY, NAMESRV_KEY].map(|key| std::env::var(key).expect(key).parse().expect(key));
     for area in areas() {
         let all = run_all(&area, Servers { broker, namesrv });
         std::fs::write(answers(&area, "apache"), text_of(&all)).expect("the answers");

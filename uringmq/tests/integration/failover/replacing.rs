@@ -1,7 +1,7 @@
 //! Controllers and replicas are added, replaced and removed while the group serves.
 use super::group::{Group, NAME};
 use super::{ALL_ACK, QUEUES, TOPIC, served};
-use crate::common::{Client, pause, test_dir, until};
+use crate::common::{Client, needs, pause, test_dir, until};
 use crate::controllers::admin;
 use crate::controllers::members::Controllers;
 use std::process::Command;
@@ -122,14 +122,18 @@ fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
     group.no_panic();
 }
 
-/// Whether this is the run of `test` in network and mount namespaces of its own. If not, that run has passed when this returns.
+/// Whether this is the run of `test` in network and mount namespaces of its own. If not, that run has passed or was
+/// skipped when this returns.
 fn is_isolated(test: &str) -> bool {
     const INSIDE: &str = "URINGMQ_TEST_ISOLATED";
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
-    let mut run = Command::new("unshare");
-    run.args((!nix::unistd::geteuid().is_root()).then_some("--map-root-user")).args(["--net", "--mount"]);
+    let Some(unshare) = needs::namespaces("--net --mount").filter(|_| needs::tools(&["ip", "mount"])) else {
+        return false;
+    };
+    let mut run = Command::new(&unshare[0]);
+    run.args(&unshare[1..]);
     let output = run.arg(std::env::current_exe().unwrap()).args(["--exact", test]).env(INSIDE, "1").output().unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && said.contains("1 passed"), "{said}");

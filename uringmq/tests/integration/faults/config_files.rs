@@ -1,5 +1,5 @@
 //! Configuration files as operators write and mount them, the servers' diagnostics about their keys, and changes at run time.
-use crate::common::{Client, Node, Pop, Server, free_port, test_dir, uringmq};
+use crate::common::{Client, Node, Pop, Server, free_port, needs, test_dir, uringmq};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
@@ -156,30 +156,37 @@ fn an_update_keeps_the_mode_owner_links_and_comments_of_the_file() {
     }
 }
 
+/// Updates a configuration file that is bind-mounted with the option `mount`, or else has a read-only mode.
+fn update_restricted_file(mount: Option<&str>) {
+    for (server, update, show, switch, _) in SERVERS {
+        let mut node = node(&format!("config-restricted-{}", mount.unwrap_or("mode")), server);
+        if let Some(option) = mount {
+            let script = format!("mount --bind -o {option} broker.conf broker.conf");
+            let Some(mounted) = needs::mounts(&script) else { return };
+            node.through = mounted;
+        }
+        node.start();
+        if mount.is_none() {
+            fs::set_permissions(node.conf_path(), fs::Permissions::from_mode(0o444)).unwrap();
+        }
+        let (mut client, line) = (node.client(), format!("{switch}=false"));
+        let remark = client.ok(update, &[], line.as_bytes()).remark.unwrap_or_default();
+        assert!(shows(&mut client, show, &line), "{server} {mount:?}");
+        let is_saved = fs::read_to_string(node.conf_path()).unwrap().contains(&line);
+        assert_eq!(is_saved, mount == Some("rw"));
+        assert_eq!([remark.contains("not saved"), node.log().contains("not saved")], [!is_saved; 2], "{remark}");
+    }
+}
+
 #[test]
 fn an_update_applies_when_the_file_is_read_only_and_says_that_it_was_not_saved() {
-    for (server, update, show, switch, _) in SERVERS {
-        for mount in [None, Some("ro"), Some("rw")] {
-            let mut node = node("config-read-only", server);
-            if let Some(option) = mount {
-                if !super::machines::may_mount() {
-                    continue;
-                }
-                node.through =
-                    super::machines::after_mounts(&format!("mount --bind -o {option} broker.conf broker.conf"));
-            }
-            node.start();
-            if mount.is_none() {
-                fs::set_permissions(node.conf_path(), fs::Permissions::from_mode(0o444)).unwrap();
-            }
-            let (mut client, line) = (node.client(), format!("{switch}=false"));
-            let remark = client.ok(update, &[], line.as_bytes()).remark.unwrap_or_default();
-            assert!(shows(&mut client, show, &line), "{server} {mount:?}");
-            let is_saved = fs::read_to_string(node.conf_path()).unwrap().contains(&line);
-            assert_eq!(is_saved, mount == Some("rw"));
-            assert_eq!([remark.contains("not saved"), node.log().contains("not saved")], [!is_saved; 2], "{remark}");
-        }
-    }
+    update_restricted_file(None);
+}
+
+#[test]
+fn an_update_of_a_mounted_file_is_saved_unless_the_mount_is_read_only() {
+    update_restricted_file(Some("ro"));
+    update_restricted_file(Some("rw"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A full disk: sends are rejected with a clear remark, whether or not they wait for the flush. Reads continue, and the broker recovers
 //! automatically. Before rejecting sends it removes the oldest segments, unless that is disabled.
-use crate::common::{Pull, Server, eventually, props, test_dir};
+use crate::common::{Pull, Server, eventually, needs, props, test_dir};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -14,7 +14,7 @@ const SENDS_MAX: usize = 400;
 pub struct Disk(pub PathBuf);
 
 impl Disk {
-    /// `None` where this user may not mount.
+    /// Skips the test and returns `None` where this user may not mount.
     pub fn mount(dir: &Path) -> Option<Self> {
         Disk::keeping(dir, 0)
     }
@@ -26,15 +26,14 @@ impl Disk {
 
     /// With these options of `mkfs.ext4`.
     pub fn formatted(dir: &Path, options: &[&str]) -> Option<Self> {
+        if !(needs::root("mount an ext4 image") && needs::tools(&["mkfs.ext4", "umount", "fsfreeze"])) {
+            return None;
+        }
         let (image, at) = (dir.join("image"), dir.join("disk"));
         std::fs::create_dir(&at).expect("a place to mount at");
         std::fs::File::create(&image).and_then(|f| f.set_len(DISK_BYTES)).expect("an image");
-        let run = |program: &str, args: &[&str]| {
-            Command::new(program).args(args).arg(&image).args((program == "mount").then_some(&at)).status()
-        };
-        let made = run("mkfs.ext4", &[&["-q", "-F"], options].concat()).is_ok_and(|status| status.success());
-        let mounted = made && run("mount", &["-o", "loop"]).is_ok_and(|status| status.success());
-        mounted.then_some(Disk(at))
+        assert!(Command::new("mkfs.ext4").args(["-q", "-F"]).args(options).arg(&image).status().unwrap().success());
+        needs::permitted(&["mount", "-o", "loop", image.to_str().unwrap(), at.to_str().unwrap()]).then(|| Disk(at))
     }
 }
 
@@ -62,10 +61,7 @@ impl Drop for Frozen<'_> {
 
 fn fills_refuses_and_heals(flush: &str) {
     let dir = test_dir(&format!("full-disk-{flush}"));
-    let Some(disk) = Disk::mount(&dir) else {
-        println!("not tried: this user may not mount an ext4 image");
-        return;
-    };
+    let Some(disk) = Disk::mount(&dir) else { return };
     let ballast = disk.0.join("ballast");
     std::fs::write(&ballast, vec![1; BALLAST_BYTES]).expect("room for the ballast");
     // Retention would refuse by its ratio before the disk is really full.
@@ -127,10 +123,7 @@ fn on_small_disk(name: &str, settings: &str) -> Option<(Server, Disk)> {
 
 /// One of which this percentage is kept for root.
 fn on_disk(name: &str, kept_percent: u8, settings: &str) -> Option<(Server, Disk)> {
-    let Some(disk) = Disk::keeping(&test_dir(&format!("full-disk-{name}")), kept_percent) else {
-        println!("not tried: this user may not mount an ext4 image");
-        return None;
-    };
+    let disk = Disk::keeping(&test_dir(&format!("full-disk-{name}")), kept_percent)?;
     let settings = format!(
         "storePathRootDir={}\nmappedFileSizeCommitLog=2097152\nshards=2\n{settings}",
         disk.0.join("store").display()

@@ -1,6 +1,7 @@
 //! Kills a broker on a slow disk, so that its last writes are still in flight when the next broker process starts. They must not overwrite
 //! what the new process writes.
-use crate::common::{Client, Server, send_ext};
+use crate::common::{Client, Lack, Server, send_ext, skip};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,14 +19,19 @@ const SENDS_AFTER: usize = 2000;
 struct Slow(PathBuf);
 
 impl Slow {
-    /// `None` where this user may not make one (cgroup version 1, blkio).
+    /// Skips the test and returns `None` where this user cannot create one (cgroup version 1, blkio).
     fn disk_of(dir: &Path, name: &str) -> Option<Self> {
         let device = std::fs::metadata(dir).expect("the directory").dev();
         let group = Path::new("/sys/fs/cgroup/blkio").join(format!("{name}-{}", std::process::id()));
-        std::fs::create_dir(&group).ok()?;
+        let skip_test = |error: std::io::Error| {
+            let is_denied = matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem);
+            let lack = if is_denied { Lack::Rights } else { Lack::Machine };
+            skip(lack, &format!("cannot throttle the disk with a blkio control group of version 1: {error}"));
+        };
+        std::fs::create_dir(&group).map_err(skip_test).ok()?;
         let slow = Slow(group);
         let rule = format!("{}:{} {SLOW_BYTES_PER_S}", libc::major(device), libc::minor(device));
-        std::fs::write(slow.0.join("blkio.throttle.write_bps_device"), rule).ok()?;
+        std::fs::write(slow.0.join("blkio.throttle.write_bps_device"), rule).map_err(skip_test).ok()?;
         Some(slow)
     }
 
@@ -52,10 +58,7 @@ fn leave_under_way(clients: &mut [Client]) {
 #[test]
 fn writes_of_a_killed_broker_do_not_arrive_over_those_of_the_next() {
     let mut server = Server::start("late-writes", "shards=2\nwarmAheadBytes=4194304");
-    let Some(slow) = Slow::disk_of(&server.dir, "uringmq-late-writes") else {
-        println!("not tried: this user may not throttle a disk by a control group");
-        return;
-    };
+    let Some(slow) = Slow::disk_of(&server.dir, "uringmq-late-writes") else { return };
     let mut client = server.client();
     client.create_topic(TOPIC, 1);
     client.send_many(TOPIC, 0, "", 100);

@@ -27,10 +27,8 @@ fn started(name: &str, more: &str) -> (Server, [PathBuf; 2]) {
 
 /// A server whose log is on two disks of its own; `None` where this user may not mount.
 fn on_two_disks(name: &str, more: &str) -> Option<(Server, [PathBuf; 2], [Disk; 2])> {
-    let [Some(a), Some(b)] = ["a", "b"].map(|disk| Disk::mount(&test_dir(&format!("{name}-{disk}")))) else {
-        println!("not tried: this user may not mount an ext4 image");
-        return None;
-    };
+    let mount = |disk| Disk::mount(&test_dir(&format!("{name}-{disk}")));
+    let (a, b) = (mount("a")?, mount("b")?);
     // The first directory is a mount point, so its segments are prepared inside it.
     let dirs = [a.0.clone(), b.0.join("log")];
     let server = Server::start(name, &settings(&dirs, more));

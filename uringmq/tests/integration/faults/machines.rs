@@ -1,56 +1,50 @@
 //! Broker startup in awkward environments: low resource limits, unusual devices and filesystems, a seccomp profile, and ports in use.
 use super::full_disk::Disk;
-use crate::common::{Client, Node, Process, Pull, Server, eventually, free_port, test_dir, uringmq};
+use crate::common::{Client, Lack, Node, Process, Pull, Server, eventually, free_port, needs, skip, test_dir, uringmq};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
-pub fn may_mount() -> bool {
-    let may = Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success());
-    if !may {
-        println!("not tried: this user may not make a mount namespace");
-    }
-    may
-}
-
-fn words(line: &str) -> Vec<String> {
-    line.split(' ').map(str::to_owned).collect()
-}
-
-/// Runs a server in a mount namespace of its own, after a shell script.
-pub fn after_mounts(script: &str) -> Vec<String> {
-    [words("unshare --mount sh -ec"), vec![format!("{script}; exec \"$@\""), "sh".to_owned()]].concat()
+/// Even root cannot exceed the hard limit on a machine that withholds `CAP_SYS_RESOURCE`.
+fn machine_allows_locked_memory(kib: u32) -> bool {
+    Command::new("prlimit").args([&format!("--memlock={}", kib << 10), "true"]).output().unwrap().status.success()
 }
 
 /// A server under a locked-memory limit, without the capabilities that lift it. The kernel counts by real user id, so each gets an
-/// id of its own; the effective one stays root's, for the files. `None` if this user is not root.
+/// id of its own; the effective one stays root's, for the files. `None` if the test is skipped.
 fn with_locked_memory(name: &str, settings: &str, kib: u32) -> Option<Server> {
-    let mut server = Server::stopped(name, settings);
-    if fs::metadata(&server.dir).unwrap().uid() != 0 {
-        println!("not tried: only root can give up its capabilities");
+    if !(needs::root("change its real user id") && needs::tools(&["prlimit", "setpriv"])) {
+        return None;
+    }
+    if !machine_allows_locked_memory(kib) {
+        skip(Lack::Machine, &format!("even root cannot raise the locked-memory limit to {kib} KiB"));
         return None;
     }
     let (bytes, user) = (kib << 10, 100_000 + u32::from(free_port()));
-    if !Command::new("prlimit").args([&format!("--memlock={bytes}"), "true"]).output().unwrap().status.success() {
-        println!("not tried: the locked-memory limit may not be set to {kib} KiB");
-        return None;
-    }
-    server.through =
-        words(&format!("prlimit --memlock={bytes} setpriv --ruid={user} --bounding-set=-ipc_lock,-sys_resource"));
+    let limited = format!("prlimit --memlock={bytes} setpriv --ruid={user} --bounding-set=-ipc_lock,-sys_resource");
+    let mut server = Server::stopped(name, settings);
+    server.through = needs::wrapper(&limited)?;
     Some(server)
+}
+
+fn thirty_two_shards_start_within(kib: u32) {
+    let Some(mut server) = with_locked_memory(&format!("machines-32-{kib}"), "shards=32", kib) else { return };
+    server.start_again();
+    server.check_healthy("a start with little locked memory");
+    assert!(server.log().contains("could be registered"), "{}", server.log());
 }
 
 #[test]
 fn thirty_two_shards_start_within_the_usual_locked_memory() {
-    // With 64 MiB the first shards can register their buffers, which must leave room for the rings of the last.
-    for kib in [8192, 65_536] {
-        let Some(mut server) = with_locked_memory("machines-32", "shards=32", kib) else { return };
-        server.start_again();
-        server.check_healthy("a start with little locked memory");
-        assert!(server.log().contains("could be registered"), "{}", server.log());
-    }
+    thirty_two_shards_start_within(8192);
+}
+
+/// With 64 MiB the first shards can register their buffers.
+#[test]
+fn registered_buffers_leave_locked_memory_for_the_rings_of_later_shards() {
+    thirty_two_shards_start_within(65_536);
 }
 
 #[test]
@@ -78,8 +72,9 @@ fn the_advised_locked_memory_registers_the_buffers() {
     let log = server.log();
     let advised = log.split_once("ulimit -l ").and_then(|(_, rest)| rest.split(',').next()?.parse().ok()).expect(&log);
     // Where the limit cannot be raised, root's exemption from it shows what registration takes.
-    let limited = with_locked_memory("machines-advised", "shards=1", advised);
-    let mut server = limited.unwrap_or_else(|| Server::stopped("machines-advised", "shards=1"));
+    let limited =
+        machine_allows_locked_memory(advised).then(|| with_locked_memory("machines-advised", "shards=1", advised));
+    let mut server = limited.flatten().unwrap_or_else(|| Server::stopped("machines-advised", "shards=1"));
     server.start_again();
     if !server.log().contains("locked-memory") {
         // The kernel leaves the line out while a ring is busy.
@@ -91,8 +86,9 @@ fn the_advised_locked_memory_registers_the_buffers() {
 #[test]
 fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
     const QUEUES: i32 = 5000;
+    let Some(limited) = needs::wrapper("prlimit --nofile=4096") else { return };
     let mut server = Server::stopped("machines-files", "shards=8");
-    server.through = words("prlimit --nofile=4096");
+    server.through = limited;
     server.start_again();
     let mut client = server.client();
     client.create_topic("Wide", QUEUES);
@@ -121,8 +117,9 @@ fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
 
 #[test]
 fn connections_beyond_the_budget_are_closed_and_logged() {
+    let Some(limited) = needs::wrapper("prlimit --nofile=512") else { return };
     let mut server = Server::stopped("machines-connections", "shards=1");
-    server.through = words("prlimit --nofile=512");
+    server.through = limited;
     server.start_again();
     let is_served = |client: &mut Client| {
         client.ask(305, 0, &[], b"");
@@ -141,21 +138,40 @@ fn connections_beyond_the_budget_are_closed_and_logged() {
 #[test]
 fn the_broker_starts_where_minor_zero_of_its_device_is_a_partition() {
     let mut server = Server::stopped("machines-partition", "flushDiskType=SYNC_FLUSH");
-    if may_mount() {
-        let major = libc::major(fs::metadata(&server.dir).unwrap().dev()).max(1);
-        server.through = after_mounts(&format!("mount -t tmpfs none /sys/dev/block; mkdir /sys/dev/block/{major}:0"));
-        server.start_again();
-        server.check_healthy("a start on an odd device");
-    }
+    let major = libc::major(fs::metadata(&server.dir).unwrap().dev()).max(1);
+    let script = format!("mount -t tmpfs none /sys/dev/block; mkdir /sys/dev/block/{major}:0");
+    let Some(mounted) = needs::mounts(&script) else { return };
+    server.through = mounted;
+    server.start_again();
+    server.check_healthy("a start on an odd device");
+}
+
+/// A stopped server whose store is on a new filesystem of this type. `None` if the test is skipped.
+fn with_store_on(filesystem: &str) -> Option<Server> {
+    let mut server = Server::stopped(&format!("machines-{filesystem}"), "shards=1");
+    server.through = needs::mounts(&format!("mkdir store; mount -t {filesystem} none store"))?;
+    Some(server)
+}
+
+#[test]
+fn a_store_on_ramfs_is_refused() {
+    let Some(mut server) = with_store_on("ramfs") else { return };
+    let refusal = server.refusal();
+    assert!(refusal.contains("direct I/O") && refusal.contains("put the store on"), "{refusal}");
+}
+
+#[test]
+fn a_store_on_tmpfs_causes_a_warning() {
+    let Some(mut server) = with_store_on("tmpfs") else { return };
+    server.start_again();
+    assert!(server.log().contains("store is in memory (tmpfs)"), "{}", server.log());
 }
 
 /// ext4 without extents has no fallocate.
 #[test]
 fn a_filesystem_without_fallocate_works() {
     let options = ["-O", "^extent,^64bit"];
-    let Some(disk) = Disk::formatted(&test_dir("machines-ext3-disk"), &options) else {
-        return println!("not tried: no mount");
-    };
+    let Some(disk) = Disk::formatted(&test_dir("machines-ext3-disk"), &options) else { return };
     let settings =
         format!("storePathRootDir={}/store\nmappedFileSizeCommitLog=1048576\nwarmAheadBytes=65536", disk.0.display());
     let mut server = Server::start("machines-ext3", &settings);
@@ -168,6 +184,9 @@ fn a_filesystem_without_fallocate_works() {
 
 #[test]
 fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
+    if !needs::permitted(&["strace", "-D", "-o", "/dev/null", "true"]) {
+        return;
+    }
     let profile = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/seccomp.json")).unwrap();
     let profile: serde_json::Value = serde_json::from_slice(&profile).unwrap();
     let rules = profile["syscalls"].as_array().unwrap().iter();
@@ -181,7 +200,7 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
         assert!(eventually(|| fs::read_to_string(&trace).unwrap().lines().any(has_ended)));
         traces += &fs::read_to_string(&trace).unwrap();
     };
-    let through = words("strace -D -f -q -o trace");
+    let through = ["strace", "-D", "-f", "-q", "-o", "trace"].map(str::to_owned).to_vec();
 
     let mut server = Server::start("machines-seccomp", "shards=2\nmappedFileSizeCommitLog=1048576");
     server.check_healthy("a start");

@@ -1,7 +1,7 @@
 //! Probes of the limits of tables and of a send, and of the properties that the broker adds to it.
 use super::Key;
-use crate::common::{Client, Pair, Pop, Pull, Server, eventually, send_ext, stays, test_dir};
-use crate::faults::full_disk::{Disk, Frozen};
+use crate::common::{Client, Pair, Pop, Pull, Server, eventually, send_ext, stays};
+use crate::faults::full_disk::Frozen;
 
 probes! { BROKER:
     message_size => "maxMessageSize",
@@ -141,7 +141,7 @@ fn trace(key: &Key) {
 }
 
 fn flush_timeout(key: &Key) {
-    let Some(disk) = Disk::mount(&test_dir(&format!("{}-disk", key.dir()))) else { return key.excuse() };
+    let Some(disk) = key.disk() else { return };
     let settings = format!(
         "storePathRootDir={}/store\nflushDiskType=SYNC_FLUSH\nsyncFlushTimeout=3600000\n\
          brokerRole=SYNC_MASTER\nslaveTimeout=3600000",

@@ -1,6 +1,7 @@
 //! Verifies every configuration key that is declared to take effect immediately. Each probe observes a running server, changes one key by
 //! request, and observes the difference without a restart.
-use crate::common::{Client, Process};
+use crate::common::{Client, Process, test_dir};
+use crate::faults::full_disk::Disk;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use uringmq_proto::settings::key::Effect;
@@ -30,10 +31,13 @@ impl Key {
         format!("immediate-{}-{}", self.request, self.name)
     }
 
-    /// For a probe that needs a filesystem of its own, where this user may not mount one.
-    pub fn excuse(&self) {
-        println!("not tried: this user may not mount an ext4 image");
-        self.was_set.set(true);
+    /// A filesystem of the probe's own. `None` if the probe is skipped, and then it need not change its key.
+    pub fn disk(&self) -> Option<Disk> {
+        let disk = Disk::mount(&test_dir(&format!("{}-disk", self.dir())));
+        if disk.is_none() {
+            self.was_set.set(true);
+        }
+        disk
     }
 
     /// Changes the key on the server that `client` is connected to.

@@ -1,7 +1,7 @@
 //! The HA port and the controller, and a cluster that is closed as a whole.
 use super::tls::answers;
 use super::{Closed, add_user, assert_refused};
-use crate::common::{Client, Node, Server, free_port, test_dir, until};
+use crate::common::{Client, Node, Server, free_port, needs, test_dir, until};
 use crate::failover::group::Group;
 use crate::failover::{ALL_ACK, kill_masters_under_load};
 use std::io::{Read, Write};
@@ -17,7 +17,8 @@ use uringmq_security::{SecurityConfig, Transport};
 /// Whether the HA port answers a slave's first report.
 fn gives_log(server: &Server, transport: &Transport) -> bool {
     let socket = TcpStream::connect((server.broker.ip(), server.broker.port() + 1)).unwrap();
-    Stream::open(socket, transport, Purpose::Replication, Duration::from_secs(60))
+    socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    Stream::handshake(socket, transport.client_tls(Purpose::Replication))
         .and_then(|mut stream| stream.write_all(&[0; 8]).and_then(|()| stream.read_exact(&mut [0; 12])))
         .is_ok()
 }
@@ -35,7 +36,7 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
             config.assign("haTlsEnable", "true").unwrap().unwrap();
             (config.server_chain, config.server_key) = (stem.with_extension("pem"), stem.with_extension("key"));
             config.trusted_for_servers = ours.dir.join("ca.pem");
-            Transport::open(&config).unwrap()
+            Transport::load(&config).unwrap()
         };
         let shown = [ours.dir.join("node"), ours.dir.join("client"), theirs.dir.join("node")];
         let by_tls = shown.into_iter().filter(|_| settings.contains("haTls")).map(showing);
@@ -53,7 +54,7 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
     config.assign("haTlsEnable", "true").unwrap().unwrap();
     (config.server_chain, config.server_key) = (ours.dir.join("node.pem"), ours.dir.join("node.key"));
     config.trusted_for_servers = ours.dir.join("ca.pem");
-    assert!(!gives_log(&server, &Transport::open(&config).unwrap()));
+    assert!(!gives_log(&server, &Transport::load(&config).unwrap()));
     until("the cause in the log", || server.log().contains("set haTlsEnable on the master").then_some(()));
 }
 
@@ -63,7 +64,7 @@ fn a_closed_group_fails_over_and_loses_nothing() {
     let _login = Client::log_in(closed.client(None));
     let mut group = Group::start_with("security-failover", 3, ALL_ACK, &closed.settings);
     add_user(&mut group.client_of_master(), "app", &["Topic:failover Get"]);
-    let app = Transport::client(Some(Credentials::new("app", "app-s3cret")), true).unwrap();
+    let app = Transport::for_client(Some(Credentials::new("app", "app-s3cret")), true).unwrap();
     for broker in &group.brokers {
         let has_user =
             || Client::through(broker.addr, &app).unwrap().call(30, &[("topic", "failover"), ("queueId", "0")], b"");
@@ -76,7 +77,7 @@ fn a_closed_group_fails_over_and_loses_nothing() {
     assert!(!answers(controller, &Arc::default()));
     let peer_codes = [61_001, 61_002, 61_003, 61_004, 61_005];
     for code in uringmq_controller::requests::ROWS.iter().map(|row| row.code).chain(peer_codes) {
-        for transport in [&app, &Transport::client(None, true).unwrap()] {
+        for transport in [&app, &Transport::for_client(None, true).unwrap()] {
             assert_refused(&Client::through(controller, transport).unwrap().call(code, &[], b""), "not signed");
         }
     }
@@ -121,8 +122,8 @@ fn a_server_that_other_hosts_can_reach_says_so_once() {
     let mut server = Server::stopped("security-open", "");
     let closed = Closed::make(&server.dir, "keys");
     // In a network namespace of its own, so that nothing can reach it.
-    let as_root = if nix::unistd::geteuid().is_root() { "--net" } else { "--map-root-user" };
-    server.through = ["unshare", as_root, "--net"].map(str::to_owned).to_vec();
+    let Some(isolated) = needs::namespaces("--net") else { return };
+    server.through = isolated;
     let mut warnings = |settings: &str| {
         let before = if server.dir.join("log").exists() { server.log().len() } else { 0 };
         settings.clone_into(&mut server.settings);

@@ -129,7 +129,8 @@ fn a_wrong_address_server_stops_the_start() {
 #[test]
 fn every_address_of_a_name_is_a_name_server() {
     let dir = test_dir("several-dns");
-    let (hosts, port) = (Hosts::new(&dir), free_port());
+    let Some(hosts) = Hosts::new(&dir) else { return };
+    let port = free_port();
     let [first, second, third] = [1, 2, 3].map(|last| {
         let mut names = name_server(&dir, &format!("names-{last}"), [127, 0, 0, last], port);
         names.start();

@@ -174,7 +174,7 @@ fn a_name_server_that_comes_back_is_told_what_it_missed() {
 #[test]
 fn a_name_servers_new_address_is_found() {
     let dir = test_dir("several-moved");
-    let hosts = Hosts::new(&dir);
+    let Some(hosts) = Hosts::new(&dir) else { return };
     let port = free_port();
     let mut by_address = name_server(&dir, "by-address", [127, 0, 0, 1], free_port());
     let mut first = name_server(&dir, "first", [127, 0, 0, 2], port);

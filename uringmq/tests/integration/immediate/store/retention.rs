@@ -1,5 +1,5 @@
 //! When commit log segments are removed, and when sends are refused for lack of disk space.
-use crate::common::{Client, Server, eventually, stays, test_dir};
+use crate::common::{Client, Server, eventually, stays};
 use crate::faults::full_disk::Disk;
 use crate::immediate::Key;
 use std::path::PathBuf;
@@ -51,12 +51,9 @@ impl Broker {
         Broker::on(key, None, settings)
     }
 
-    /// On a disk of its own that is about half full. Where this user may not mount one, returns `None` and excuses the probe.
+    /// On a disk of its own that is about half full. `None` if the probe is skipped.
     fn on_small_disk(key: &Key, settings: &str) -> Option<Broker> {
-        let Some(disk) = Disk::mount(&test_dir(&format!("{}-disk", key.dir()))) else {
-            key.excuse();
-            return None;
-        };
+        let disk = key.disk()?;
         std::fs::write(disk.0.join("ballast"), vec![1; BALLAST_BYTES]).expect("free space for the ballast");
         Some(Broker::on(key, Some(disk), settings))
     }

@@ -1,0 +1,58 @@
+//! Checks for what a test needs beyond the build's requirements. A check that returns false has reported the test as
+//! skipped, and the test must return.
+use super::skip::{Lack, skip};
+use nix::unistd::geteuid;
+use std::process::Command;
+
+/// Whether this user is root. `purpose` completes "only root may".
+#[must_use]
+pub fn root(purpose: &str) -> bool {
+    let is_root = geteuid().is_root();
+    if !is_root {
+        skip(Lack::Rights, &format!("only root may {purpose}"));
+    }
+    is_root
+}
+
+/// Whether all these programs are on the `PATH`.
+#[must_use]
+pub fn tools(programs: &[&str]) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let missing = programs.iter().find(|program| !std::env::split_paths(&path).any(|dir| dir.join(program).is_file()));
+    if let Some(program) = missing {
+        skip(Lack::Tool, &format!("{program} is not installed"));
+    }
+    missing.is_none()
+}
+
+/// Runs a command that fails only for lack of rights, and returns whether it succeeded.
+#[must_use]
+pub fn permitted(words: &[&str]) -> bool {
+    if !tools(&words[..1]) {
+        return false;
+    }
+    let output = Command::new(words[0]).args(&words[1..]).output().expect(words[0]);
+    if !output.status.success() {
+        skip(Lack::Rights, &format!("`{}` failed: {}", words.join(" "), String::from_utf8_lossy(&output.stderr)));
+    }
+    output.status.success()
+}
+
+/// The words of `line`, for [`super::Process::through`], if this user may run a program behind them.
+pub fn wrapper(line: &str) -> Option<Vec<String>> {
+    let words = Vec::from_iter(line.split(' '));
+    permitted(&[&words[..], &["true"]].concat()).then(|| words.into_iter().map(str::to_owned).collect())
+}
+
+/// A [`wrapper`] that runs a program as root of new namespaces. `kinds` are options of `unshare`.
+pub fn namespaces(kinds: &str) -> Option<Vec<String>> {
+    let as_root = if geteuid().is_root() { "" } else { "--map-root-user " };
+    wrapper(&format!("unshare {as_root}{kinds}"))
+}
+
+/// A [`wrapper`] that runs a program in a mount namespace of its own, after a shell script.
+pub fn mounts(script: &str) -> Option<Vec<String>> {
+    let mut words = namespaces("--mount").filter(|_| tools(&["mount"]))?;
+    words.extend(["sh", "-ec", &format!("{script}; exec \"$@\""), "sh"].map(str::to_owned));
+    Some(words)
+}
