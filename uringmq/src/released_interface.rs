@@ -1,5 +1,5 @@
-//! Checks that scripts written for a release keep working: subcommands, flags and configuration keys may be added but never removed.
-//! `tests/fixtures/interface.txt` lists them, one per line.
+//! Checks that scripts written for a release keep working: subcommands, flags, configuration keys and metrics may be
+//! added but never removed. `tests/fixtures/interface.txt` lists them, one per line.
 use crate::cli::Cli;
 use clap::{Command, CommandFactory};
 use std::collections::BTreeSet;
@@ -53,6 +53,10 @@ fn interface(mut command: Command) -> BTreeSet<String> {
     ] {
         lines.extend(rows.iter().map(|(key, _)| format!("key {server} {key}")));
     }
+    for metric in uringmq_monitor::metrics::names::ALL {
+        lines.insert(format!("metric {} {:?}", metric.name, metric.kind));
+        lines.extend(metric.labels.iter().map(|label| format!("metric {} label {label}", metric.name)));
+    }
     lines
 }
 
@@ -71,7 +75,7 @@ fn breaks(released: &BTreeSet<String>, now: &BTreeSet<String>) -> Vec<String> {
 
 /// With `UPDATE=1` what is new is added to the snapshot; nothing is ever taken out.
 #[test]
-fn subcommands_flags_and_keys_only_grow() {
+fn subcommands_flags_keys_and_metrics_only_grow() {
     let (released, now) = (released(), interface(Cli::command()));
     assert_eq!(breaks(&released, &now), [""; 0], "scripts that were written against a release would fail");
     if std::env::var_os("UPDATE").is_some() {

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
 
 const TOPIC: &str = "State";
-const SEGMENT_BYTES: usize = 1 << 20;
+pub const SEGMENT_BYTES: usize = 1 << 20;
 /// Retention runs often, and deletes nothing before [`expire`].
-const SETTINGS: &str = "brokerName=broker-a\nshards=2\nmappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\ndeleteWhen=;\n\
+pub const SETTINGS: &str = "brokerName=broker-a\nshards=2\nmappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\ndeleteWhen=;\n\
                         deleteCommitLogFilesInterval=0\ndiskMaxUsedSpaceRatio=95\nenablePropertyFilter=true";
 
-fn create(client: &mut Client, queues: &str) {
+pub fn create(client: &mut Client, queues: &str) {
     client.create_topic_with(TOPIC, queues, "+cleanup.policy=COMPACTION");
     client.create_topic("Filler", 1);
 }
@@ -52,7 +52,7 @@ fn is_expired(client: &mut Client, store: &Path) -> bool {
 }
 
 /// Waits until the log has no message of [`TOPIC`] any more, and these are compacted.
-fn expire(client: &mut Client, store: &Path) {
+pub fn expire(client: &mut Client, store: &Path) {
     begin_expiry(client);
     assert!(eventually(|| is_expired(client, store)), "{:?}", client.bounds("Filler", 0));
     client.ok(25, &[], b"commitLogBytesMax=0");
@@ -78,18 +78,18 @@ fn shown(messages: &[Message]) -> Vec<String> {
     messages.iter().map(text).collect()
 }
 
-fn read(client: &mut Client, queue: i32) -> Vec<String> {
+pub fn read(client: &mut Client, queue: i32) -> Vec<String> {
     shown(&read_by(client, queue, |pull| pull))
 }
 
 /// Five messages, of which [`NEWEST`] are the newest of their keys.
-fn put_some(client: &mut Client) {
+pub fn put_some(client: &mut Client) {
     [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4"), ("a", "5")]
         .iter()
         .for_each(|(key, body)| put(client, 0, key, body));
 }
 
-const NEWEST: [&str; 3] = ["1 b=2", "3 c=4", "4 a=5"];
+pub const NEWEST: [&str; 3] = ["1 b=2", "3 c=4", "4 a=5"];
 
 const KEYS: usize = 1000;
 

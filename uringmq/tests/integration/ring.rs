@@ -7,32 +7,32 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
-const TOPIC: &str = "Ring";
-const BODIES: [&[u8]; 3] = [b"written", b"only in the ring", b"only in the ring, too"];
+pub const TOPIC: &str = "Ring";
+pub const BODIES: [&[u8]; 3] = [b"written", b"only in the ring", b"only in the ring, too"];
 /// Of the ring's field `written`.
 const WRITTEN_AT: u64 = 32;
 
 /// A directory for rings, and the settings that use it.
-fn ring_dir() -> (TempDir, String) {
+pub fn ring_dir() -> (TempDir, String) {
     let dir = TempDir::new_in("/dev/shm").unwrap();
     let settings =
         format!("asyncFlushAck=MEMORY\nasyncFlushRingDir={}\nasyncFlushRingBytes=65536", dir.path().display());
     (dir, settings)
 }
 
-fn rings(dir: &TempDir) -> Vec<PathBuf> {
+pub fn rings(dir: &TempDir) -> Vec<PathBuf> {
     fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
-fn bodies(client: &mut Client) -> Vec<Vec<u8>> {
+pub fn bodies(client: &mut Client) -> Vec<Vec<u8>> {
     client.pull(&Pull::at(TOPIC, 0, 0).now()).messages.into_iter().map(|message| message.body).collect()
 }
 
-fn offset_of(msg_id: &str) -> u64 {
+pub fn offset_of(msg_id: &str) -> u64 {
     u64::from_str_radix(&msg_id[16..], 16).unwrap()
 }
 
-fn report(process: &Process) -> String {
+pub fn report(process: &Process) -> String {
     fs::read_to_string(process.store().join("config/repairReport.json")).unwrap()
 }
 
@@ -45,9 +45,14 @@ fn store_tool(what: &str, store: &Path) -> (Option<i32>, String) {
 /// Kills the broker, and puts its first segment and its ring back to where the write from `from` on had not begun.
 fn kill_before_write(process: &mut Process, ring: &Path, from: u64) {
     process.kill();
-    uringmq_store::late_writes::wait(&process.store().join("commitlog")).unwrap();
+    undo_write(&process.store().join("commitlog/00000000000000000000"), ring, from);
+}
+
+/// Removes the last records of a killed broker, from log offset `from` on, and marks them as unwritten in its ring.
+pub fn undo_write(segment: &Path, ring: &Path, from: u64) {
+    uringmq_store::late_writes::wait(segment.parent().unwrap()).unwrap();
     let open = |path: &Path| File::options().write(true).open(path).unwrap();
-    open(&process.store().join("commitlog/00000000000000000000")).write_all_at(&[0; 8192], from).unwrap();
+    open(segment).write_all_at(&[0; 8192], from % fs::metadata(segment).unwrap().len()).unwrap();
     open(ring).write_all_at(&from.to_le_bytes(), WRITTEN_AT).unwrap();
 }
 
@@ -137,28 +142,16 @@ fn a_ring_that_others_can_write_or_a_directory_on_disk_stops_the_start() {
     assert!(said.contains("not on tmpfs") && said.contains("asyncFlushRingDir"), "{said}");
 }
 
-/// `RING_FIXTURE_OUTPUT=FILE` writes such an archive.
 #[test]
 fn a_ring_of_format_1_is_replayed() {
-    let tar = |command: &mut Command| assert!(command.status().unwrap().success());
     let (mut server, dir) = killed("ring-format");
     let ring = &rings(&dir)[0];
-    if let Some(output) = std::env::var_os("RING_FIXTURE_OUTPUT") {
-        fs::copy(ring, server.dir.join("ring")).unwrap();
-        let without = ["--exclude=ring.json", "--exclude=uringmq-has-this-store-open", "--owner=0", "--group=0"];
-        tar(Command::new("tar")
-            .arg("-Sczf")
-            .arg(output)
-            .args(without)
-            .args(["store", "ring"])
-            .current_dir(&server.dir));
-    }
     // The store's directory and the marker stay, because the ring's name depends on them.
     for derived in ["commitlog", "consumequeue", "index"] {
         fs::remove_dir_all(server.store().join(derived)).unwrap();
     }
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ring-format-1.tar.gz");
-    tar(Command::new("tar").args(["--no-same-owner", "-xzf", fixture]).current_dir(&server.dir));
+    crate::release::unpack(fixture.as_ref(), &server.dir);
     fs::write(ring, fs::read(server.dir.join("ring")).unwrap()).unwrap();
     server.start_again();
     assert_eq!(bodies(&mut server.client()), BODIES);
@@ -183,7 +176,7 @@ fn messages_of_any_size_are_readable_at_once_across_segments_and_without_a_tail_
 
 #[test]
 fn a_stalled_disk_holds_producers_back_only_when_the_ring_is_full() {
-    let Some(disk) = Disk::mount(&test_dir("ring-stalled-disk")) else { return eprintln!("skipped: cannot mount") };
+    let Some(disk) = Disk::mount(&test_dir("ring-stalled-disk")) else { return };
     let (_dir, settings) = ring_dir();
     let server =
         Server::start("ring-stalled", &format!("{settings}\nshards=3\nstorePathRootDir={}/store", disk.0.display()));

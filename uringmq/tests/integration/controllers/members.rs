@@ -1,6 +1,6 @@
 //! Changes of the controllers' members through `uringmq admin`. `failover/replacing.rs` has the same with real brokers.
 use super::{admin, apply_id, beat, led_by, until};
-use crate::common::{Client, Node, eventually, free_port, test_dir};
+use crate::common::{BINARY, Client, Node, eventually, free_port, test_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,12 +14,20 @@ pub struct Controllers {
     pub addrs: BTreeMap<u64, SocketAddr>,
     /// Settings of all.
     pub more: String,
+    /// The binary of those that start from now on.
+    pub binary: PathBuf,
 }
 
 impl Controllers {
     /// None runs yet.
     pub fn new(name: &str, more: &str) -> Self {
-        Controllers { dir: test_dir(name), nodes: BTreeMap::new(), addrs: BTreeMap::new(), more: more.to_owned() }
+        Controllers {
+            dir: test_dir(name),
+            nodes: BTreeMap::new(),
+            addrs: BTreeMap::new(),
+            more: more.to_owned(),
+            binary: BINARY.into(),
+        }
     }
 
     fn three(name: &str, more: &str) -> Self {
@@ -45,6 +53,7 @@ impl Controllers {
         );
         self.nodes.remove(&n);
         let mut node = Node::new("controller", self.dir.join(format!("n{n}")), conf, self.addrs[&n].port());
+        node.binary.clone_from(&self.binary);
         node.start();
         self.nodes.insert(n, node);
     }

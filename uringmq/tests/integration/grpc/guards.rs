@@ -5,7 +5,7 @@ use crate::security::{add_user, secured};
 use uringmq_security::signature::Credentials;
 
 fn signing(server: &Process, name: &str, secret: &str) -> Grpc {
-    Grpc::through(port_of(server), &Transport::client(Some(Credentials::new(name, secret)), true).unwrap())
+    Grpc::through(port_of(server), &Transport::for_client(Some(Credentials::new(name, secret)), true).unwrap())
 }
 
 /// The status of each method that reaches a topic or a group.
@@ -102,7 +102,7 @@ fn the_tls_mode_decides_what_the_port_takes() {
         let server =
             Server::start("grpc-tls", &format!("{ON}tls.server.mode={mode}\nproxyProtocolAddresses=127.0.0.1"));
         let served = [false, true].map(|tls| {
-            let (port, transport) = (port_of(&server), Transport::client(None, tls).unwrap());
+            let (port, transport) = (port_of(&server), Transport::for_client(None, tls).unwrap());
             let request = HeartbeatRequest::default();
             wait(async {
                 Client::connect(port, "c", &transport).await?.call::<StatusResponse>("Heartbeat", &request).await

@@ -1,6 +1,6 @@
 //! The memory ceiling, overload, and tables that grow. `uringmq bench limits` has the figures.
 mod memory;
-mod tables;
+pub mod tables;
 
 use crate::common::{BINARY, test_dir};
 use std::process::Command;

@@ -3,7 +3,7 @@ use crate::common::{BINARY, Client, Pair, Server, eventually};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
@@ -41,6 +41,24 @@ fn journals(server: &Server) -> [bool; 2] {
     ["topics.json.journal", "subscriptionGroup.json.journal"].map(|file| config(server, file).exists())
 }
 
+/// Makes both tables large enough for a journal, and changes them in every way.
+pub fn change_tables(client: &mut Client) {
+    create_topics(client, &names("T", 300, 3));
+    create_groups(client, &names("g", 300, 3));
+    client.delete_topic("T001");
+    client.create_topic("T002", 9);
+    client.ok(207, &[("groupName", "g001")], b"");
+    client.ok(353, &[("group", "g002"), ("topic", "T002"), ("readable", "false")], b"");
+    client.create_batch_topic("Batched", "1");
+    client.send_inner_batch("Batched", 0, "key", 3);
+    client.sent("Auto", 0, "", b"acknowledged");
+}
+
+/// Whether the last changes of [`change_tables`] are only in the journals.
+pub fn has_journaled_changes(server: &Server) -> bool {
+    journals(server) == [true; 2] && !fs::read_to_string(config(server, "topics.json")).unwrap().contains("Auto")
+}
+
 /// A server that was killed with changes of every kind in both journals.
 fn killed(name: &str) -> Server {
     let mut server = Server::stopped(name, "shards=2");
@@ -48,18 +66,9 @@ fn killed(name: &str) -> Server {
     let has_journals = (0..10).any(|_| {
         let _ = fs::remove_dir_all(server.store());
         server.start_again();
-        let mut client = server.client();
-        create_topics(&mut client, &names("T", 300, 3));
-        create_groups(&mut client, &names("g", 300, 3));
-        client.delete_topic("T001");
-        client.create_topic("T002", 9);
-        client.ok(207, &[("groupName", "g001")], b"");
-        client.ok(353, &[("group", "g002"), ("topic", "T002"), ("readable", "false")], b"");
-        client.create_batch_topic("Batched", "1");
-        client.send_inner_batch("Batched", 0, "key", 3);
-        client.sent("Auto", 0, "", b"acknowledged");
+        change_tables(&mut server.client());
         server.kill();
-        journals(&server) == [true; 2] && !fs::read_to_string(config(&server, "topics.json")).unwrap().contains("Auto")
+        has_journaled_changes(&server)
     });
     assert!(has_journals);
     server
@@ -81,7 +90,8 @@ fn verify_files(server: &Server) {
     verify_tables(&parse(&text("topics.json")).unwrap(), &parse(&text("subscriptionGroup.json")).unwrap());
 }
 
-fn verify(server: &mut Server) {
+/// Starts the server, which must serve the changes of [`change_tables`] and fold its journals.
+pub fn verify(server: &mut Server) {
     server.start_again();
     let mut client = server.client();
     verify_tables(&topics(&mut client), &groups(&mut client));
@@ -91,17 +101,9 @@ fn verify(server: &mut Server) {
     verify_files(server);
 }
 
-fn tar(dir: &Path, words: &[&str]) {
-    assert!(Command::new("tar").current_dir(dir).args(words).status().unwrap().success());
-}
-
 #[test]
 fn journaled_changes_survive_a_kill_and_are_folded_while_the_broker_runs() {
     let mut server = killed("limits-journal");
-    if let Ok(output) = std::env::var("JOURNAL_FIXTURE_OUTPUT") {
-        let without = ["--exclude=uringmq-has-this-store-open", "--owner=0", "--group=0", "--format=posix"];
-        tar(&server.dir, &[&["-Sczf", &output], &without[..], &["store"]].concat());
-    }
     verify(&mut server);
     let has = |server: &Server, name| fs::read_to_string(config(server, "topics.json")).unwrap().contains(name);
     server.client().create_topic("Folded", 1);
@@ -115,7 +117,7 @@ fn journaled_changes_survive_a_kill_and_are_folded_while_the_broker_runs() {
 fn journals_of_format_1_are_replayed() {
     let mut server = Server::stopped("limits-journal-format", "");
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/journal-format-1.tar.gz");
-    tar(&server.dir, &["--no-same-owner", "--warning=no-timestamp", "-xzf", fixture]);
+    crate::release::unpack(fixture.as_ref(), &server.dir);
     assert_eq!(journals(&server), [true; 2]);
     verify(&mut server);
 }

@@ -7,10 +7,10 @@ use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
 use uringmq_security::Transport;
 
-const PAGE: &str = "X-Requested-With: uringmq";
+pub const PAGE: &str = "X-Requested-With: uringmq";
 
 /// The header of the session, or the status of the refusal.
-fn log_in(http: &Http, user: &str, password: &str) -> Result<String, u16> {
+pub fn log_in(http: &Http, user: &str, password: &str) -> Result<String, u16> {
     let (status, body) = http.call("POST /api/login", &[PAGE], &format!("user={user}&password={password}"));
     let body: Value = serde_json::from_str(&body).unwrap();
     body["token"].as_str().map(|token| format!("Authorization: Bearer {token}")).ok_or(status)
@@ -23,7 +23,7 @@ fn result(http: &Http, path: &str) -> Value {
 }
 
 /// Group `g` gets a dead letter; the form that resends it.
-fn bury(server: &Server, client: &mut Client) -> String {
+pub fn bury(server: &Server, client: &mut Client) -> String {
     client.create_topic("T", 1);
     client.sent("T", 0, "", b"secret body");
     let message = client.pull_all("T", 0, 0, 1).remove(0);
@@ -94,8 +94,8 @@ fn a_closed_cluster_serves_the_console_by_tls_and_admin_with_its_files() {
     server.settings = closed.settings.clone();
     server.start_again();
     let tools = closed.dir.join("tools.yml");
-    let password = uringmq_security::signature::Credentials::read(&tools).unwrap().secret().to_owned();
-    let http = Http { transport: Transport::client(None, true).unwrap(), ..Http::of(&server) };
+    let password = uringmq_security::signature::Credentials::from_file(&tools).unwrap().secret().to_owned();
+    let http = Http { transport: Transport::for_client(None, true).unwrap(), ..Http::of(&server) };
     let session = log_in(&http, "admin", &password).unwrap();
     assert!(http.call("GET /api/overview", &[&session], "").1.contains(r#""state":"ready""#));
 

@@ -1,7 +1,7 @@
 //! What operators use: the HTTP port, `uringmq admin` and the log. `bench-harness/interop/operations` adds a browser, promtool, mqadmin
 //! and Apache's broker.
 mod admin;
-mod console;
+pub mod console;
 mod logs;
 mod metrics;
 
@@ -34,9 +34,10 @@ impl Http {
     }
 
     /// The status and the body. `headers` may replace Host.
-    fn call(&self, line: &str, headers: &[&str], body: &str) -> (u16, String) {
+    pub fn call(&self, line: &str, headers: &[&str], body: &str) -> (u16, String) {
         let socket = TcpStream::connect(self.addr).unwrap();
-        let mut stream = Stream::open(socket, &self.transport, Purpose::Remoting, Duration::from_secs(60)).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        let mut stream = Stream::handshake(socket, self.transport.client_tls(Purpose::Remoting)).unwrap();
         let host = if headers.iter().any(|header| header.starts_with("Host:")) {
             String::new()
         } else {

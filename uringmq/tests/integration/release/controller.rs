@@ -1,5 +1,5 @@
 //! A controller's directory: a snapshot, and later changes that are only in the Raft log.
-use super::{End, export, fixtures, unpack, writer};
+use super::{End, FIXTURES, export, fixtures, unpack, writer};
 use crate::common::{Client, Process, free_port, test_dir};
 use crate::controllers::members::Controllers;
 use crate::controllers::{alter, apply_id, beat, elect, led_by, state, until, view};
@@ -68,7 +68,7 @@ fn verify(process: &mut Process) {
 
 fn opens_whole(end: End) {
     let name = format!("controller-{}", end.name());
-    for archive in fixtures(&name) {
+    for archive in fixtures(1, &format!("{name}.tar.gz")) {
         let mut process = Process::new("controller", test_dir(&format!("release-{name}")));
         unpack(&archive, &process.dir);
         verify(&mut process);
@@ -125,15 +125,20 @@ fn verify_changed_members(all: &mut Controllers) {
 
 #[test]
 fn the_directories_of_a_group_whose_members_changed_open_whole() {
-    let mut all = Controllers::new("release-controller-members", "");
-    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/controller-members-format-1.tar.gz"), &all.dir);
-    verify_changed_members(&mut all);
+    let first = Path::new(FIXTURES).join("controller-members-format-1.tar.gz");
+    for archive in [first].into_iter().chain(fixtures(2, "controller-members.tar.gz")) {
+        let mut all = Controllers::new("release-controller-members", "");
+        unpack(&archive, &all.dir);
+        verify_changed_members(&mut all);
+    }
 }
 
 #[test]
 fn a_newly_written_group_whose_members_changed_passes_the_same_checks() {
     let mut all = Controllers::new("release-new-controller-members", "");
+    let this_build = std::mem::replace(&mut all.binary, writer());
     write_changed_members(&mut all);
-    export("controller-members-format-1", &all.dir, &["n1/store", "n2/store"]);
+    all.binary = this_build;
+    export("controller-members", &all.dir, &["n1/store", "n2/store"]);
     verify_changed_members(&mut all);
 }

@@ -1,14 +1,24 @@
 //! Every later build must open all data stored by a release. `tests/fixtures/README.md` describes the fixtures and how to add one.
 //!
-//! Each submodule has a `write`, which fills a directory through a server, and a `verify`, which checks that this build serves all of that
-//! data. `verify` runs on every fixture and on what this build writes, which keeps `write` working for the next format.
+//! Each submodule for stored data has a `write`, which fills a directory through a server, and a `verify`, which checks
+//! that this build serves all of that data. `verify` runs on every fixture and on what this build writes, which keeps
+//! `write` working for the next format.
 mod controller;
+mod features;
+mod names;
 mod store;
 
-use crate::common::{BINARY, Process};
+use crate::common::{BINARY, Process, Server, now_ms, uringmq};
+use serde_json::Value;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use uringmq_bench::Clock;
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+const NEWEST_FORMAT: u32 = 2;
+/// What clients remember of a store: when it was written, and the handles of what they left open.
+const NOTES: &str = "notes.json";
 
 /// Environment: a released binary that writes instead of this build, and the directory that receives its fixtures.
 const WRITER_KEY: &str = "FIXTURE_WRITER";
@@ -41,13 +51,41 @@ fn writer() -> PathBuf {
     std::env::var_os(WRITER_KEY).map_or_else(|| BINARY.into(), PathBuf::from)
 }
 
-/// The archives of this name, one of each format.
-fn fixtures(name: &str) -> Vec<PathBuf> {
-    let formats = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures")).expect("fixtures");
-    let formats = formats.map(|entry| entry.expect("an entry").path()).filter(|path| path.is_dir());
-    let all: Vec<PathBuf> = formats.map(|format| format.join(format!("{name}.tar.gz"))).collect();
-    assert!(!all.is_empty(), "no fixture {name}");
-    all
+/// `None` unless fixtures are being made.
+fn output_dir() -> Option<PathBuf> {
+    std::env::var_os(OUTPUT_KEY).map(PathBuf::from)
+}
+
+/// The files of this name, one of each format from `first_format` on.
+fn fixtures(first_format: u32, file: &str) -> Vec<PathBuf> {
+    (first_format..=NEWEST_FORMAT).map(|format| format!("{FIXTURES}/format-{format}/{file}").into()).collect()
+}
+
+fn write_notes(server: &Server, mut notes: Value) {
+    notes["writtenMs"] = now_ms().into();
+    std::fs::write(server.dir.join(NOTES), notes.to_string()).expect("the notes");
+}
+
+fn read_notes(server: &Server) -> Value {
+    serde_json::from_slice(&std::fs::read(server.dir.join(NOTES)).expect("the notes")).expect("JSON")
+}
+
+/// Sets the server's clock to the moment after the writer's end, so that no result depends on the age of the fixture.
+/// Returns the clock and its shift in seconds.
+fn rewind_clock(server: &mut Server) -> (Clock, i64) {
+    let shift_s = (read_notes(server)["writtenMs"].as_i64().expect("a time") - now_ms()) / 1000 + 1;
+    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
+    clock.set(shift_s).expect("set");
+    server.through = clock.through();
+    (clock, shift_s)
+}
+
+/// The server must be healthy, stop cleanly, and leave a store that passes `uringmq store check`.
+fn check_store(server: &mut Server) {
+    server.check_healthy("a stored release");
+    End::Stopped.apply(server);
+    let checked = uringmq().args(["store", "check", "store", "-c", "broker.conf"]).current_dir(&server.dir).output();
+    assert!(checked.as_ref().is_ok_and(|output| output.status.success()), "{checked:?}");
 }
 
 fn tar(dir: &Path, action: &str, archive: &Path, more: &[&str]) {
@@ -63,7 +101,7 @@ pub fn unpack(archive: &Path, into: &Path) {
 
 /// Packs these entries of `dir` as the fixture `name`, if fixtures are being made.
 fn export(name: &str, dir: &Path, entries: &[&str]) {
-    let Some(output) = std::env::var_os(OUTPUT_KEY) else { return };
+    let Some(output) = output_dir() else { return };
     let flags = ["--sparse", "--format=posix", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"];
-    tar(dir, "-czf", &Path::new(&output).join(format!("{name}.tar.gz")), &[&flags, entries].concat());
+    tar(dir, "-czf", &output.join(format!("{name}.tar.gz")), &[&flags, entries].concat());
 }

@@ -1,10 +1,9 @@
 //! A broker's store with every kind of message, some delivered and some still pending, and its metadata tables.
-use super::{End, export, fixtures, unpack, writer};
+use super::{End, NOTES, check_store, export, fixtures, read_notes, rewind_clock, unpack, write_notes, writer};
 use crate::common::halves::{self, COMMIT, Half, ROLLBACK};
-use crate::common::{Client, Message, Pop, Popped, Server, now_ms, props, uringmq};
+use crate::common::{Client, Message, Pop, Popped, Server, props};
 use crate::faults::restart::{wait_for_end, wait_for_persist};
 use serde_json::{Value, json};
-use uringmq_bench::Clock;
 
 /// Small files, so that the log and the queues span several. Whatever waits, waits for an hour.
 const SETTINGS: &str = "storePathRootDir=store\nbrokerName=broker-a\nshards=2\nmappedFileSizeCommitLog=32768\n\
@@ -12,8 +11,6 @@ const SETTINGS: &str = "storePathRootDir=store\nbrokerName=broker-a\nshards=2\nm
     maxIndexNum=400\nmessageDelayLevel=1s 1h\nflushConsumerOffsetInterval=100\ntransactionTimeOut=3600000\n\
     transactionCheckInterval=200\n";
 const HOUR_S: i64 = 3600;
-/// What clients remember of a fixture: when it was written, and the handles of what they left open.
-const NOTES: &str = "notes.json";
 const GROUP: &str = "readers";
 const PRODUCERS: &str = "producers";
 const KV: [(&str, &str); 2] = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "Plain")];
@@ -96,9 +93,7 @@ fn write(server: &mut Server, end: End) {
     send_plain(&mut client, PLAIN_COUNT / 2..PLAIN_COUNT); // after a kill only the log has these
     end.apply(server);
 
-    let notes =
-        json!({"writtenMs": now_ms(), "openHalf": [open.offset, open.phy], "handle": popped.messages[1].handle});
-    std::fs::write(server.dir.join(NOTES), notes.to_string()).expect("the notes");
+    write_notes(server, json!({"openHalf": [open.offset, open.phy], "handle": popped.messages[1].handle}));
 }
 
 fn verify_tables_and_plain_messages(server: &Server, client: &mut Client) {
@@ -120,15 +115,10 @@ fn verify_tables_and_plain_messages(server: &Server, client: &mut Client) {
     assert_eq!(server.namesrv_client().ok(101, &KV, b"").get("value"), Some("broker-a:2"));
 }
 
-/// The broker's clock is set to the moment after the writer's end, so the result does not depend on the age of the fixture.
 fn verify(server: &mut Server) {
-    let notes: Value =
-        serde_json::from_slice(&std::fs::read(server.dir.join(NOTES)).expect("the notes")).expect("JSON");
+    let notes = read_notes(server);
     let number = |value: &Value| value.as_i64().expect("a number");
-    let shift_s = (number(&notes["writtenMs"]) - now_ms()) / 1000 + 1;
-    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
-    clock.set(shift_s).expect("set");
-    server.through = clock.through();
+    let (clock, shift_s) = rewind_clock(server);
     server.start_again();
     let mut client = server.client();
     verify_tables_and_plain_messages(server, &mut client);
@@ -160,16 +150,12 @@ fn verify(server: &mut Server) {
     assert_eq!(client.pop(&Pop::of("Popped", GROUP)).bodies(), ["abandoned"]);
 
     assert_eq!(client.sent("Plain", 0, "", b"new").queue_offset, PLAIN_COUNT as i64);
-    server.check_healthy("a stored release");
-    End::Stopped.apply(server);
-    let mut check = uringmq();
-    let checked = check.args(["store", "check", "store", "-c", "broker.conf"]).current_dir(&server.dir).output();
-    assert!(checked.as_ref().is_ok_and(|output| output.status.success()), "{checked:?}");
+    check_store(server);
 }
 
 fn opens_whole(end: End) {
     let name = format!("store-{}", end.name());
-    for archive in fixtures(&name) {
+    for archive in fixtures(1, &format!("{name}.tar.gz")) {
         let mut server = Server::stopped(&format!("release-{name}"), SETTINGS);
         unpack(&archive, &server.dir);
         verify(&mut server);

@@ -18,15 +18,15 @@ use uringmq_security::{SecurityConfig, Transport};
 const NO_PERMISSION: i32 = 16;
 /// Every password is the user's name with this behind it.
 const SECRET: &str = "-s3cret";
-const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
+pub const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
                    initAuthenticationUser={\"username\":\"root\",\"password\":\"root-s3cret\"}\n\
                    innerClientAuthenticationCredentials={\"accessKey\":\"inner\",\"secretKey\":\"inner-s3cret\"}\n";
 
-fn signing(addr: SocketAddr, name: &str, secret: &str) -> Client {
-    Client::through(addr, &Transport::client(Some(Credentials::new(name, secret)), false).unwrap()).unwrap()
+pub fn signing(addr: SocketAddr, name: &str, secret: &str) -> Client {
+    Client::through(addr, &Transport::for_client(Some(Credentials::new(name, secret)), false).unwrap()).unwrap()
 }
 
-fn login(addr: SocketAddr, name: &str) -> Client {
+pub fn login(addr: SocketAddr, name: &str) -> Client {
     signing(addr, name, &format!("{name}{SECRET}"))
 }
 
@@ -80,7 +80,7 @@ impl Closed {
     /// The administrator, who verifies servers, and shows the certificate of these files unless they are `None`.
     fn client(&self, shows: Option<PathBuf>) -> Arc<Transport> {
         use uringmq_proto::settings::listed::Listed;
-        let admin = Credentials::read(&self.dir.join("tools.yml")).unwrap();
+        let admin = Credentials::from_file(&self.dir.join("tools.yml")).unwrap();
         let mut config = SecurityConfig::default();
         let credentials = json!({"accessKey": admin.name(), "secretKey": admin.secret()}).to_string();
         config.assign("innerClientAuthenticationCredentials", &credentials).unwrap().unwrap();
@@ -88,6 +88,6 @@ impl Closed {
         if let Some(stem) = shows {
             (config.client_chain, config.client_key) = (stem.with_extension("pem"), stem.with_extension("key"));
         }
-        Transport::open(&config).unwrap()
+        Transport::load(&config).unwrap()
     }
 }

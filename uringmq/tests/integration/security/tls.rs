@@ -16,7 +16,7 @@ pub(super) fn answers(addr: SocketAddr, transport: &Arc<Transport>) -> bool {
 
 #[test]
 fn each_mode_takes_what_it_says() {
-    let tls = Transport::client(None, true).unwrap();
+    let tls = Transport::for_client(None, true).unwrap();
     for (mode, takes) in [("permissive", [true, true]), ("disabled", [true, false]), ("enforcing", [false, true])] {
         let server = Server::start("security-tls-modes", &format!("tls.server.mode={mode}"));
         let fast = SocketAddr::new(server.broker.ip(), server.broker.port() - 2);
@@ -38,7 +38,7 @@ fn each_mode_takes_what_it_says() {
 #[test]
 fn messages_of_every_size_pass_whole() {
     let server = Server::start("security-tls-sizes", "shards=2");
-    let mut client = Client::through(server.broker, &Transport::client(None, true).unwrap()).unwrap();
+    let mut client = Client::through(server.broker, &Transport::for_client(None, true).unwrap()).unwrap();
     let sizes = [1, 4095, 16_384, 16_385, 70_000, 300_000, 4_000_000];
     let bodies = sizes.map(|size| Vec::from_iter(std::iter::repeat_with(|| fastrand::u8(..)).take(size)));
     bodies.iter().for_each(|body| drop(client.sent("T", 0, "", body)));
@@ -95,7 +95,7 @@ fn keys_come_from_the_tls_file_too_and_a_promise_without_its_files_stops_the_sta
     "tls.config.file=tls.properties".clone_into(&mut server.settings);
     server.start_again();
     assert!(
-        !answers(server.broker, &Arc::default()) && answers(server.broker, &Transport::client(None, true).unwrap())
+        !answers(server.broker, &Arc::default()) && answers(server.broker, &Transport::for_client(None, true).unwrap())
     );
 }
 
@@ -110,7 +110,7 @@ fn a_proxy_header_counts_only_from_a_listed_address() {
     for (header, tls) in [(V1, false), (V2, false), (V1, true), (V2, true)] {
         let mut client = server.client();
         client.write(header);
-        client.secure(&Transport::client(credentials(), tls).unwrap()).unwrap();
+        client.secure(&Transport::for_client(credentials(), tls).unwrap()).unwrap();
         client.sent("T", 0, "", b"x");
     }
     server.kill();

@@ -148,7 +148,7 @@ fn a_returning_master_takes_its_slaves_offsets_with_credentials_over_tls() {
     let mut pair = Pair::new("security-offsets", &format!("{ACL}tls.server.mode=enforcing\ntls.enable=true"), "");
     pair.master.start();
     pair.slave.start();
-    let transport = super::Transport::client(Some(super::Credentials::new("root", "root-s3cret")), true).unwrap();
+    let transport = super::Transport::for_client(Some(super::Credentials::new("root", "root-s3cret")), true).unwrap();
     let root = |addr| super::Client::through(addr, &transport).unwrap();
     (0..3).for_each(|_| drop(root(pair.master.addr).sent("T", 0, "", b"x")));
     let mut slave = root(pair.slave.addr);

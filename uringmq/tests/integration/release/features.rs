@@ -1,0 +1,168 @@
+//! A killed broker's store with the files that format 2 added: table journals, users and policies, a ring, compacted
+//! messages, `keptQueueEnds.json` and a commit log in two directories.
+use super::{End, check_store, export, fixtures, rewind_clock, unpack, write_notes, writer};
+use crate::common::{Client, Server};
+use crate::compaction::{self, SEGMENT_BYTES};
+use crate::limits::tables;
+use crate::ring;
+use crate::security::{ACL, add_user, login, signing};
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::PathBuf;
+use tempfile::TempDir;
+use uringmq_security::Transport;
+use uringmq_security::signature::Credentials;
+
+const NAME: &str = "store-features";
+const LOG_DIRS: [&str; 2] = ["store/commitlog", "second-log"];
+/// The copy of the ring in the fixture.
+const RING: &str = "ring";
+const KEPT_ENDS: &str = "store/config/keptQueueEnds.json";
+const EXPIRED_QUEUES: &str = "store/consumequeue/Expired";
+const EXPIRED_COUNT: i64 = 7;
+
+/// A stopped server whose paths are relative to its directory, and the directory for its ring.
+fn stopped(name: &str) -> (Server, TempDir) {
+    let (rings, ring_settings) = ring::ring_dir();
+    let settings = format!(
+        "{ACL}{}\n{ring_settings}\nstorePathRootDir=store\nstorePathCommitLog={}\nmappedFileSizeConsumeQueue=400\n\
+         mapperFileSizeBatchConsumeQueue=460\nmappedFileSizeTimerLog=4096\nmaxHashSlotNum=100\nmaxIndexNum=400",
+        compaction::SETTINGS,
+        LOG_DIRS.join(",")
+    );
+    (Server::stopped(name, &settings), rings)
+}
+
+/// Clients of this thread are the super user while the value lives.
+fn as_super_user() -> impl Sized {
+    Client::log_in(Transport::for_client(Some(Credentials::new("root", "root-s3cret")), false).unwrap())
+}
+
+/// Each of these needs a segment of its own.
+fn spread_bodies() -> [Vec<u8>; 2] {
+    [1, 2].map(|byte| vec![byte; SEGMENT_BYTES / 2])
+}
+
+fn segment_of(server: &Server, offset: u64) -> PathBuf {
+    let name = format!("{:020}", offset - offset % SEGMENT_BYTES as u64);
+    LOG_DIRS.iter().map(|dir| server.dir.join(dir).join(&name)).find(|path| path.exists()).expect("a segment")
+}
+
+/// Writes a user, and messages that then leave the log.
+fn write_history(server: &mut Server) {
+    server.start_again();
+    let mut client = server.client();
+    add_user(&mut client, "app", &["Topic:S* Pub", "Topic:State Pub Deny"]);
+    compaction::create(&mut client, "1");
+    compaction::put_some(&mut client);
+    ["Expired", "Spread", ring::TOPIC].iter().for_each(|topic| client.create_topic(topic, 1));
+    client.send_many("Expired", 0, "", EXPIRED_COUNT as usize);
+    compaction::expire(&mut client, &server.store());
+    End::Stopped.apply(server);
+}
+
+/// Starts the server with a damaged file in the expired queue, and returns the `keptQueueEnds.json` of that recovery.
+/// The file exists only for a moment, so a hard link to its temporary name preserves it.
+fn start_and_capture_kept_ends(server: &mut Server) -> PathBuf {
+    let queue_file = server.dir.join(EXPIRED_QUEUES).join(format!("0/{:020}", 0));
+    File::options().write(true).open(queue_file).unwrap().set_len(800).unwrap();
+    let captured = server.dir.join("kept-ends");
+    fs::write(&captured, "").unwrap();
+    fs::hard_link(&captured, server.dir.join(format!("{KEPT_ENDS}.tmp"))).unwrap();
+    server.start_again();
+    assert_ne!(fs::read(&captured).unwrap(), b"", "{}", server.log());
+    captured
+}
+
+fn write(server: &mut Server, rings: &TempDir) {
+    write_history(server);
+    let kept_ends = start_and_capture_kept_ends(server);
+    let mut client = server.client();
+    let spread = spread_bodies().map(|body| ring::offset_of(&client.sent("Spread", 0, "", &body).msg_id));
+    tables::change_tables(&mut client);
+    let sent = ring::BODIES.map(|body| ring::offset_of(&client.sent(ring::TOPIC, 0, "", body).msg_id));
+    End::Killed.apply(server);
+    assert_ne!(segment_of(server, spread[0]).parent(), segment_of(server, spread[1]).parent());
+
+    let ring = ring::rings(rings).remove(0);
+    ring::undo_write(&segment_of(server, sent[1]), &ring, sent[1]);
+    fs::copy(&ring, server.dir.join(RING)).unwrap();
+    fs::remove_file(ring).unwrap();
+    // This is what a crash leaves between the removal of the queue's old files and the creation of the new one.
+    fs::remove_dir_all(server.dir.join(EXPIRED_QUEUES)).unwrap();
+    fs::rename(kept_ends, server.dir.join(KEPT_ENDS)).unwrap();
+    write_notes(server, json!({}));
+}
+
+/// Puts the ring into shared memory. Its name contains the device and inode of the store, which unpacking changes.
+fn restore_ring(server: &Server, rings: &TempDir) {
+    let root = fs::metadata(server.store()).unwrap();
+    let ring = rings.path().join(format!("uringmq-ring-{:x}-{:x}-{:016x}", root.dev(), root.ino(), 1));
+    fs::copy(server.dir.join(RING), &ring).unwrap();
+    fs::set_permissions(&ring, fs::Permissions::from_mode(0o600)).unwrap();
+    let marker_path = server.store().join("config/ring.json");
+    let mut marker: Value = serde_json::from_slice(&fs::read(&marker_path).unwrap()).unwrap();
+    *marker.get_mut("path").expect("the ring's path") = json!(ring);
+    fs::write(marker_path, marker.to_string()).unwrap();
+}
+
+/// Only `commitLogDirs.json` can show that the second directory is missing and not new.
+fn verify_that_both_directories_are_required(server: &mut Server) {
+    let (second, away) = (server.dir.join(LOG_DIRS[1]), server.dir.join("away"));
+    fs::rename(&second, &away).unwrap();
+    let refusal = server.refusal();
+    assert!(refusal.contains("second-log: this commit log directory is missing"), "{refusal}");
+    fs::rename(away, second).unwrap();
+}
+
+fn verify_user(server: &Server) {
+    let mut app = login(server.broker, "app");
+    assert_eq!(["Spread", "State", "Expired"].map(|topic| app.send(topic, 0, "", b"new").code), [0, 16, 16]);
+    assert_eq!(signing(server.broker, "app", "wrong").send("Spread", 0, "", b"new").code, 16);
+}
+
+fn verify(server: &mut Server, rings: &TempDir) {
+    assert!(tables::has_journaled_changes(server) && !server.dir.join(EXPIRED_QUEUES).exists());
+    restore_ring(server, rings);
+    let _clock = rewind_clock(server);
+    verify_that_both_directories_are_required(server);
+    tables::verify(server);
+
+    let mut client = server.client();
+    assert_eq!(ring::bodies(&mut client), ring::BODIES);
+    assert!(ring::report(server).contains("bytes from the ring"), "{}", ring::report(server));
+    assert_eq!(compaction::read(&mut client, 0), compaction::NEWEST);
+    assert!(client.pull_all("Spread", 0, 0, 2).into_iter().map(|message| message.body).eq(spread_bodies()));
+    assert_eq!(client.bounds("Expired", 0), (EXPIRED_COUNT, EXPIRED_COUNT));
+    assert_eq!(client.sent("Expired", 0, "", b"new").queue_offset, EXPIRED_COUNT);
+    assert!(!server.dir.join(KEPT_ENDS).exists());
+    verify_user(server);
+    check_store(server);
+}
+
+#[test]
+fn a_released_store_with_every_feature_opens_whole() {
+    let _login = as_super_user();
+    for archive in fixtures(2, &format!("{NAME}.tar.gz")) {
+        let (mut server, rings) = stopped("release-features");
+        unpack(&archive, &server.dir);
+        verify(&mut server, &rings);
+    }
+}
+
+#[test]
+fn a_newly_written_store_with_every_feature_passes_the_same_checks() {
+    let _login = as_super_user();
+    // The broker may fold its journals just before the kill.
+    let written = (0..10).find_map(|_| {
+        let (mut server, rings) = stopped("release-new-features");
+        let this_build = std::mem::replace(&mut server.binary, writer());
+        write(&mut server, &rings);
+        server.binary = this_build;
+        tables::has_journaled_changes(&server).then_some((server, rings))
+    });
+    let (mut server, rings) = written.expect("a store with journals");
+    export(NAME, &server.dir, &["store", LOG_DIRS[1], RING, super::NOTES]);
+    verify(&mut server, &rings);
+}
