@@ -1,171 +1,252 @@
 //! Subcommands for brokers and NameServers.
-use super::Subcommand;
-use super::flags::{BROKER, CLUSTER, Flag, Given, INTERVAL, may, members, must, switch};
-use super::output::{on_each, repeat};
-use crate::cluster::{Broker, Cluster, Outcome, number, views};
-use serde_json::{Map, Value, json};
+use super::error::{Error, Result};
+use super::flags::{OptionalFlag, Parsed, boolean, within};
+use super::output::Output;
+use super::targets::{ByAddress, Changed, Targets, change_each, name_servers, query_each, replicas_of};
+use crate::cluster::rows::{self, BrokerRow};
+use crate::cluster::{Broker, Cluster, number};
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use std::collections::BTreeMap;
 use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
 use uringmq_proto::codes::request;
 use uringmq_proto::properties;
 use uringmq_proto::settings::reader::UNKNOWN;
 
-const KEY: Flag = must('k', "key", "The key");
-const VALUE: Flag = must('v', "value", "Its new value");
-const NAME: Flag = must('b', "brokerName", "The broker's name");
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// List the brokers with their load
+    ClusterList(ClusterListArgs),
+    /// Show a broker's runtime info
+    BrokerStatus(Targets),
+    /// Show a broker's configuration
+    GetBrokerConfig(Targets),
+    /// Change a key of a broker
+    UpdateBrokerConfig(UpdateBrokerConfigArgs),
+    /// Show the NameServers' configuration
+    GetNamesrvConfig,
+    /// Change a key of the NameServers
+    UpdateNamesrvConfig(Setting),
+    /// Stop routing sends to a broker
+    WipeWritePerm(WritePermArgs),
+    /// Route sends to a broker again
+    AddWritePerm(WritePermArgs),
+    /// Show how far the slaves are
+    HaStatus(HaStatusArgs),
+}
 
-pub(super) const ALL: &[Subcommand] = &[
-    Subcommand {
-        name: "clusterList",
-        about: "List the brokers with their load",
-        flags: &[
-            may('c', "clusterName", "Only this cluster"),
-            switch('m', "moreStats", "Today's and yesterday's totals instead"),
-            INTERVAL,
-        ],
-        run: |cluster, given| repeat(given, &|| list(cluster, given)),
-    },
-    Subcommand { name: "brokerStatus", about: "Show a broker's runtime info", flags: &[BROKER, CLUSTER], run: status },
-    Subcommand {
-        name: "getBrokerConfig",
-        about: "Show a broker's configuration",
-        flags: &[BROKER, CLUSTER],
-        run: |cluster, given| config(cluster, &given.targets(cluster, true)?, request::GET_BROKER_CONFIG),
-    },
-    Subcommand {
-        name: "updateBrokerConfig",
-        about: "Change a key of a broker",
-        flags: &[BROKER, CLUSTER, KEY, VALUE, may('a', "updateAllBroker", "With -c, whether slaves are changed too")],
-        run: |cluster, given| {
-            set(
-                cluster,
-                given,
-                &given.targets(cluster, given.truth("updateAllBroker")? == Some(true))?,
-                request::UPDATE_BROKER_CONFIG,
-            )
-        },
-    },
-    Subcommand {
-        name: "getNamesrvConfig",
-        about: "Show the NameServers' configuration",
-        flags: &[],
-        run: |cluster, _| config(cluster, &name_servers(cluster), request::GET_NAMESRV_CONFIG),
-    },
-    Subcommand {
-        name: "updateNamesrvConfig",
-        about: "Change a key of the NameServers",
-        flags: &[KEY, VALUE],
-        run: |cluster, given| set(cluster, given, &name_servers(cluster), request::UPDATE_NAMESRV_CONFIG),
-    },
-    Subcommand {
-        name: "wipeWritePerm",
-        about: "Stop routing sends to a broker",
-        flags: &[NAME],
-        run: |cluster, given| write_perm(cluster, given, request::WIPE_WRITE_PERM_OF_BROKER, "wipeTopicCount"),
-    },
-    Subcommand {
-        name: "addWritePerm",
-        about: "Route sends to a broker again",
-        flags: &[NAME],
-        run: |cluster, given| write_perm(cluster, given, request::ADD_WRITE_PERM_OF_BROKER, "addTopicCount"),
-    },
-    Subcommand {
-        name: "haStatus",
-        about: "Show how far the slaves are",
-        flags: &[BROKER, CLUSTER, INTERVAL],
-        run: |cluster, given| repeat(given, &|| replication(cluster, given)),
-    },
-];
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::ClusterList(args) if args.more_stats => {
+                out.repeat(args.interval.get()?, || daily_totals(cluster, args))
+            }
+            Self::ClusterList(args) => out.repeat(args.interval.get()?, || list(cluster, args)),
+            Self::BrokerStatus(args) => {
+                out.finish(query_each(&args.replicas(cluster)?, |address| runtime_info(cluster, address))?)
+            }
+            Self::GetBrokerConfig(args) => {
+                out.finish(config(cluster, &args.replicas(cluster)?, request::GET_BROKER_CONFIG)?)
+            }
+            Self::UpdateBrokerConfig(args) => out.finish(update_brokers(cluster, args)?),
+            Self::GetNamesrvConfig => out.finish(config(cluster, &name_servers(cluster), request::GET_NAMESRV_CONFIG)?),
+            Self::UpdateNamesrvConfig(args) => {
+                out.finish(set(cluster, args, &name_servers(cluster), request::UPDATE_NAMESRV_CONFIG)?)
+            }
+            Self::WipeWritePerm(args) => {
+                out.finish(write_perm(cluster, args, request::WIPE_WRITE_PERM_OF_BROKER, "wipeTopicCount")?)
+            }
+            Self::AddWritePerm(args) => {
+                out.finish(write_perm(cluster, args, request::ADD_WRITE_PERM_OF_BROKER, "addTopicCount")?)
+            }
+            Self::HaStatus(args) => out.repeat(args.interval.get()?, || replication(cluster, &args.targets)),
+        }
+    }
+}
 
-fn list(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let is_wanted = |name: &str| given.get("clusterName").is_none_or(|wanted| wanted == name);
-    if let Some(name) = given.get("clusterName") {
-        members(cluster, name, true)?;
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ClusterListArgs {
+    /// Only this cluster
+    #[arg(id = "clusterName", short = 'c', long)]
+    cluster_name: Option<String>,
+    /// Today's and yesterday's totals instead
+    #[arg(id = "moreStats", short = 'm', long)]
+    more_stats: bool,
+    /// Repeat every so many seconds
+    #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
+    interval: Option<Parsed<u64>>,
+}
+
+impl ClusterListArgs {
+    /// Returns the test for the clusters to list. Fails if `-c` names a cluster without brokers.
+    fn filter(&self, cluster: &Cluster) -> Result<impl Fn(&str) -> bool> {
+        if let Some(name) = &self.cluster_name {
+            replicas_of(cluster, name)?;
+        }
+        Ok(|name: &str| self.cluster_name.as_ref().is_none_or(|wanted| wanted == name))
     }
-    if !given.on("moreStats") {
-        let mut nodes = cluster.nodes()?;
-        nodes.retain(|node| is_wanted(&node.cluster));
-        // With -i, the next list may be better.
-        let is_failure = given.get("interval").is_none() && !nodes.iter().any(views::has_responded);
-        return match nodes.first().and_then(|node| node.unready.clone()).filter(|_| is_failure) {
-            Some(why) => Err(why.into()),
-            None => Ok(nodes.iter().map(views::node).collect()),
-        };
+}
+
+fn list(cluster: &Cluster, args: &ClusterListArgs) -> Result<Vec<BrokerRow>> {
+    let is_wanted = args.filter(cluster)?;
+    let mut nodes = cluster.nodes()?;
+    nodes.retain(|node| is_wanted(&node.cluster));
+    // With -i, a broker may respond next time.
+    let is_failure = args.interval.is_none() && !nodes.iter().any(rows::has_responded);
+    match nodes.first().and_then(|node| node.unready.clone()).filter(|_| is_failure) {
+        Some(reason) => Err(Error::NoBrokerResponds { reason }),
+        None => Ok(nodes.iter().map(rows::broker).collect()),
     }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct DailyTotals {
+    cluster: String,
+    broker: String,
+    id: i64,
+    in_yesterday: i64,
+    out_yesterday: i64,
+    in_today: i64,
+    out_today: i64,
+}
+
+fn daily_totals(cluster: &Cluster, args: &ClusterListArgs) -> Result<Vec<DailyTotals>> {
+    let is_wanted = args.filter(cluster)?;
     let totals = |broker: Broker| {
-        let info = cluster.get::<KvTable>(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[])?.table;
-        let at = |way: &str, when: &str| {
-            info.get(&format!("msg{way}Total{when}")).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0)
-        };
-        let days = |way| {
-            (at(way, "TodayMorning") - at(way, "YesterdayMorning"), at(way, "TodayNow") - at(way, "TodayMorning"))
-        };
-        let (put, got) = (days("Put"), days("Get"));
-        Ok(
-            json!({"cluster": broker.cluster, "broker": broker.name, "id": broker.id, "inYesterday": put.0, "outYesterday": got.0, "inToday": put.1, "outToday": got.1}),
-        )
+        let info = runtime_info(cluster, &broker.address)?;
+        let total = |key: &str| info.get(key).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
+        Ok(DailyTotals {
+            cluster: broker.cluster,
+            broker: broker.name,
+            id: broker.id,
+            in_yesterday: total("msgPutTotalTodayMorning") - total("msgPutTotalYesterdayMorning"),
+            out_yesterday: total("msgGetTotalTodayMorning") - total("msgGetTotalYesterdayMorning"),
+            in_today: total("msgPutTotalTodayNow") - total("msgPutTotalTodayMorning"),
+            out_today: total("msgGetTotalTodayNow") - total("msgGetTotalTodayMorning"),
+        })
     };
     cluster.brokers()?.into_iter().filter(|broker| is_wanted(&broker.cluster)).map(totals).collect()
 }
 
-fn name_servers(cluster: &Cluster) -> Vec<Broker> {
-    cluster.namesrv.iter().map(|address| Broker { address: address.clone(), ..Broker::default() }).collect()
+fn runtime_info(cluster: &Cluster, address: &str) -> Result<BTreeMap<String, String>> {
+    Ok(cluster.get::<KvTable>(address, request::GET_BROKER_RUNTIME_INFO, &[])?.table)
 }
 
-/// An object with a member for each server.
-fn by_address(targets: &[Broker], ask: &dyn Fn(&str) -> Outcome<Value>) -> Outcome<Value> {
-    let all: Outcome<Map<_, _>> =
-        targets.iter().map(|target| Ok((target.address.clone(), ask(&target.address)?))).collect();
-    Ok(all?.into())
-}
-
-fn status(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    by_address(&given.targets(cluster, true)?, &|address| {
-        Ok(json!(cluster.get::<KvTable>(address, request::GET_BROKER_RUNTIME_INFO, &[])?.table))
-    })
-}
-
-fn config(cluster: &Cluster, targets: &[Broker], code: i32) -> Outcome<Value> {
-    by_address(targets, &|address| {
+fn config(cluster: &Cluster, servers: &[Broker], code: i32) -> Result<ByAddress<BTreeMap<String, String>>> {
+    query_each(servers, |address| {
         let body = cluster.ok(address, code, &[], b"")?.body;
-        let mut pairs =
-            properties::parse(&String::from_utf8_lossy(&body)).map_err(|error| format!("{address}: {error}"))?;
-        pairs.sort_by(|a, b| a.key.cmp(&b.key));
+        let pairs = properties::parse(&String::from_utf8_lossy(&body))
+            .map_err(|cause| Error::UnreadableConfig { address: address.to_owned(), cause })?;
         Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
     })
 }
 
-fn set(cluster: &Cluster, given: &Given<'_>, targets: &[Broker], code: i32) -> Outcome<Value> {
-    let body = properties::write(&mut vec![(given.text("key").to_owned(), given.text("value").to_owned())]);
-    on_each(targets, &|address| match cluster.ok(address, code, &[], body.as_bytes())?.remark {
-        Some(remark) if remark.contains(UNKNOWN) => Err(format!("{address}: {remark}").into()),
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct Setting {
+    /// The key
+    #[arg(short = 'k', long)]
+    key: String,
+    /// Its new value
+    #[arg(short = 'v', long)]
+    value: String,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct UpdateBrokerConfigArgs {
+    #[command(flatten)]
+    targets: Targets,
+    #[command(flatten)]
+    setting: Setting,
+    /// With -c, whether slaves are changed too
+    #[arg(id = "updateAllBroker", short = 'a', long, value_parser = boolean())]
+    update_all_broker: Option<Parsed<bool>>,
+}
+
+fn update_brokers(cluster: &Cluster, args: &UpdateBrokerConfigArgs) -> Result<Vec<Changed>> {
+    let with_slaves = args.update_all_broker.get_or(false)?;
+    let brokers = if with_slaves { args.targets.replicas(cluster)? } else { args.targets.masters(cluster)? };
+    set(cluster, &args.setting, &brokers, request::UPDATE_BROKER_CONFIG)
+}
+
+fn set(cluster: &Cluster, setting: &Setting, servers: &[Broker], code: i32) -> Result<Vec<Changed>> {
+    let body = properties::write(&mut vec![(setting.key.clone(), setting.value.clone())]);
+    change_each(servers, |address| match cluster.ok(address, code, &[], body.as_bytes())?.remark {
+        Some(remark) if remark.contains(UNKNOWN) => Err(Error::UnknownKey { address: address.to_owned(), remark }),
         remark => Ok(remark),
     })
 }
 
-fn write_perm(cluster: &Cluster, given: &Given<'_>, code: i32, count: &str) -> Outcome<Value> {
-    let name = given.text("brokerName");
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct WritePermArgs {
+    /// The broker's name
+    #[arg(id = "brokerName", short = 'b', long)]
+    broker_name: String,
+}
+
+fn write_perm(cluster: &Cluster, args: &WritePermArgs, code: i32, count_field: &str) -> Result<Vec<Changed>> {
+    let name = args.broker_name.as_str();
     if cluster.brokers()?.iter().all(|broker| broker.name != name) {
-        return Err(format!("broker {name} does not exist; see clusterList").into());
+        return Err(Error::UnknownBroker(name.to_owned()));
     }
-    on_each(&name_servers(cluster), &|address| {
-        let answer = cluster.ok(address, code, &[("brokerName", name.into())], b"")?;
-        Ok(Some(format!("{} topics", number(&answer, count)?)))
+    change_each(&name_servers(cluster), |address| {
+        let response = cluster.ok(address, code, &[("brokerName", name.into())], b"")?;
+        Ok(Some(format!("{} topics", number(&response, count_field)?)))
     })
 }
 
-fn replication(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    by_address(&given.targets(cluster, false)?, &|address| {
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct HaStatusArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// Repeat every so many seconds
+    #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
+    interval: Option<Parsed<u64>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum Replication {
+    Master { master_commit_log_max_offset: i64, slaves: Vec<SlaveRow> },
+    Slave { master: Option<String>, max_offset: i64, last_read_time: i64 },
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SlaveRow {
+    slave: String,
+    ack_offset: i64,
+    lag_bytes: i64,
+    bytes_per_second: i64,
+    in_sync: bool,
+}
+
+fn replication(cluster: &Cluster, targets: &Targets) -> Result<ByAddress<Replication>> {
+    query_each(&targets.masters(cluster)?, |address| {
         let status: HaRuntimeInfo = cluster.get(address, request::GET_BROKER_HA_STATUS, &[])?;
-        let slaves = status.ha_connection_info.iter().map(|slave| {
-            json!({"slave": slave.addr, "ackOffset": slave.slave_ack_offset, "lagBytes": slave.diff, "bytesPerSecond": slave.transferred_byte_in_second, "inSync": slave.in_sync})
+        let slaves = status.ha_connection_info.into_iter().map(|slave| SlaveRow {
+            slave: slave.addr,
+            ack_offset: slave.slave_ack_offset,
+            lag_bytes: slave.diff,
+            bytes_per_second: slave.transferred_byte_in_second,
+            in_sync: slave.in_sync,
         });
-        Ok(match status.ha_client_runtime_info.as_ref().filter(|_| !status.master) {
-            Some(slave) => {
-                json!({"master": slave.master_addr, "maxOffset": slave.max_offset, "lastReadTime": slave.last_read_timestamp})
-            }
-            None => {
-                json!({"masterCommitLogMaxOffset": status.master_commit_log_max_offset, "slaves": Vec::from_iter(slaves)})
-            }
+        Ok(match status.ha_client_runtime_info {
+            Some(slave) if !status.master => Replication::Slave {
+                master: slave.master_addr,
+                max_offset: slave.max_offset,
+                last_read_time: slave.last_read_timestamp,
+            },
+            _ => Replication::Master {
+                master_commit_log_max_offset: status.master_commit_log_max_offset,
+                slaves: slaves.collect(),
+            },
         })
     })
 }

@@ -1,9 +1,11 @@
 //! Subcommands for controllers: their own members, and the replicas that they know.
-use super::Subcommand;
-use super::flags::{CLUSTER, Flag, Given, INTERVAL, LONG, may, members, must, switch};
-use super::output::repeat;
-use crate::cluster::{Cluster, Failure, Fields, Outcome, number, parse};
-use serde_json::{Value, json};
+use super::error::{Error, InvalidValue, Result};
+use super::flags::{OptionalFlag, Parsed, within};
+use super::output::Output;
+use super::targets::replicas_of;
+use crate::cluster::{Cluster, Fields, number, parse};
+use clap::{Args, Subcommand};
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember};
@@ -12,205 +14,339 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::{CHANGE_WAIT_SECONDS, ChangeControllerMembers, CleanBrokerData, ElectMaster};
 
-const CONTROLLER: Flag = must('a', "controllerAddress", "A controller, as HOST:PORT");
-const NAME: Flag = must(LONG, "brokerName", "The broker's name; also -bn");
-const NEW: Flag = must('p', "peer", "The new controller, as n3-HOST:PORT; it must be running");
-const OLD: Flag = must('i', "id", "The controller to remove, such as n0");
-const WAIT: Flag = may(LONG, "wait", "Seconds for the new controller to get the log and the heartbeats [default: 30]");
-const FORCE: Flag = switch(LONG, "force", "Add it even if some live brokers send it no heartbeats");
-
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
-/// What the leader may need for a change, beside the wait for the new controller.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The time that the leader may need for a change of members, in addition to its wait for the new controller.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
-pub(super) const ALL: &[Subcommand] = &[
-    Subcommand {
-        name: "getControllerMetaData",
-        about: "Show the controllers and their leader",
-        flags: &[CONTROLLER],
-        run: controllers,
-    },
-    Subcommand {
-        name: "getControllerMembers",
-        about: "Show which controllers vote, respond and have the log",
-        flags: &[CONTROLLER],
-        run: |cluster, given| {
-            let answer = ask_leader(cluster, given, request::CONTROLLER_GET_MEMBERS, &[], b"", Duration::ZERO)?;
-            Ok(json!(parse::<Vec<ControllerMember>>(&answer)?))
-        },
-    },
-    Subcommand {
-        name: "addController",
-        about: "Add a controller to the group",
-        flags: &[CONTROLLER, NEW, WAIT, FORCE],
-        run: |cluster, given| change(cluster, given, given.get("peer"), None),
-    },
-    Subcommand {
-        name: "replaceController",
-        about: "Add one controller and remove another in one step",
-        flags: &[CONTROLLER, OLD, NEW, WAIT, FORCE],
-        run: |cluster, given| change(cluster, given, given.get("peer"), given.get("id")),
-    },
-    Subcommand {
-        name: "removeController",
-        about: "Remove a controller from the group",
-        flags: &[CONTROLLER, OLD],
-        run: |cluster, given| change(cluster, given, None, given.get("id")),
-    },
-    Subcommand {
-        name: "getSyncStateSet",
-        about: "Show the replicas that a controller knows",
-        flags: &[CONTROLLER, CLUSTER, may('b', "brokerName", "Only this broker name"), INTERVAL],
-        run: |cluster, given| repeat(given, &|| sync_state(cluster, given)),
-    },
-    Subcommand {
-        name: "electMaster",
-        about: "Make a replica the master",
-        flags: &[
-            CONTROLLER,
-            must('b', "brokerId", "Its id at the controller"),
-            NAME,
-            must('c', "clusterName", "Its cluster"),
-        ],
-        run: elect,
-    },
-    Subcommand {
-        name: "cleanBrokerMetadata",
-        about: "Remove stopped replicas from the controllers",
-        flags: &[
-            CONTROLLER,
-            may('b', "brokerControllerIdsToClean", "Their ids, separated by ; [default: all]"),
-            NAME,
-            may('c', "clusterName", "Their cluster"),
-            switch('l', "cleanLivingBroker", "Also live replicas, and the last ones that have every message"),
-        ],
-        run: clean,
-    },
-];
-
-fn controllers(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let answer = cluster.ok(given.text("controllerAddress"), request::CONTROLLER_GET_METADATA_INFO, &[], b"")?;
-    let peers = Vec::from_iter(answer.get("peers").unwrap_or_default().split_terminator(';'));
-    Ok(
-        json!({"group": answer.get("group"), "leader": answer.get("controllerLeaderId"), "leaderAddress": answer.get("controllerLeaderAddress"), "peers": peers}),
-    )
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// Show the controllers and their leader
+    GetControllerMetaData(Controller),
+    /// Show which controllers vote, respond and have the log
+    GetControllerMembers(Controller),
+    /// Add a controller to the group
+    AddController(AddControllerArgs),
+    /// Add one controller and remove another in one step
+    ReplaceController(ReplaceControllerArgs),
+    /// Remove a controller from the group
+    RemoveController(RemoveControllerArgs),
+    /// Show the replicas that a controller knows
+    GetSyncStateSet(GetSyncStateSetArgs),
+    /// Make a replica the master
+    ElectMaster(ElectMasterArgs),
+    /// Remove stopped replicas from the controllers
+    CleanBrokerMetadata(CleanBrokerMetadataArgs),
 }
 
-/// Waits out an election for at most `--timeout`. The leader has `longer` than that for its response.
-fn ask_leader(
-    cluster: &Cluster,
-    given: &Given<'_>,
-    code: i32,
-    ext: &Fields<'_>,
-    body: &[u8],
-    longer: Duration,
-) -> Outcome<OwnedCommand> {
-    let timeout = cluster.timeout.get();
-    let until = Instant::now() + timeout;
-    loop {
-        let known = controllers(cluster, given)?;
-        let leader = known["leaderAddress"].as_str().ok_or_else(|| {
-            let asked = given.text("controllerAddress");
-            Failure::from(format!("the controllers have no leader, or {asked} is not a member"))
-        });
-        // A follower still names a leader that has just died.
-        let leader = leader.and_then(|at| cluster.ok(at, request::CONTROLLER_GET_METADATA_INFO, &[], b"").map(|_| at));
-        let failure = match leader {
-            Ok(leader) => {
-                match cluster.with_timeout(leader, timeout + longer, || cluster.ok(leader, code, ext, body)) {
-                    Err(failure) if failure.code == Some(response::CONTROLLER_NOT_LEADER) => failure,
-                    outcome => return outcome,
-                }
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::GetControllerMetaData(args) => out.finish(args.metadata(cluster)?),
+            Self::GetControllerMembers(args) => out.finish(members(cluster, args)?),
+            Self::AddController(args) => out.finish(change(cluster, &args.controller, Some(&args.new), None)?),
+            Self::ReplaceController(args) => {
+                out.finish(change(cluster, &args.controller, Some(&args.new), Some(&args.id))?)
             }
-            Err(failure) => failure,
-        };
-        if Instant::now() >= until {
-            return Err(failure);
+            Self::RemoveController(args) => out.finish(change(cluster, &args.controller, None, Some(&args.id))?),
+            Self::GetSyncStateSet(args) => out.repeat(args.interval.get()?, || sync_state(cluster, args)),
+            Self::ElectMaster(args) => out.finish(elect(cluster, args)?),
+            Self::CleanBrokerMetadata(args) => out.finish(clean(cluster, args)?),
         }
-        std::thread::sleep(LOOK_AGAIN);
+    }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct Controller {
+    /// A controller, as HOST:PORT
+    #[arg(id = "controllerAddress", short = 'a', long)]
+    controller_address: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata {
+    group: Option<String>,
+    leader: Option<String>,
+    leader_address: Option<String>,
+    peers: Vec<String>,
+}
+
+impl Controller {
+    fn metadata(&self, cluster: &Cluster) -> Result<Metadata> {
+        let response = cluster.ok(&self.controller_address, request::CONTROLLER_GET_METADATA_INFO, &[], b"")?;
+        let field = |name| response.get(name).map(str::to_owned);
+        Ok(Metadata {
+            group: field("group"),
+            leader: field("controllerLeaderId"),
+            leader_address: field("controllerLeaderAddress"),
+            peers: response.get("peers").unwrap_or_default().split_terminator(';').map(str::to_owned).collect(),
+        })
+    }
+
+    /// Sends a request to the leader, waiting at most `--timeout` for an election. The leader has that time plus
+    /// `extra` to respond.
+    fn call_leader(
+        &self,
+        cluster: &Cluster,
+        code: i32,
+        ext: &Fields<'_>,
+        body: &[u8],
+        extra: Duration,
+    ) -> Result<OwnedCommand> {
+        let timeout = cluster.timeout.get();
+        let deadline = Instant::now() + timeout;
+        loop {
+            let error = match self.metadata(cluster)?.leader_address.as_deref() {
+                None => Error::NoLeader(self.controller_address.clone()),
+                // A follower still names a leader that has just died.
+                Some(leader) => match cluster.ok(leader, request::CONTROLLER_GET_METADATA_INFO, &[], b"") {
+                    Err(failure) => failure.into(),
+                    Ok(_) => {
+                        match cluster.with_timeout(leader, timeout + extra, || cluster.ok(leader, code, ext, body)) {
+                            Err(failure) if failure.code == Some(response::CONTROLLER_NOT_LEADER) => failure.into(),
+                            outcome => return Ok(outcome?),
+                        }
+                    }
+                },
+            };
+            if Instant::now() >= deadline {
+                return Err(error);
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn replicas(&self, cluster: &Cluster, names: &BTreeSet<String>) -> Result<BrokerReplicasInfo> {
+        let code = request::CONTROLLER_GET_SYNC_STATE_DATA;
+        Ok(parse(&self.call_leader(cluster, code, &[], &fastjson::to_vec(names), Duration::ZERO)?)?)
     }
 }
 
-fn change(cluster: &Cluster, given: &Given<'_>, add: Option<&str>, remove: Option<&str>) -> Outcome<Value> {
-    let (wait, force) = match add {
-        Some(_) => (given.within("wait", 1..=600)?, given.on("force")),
-        None => (None, false),
-    };
-    let header = ChangeControllerMembers { add, remove, wait_seconds: wait.unwrap_or(CHANGE_WAIT_SECONDS), force };
-    let longer = Duration::from_secs(header.wait_seconds as u64) + CHANGE_MAX;
-    ask_leader(cluster, given, request::CONTROLLER_CHANGE_MEMBERS, &header.ext(), b"", longer)?;
-    Ok(json!({"added": add, "removed": remove}))
+fn members(cluster: &Cluster, controller: &Controller) -> Result<Vec<ControllerMember>> {
+    Ok(parse(&controller.call_leader(cluster, request::CONTROLLER_GET_MEMBERS, &[], b"", Duration::ZERO)?)?)
 }
 
-fn replicas(cluster: &Cluster, given: &Given<'_>, names: &BTreeSet<String>) -> Outcome<BrokerReplicasInfo> {
-    let code = request::CONTROLLER_GET_SYNC_STATE_DATA;
-    parse(&ask_leader(cluster, given, code, &[], &fastjson::to_vec(names), Duration::ZERO)?)
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct NewController {
+    /// The new controller, as n3-HOST:PORT; it must be running
+    #[arg(short = 'p', long)]
+    peer: String,
+    /// Seconds for the new controller to get the log and the heartbeats [default: 30]
+    #[arg(long, value_parser = within(1..=600i64))]
+    wait: Option<Parsed<i64>>,
+    /// Add it even if some live brokers send it no heartbeats
+    #[arg(long)]
+    force: bool,
 }
 
-fn clean(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (name, ids) = (given.text("brokerName"), given.get("brokerControllerIdsToClean"));
-    let header = CleanBrokerData {
-        cluster_name: given.get("clusterName"),
-        broker_name: name,
-        broker_controller_ids_to_clean: ids,
-        clean_living_broker: given.on("cleanLivingBroker"),
-        invoke_ms: Some(crate::time::now_ms()),
-    };
-    if let Some(ids) = ids {
-        let mut known = replicas(cluster, given, &[name.to_owned()].into())?.replicas_info_table;
-        let group = known.remove(name).ok_or_else(|| format!("the controllers do not know broker {name}"))?;
-        let read = |id: &str| {
-            let wrong = || format!("--brokerControllerIdsToClean is '{ids}'; expected numbers separated by ;");
-            id.trim().parse::<i64>().map_err(|_| wrong())
-        };
-        // To the controller, an empty list means the whole group.
-        let ids: BTreeSet<i64> = ids.trim_end_matches(';').split(';').map(read).collect::<Result<_, _>>()?;
-        let all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
-        for id in ids.iter().filter(|id| all.clone().all(|replica| replica.broker_id != **id)) {
-            cluster.note(format!("{name} has no replica {id}"));
-        }
-        let is_last = !group.in_sync_replicas.is_empty()
-            && group.in_sync_replicas.iter().all(|replica| ids.contains(&replica.broker_id))
-            && group.not_in_sync_replicas.iter().any(|replica| !ids.contains(&replica.broker_id));
-        if is_last && !header.clean_living_broker {
-            return Err(format!(
-                "no other replica of {name} is in the SyncStateSet, so none could be elected without losing messages; -l removes it anyway"
-            )
-            .into());
-        }
-    }
-    ask_leader(cluster, given, request::CLEAN_BROKER_DATA, &header.ext(), b"", Duration::ZERO)?;
-    Ok(json!({"broker": name, "removed": ids.unwrap_or("all")}))
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct AddControllerArgs {
+    #[command(flatten)]
+    controller: Controller,
+    #[command(flatten)]
+    new: NewController,
 }
 
-fn sync_state(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let names: BTreeSet<String> = match (given.get("brokerName"), given.get("clusterName")) {
-        (Some(name), _) => [name.to_owned()].into(),
-        (None, Some(name)) => members(cluster, name, true)?.into_iter().map(|broker| broker.name).collect(),
-        (None, None) => return Err("give either -b NAME or -c CLUSTER".into()),
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ReplaceControllerArgs {
+    #[command(flatten)]
+    controller: Controller,
+    /// The controller to remove, such as n0
+    #[arg(short = 'i', long)]
+    id: String,
+    #[command(flatten)]
+    new: NewController,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct RemoveControllerArgs {
+    #[command(flatten)]
+    controller: Controller,
+    /// The controller to remove, such as n0
+    #[arg(short = 'i', long)]
+    id: String,
+}
+
+#[derive(Serialize)]
+struct MemberChange<'a> {
+    added: Option<&'a str>,
+    removed: Option<&'a str>,
+}
+
+fn change<'a>(
+    cluster: &Cluster,
+    controller: &Controller,
+    new: Option<&'a NewController>,
+    remove: Option<&'a str>,
+) -> Result<MemberChange<'a>> {
+    let (add, wait_seconds, force) = match new {
+        Some(new) => (Some(new.peer.as_str()), new.wait.get_or(CHANGE_WAIT_SECONDS)?, new.force),
+        None => (None, CHANGE_WAIT_SECONDS, false),
     };
-    let known = replicas(cluster, given, &names)?;
+    let header = ChangeControllerMembers { add, remove, wait_seconds, force };
+    let extra = Duration::from_secs(wait_seconds as u64) + CHANGE_MAX;
+    controller.call_leader(cluster, request::CONTROLLER_CHANGE_MEMBERS, &header.ext(), b"", extra)?;
+    Ok(MemberChange { added: add, removed: remove })
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct GetSyncStateSetArgs {
+    #[command(flatten)]
+    controller: Controller,
+    /// The brokers of this cluster
+    #[arg(id = "clusterName", short = 'c', long)]
+    cluster_name: Option<String>,
+    /// Only this broker name
+    #[arg(id = "brokerName", short = 'b', long)]
+    broker_name: Option<String>,
+    /// Repeat every so many seconds
+    #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
+    interval: Option<Parsed<u64>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ReplicaRow {
+    broker: String,
+    id: i64,
+    address: String,
+    master: bool,
+    in_sync: bool,
+    alive: bool,
+    master_epoch: i32,
+}
+
+fn sync_state(cluster: &Cluster, args: &GetSyncStateSetArgs) -> Result<Vec<ReplicaRow>> {
+    let names: BTreeSet<String> = match (&args.broker_name, &args.cluster_name) {
+        (Some(name), _) => [name.clone()].into(),
+        (None, Some(name)) => replicas_of(cluster, name)?.into_iter().map(|broker| broker.name).collect(),
+        (None, None) => return Err(Error::Usage("give either -b NAME or -c CLUSTER")),
+    };
+    let known = args.controller.replicas(cluster, &names)?;
     let rows = known.replicas_info_table.iter().flat_map(|(name, group)| {
-        group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas).map(move |replica| {
-            json!({
-                "broker": name, "id": replica.broker_id, "address": replica.broker_address, "master": group.master_broker_id == Some(replica.broker_id),
-                "inSync": group.in_sync_replicas.contains(replica), "alive": replica.alive, "masterEpoch": group.master_epoch,
-            })
+        group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas).map(move |replica| ReplicaRow {
+            broker: name.clone(),
+            id: replica.broker_id,
+            address: replica.broker_address.clone(),
+            master: group.master_broker_id == Some(replica.broker_id),
+            in_sync: group.in_sync_replicas.contains(replica),
+            alive: replica.alive,
+            master_epoch: group.master_epoch,
         })
     });
     Ok(rows.collect())
 }
 
-fn elect(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ElectMasterArgs {
+    #[command(flatten)]
+    controller: Controller,
+    /// Its id at the controller
+    #[arg(id = "brokerId", short = 'b', long, value_parser = within(0..=i64::MAX))]
+    broker_id: Parsed<i64>,
+    /// The broker's name; also -bn
+    #[arg(id = "brokerName", long)]
+    broker_name: String,
+    /// Its cluster
+    #[arg(id = "clusterName", short = 'c', long)]
+    cluster_name: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Election {
+    broker: String,
+    master: Option<String>,
+    master_epoch: Option<i64>,
+}
+
+fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
     let header = ElectMaster {
-        cluster_name: given.text("clusterName"),
-        broker_name: given.text("brokerName"),
-        broker_id: given.within("brokerId", 0..=i64::MAX)?.unwrap_or_default(),
+        cluster_name: &args.cluster_name,
+        broker_name: &args.broker_name,
+        broker_id: args.broker_id.get()?,
         designate_elect: true,
         invoke_ms: Some(crate::time::now_ms()),
     };
-    let answer = ask_leader(cluster, given, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"", Duration::ZERO)?;
-    Ok(
-        json!({"broker": header.broker_name, "master": answer.get("masterAddress"), "masterEpoch": number(&answer, "masterEpoch").ok()}),
-    )
+    let response =
+        args.controller.call_leader(cluster, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"", Duration::ZERO)?;
+    Ok(Election {
+        broker: args.broker_name.clone(),
+        master: response.get("masterAddress").map(str::to_owned),
+        master_epoch: number(&response, "masterEpoch").ok(),
+    })
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct CleanBrokerMetadataArgs {
+    #[command(flatten)]
+    controller: Controller,
+    /// Their ids, separated by ; [default: all]
+    #[arg(id = "brokerControllerIdsToClean", short = 'b', long)]
+    broker_controller_ids_to_clean: Option<String>,
+    /// The broker's name; also -bn
+    #[arg(id = "brokerName", long)]
+    broker_name: String,
+    /// Their cluster
+    #[arg(id = "clusterName", short = 'c', long)]
+    cluster_name: Option<String>,
+    /// Also live replicas, and the last ones that have every message
+    #[arg(id = "cleanLivingBroker", short = 'l', long)]
+    clean_living_broker: bool,
+}
+
+#[derive(Serialize)]
+struct Cleaned<'a> {
+    broker: &'a str,
+    removed: &'a str,
+}
+
+fn clean<'a>(cluster: &Cluster, args: &'a CleanBrokerMetadataArgs) -> Result<Cleaned<'a>> {
+    let ids = args.broker_controller_ids_to_clean.as_deref();
+    let header = CleanBrokerData {
+        cluster_name: args.cluster_name.as_deref(),
+        broker_name: &args.broker_name,
+        broker_controller_ids_to_clean: ids,
+        clean_living_broker: args.clean_living_broker,
+        invoke_ms: Some(crate::time::now_ms()),
+    };
+    if let Some(ids) = ids {
+        check_removal(cluster, args, ids)?;
+    }
+    args.controller.call_leader(cluster, request::CLEAN_BROKER_DATA, &header.ext(), b"", Duration::ZERO)?;
+    Ok(Cleaned { broker: &args.broker_name, removed: ids.unwrap_or("all") })
+}
+
+/// Warns of unknown ids. Without `-l`, refuses a removal that would leave only replicas that are out of sync.
+fn check_removal(cluster: &Cluster, args: &CleanBrokerMetadataArgs, ids: &str) -> Result<()> {
+    let name = &args.broker_name;
+    let mut known = args.controller.replicas(cluster, &[name.clone()].into())?.replicas_info_table;
+    let group = known.remove(name).ok_or_else(|| Error::UnknownToControllers(name.clone()))?;
+    // An empty list is invalid, because the controller would remove the whole group.
+    let parsed: Option<BTreeSet<i64>> = ids.trim_end_matches(';').split(';').map(|id| id.trim().parse().ok()).collect();
+    let ids = parsed.ok_or_else(|| InvalidValue {
+        flag: "brokerControllerIdsToClean".to_owned(),
+        text: ids.to_owned(),
+        expected: "numbers separated by ;".to_owned(),
+    })?;
+    let all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
+    for id in ids.iter().filter(|id| all.clone().all(|replica| replica.broker_id != **id)) {
+        cluster.note(format!("{name} has no replica {id}"));
+    }
+    let is_last = !group.in_sync_replicas.is_empty()
+        && group.in_sync_replicas.iter().all(|replica| ids.contains(&replica.broker_id))
+        && group.not_in_sync_replicas.iter().any(|replica| !ids.contains(&replica.broker_id));
+    if is_last && !args.clean_living_broker {
+        return Err(Error::LastReplicaInSync(name.clone()));
+    }
+    Ok(())
 }

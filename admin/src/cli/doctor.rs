@@ -1,9 +1,11 @@
 //! `doctor`: looks for the usual faults of a cluster, and names the remedy of each.
-use super::flags::{Given, may};
-use super::{Subcommand, output};
-use crate::cluster::{Broker, Cluster, Outcome, parse};
+use super::error::{Error, Result};
+use super::output::{self, Output};
+use super::render::visible;
+use crate::cluster::{Broker, Cluster, parse};
 use crate::time::now_ms;
-use serde_json::{Value, json};
+use clap::{Args, Subcommand};
+use serde::Serialize;
 use std::path::Path;
 use uringmq_monitor::report::{Node, Scope};
 use uringmq_proto::body::route::ClusterInfo;
@@ -15,52 +17,84 @@ const OPEN_FILES_MIN: u64 = 16_384;
 const DISK_RATIOS: (f64, f64) = (0.75, 0.9);
 const CLOCK_MS_MAX: i64 = 1000;
 
-pub(super) const ALL: &[Subcommand] = &[Subcommand {
-    name: "doctor",
-    about: "Check reachability, limits, disks, clocks, replicas and ignored keys; the status is 1 if a check fails",
-    flags: &[may('c', "configFile", "Instead, check this machine and a broker's file before a start")],
-    run,
-}];
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Check reachability, limits, disks, clocks, replicas and ignored keys; the status is 1 if a check fails
+    Doctor(DoctorArgs),
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct DoctorArgs {
+    /// Instead, check this machine and a broker's file before a start
+    #[arg(id = "configFile", short = 'c', long)]
+    config_file: Option<String>,
+}
 
 /// Checks this machine for the broker of a configuration file.
 pub type CheckFile = fn(&Path) -> Vec<Check>;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Ok,
+    Warn,
+    Fail,
+}
+
+#[derive(Serialize)]
 pub struct Check {
-    state: &'static str,
+    state: State,
     subject: String,
-    text: String,
-    /// Empty if the text names it.
-    remedy: &'static str,
+    finding: String,
+    /// `None` if no remedy is needed, or if the finding names it.
+    remedy: Option<&'static str>,
 }
 
 impl Check {
     pub fn ok(subject: &str, text: String) -> Self {
-        Check { state: "ok", subject: subject.to_owned(), text, remedy: "" }
+        Self::new(State::Ok, subject, text, "")
     }
 
     pub fn warn(subject: &str, text: String, remedy: &'static str) -> Self {
-        Check { state: "warn", remedy, ..Self::ok(subject, text) }
+        Self::new(State::Warn, subject, text, remedy)
     }
 
     pub fn fail(subject: &str, text: String, remedy: &'static str) -> Self {
-        Check { state: "fail", remedy, ..Self::ok(subject, text) }
+        Self::new(State::Fail, subject, text, remedy)
+    }
+
+    fn new(state: State, subject: &str, finding: String, remedy: &'static str) -> Self {
+        Check { state, subject: subject.to_owned(), finding, remedy: (!remedy.is_empty()).then_some(remedy) }
+    }
+
+    fn to_text(&self) -> String {
+        let state = match self.state {
+            State::Ok => "ok",
+            State::Warn => "warn",
+            State::Fail => "fail",
+        };
+        let remedy = self.remedy.map(|remedy| format!("      {remedy}\n")).unwrap_or_default();
+        format!("{state:5} {}: {}\n{remedy}", visible(&self.subject), visible(&self.finding))
     }
 }
 
-fn run(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let checks =
-        given.get("configFile").map_or_else(|| of_cluster(cluster), |file| (given.check_file)(Path::new(file)));
-    if given.on("json") {
-        let row = |check: &Check| json!({"state": check.state, "subject": check.subject, "finding": check.text, "remedy": Some(check.remedy).filter(|text| !text.is_empty())});
-        output::print(&checks.iter().map(row).collect(), true)?;
-    }
-    for Check { state, subject, text, remedy } in checks.iter().filter(|_| !given.on("json")) {
-        let remedy = if remedy.is_empty() { String::new() } else { format!("      {remedy}\n") };
-        output::write(format!("{state:5} {}\n{remedy}", output::visible(&format!("{subject}: {text}"))).as_bytes())?;
-    }
-    match checks.iter().filter(|check| check.state == "fail").count() {
-        0 => Ok(Value::Null),
-        failed => Err(format!("{failed} of {} checks failed", checks.len()).into()),
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>, check_file: CheckFile) -> Result<()> {
+        let Self::Doctor(args) = self;
+        let checks = match &args.config_file {
+            Some(file) => check_file(Path::new(file)),
+            None => of_cluster(cluster),
+        };
+        if out.is_json {
+            out.print(&checks)?;
+        } else {
+            checks.iter().try_for_each(|check| output::write(check.to_text().as_bytes()))?;
+        }
+        match checks.iter().filter(|check| check.state == State::Fail).count() {
+            0 => Ok(()),
+            failed => Err(Error::ChecksFailed { failed, total: checks.len() }),
+        }
     }
 }
 
@@ -198,11 +232,11 @@ mod tests {
                 ..Node::default()
             };
             let checks = of_broker("b", &node, (5000, 8000));
-            assert!(checks.iter().all(|check| (check.state == "ok") == check.remedy.is_empty()));
+            assert!(checks.iter().all(|check| (check.state == State::Ok) == check.remedy.is_none()));
             Vec::from_iter(checks.iter().map(|check| check.state))
         };
-        assert_eq!(states(0.5, 8900, 65_536), ["ok"; 4]);
-        assert_eq!(states(0.8, 3000, 65_536), ["ok", "warn", "warn", "ok"]);
-        assert_eq!(states(0.95, 9500, 1024), ["ok", "fail", "warn", "warn"]);
+        assert_eq!(states(0.5, 8900, 65_536), [State::Ok; 4]);
+        assert_eq!(states(0.8, 3000, 65_536), [State::Ok, State::Warn, State::Warn, State::Ok]);
+        assert_eq!(states(0.95, 9500, 1024), [State::Ok, State::Fail, State::Warn, State::Warn]);
     }
 }

@@ -1,126 +1,110 @@
-//! The flags of a subcommand as rows of a table, and their values.
-use super::CheckFile;
-use crate::cluster::{Broker, Cluster, Outcome};
+//! Parsers for the values of flags.
+use super::error::{InvalidValue, Result};
 use crate::time;
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::builder::{StringValueParser, TypedValueParser};
+use clap::{Arg, ArgAction, Command};
+use std::ffi::OsStr;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::sync::Arc;
 
-/// For a flag without a short form.
-pub(super) const LONG: char = ' ';
-pub(super) const INT: RangeInclusive<i64> = 0..=i32::MAX as i64;
-
-#[derive(Clone, Copy)]
-enum Kind {
-    Required,
-    Optional,
-    Repeated,
-    Switch,
-    /// The arguments that are no flags.
-    Rest,
+/// Applies the conventions of all subcommands: help names a value by its flag's id, and a single value may begin
+/// with a hyphen, as in `--attributes -a`.
+pub(super) fn with_conventions(arg: Arg) -> Arg {
+    let is_single = matches!(arg.get_action(), ArgAction::Set);
+    arg.value_name(None).allow_hyphen_values(is_single)
 }
 
-pub(super) struct Flag(Kind, char, &'static str, &'static str);
+/// A parsed value, or the reason why it is invalid. The subcommand reports that reason instead of clap, so that it has
+/// the form of the other errors: `uringmq admin NAME: ...`.
+#[derive(Clone)]
+pub(super) struct Parsed<T>(Result<T, Box<InvalidValue>>);
 
-pub(super) const fn must(short: char, long: &'static str, help: &'static str) -> Flag {
-    Flag(Kind::Required, short, long, help)
+impl<T: Clone> Parsed<T> {
+    pub fn get(&self) -> Result<T> {
+        self.0.clone().map_err(|invalid| (*invalid).into())
+    }
 }
 
-pub(super) const fn may(short: char, long: &'static str, help: &'static str) -> Flag {
-    Flag(Kind::Optional, short, long, help)
+/// Access to the value of an optional flag.
+pub(super) trait OptionalFlag<T> {
+    fn get(&self) -> Result<Option<T>>;
+
+    fn get_or(&self, default: T) -> Result<T> {
+        Ok(self.get()?.unwrap_or(default))
+    }
 }
 
-pub(super) const fn many(short: char, long: &'static str, help: &'static str) -> Flag {
-    Flag(Kind::Repeated, short, long, help)
+impl<T: Clone> OptionalFlag<T> for Option<Parsed<T>> {
+    fn get(&self) -> Result<Option<T>> {
+        self.as_ref().map(Parsed::get).transpose()
+    }
 }
 
-pub(super) const fn switch(short: char, long: &'static str, help: &'static str) -> Flag {
-    Flag(Kind::Switch, short, long, help)
+type ParseFn<T> = dyn Fn(&str) -> Option<T> + Send + Sync;
+
+/// The `value_parser` of a [`Parsed`] field.
+#[derive(Clone)]
+pub(super) struct Parser<T> {
+    expected: String,
+    parse: Arc<ParseFn<T>>,
 }
 
-pub(super) const fn rest(name: &'static str, help: &'static str) -> Flag {
-    Flag(Kind::Rest, LONG, name, help)
+impl<T> Parser<T> {
+    /// `expected` describes the valid values for the error message.
+    pub fn new(expected: impl Into<String>, parse: impl Fn(&str) -> Option<T> + Send + Sync + 'static) -> Self {
+        Parser { expected: expected.into(), parse: Arc::new(parse) }
+    }
 }
 
-pub(super) const TOPIC: Flag = must('t', "topic", "The topic");
-pub(super) const BROKER: Flag = may('b', "brokerAddr", "One broker, as HOST:PORT");
-pub(super) const CLUSTER: Flag = may('c', "clusterName", "The brokers of this cluster");
-pub(super) const VIA: Flag = may('c', "cluster", "Only this cluster; for a light queue, its parent topic");
-pub(super) const INTERVAL: Flag = may('i', "interval", "Repeat every so many seconds");
+impl<T: Clone + Send + Sync + 'static> TypedValueParser for Parser<T> {
+    type Value = Parsed<T>;
 
-impl Flag {
-    pub(super) fn to_arg(&self) -> Arg {
-        let Flag(kind, short, long, help) = *self;
-        let arg = Arg::new(long).help(help);
-        let named = |arg: Arg| arg.long(long).short(Some(short).filter(|short| *short != LONG));
-        match kind {
-            Kind::Required => named(arg).required(true).allow_hyphen_values(true),
-            Kind::Optional => named(arg).allow_hyphen_values(true),
-            Kind::Repeated => named(arg).action(ArgAction::Append),
-            Kind::Switch => named(arg).action(ArgAction::SetTrue),
-            Kind::Rest => arg.action(ArgAction::Append),
+    fn parse_ref(&self, command: &Command, arg: Option<&Arg>, value: &OsStr) -> Result<Parsed<T>, clap::Error> {
+        let text = StringValueParser::new().parse_ref(command, arg, value)?;
+        let flag = arg.and_then(Arg::get_long).unwrap_or_default().to_owned();
+        let parsed = (self.parse)(&text);
+        Ok(Parsed(parsed.ok_or_else(|| Box::new(InvalidValue { flag, text, expected: self.expected.clone() }))))
+    }
+}
+
+pub(super) fn within<T: Display + FromStr + PartialOrd + Send + Sync + 'static>(range: RangeInclusive<T>) -> Parser<T> {
+    let expected = format!("a number from {} to {}", range.start(), range.end());
+    Parser::new(expected, move |text| text.trim().parse().ok().filter(|number| range.contains(number)))
+}
+
+pub(super) fn boolean() -> Parser<bool> {
+    Parser::new("true or false", |text| text.trim().to_ascii_lowercase().parse().ok())
+}
+
+/// Parses a time into milliseconds since the epoch.
+pub(super) fn time_ms() -> Parser<i64> {
+    Parser::new(time::FORMS, |text| time::parse(text.trim()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse<T: Clone + Send + Sync + 'static>(parser: Parser<T>, text: &str) -> Result<T> {
+        let arg = with_conventions(Arg::new("someFlag").long("someFlag").value_parser(parser));
+        let matches = Command::new("test").arg(arg).try_get_matches_from(["test", "--someFlag", text]).unwrap();
+        matches.get_one::<Parsed<T>>("someFlag").unwrap().get()
+    }
+
+    #[test]
+    fn values_may_have_spaces_around_them() {
+        assert_eq!(parse(within(0..=7), " 7 ").unwrap(), 7);
+        assert_eq!(parse(time_ms(), " 1000").unwrap(), 1000);
+        assert!(parse(boolean(), "TRUE ").unwrap());
+    }
+
+    #[test]
+    fn an_invalid_value_passes_clap_and_its_error_names_the_flag() {
+        for text in ["8", "-1", "many", ""] {
+            let error = parse(within(0..=7), text).unwrap_err();
+            assert_eq!(error.to_string(), format!("--someFlag is '{text}'; expected a number from 0 to 7"));
         }
     }
-}
-
-/// Flags are named by their long forms.
-pub(super) struct Given<'a> {
-    pub matches: &'a ArgMatches,
-    pub check_file: CheckFile,
-}
-
-impl Given<'_> {
-    pub fn get(&self, flag: &str) -> Option<&str> {
-        self.matches.get_one::<String>(flag).map(String::as_str)
-    }
-
-    /// Of a required flag.
-    pub fn text(&self, flag: &str) -> &str {
-        self.get(flag).expect("clap has checked it")
-    }
-
-    pub fn all(&self, flag: &str) -> Vec<&str> {
-        self.matches.get_many::<String>(flag).into_iter().flatten().map(String::as_str).collect()
-    }
-
-    pub fn on(&self, switch: &str) -> bool {
-        self.matches.get_flag(switch)
-    }
-
-    fn read<T>(&self, flag: &str, wanted: &str, read: impl Fn(&str) -> Option<T>) -> Outcome<Option<T>> {
-        self.get(flag)
-            .map(|text| read(text.trim()).ok_or_else(|| format!("--{flag} is '{text}'; expected {wanted}").into()))
-            .transpose()
-    }
-
-    pub fn within(&self, flag: &str, range: RangeInclusive<i64>) -> Outcome<Option<i64>> {
-        let wanted = format!("a number from {} to {}", range.start(), range.end());
-        self.read(flag, &wanted, |text| text.parse().ok().filter(|number| range.contains(number)))
-    }
-
-    pub fn int(&self, flag: &str) -> Outcome<Option<i32>> {
-        Ok(self.within(flag, INT)?.map(|number| number as i32))
-    }
-
-    pub fn truth(&self, flag: &str) -> Outcome<Option<bool>> {
-        self.read(flag, "true or false", |text| text.to_ascii_lowercase().parse().ok())
-    }
-
-    pub fn time(&self, flag: &str) -> Outcome<Option<i64>> {
-        self.read(flag, time::FORMS, time::parse)
-    }
-
-    /// The broker of `-b`, or those of the cluster of `-c`.
-    pub fn targets(&self, cluster: &Cluster, with_slaves: bool) -> Outcome<Vec<Broker>> {
-        match (self.get("brokerAddr"), self.get("clusterName")) {
-            (Some(address), None) => Ok(vec![Broker { address: address.to_owned(), ..Broker::default() }]),
-            (None, Some(name)) => members(cluster, name, with_slaves),
-            _ => Err("give either -b HOST:PORT or -c CLUSTER".into()),
-        }
-    }
-}
-
-pub(super) fn members(cluster: &Cluster, name: &str, with_slaves: bool) -> Outcome<Vec<Broker>> {
-    let mut brokers = cluster.brokers()?;
-    brokers.retain(|broker| broker.cluster == name && (with_slaves || broker.id == 0));
-    if brokers.is_empty() { Err(format!("cluster {name} has no master; see clusterList").into()) } else { Ok(brokers) }
 }

@@ -1,272 +1,324 @@
-//! Subcommands for groups, their clients and their offsets.
-use super::flags::{BROKER, CLUSTER, Flag, Given, LONG, TOPIC, VIA, may, must, switch};
-use super::output::{on_each, warn_unless};
-use super::{Subcommand, topics};
-use crate::cluster::{Cluster, Outcome, number, parse, unless, views};
+//! Subcommands for groups, their progress and their clients.
+use super::error::{Error, Result};
+use super::flags::{OptionalFlag, Parsed, boolean, within};
+use super::output::{Output, warn_unless};
+use super::targets::{Changed, Targets, brokers_with, change_each};
+use super::topics;
+use crate::cluster::rows::{self, GroupRow};
+use crate::cluster::{Cluster, Outcome, unless};
+use clap::{Args, Subcommand};
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
-use uringmq_proto::body::offset::ResetOffsetBody;
+use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel};
 use uringmq_proto::body::stats::{
     BrokerConsumeStats, Connection, ConsumeStats, ConsumerConnection, ProducerConnection,
 };
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::headers::admin::ResetConsumerOffset;
 use uringmq_proto::{fastjson, names};
 
-const GROUP_NAME: Flag = must('g', "groupName", "The consumer group");
-const CONSUMER_GROUP: Flag = must('g', "consumerGroup", "The consumer group");
-const GROUP: Flag = must('g', "group", "The consumer group");
-const FORCE: Flag =
-    may('f', "force", "With false, a broker that resets through its clients moves offsets back only [default: true]");
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// Create or replace a consumer group
+    UpdateSubGroup(UpdateSubGroupArgs),
+    /// Delete a consumer group; with -c also its retry and dead-letter topics
+    DeleteSubGroup(DeleteSubGroupArgs),
+    /// Show a group's settings on each broker
+    GetConsumerConfig(GetConsumerConfigArgs),
+    /// Show the lag of all groups, or the offsets of one
+    ConsumerProgress(ConsumerProgressArgs),
+    /// Show the offsets of all groups on one broker
+    BrokerConsumeStats(BrokerConsumeStatsArgs),
+    /// Show a group's members and subscriptions
+    ConsumerConnection(ConsumerConnectionArgs),
+    /// Ask a group's members for their state
+    ConsumerStatus(ConsumerStatusArgs),
+    /// Show a producer group's members
+    ProducerConnection(ProducerConnectionArgs),
+}
 
-pub(super) const ALL: &[Subcommand] = &[
-    Subcommand {
-        name: "updateSubGroup",
-        about: "Create or replace a consumer group",
-        flags: &[
-            GROUP_NAME,
-            BROKER,
-            CLUSTER,
-            may('s', "consumeEnable", "Whether it may consume [default: true]"),
-            may('m', "consumeFromMinEnable", "Whether it may start at the first offset [default: false]"),
-            may('d', "consumeBroadcastEnable", "Whether it may broadcast [default: false]"),
-            may('o', "consumeMessageOrderly", "Whether it consumes in order [default: false]"),
-            may('q', "retryQueueNums", "Queues of its retry topic [default: 1]"),
-            may('r', "retryMaxTimes", "Retries before a message is a dead letter [default: 16]"),
-            may(
-                'p',
-                "groupRetryPolicy",
-                r#"JSON, such as {"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}"#,
-            ),
-            may('i', "brokerId", "The replica that it reads from [default: 0]"),
-            may(
-                'w',
-                "whichBrokerWhenConsumeSlowly",
-                "The replica that it reads from when it is far behind [default: 1]",
-            ),
-            may('a', "notifyConsumerIdsChanged", "Whether members are told of each other [default: true]"),
-            may(LONG, "attributes", "Changes, as +a=b,-c"),
-        ],
-        run: update,
-    },
-    Subcommand {
-        name: "deleteSubGroup",
-        about: "Delete a consumer group; with -c also its retry and dead-letter topics",
-        flags: &[GROUP_NAME, BROKER, CLUSTER, may('r', "removeOffset", "Whether its offsets go too [default: false]")],
-        run: delete,
-    },
-    Subcommand {
-        name: "getConsumerConfig",
-        about: "Show a group's settings on each broker",
-        flags: &[GROUP_NAME],
-        run: config,
-    },
-    Subcommand {
-        name: "consumerProgress",
-        about: "Show the lag of all groups, or the offsets of one",
-        flags: &[
-            may('g', "groupName", "The consumer group"),
-            may('t', "topicName", "Only this topic"),
-            may('s', "showClientIP", "Whether to show who pulls each queue (UringMQ brokers only)"),
-            VIA,
-        ],
-        run: progress,
-    },
-    Subcommand {
-        name: "brokerConsumeStats",
-        about: "Show the offsets of all groups on one broker",
-        flags: &[
-            must('b', "brokerAddr", "The broker, as HOST:PORT"),
-            may('t', "timeoutMillis", "How long to wait for it"),
-            may('l', "level", "Only queues with at least this lag"),
-            may('o', "order", "Whether to show only ordered topics"),
-        ],
-        run: broker_progress,
-    },
-    Subcommand {
-        name: "consumerConnection",
-        about: "Show a group's members and subscriptions",
-        flags: &[CONSUMER_GROUP, BROKER],
-        run: consumers,
-    },
-    Subcommand {
-        name: "consumerStatus",
-        about: "Ask a group's members for their state",
-        flags: &[
-            CONSUMER_GROUP,
-            BROKER,
-            may('i', "clientId", "Only this member"),
-            switch('s', "jstack", "With the stacks of its threads"),
-        ],
-        run: status,
-    },
-    Subcommand {
-        name: "producerConnection",
-        about: "Show a producer group's members",
-        flags: &[must('g', "producerGroup", "The producer group"), TOPIC],
-        run: producers,
-    },
-    Subcommand {
-        name: "resetOffsetByTime",
-        about: "Move a group's offsets to a time, or one of them to an offset",
-        flags: &[
-            GROUP,
-            TOPIC,
-            must('s', "timestamp", crate::time::FORMS),
-            FORCE,
-            VIA,
-            may('b', "broker", "Only on this broker, as HOST:PORT"),
-            may('q', "queue", "Only this queue; needs -b"),
-            may('o', "offset", "To this offset, whatever -s says; needs -q"),
-        ],
-        run: reset,
-    },
-    Subcommand {
-        name: "skipAccumulatedMessage",
-        about: "Move a group's offsets to the end of a topic",
-        flags: &[GROUP, TOPIC, FORCE, VIA],
-        run: skip,
-    },
-    Subcommand {
-        name: "cloneGroupOffset",
-        about: "Copy one group's offsets on a topic to another",
-        flags: &[
-            must('s', "srcGroup", "From this group"),
-            must('d', "destGroup", "To this group"),
-            TOPIC,
-            may('o', "offline", "Has no effect: offsets are copied in any case"),
-        ],
-        run: clone,
-    },
-];
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::UpdateSubGroup(args) => out.finish(update(cluster, args)?),
+            Self::DeleteSubGroup(args) => out.finish(delete(cluster, args)?),
+            Self::GetConsumerConfig(args) => out.finish(config(cluster, &args.group_name)?),
+            Self::ConsumerProgress(args) => match &args.group_name {
+                Some(group) => out.finish(group_progress(cluster, group, args)?),
+                None => out.finish(user_groups(cluster, args.topic_name.as_deref())?),
+            },
+            Self::BrokerConsumeStats(args) => out.finish(broker_progress(cluster, args)?),
+            Self::ConsumerConnection(args) => out.finish(consumers(cluster, args)?),
+            Self::ConsumerStatus(args) => out.finish(status(cluster, args)?),
+            Self::ProducerConnection(args) => out.finish(producers(cluster, args)?),
+        }
+    }
+}
 
-fn update(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let base = SubscriptionGroupConfig::new(given.text("groupName"));
-    let policy = given
-        .get("groupRetryPolicy")
-        .map(|text| fastjson::from_slice(text.as_bytes()).map_err(|error| format!("--groupRetryPolicy: {error}")));
-    let changes = given
-        .get("attributes")
-        .into_iter()
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct UpdateSubGroupArgs {
+    /// The consumer group
+    #[arg(id = "groupName", short = 'g', long)]
+    group_name: String,
+    #[command(flatten)]
+    targets: Targets,
+    /// Whether it may consume [default: true]
+    #[arg(id = "consumeEnable", short = 's', long, value_parser = boolean())]
+    consume_enable: Option<Parsed<bool>>,
+    /// Whether it may start at the first offset [default: false]
+    #[arg(id = "consumeFromMinEnable", short = 'm', long, value_parser = boolean())]
+    consume_from_min_enable: Option<Parsed<bool>>,
+    /// Whether it may broadcast [default: false]
+    #[arg(id = "consumeBroadcastEnable", short = 'd', long, value_parser = boolean())]
+    consume_broadcast_enable: Option<Parsed<bool>>,
+    /// Whether it consumes in order [default: false]
+    #[arg(id = "consumeMessageOrderly", short = 'o', long, value_parser = boolean())]
+    consume_message_orderly: Option<Parsed<bool>>,
+    /// Queues of its retry topic [default: 1]
+    #[arg(id = "retryQueueNums", short = 'q', long, value_parser = within(0..=i32::MAX))]
+    retry_queue_nums: Option<Parsed<i32>>,
+    /// Retries before a message is a dead letter [default: 16]
+    #[arg(id = "retryMaxTimes", short = 'r', long, value_parser = within(0..=i32::MAX))]
+    retry_max_times: Option<Parsed<i32>>,
+    #[arg(
+        id = "groupRetryPolicy",
+        short = 'p',
+        long,
+        help = r#"JSON, such as {"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}"#
+    )]
+    group_retry_policy: Option<String>,
+    /// The replica that it reads from [default: 0]
+    #[arg(id = "brokerId", short = 'i', long, value_parser = within(0..=i32::MAX))]
+    broker_id: Option<Parsed<i32>>,
+    /// The replica that it reads from when it is far behind [default: 1]
+    #[arg(id = "whichBrokerWhenConsumeSlowly", short = 'w', long, value_parser = within(0..=i32::MAX))]
+    which_broker_when_consume_slowly: Option<Parsed<i32>>,
+    /// Whether members are told of each other [default: true]
+    #[arg(id = "notifyConsumerIdsChanged", short = 'a', long, value_parser = boolean())]
+    notify_consumer_ids_changed: Option<Parsed<bool>>,
+    /// Changes, as +a=b,-c
+    #[arg(long)]
+    attributes: Option<String>,
+}
+
+fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> {
+    let base = SubscriptionGroupConfig::new(args.group_name.as_str());
+    let policy = args.group_retry_policy.as_ref().map(|text| fastjson::from_slice(text.as_bytes()));
+    let changes = args
+        .attributes
+        .iter()
         .flat_map(|text| text.split(','))
         .map(|change| change.split_once('=').unwrap_or((change, "")));
     let config = SubscriptionGroupConfig {
-        consume_enable: given.truth("consumeEnable")?.unwrap_or(true),
-        consume_from_min_enable: given.truth("consumeFromMinEnable")?.unwrap_or(false),
-        consume_broadcast_enable: given.truth("consumeBroadcastEnable")?.unwrap_or(false),
-        consume_message_orderly: given.truth("consumeMessageOrderly")?.unwrap_or(false),
-        retry_queue_nums: given.int("retryQueueNums")?.unwrap_or(base.retry_queue_nums),
-        retry_max_times: given.int("retryMaxTimes")?.unwrap_or(base.retry_max_times),
-        group_retry_policy: policy.transpose()?.unwrap_or_default(),
-        broker_id: given.int("brokerId")?.map_or(base.broker_id, i64::from),
-        which_broker_when_consume_slowly: given
-            .int("whichBrokerWhenConsumeSlowly")?
+        consume_enable: args.consume_enable.get_or(true)?,
+        consume_from_min_enable: args.consume_from_min_enable.get_or(false)?,
+        consume_broadcast_enable: args.consume_broadcast_enable.get_or(false)?,
+        consume_message_orderly: args.consume_message_orderly.get_or(false)?,
+        retry_queue_nums: args.retry_queue_nums.get_or(base.retry_queue_nums)?,
+        retry_max_times: args.retry_max_times.get_or(base.retry_max_times)?,
+        group_retry_policy: policy.transpose().map_err(Error::InvalidRetryPolicy)?.unwrap_or_default(),
+        broker_id: args.broker_id.get()?.map_or(base.broker_id, i64::from),
+        which_broker_when_consume_slowly: args
+            .which_broker_when_consume_slowly
+            .get()?
             .map_or(base.which_broker_when_consume_slowly, i64::from),
-        notify_consumer_ids_changed_enable: given.truth("notifyConsumerIdsChanged")?.unwrap_or(true),
+        notify_consumer_ids_changed_enable: args.notify_consumer_ids_changed.get_or(true)?,
         attributes: changes.map(|(name, value)| (name.trim().to_owned(), value.to_owned())).collect(),
         ..base
     };
     let body = fastjson::to_vec(&config);
-    on_each(&given.targets(cluster, false)?, &|address| {
+    change_each(&args.targets.masters(cluster)?, |address| {
         Ok(cluster.ok(address, request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body)?.remark)
     })
 }
 
-fn delete(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (group, targets) = (given.text("groupName"), given.targets(cluster, false)?);
-    let ext = [("groupName", group.into()), ("cleanOffset", given.truth("removeOffset")?.unwrap_or(false).into())];
-    if given.get("clusterName").is_some() {
-        warn_unless(cluster, config(cluster, given));
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct DeleteSubGroupArgs {
+    /// The consumer group
+    #[arg(id = "groupName", short = 'g', long)]
+    group_name: String,
+    #[command(flatten)]
+    targets: Targets,
+    /// Whether its offsets go too [default: false]
+    #[arg(id = "removeOffset", short = 'r', long, value_parser = boolean())]
+    remove_offset: Option<Parsed<bool>>,
+}
+
+fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs) -> Result<Vec<Changed>> {
+    let (group, masters) = (args.group_name.as_str(), args.targets.masters(cluster)?);
+    let ext = [("groupName", group.into()), ("cleanOffset", args.remove_offset.get_or(false)?.into())];
+    if args.targets.cluster_name.is_some() {
+        warn_unless(cluster, config(cluster, group));
     }
     let done =
-        on_each(&targets, &|address| Ok(cluster.ok(address, request::DELETE_SUBSCRIPTIONGROUP, &ext, b"")?.remark))?;
-    for topic in
-        [names::retry_topic(group), names::dlq_topic(group)].iter().filter(|_| given.get("clusterName").is_some())
-    {
-        topics::remove(cluster, topic, &targets, given.get("clusterName"))?;
+        change_each(&masters, |address| Ok(cluster.ok(address, request::DELETE_SUBSCRIPTIONGROUP, &ext, b"")?.remark))?;
+    if let Some(cluster_name) = &args.targets.cluster_name {
+        for topic in [names::retry_topic(group), names::dlq_topic(group)] {
+            topics::remove(cluster, &topic, &masters, cluster_name)?;
+        }
     }
     Ok(done)
 }
 
-fn config(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (group, mut all) = (given.text("groupName"), Vec::new());
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct GetConsumerConfigArgs {
+    /// The consumer group
+    #[arg(id = "groupName", short = 'g', long)]
+    group_name: String,
+}
+
+#[derive(Serialize)]
+struct GroupConfig {
+    broker: String,
+    /// The settings as the broker sent them; the fields depend on its version.
+    config: Value,
+}
+
+fn config(cluster: &Cluster, group: &str) -> Result<Vec<GroupConfig>> {
+    let mut all = Vec::new();
     for broker in cluster.leaders()? {
         // Asking for one group by its name would create it.
         let mut table: Value = cluster.get(&broker.address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
         let found = table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(group));
-        all.extend(found.map(|config| json!({"broker": broker.name, "config": config.take()})));
+        all.extend(found.map(|config| GroupConfig { broker: broker.name, config: config.take() }));
     }
-    if all.is_empty() { Err(format!("group {group} does not exist").into()) } else { Ok(all.into()) }
+    if all.is_empty() { Err(Error::UnknownGroup(group.to_owned())) } else { Ok(all) }
 }
 
-fn offset_rows<'a>(group: &'a str, stats: &'a ConsumeStats) -> impl Iterator<Item = Value> {
-    stats.offset_table.iter().map(move |(queue, row)| {
-        json!({
-            "group": group, "topic": queue.topic, "broker": queue.broker_name, "queue": queue.queue_id, "brokerOffset": row.broker_offset,
-            "consumerOffset": row.consumer_offset, "lag": row.broker_offset - row.consumer_offset,
-            "inFlight": (row.pull_offset - row.consumer_offset).max(0), "lastTime": row.last_timestamp,
-        })
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ConsumerProgressArgs {
+    /// The consumer group
+    #[arg(id = "groupName", short = 'g', long)]
+    group_name: Option<String>,
+    /// Only this topic
+    #[arg(id = "topicName", short = 't', long)]
+    topic_name: Option<String>,
+    /// Whether to show who pulls each queue (UringMQ brokers only)
+    #[arg(id = "showClientIP", short = 's', long, value_parser = boolean())]
+    show_client_ip: Option<Parsed<bool>>,
+    /// Only this cluster; for a light queue, its parent topic
+    #[arg(short = 'c', long)]
+    cluster: Option<String>,
+}
+
+fn user_groups(cluster: &Cluster, topic: Option<&str>) -> Result<Vec<GroupRow>> {
+    let (_, reports) = cluster.reports_of(topic)?;
+    Ok(rows::groups(&reports).into_iter().filter(|row| !row.system).collect())
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct GroupProgress {
+    out_rate: f64,
+    lag: i64,
+    in_flight: i64,
+    queues: Vec<QueueProgress>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct QueueProgress {
+    group: String,
+    topic: String,
+    broker: String,
+    queue: i32,
+    broker_offset: i64,
+    consumer_offset: i64,
+    lag: i64,
+    in_flight: i64,
+    last_time: i64,
+    /// The client that pulls the queue, or null. The field is present only with `--showClientIP true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client: Option<Option<Arc<str>>>,
+}
+
+fn queue_progress(group: &str, stats: &ConsumeStats) -> impl Iterator<Item = QueueProgress> {
+    stats.offset_table.iter().map(move |(queue, row)| QueueProgress {
+        group: group.to_owned(),
+        topic: queue.topic.clone(),
+        broker: queue.broker_name.clone(),
+        queue: queue.queue_id,
+        broker_offset: row.broker_offset,
+        consumer_offset: row.consumer_offset,
+        lag: row.broker_offset - row.consumer_offset,
+        in_flight: (row.pull_offset - row.consumer_offset).max(0),
+        last_time: row.last_timestamp,
+        client: None,
     })
 }
 
-fn progress(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let topic = given.get("topicName");
-    let Some(group) = given.get("groupName") else {
-        return Ok(views::groups(&cluster.reports_of(topic)?.1)
-            .into_iter()
-            .filter(|row| row["system"] == false)
-            .collect());
-    };
+fn group_progress(cluster: &Cluster, group: &str, args: &ConsumerProgressArgs) -> Result<GroupProgress> {
+    let (topic, via) = (args.topic_name.as_deref(), args.cluster.as_deref());
     let brokers = match topic {
-        Some(topic) => cluster.holders(topic, given.get("cluster"))?.into_iter().map(|holder| holder.0).collect(),
-        None => Vec::from_iter(
-            cluster
-                .leaders()?
-                .into_iter()
-                .filter(|broker| given.get("cluster").is_none_or(|name| name == broker.cluster)),
-        ),
+        Some(topic) => brokers_with(cluster, topic, via)?,
+        None => cluster.leaders()?.into_iter().filter(|broker| via.is_none_or(|name| name == broker.cluster)).collect(),
     };
-    let ext =
-        Vec::from_iter([("consumerGroup", group.into())].into_iter().chain(topic.map(|topic| ("topic", topic.into()))));
-    let (mut rows, mut rate) = (Vec::new(), 0.0);
+    let mut ext = vec![("consumerGroup", group.into())];
+    ext.extend(topic.map(|topic| ("topic", topic.into())));
+    let (mut queues, mut out_rate) = (Vec::new(), 0.0);
     for broker in brokers {
         let stats: ConsumeStats = cluster.get(&broker.address, request::GET_CONSUME_STATS, &ext)?;
-        rows.extend(offset_rows(group, &stats));
-        rate += stats.consume_tps;
+        queues.extend(queue_progress(group, &stats));
+        out_rate += stats.consume_tps;
     }
-    if rows.is_empty() {
-        config(cluster, given)?;
+    if queues.is_empty() {
+        // Fails if the group does not exist.
+        config(cluster, group)?;
     }
-    if given.truth("showClientIP")? == Some(true) {
-        let view = cluster.group_view(group, topic)?;
-        for row in &mut rows {
-            let same = view["queues"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .find(|queue| ["topic", "broker", "queue"].iter().all(|key| queue[key] == row[key]));
-            row["client"] = same.map_or(Value::Null, |queue| queue["pulledBy"].clone());
+    if args.show_client_ip.get_or(false)? {
+        let details = cluster.group_details(group, topic)?;
+        for row in &mut queues {
+            let same = details.queues.iter().find(|queue| {
+                *queue.topic == row.topic && queue.broker == row.broker && queue.queue as i32 == row.queue
+            });
+            row.client = Some(same.and_then(|queue| queue.pulled_by.clone()));
         }
     }
-    let sum = |key: &str| rows.iter().filter_map(|row| row[key].as_i64()).sum::<i64>();
-    Ok(json!({"outRate": rate, "lag": sum("lag"), "inFlight": sum("inFlight"), "queues": rows}))
+    let lag = queues.iter().map(|row| row.lag).sum();
+    let in_flight = queues.iter().map(|row| row.in_flight).sum();
+    Ok(GroupProgress { out_rate, lag, in_flight, queues })
 }
 
-fn broker_progress(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    given
-        .within("timeoutMillis", 1..=86_400_000)?
-        .into_iter()
-        .for_each(|ms| cluster.timeout.set(Duration::from_millis(ms as u64)));
-    let (least, ext) =
-        (given.within("level", 0..=i64::MAX)?, [("isOrder", given.truth("order")?.unwrap_or(false).into())]);
-    let all: BrokerConsumeStats = cluster.get(given.text("brokerAddr"), request::GET_BROKER_CONSUME_STATS, &ext)?;
-    let rows = all
-        .consume_stats_list
-        .iter()
-        .flatten()
-        .flat_map(|(group, all)| all.iter().flat_map(|stats| offset_rows(group, stats)));
-    Ok(json!({"lag": all.total_diff, "queues": Vec::from_iter(rows.filter(|row| row["lag"].as_i64() >= least))}))
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct BrokerConsumeStatsArgs {
+    /// The broker, as HOST:PORT
+    #[arg(id = "brokerAddr", short = 'b', long)]
+    broker_addr: String,
+    /// How long to wait for it
+    #[arg(id = "timeoutMillis", short = 't', long, value_parser = within(1..=86_400_000u64))]
+    timeout_millis: Option<Parsed<u64>>,
+    /// Only queues with at least this lag
+    #[arg(short = 'l', long, value_parser = within(0..=i64::MAX))]
+    level: Option<Parsed<i64>>,
+    /// Whether to show only ordered topics
+    #[arg(short = 'o', long, value_parser = boolean())]
+    order: Option<Parsed<bool>>,
+}
+
+#[derive(Serialize)]
+struct BrokerProgress {
+    lag: i64,
+    queues: Vec<QueueProgress>,
+}
+
+fn broker_progress(cluster: &Cluster, args: &BrokerConsumeStatsArgs) -> Result<BrokerProgress> {
+    if let Some(ms) = args.timeout_millis.get()? {
+        cluster.timeout.set(Duration::from_millis(ms));
+    }
+    let lag_min = args.level.get_or(i64::MIN)?;
+    let ext = [("isOrder", args.order.get_or(false)?.into())];
+    let all: BrokerConsumeStats = cluster.get(&args.broker_addr, request::GET_BROKER_CONSUME_STATS, &ext)?;
+    let groups = all.consume_stats_list.iter().flatten();
+    let queues = groups.flat_map(|(group, topics)| topics.iter().flat_map(|stats| queue_progress(group, stats)));
+    Ok(BrokerProgress { lag: all.total_diff, queues: queues.filter(|row| row.lag >= lag_min).collect() })
 }
 
 /// The first broker that the group's members are connected to, and what it knows of them.
@@ -289,131 +341,128 @@ pub(super) fn online(
 }
 
 /// As [`online`], for a group that must have members.
-pub(super) fn members(cluster: &Cluster, group: &str, broker: Option<&str>) -> Outcome<(String, ConsumerConnection)> {
-    online(cluster, group, broker)?.ok_or_else(|| format!("no consumer of group {group} is connected").into())
+pub(super) fn members(cluster: &Cluster, group: &str, broker: Option<&str>) -> Result<(String, ConsumerConnection)> {
+    online(cluster, group, broker)?.ok_or_else(|| Error::GroupOffline(group.to_owned()))
 }
 
-fn client(client: &Connection) -> Value {
-    json!({"client": client.client_id, "address": client.client_addr, "language": client.language, "version": client.version})
+#[derive(Serialize)]
+struct ClientRow {
+    client: String,
+    address: String,
+    language: String,
+    version: i32,
 }
 
-fn consumers(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (_, group) = members(cluster, given.text("consumerGroup"), given.get("brokerAddr"))?;
-    let subscriptions = group
-        .subscription_table
-        .iter()
-        .map(|(topic, data)| json!({"topic": topic, "type": data.expression_type, "expression": data.sub_string}));
-    Ok(json!({
-        "consumeType": group.consume_type, "messageModel": group.message_model, "consumeFromWhere": group.consume_from_where,
-        "members": Vec::from_iter(group.connection_set.iter().map(client)), "subscriptions": Vec::from_iter(subscriptions),
-    }))
+impl From<Connection> for ClientRow {
+    fn from(Connection { client_id, client_addr, language, version }: Connection) -> Self {
+        ClientRow { client: client_id, address: client_addr, language, version }
+    }
 }
 
-fn status(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (address, group) = members(cluster, given.text("consumerGroup"), given.get("brokerAddr"))?;
-    let ids = given
-        .get("clientId")
-        .map_or_else(|| group.connection_set.iter().map(|client| client.client_id.as_str()).collect(), |id| vec![id]);
-    let state = |id: &str| {
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ConsumerConnectionArgs {
+    /// The consumer group
+    #[arg(id = "consumerGroup", short = 'g', long)]
+    consumer_group: String,
+    /// One broker, as HOST:PORT
+    #[arg(id = "brokerAddr", short = 'b', long)]
+    broker_addr: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Consumers {
+    consume_type: ConsumeType,
+    message_model: MessageModel,
+    consume_from_where: ConsumeFromWhere,
+    members: Vec<ClientRow>,
+    subscriptions: Vec<SubscriptionRow>,
+}
+
+#[derive(Serialize)]
+struct SubscriptionRow {
+    topic: String,
+    #[serde(rename = "type")]
+    kind: String,
+    expression: String,
+}
+
+fn consumers(cluster: &Cluster, args: &ConsumerConnectionArgs) -> Result<Consumers> {
+    let (_, group) = members(cluster, &args.consumer_group, args.broker_addr.as_deref())?;
+    let subscriptions = group.subscription_table.into_iter().map(|(topic, data)| SubscriptionRow {
+        topic,
+        kind: data.expression_type,
+        expression: data.sub_string,
+    });
+    Ok(Consumers {
+        consume_type: group.consume_type,
+        message_model: group.message_model,
+        consume_from_where: group.consume_from_where,
+        members: group.connection_set.into_iter().map(ClientRow::from).collect(),
+        subscriptions: subscriptions.collect(),
+    })
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ConsumerStatusArgs {
+    /// The consumer group
+    #[arg(id = "consumerGroup", short = 'g', long)]
+    consumer_group: String,
+    /// One broker, as HOST:PORT
+    #[arg(id = "brokerAddr", short = 'b', long)]
+    broker_addr: Option<String>,
+    /// Only this member
+    #[arg(id = "clientId", short = 'i', long)]
+    client_id: Option<String>,
+    /// With the stacks of its threads
+    #[arg(short = 's', long)]
+    jstack: bool,
+}
+
+#[derive(Serialize)]
+struct ClientStatus {
+    client: String,
+    /// The state as the client sent it; the fields depend on its language and version.
+    state: Value,
+}
+
+fn status(cluster: &Cluster, args: &ConsumerStatusArgs) -> Result<Vec<ClientStatus>> {
+    let (address, group) = members(cluster, &args.consumer_group, args.broker_addr.as_deref())?;
+    let clients = match &args.client_id {
+        Some(id) => vec![id.clone()],
+        None => group.connection_set.into_iter().map(|connection| connection.client_id).collect(),
+    };
+    let query = |client: String| {
         let ext = [
-            ("consumerGroup", given.text("consumerGroup").into()),
-            ("clientId", id.into()),
-            ("jstackEnable", given.on("jstack").into()),
+            ("consumerGroup", args.consumer_group.as_str().into()),
+            ("clientId", client.as_str().into()),
+            ("jstackEnable", args.jstack.into()),
         ];
         let mut state: Value = cluster.get(&address, request::GET_CONSUMER_RUNNING_INFO, &ext)?;
         if let Some(stacks) = state.get_mut("jstack") {
-            *stacks =
-                json!(Vec::from_iter(stacks.as_str().unwrap_or_default().lines().map(|line| json!({"line": line}))));
+            *stacks = stacks.as_str().unwrap_or_default().lines().map(|line| json!({"line": line})).collect();
         }
-        Ok(json!({"client": id, "state": state}))
+        Ok(ClientStatus { client, state })
     };
-    ids.into_iter().map(state).collect()
+    clients.into_iter().map(query).collect()
 }
 
-fn producers(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (broker, _) = cluster.holders(given.text("topic"), None)?.swap_remove(0);
-    let found: ProducerConnection = cluster.get(
-        &broker.address,
-        request::GET_PRODUCER_CONNECTION_LIST,
-        &[("producerGroup", given.text("producerGroup").into())],
-    )?;
-    Ok(found.connection_set.iter().map(client).collect())
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ProducerConnectionArgs {
+    /// The producer group
+    #[arg(id = "producerGroup", short = 'g', long)]
+    producer_group: String,
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
 }
 
-fn reset(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (broker, queue, offset) = (given.get("broker"), given.int("queue")?, given.within("offset", 0..=i64::MAX)?);
-    if (queue.is_some() && broker.is_none()) || (offset.is_some() && queue.is_none()) {
-        return Err("-o needs -q, and -q needs -b".into());
-    }
-    let time_ms = if given.text("timestamp") == "now" { None } else { given.time("timestamp")? };
-    move_offsets(cluster, given, broker, [time_ms, queue.map(i64::from), offset])
-}
-
-fn skip(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    move_offsets(cluster, given, None, [None; 3])
-}
-
-/// `target` is a time, a queue and an offset. Without a time, offsets go to the end.
-fn move_offsets(
-    cluster: &Cluster,
-    given: &Given<'_>,
-    broker: Option<&str>,
-    target: [Option<i64>; 3],
-) -> Outcome<Value> {
-    let (topic, [timestamp_ms, queue, offset]) = (given.text("topic"), target.map(|part| part.unwrap_or(-1)));
-    let header = ResetConsumerOffset {
-        group: given.text("group"),
-        topic,
-        timestamp_ms,
-        is_force: given.truth("force")?.unwrap_or(true),
-        queue_id: queue as i32,
-        offset,
-    };
-    let addresses = match broker {
-        Some(address) => vec![address.to_owned()],
-        None => cluster.holders(topic, given.get("cluster"))?.into_iter().map(|holder| holder.0.address).collect(),
-    };
-    let mut rows = Vec::new();
-    for address in addresses {
-        let moved: ResetOffsetBody =
-            parse(&cluster.ok(&address, request::INVOKE_BROKER_TO_RESET_OFFSET, &header.ext(), b"")?)?;
-        rows.extend(
-            moved
-                .offset_table
-                .iter()
-                .map(|(queue, offset)| json!({"broker": queue.broker_name, "queue": queue.queue_id, "offset": offset})),
-        );
-    }
-    Ok(rows.into())
-}
-
-fn clone(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (topic, mut rows) = (given.text("topic"), Vec::new());
-    for (broker, queues) in cluster.holders(topic, None)? {
-        for queue in 0..queues {
-            let of = |group: &str| {
-                vec![("consumerGroup", given.text(group).into()), ("topic", topic.into()), ("queueId", queue.into())]
-            };
-            let ext = [of("srcGroup"), vec![("setZeroIfNotFound", false.into())]].concat();
-            let Some(answer) = unless(
-                response::QUERY_NOT_FOUND,
-                cluster.ok(&broker.address, request::QUERY_CONSUMER_OFFSET, &ext, b""),
-            )?
-            else {
-                continue;
-            };
-            let offset = number(&answer, "offset")?;
-            cluster.ok(
-                &broker.address,
-                request::UPDATE_CONSUMER_OFFSET,
-                &[of("destGroup"), vec![("commitOffset", offset.into())]].concat(),
-                b"",
-            )?;
-            rows.push(json!({"broker": broker.name, "queue": queue, "offset": offset}));
-        }
-    }
-    if rows.is_empty() {
-        return Err(format!("group {} has no offsets on topic {topic}", given.text("srcGroup")).into());
-    }
-    Ok(rows.into())
+fn producers(cluster: &Cluster, args: &ProducerConnectionArgs) -> Result<Vec<ClientRow>> {
+    let broker = &brokers_with(cluster, &args.topic, None)?[0];
+    let ext = [("producerGroup", args.producer_group.as_str().into())];
+    let found: ProducerConnection = cluster.get(&broker.address, request::GET_PRODUCER_CONNECTION_LIST, &ext)?;
+    Ok(found.connection_set.into_iter().map(ClientRow::from).collect())
 }

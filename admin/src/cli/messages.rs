@@ -1,158 +1,101 @@
 //! mqadmin's subcommands for messages.
-use super::flags::{Flag, Given, TOPIC, VIA, may, must, switch};
-use super::{Subcommand, groups, output};
-use crate::cluster::messages::{Index, Message, Span};
+use super::error::{Error, Result};
+use super::flags::{OptionalFlag, Parsed, Parser, boolean, time_ms, within};
+use super::groups;
+use super::output::{self, Output};
+use super::targets::brokers_with;
+use crate::cluster::messages::{Index, Message, MessageView, Span};
 use crate::cluster::reader::{Reader, Start};
-use crate::cluster::sending::Sender;
-use crate::cluster::{Broker, Cluster, Outcome};
-use crate::time::FORMS;
-use serde_json::{Value, json};
+use crate::cluster::sending::{SendResult, Sender};
+use crate::cluster::traces::TraceEvent;
+use crate::cluster::{Broker, Cluster};
+use crate::time;
+use clap::{Args, Subcommand};
+use serde::Serialize;
 use uringmq_proto::codes::request;
 use uringmq_proto::message::{NAME_END, VALUE_END, prop, push_property};
-use uringmq_proto::names::{TOOLS_CONSUMER, TRACE_TOPIC};
+use uringmq_proto::names::{TOOLS_CONSUMER, TRACE_TOPIC, is_light_queue};
 
-const ID: Flag = must('i', "msgId", "The producer's id of the message, or its offset id");
-const TO_GROUP: Flag = may('g', "consumerGroup", "Have a member of this group consume it now");
-const TO_CLIENT: Flag = may('d', "clientId", "That member");
-const CHARSET: Flag = may('f', "bodyFormat", "Only UTF-8; other bodies are printed in Base64");
-const END: Flag = may('e', "endTimestamp", FORMS);
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// Show messages by their ids, separated by commas
+    QueryMsgById(QueryMsgByIdArgs),
+    /// Show a message by its producer's id
+    QueryMsgByUniqueKey(QueryMsgByUniqueKeyArgs),
+    /// List the newest messages with a key
+    QueryMsgByKey(QueryMsgByKeyArgs),
+    /// Show the message at an offset of a queue
+    QueryMsgByOffset(QueryMsgByOffsetArgs),
+    /// Show the trace of a message
+    QueryMsgTraceById(QueryMsgTraceByIdArgs),
+    /// Print the messages of a topic
+    PrintMsg(PrintMsgArgs),
+    /// Print some messages of a topic or a queue, without committing offsets
+    ConsumeMessage(ConsumeMessageArgs),
+    /// Send one message
+    SendMessage(SendMessageArgs),
+}
 
-pub(super) const ALL: &[Subcommand] = &[
-    Subcommand {
-        name: "queryMsgById",
-        about: "Show messages by their ids, separated by commas",
-        flags: &[
-            TOPIC,
-            ID,
-            TO_GROUP,
-            TO_CLIENT,
-            may('s', "sendMessage", "Whether to send it to its topic again"),
-            may('u', "unitName", "Has no effect"),
-            CHARSET,
-            VIA,
-        ],
-        run: by_id,
-    },
-    Subcommand {
-        name: "queryMsgByUniqueKey",
-        about: "Show a message by its producer's id",
-        flags: &[
-            TOPIC,
-            ID,
-            TO_GROUP,
-            TO_CLIENT,
-            switch('a', "showAll", "Also its later copies"),
-            VIA,
-            may('s', "startTime", FORMS),
-            may('e', "endTime", FORMS),
-        ],
-        run: by_unique_key,
-    },
-    Subcommand {
-        name: "queryMsgByKey",
-        about: "List the newest messages with a key",
-        flags: &[
-            TOPIC,
-            must('k', "msgKey", "The key"),
-            may('b', "beginTimestamp", FORMS),
-            END,
-            may('m', "maxNum", "The most of each broker [default: 64]"),
-            may('p', "keyType", "K for keys, T for tags [default: K]"),
-            VIA,
-        ],
-        run: by_key,
-    },
-    Subcommand {
-        name: "queryMsgByOffset",
-        about: "Show the message at an offset of a queue",
-        flags: &[
-            TOPIC,
-            must('b', "brokerName", "The broker's name"),
-            must('i', "queueId", "The queue"),
-            must('o', "offset", "The offset"),
-            CHARSET,
-            may('r', "routeTopic", "For a light queue, its parent topic"),
-        ],
-        run: by_offset,
-    },
-    Subcommand {
-        name: "queryMsgTraceById",
-        about: "Show the trace of a message",
-        flags: &[
-            must('i', "msgId", "The producer's id of the message"),
-            may('t', "traceTopic", "The trace topic [default: RMQ_SYS_TRACE_TOPIC]"),
-            may('b', "beginTimestamp", FORMS),
-            END,
-            may('c', "maxNum", "The most trace messages of each broker [default: 64]"),
-        ],
-        run: trace,
-    },
-    Subcommand {
-        name: "printMsg",
-        about: "Print the messages of a topic",
-        flags: &[
-            TOPIC,
-            may('c', "charsetName", "Only UTF-8; other bodies are printed in Base64"),
-            may('s', "subExpression", "Only these tags, as 'A || B'"),
-            may('b', "beginTimestamp", FORMS),
-            END,
-            may('d', "printBody", "Whether to print bodies [default: true]"),
-            may('l', "lmqParentTopic", "For a light queue, its parent topic"),
-        ],
-        run: print,
-    },
-    Subcommand {
-        name: "consumeMessage",
-        about: "Print some messages of a topic or a queue, without committing offsets",
-        flags: &[
-            TOPIC,
-            may('b', "brokerName", "Only this broker"),
-            may('i', "queueId", "Only this queue"),
-            may('o', "offset", "From this offset; needs -i"),
-            may('g', "consumerGroup", "Pull in the name of this group"),
-            may('s', "beginTimestamp", FORMS),
-            END,
-            may('c', "MessageNumber", "The most messages [default: 128]"),
-        ],
-        run: consume,
-    },
-    Subcommand {
-        name: "sendMessage",
-        about: "Send one message",
-        flags: &[
-            TOPIC,
-            must('p', "body", "Its body"),
-            may('k', "key", "Its keys"),
-            may('c', "tags", "Its tag"),
-            may('b', "broker", "To the broker of this name"),
-            may('i', "qid", "To this queue"),
-            may('m', "msgTraceEnable", "Only false: this command writes no traces"),
-        ],
-        run: send,
-    },
-];
-
-fn check_charset(given: &Given<'_>, flag: &str) -> Outcome<()> {
-    match given.get(flag).filter(|name| !name.replace('-', "").eq_ignore_ascii_case("utf8")) {
-        Some(name) => {
-            Err(format!("--{flag} {name} is not supported; leave it out to get such bodies in Base64").into())
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::QueryMsgById(args) => out.finish(by_id(cluster, args)?),
+            Self::QueryMsgByUniqueKey(args) => out.finish(by_unique_key(cluster, args)?),
+            Self::QueryMsgByKey(args) => out.finish(by_key(cluster, args)?),
+            Self::QueryMsgByOffset(args) => out.finish(by_offset(cluster, args)?),
+            Self::QueryMsgTraceById(args) => out.finish(trace(cluster, args)?),
+            Self::PrintMsg(args) => print(cluster, args, out),
+            Self::ConsumeMessage(args) => consume(cluster, args, out),
+            Self::SendMessage(args) => out.finish([send(cluster, args)?]),
         }
+    }
+}
+
+fn check_charset(flag: &'static str, charset: Option<&str>) -> Result<()> {
+    match charset.filter(|name| !name.replace('-', "").eq_ignore_ascii_case("utf8")) {
+        Some(name) => Err(Error::UnsupportedCharset { flag, charset: name.to_owned() }),
         None => Ok(()),
     }
 }
 
-fn span(given: &Given<'_>, begin: &str, end: &str) -> Outcome<Span> {
-    Ok((given.time(begin)?.unwrap_or(0), given.time(end)?.unwrap_or(i64::MAX)))
+fn span(begin: &Option<Parsed<i64>>, end: &Option<Parsed<i64>>) -> Result<Span> {
+    Ok((begin.get_or(0)?, end.get_or(i64::MAX)?))
 }
 
-/// The message, or the result of giving it to a consumer.
-fn show_or_deliver(cluster: &Cluster, given: &Given<'_>, message: &Message) -> Outcome<Value> {
-    let (group, client) = match (given.get("consumerGroup"), given.get("clientId")) {
-        (None, None) => return Ok(message.to_json(usize::MAX)),
+fn broker_named(cluster: &Cluster, topic: &str, via: Option<&str>, name: &str) -> Result<Broker> {
+    let found = brokers_with(cluster, topic, via)?.into_iter().find(|broker| broker.name == name);
+    found.ok_or_else(|| Error::TopicNotOnBroker { topic: topic.to_owned(), broker: name.to_owned() })
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct Recipient {
+    /// Have a member of this group consume it now
+    #[arg(id = "consumerGroup", short = 'g', long)]
+    consumer_group: Option<String>,
+    /// That member
+    #[arg(id = "clientId", short = 'd', long)]
+    client_id: Option<String>,
+}
+
+/// What a query by id did with a message.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum QueryResult {
+    Shown(Box<MessageView>),
+    Resent(SendResult),
+    /// The consumer's report as it was sent; the fields depend on its language and version.
+    Delivered(serde_json::Value),
+}
+
+fn show_or_deliver(cluster: &Cluster, recipient: &Recipient, message: &Message) -> Result<QueryResult> {
+    let (group, client) = match (recipient.consumer_group.as_deref(), recipient.client_id.as_deref()) {
+        (None, None) => return Ok(QueryResult::Shown(Box::new(message.view(usize::MAX)))),
         (Some(group), Some(client)) => (group, client),
-        _ => return Err("-g and -d need each other".into()),
+        _ => return Err(Error::Usage("-g and -d need each other")),
     };
-    let broker = holder(cluster, &message.topic, None, &message.broker)?;
+    let broker = broker_named(cluster, &message.topic, None, &message.broker)?;
     groups::members(cluster, group, Some(&broker.address))?;
     let ext = [
         ("consumerGroup", group.into()),
@@ -160,143 +103,330 @@ fn show_or_deliver(cluster: &Cluster, given: &Given<'_>, message: &Message) -> O
         ("msgId", message.offset_id().into()),
         ("topic", message.topic.as_str().into()),
     ];
-    cluster.get(&broker.address, request::CONSUME_MESSAGE_DIRECTLY, &ext)
+    Ok(QueryResult::Delivered(cluster.get(&broker.address, request::CONSUME_MESSAGE_DIRECTLY, &ext)?))
 }
 
-fn missing(given: &Given<'_>, id: &str) -> String {
-    format!("topic {} has no message {id}", given.text("topic"))
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct QueryMsgByIdArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// The producer's id of the message, or its offset id
+    #[arg(id = "msgId", short = 'i', long)]
+    msg_id: String,
+    #[command(flatten)]
+    recipient: Recipient,
+    /// Whether to send it to its topic again
+    #[arg(id = "sendMessage", short = 's', long, value_parser = boolean())]
+    send_message: Option<Parsed<bool>>,
+    /// Has no effect
+    #[arg(id = "unitName", short = 'u', long)]
+    unit_name: Option<String>,
+    /// Only UTF-8; other bodies are printed in Base64
+    #[arg(id = "bodyFormat", short = 'f', long)]
+    body_format: Option<String>,
+    /// Only this cluster; for a light queue, its parent topic
+    #[arg(short = 'c', long)]
+    cluster: Option<String>,
 }
 
-fn by_id(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    check_charset(given, "bodyFormat")?;
-    let resends = given.truth("sendMessage")? == Some(true);
-    let one = |id: &str| {
-        let found = cluster.find_by_id(given.text("topic"), given.get("cluster"), id.trim())?;
-        let message = found.first().ok_or_else(|| missing(given, id))?;
-        if resends { cluster.send_copy(message, &message.topic) } else { show_or_deliver(cluster, given, message) }
+fn by_id(cluster: &Cluster, args: &QueryMsgByIdArgs) -> Result<Vec<QueryResult>> {
+    check_charset("bodyFormat", args.body_format.as_deref())?;
+    let resends = args.send_message.get_or(false)?;
+    let query = |id: &str| match cluster.find_by_id(&args.topic, args.cluster.as_deref(), id.trim())?.first() {
+        None => Err(Error::NoMessageWithId { topic: args.topic.clone(), id: id.to_owned() }),
+        Some(message) if resends => Ok(QueryResult::Resent(cluster.send_copy(message, &message.topic)?)),
+        Some(message) => show_or_deliver(cluster, &args.recipient, message),
     };
-    given.text("msgId").split(',').map(one).collect()
+    args.msg_id.split(',').map(query).collect()
 }
 
-fn by_unique_key(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (topic, id) = (given.text("topic"), given.text("msgId"));
-    let mut found = cluster.find_by_key(
-        &cluster.holders(topic, given.get("cluster"))?,
-        topic,
-        (Index::Id, id),
-        span(given, "startTime", "endTime")?,
-        32,
-    )?;
-    found.first().ok_or_else(|| missing(given, id))?;
-    found.truncate(if given.on("showAll") && given.get("clientId").is_none() { usize::MAX } else { 1 });
-    found.iter().map(|message| show_or_deliver(cluster, given, message)).collect()
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct QueryMsgByUniqueKeyArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// The producer's id of the message, or its offset id
+    #[arg(id = "msgId", short = 'i', long)]
+    msg_id: String,
+    #[command(flatten)]
+    recipient: Recipient,
+    /// Also its later copies
+    #[arg(id = "showAll", short = 'a', long)]
+    show_all: bool,
+    /// Only this cluster; for a light queue, its parent topic
+    #[arg(short = 'c', long)]
+    cluster: Option<String>,
+    #[arg(id = "startTime", short = 's', long, value_parser = time_ms(), help = time::FORMS)]
+    start_time: Option<Parsed<i64>>,
+    #[arg(id = "endTime", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
+    end_time: Option<Parsed<i64>>,
 }
 
-fn by_key(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let index = match given.get("keyType") {
-        None | Some("K") => Index::Keys,
-        Some("T") => Index::Tags,
-        Some(other) => return Err(format!("--keyType is '{other}'; expected K or T").into()),
+fn by_unique_key(cluster: &Cluster, args: &QueryMsgByUniqueKeyArgs) -> Result<Vec<QueryResult>> {
+    let holders = cluster.holders(&args.topic, args.cluster.as_deref())?;
+    let span = span(&args.start_time, &args.end_time)?;
+    let mut found = cluster.find_by_key(&holders, &args.topic, (Index::Id, &args.msg_id), span, 32)?;
+    if found.is_empty() {
+        return Err(Error::NoMessageWithId { topic: args.topic.clone(), id: args.msg_id.clone() });
+    }
+    if !args.show_all || args.recipient.client_id.is_some() {
+        found.truncate(1);
+    }
+    found.iter().map(|message| show_or_deliver(cluster, &args.recipient, message)).collect()
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct QueryMsgByKeyArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// The key
+    #[arg(id = "msgKey", short = 'k', long)]
+    msg_key: String,
+    #[arg(id = "beginTimestamp", short = 'b', long, value_parser = time_ms(), help = time::FORMS)]
+    begin_timestamp: Option<Parsed<i64>>,
+    #[arg(id = "endTimestamp", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
+    end_timestamp: Option<Parsed<i64>>,
+    /// The most of each broker [default: 64]
+    #[arg(id = "maxNum", short = 'm', long, value_parser = within(0..=i32::MAX))]
+    max_num: Option<Parsed<i32>>,
+    /// K for keys, T for tags [default: K]
+    #[arg(id = "keyType", short = 'p', long, value_parser = index_letter())]
+    key_type: Option<Parsed<Index>>,
+    /// Only this cluster; for a light queue, its parent topic
+    #[arg(short = 'c', long)]
+    cluster: Option<String>,
+}
+
+fn index_letter() -> Parser<Index> {
+    Parser::new("K or T", |text| match text {
+        "K" => Some(Index::Keys),
+        "T" => Some(Index::Tags),
+        _ => None,
+    })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct KeyMatch {
+    id: String,
+    broker: String,
+    queue: i32,
+    offset: i64,
+    store_time: i64,
+}
+
+fn by_key(cluster: &Cluster, args: &QueryMsgByKeyArgs) -> Result<Vec<KeyMatch>> {
+    let index = args.key_type.get_or(Index::Keys)?;
+    let (span, most) = (span(&args.begin_timestamp, &args.end_timestamp)?, args.max_num.get_or(64)?);
+    let holders = cluster.holders(&args.topic, args.cluster.as_deref())?;
+    let found = cluster.find_by_key(&holders, &args.topic, (index, &args.msg_key), span, most)?;
+    let row = |message: Message| KeyMatch {
+        id: message.id(),
+        broker: message.broker,
+        queue: message.queue,
+        offset: message.offset,
+        store_time: message.stored_ms,
     };
-    let (topic, span, most) =
-        (given.text("topic"), span(given, "beginTimestamp", "endTimestamp")?, given.int("maxNum")?.unwrap_or(64));
-    let found = cluster.find_by_key(
-        &cluster.holders(topic, given.get("cluster"))?,
-        topic,
-        (index, given.text("msgKey")),
-        span,
-        most,
-    )?;
-    let row = |found: &Message| json!({"id": found.id(), "broker": found.broker, "queue": found.queue, "offset": found.offset, "storeTime": found.stored_ms});
-    Ok(found.iter().map(row).collect())
+    Ok(found.into_iter().map(row).collect())
 }
 
-fn holder(cluster: &Cluster, topic: &str, via: Option<&str>, name: &str) -> Outcome<Broker> {
-    let found = cluster.holders(topic, via)?.into_iter().find(|holder| holder.0.name == name);
-    found.map(|holder| holder.0).ok_or_else(|| format!("topic {topic} is not on broker {name}").into())
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct QueryMsgByOffsetArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// The broker's name
+    #[arg(id = "brokerName", short = 'b', long)]
+    broker_name: String,
+    /// The queue
+    #[arg(id = "queueId", short = 'i', long, value_parser = within(0..=i32::MAX))]
+    queue_id: Parsed<i32>,
+    /// The offset
+    #[arg(short = 'o', long, value_parser = within(0..=i64::MAX))]
+    offset: Parsed<i64>,
+    /// Only UTF-8; other bodies are printed in Base64
+    #[arg(id = "bodyFormat", short = 'f', long)]
+    body_format: Option<String>,
+    /// For a light queue, its parent topic
+    #[arg(id = "routeTopic", short = 'r', long)]
+    route_topic: Option<String>,
 }
 
-fn by_offset(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    check_charset(given, "bodyFormat")?;
-    let (topic, offset) = (given.text("topic"), given.within("offset", 0..=i64::MAX)?.unwrap_or_default());
-    let via = given.get("routeTopic").filter(|_| uringmq_proto::names::is_light_queue(topic));
+fn by_offset(cluster: &Cluster, args: &QueryMsgByOffsetArgs) -> Result<MessageView> {
+    check_charset("bodyFormat", args.body_format.as_deref())?;
+    let (topic, offset) = (args.topic.as_str(), args.offset.get()?);
+    let via = args.route_topic.as_deref().filter(|_| is_light_queue(topic));
     let mut reader = Reader::new(cluster, topic);
-    reader.open(
-        &holder(cluster, topic, via, given.text("brokerName"))?,
-        given.int("queueId")?.unwrap_or_default(),
-        Start::Offset(offset),
-    )?;
+    reader.open(&broker_named(cluster, topic, via, &args.broker_name)?, args.queue_id.get()?, Start::Offset(offset))?;
     // A light queue has offsets of its own.
     let found = reader.read()?.filter(|message| message.offset == offset || message.topic != topic);
-    Ok(found.ok_or_else(|| missing(given, &format!("at offset {offset} of that queue")))?.to_json(usize::MAX))
+    Ok(found.ok_or_else(|| Error::NoMessageAtOffset { topic: topic.to_owned(), offset })?.view(usize::MAX))
 }
 
-fn trace(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (span, most) = (span(given, "beginTimestamp", "endTimestamp")?, given.int("maxNum")?.unwrap_or(64));
-    Ok(cluster.trace(given.get("traceTopic").unwrap_or(TRACE_TOPIC), given.text("msgId"), span, most)?.into())
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct QueryMsgTraceByIdArgs {
+    /// The producer's id of the message
+    #[arg(id = "msgId", short = 'i', long)]
+    msg_id: String,
+    /// The trace topic [default: RMQ_SYS_TRACE_TOPIC]
+    #[arg(id = "traceTopic", short = 't', long)]
+    trace_topic: Option<String>,
+    #[arg(id = "beginTimestamp", short = 'b', long, value_parser = time_ms(), help = time::FORMS)]
+    begin_timestamp: Option<Parsed<i64>>,
+    #[arg(id = "endTimestamp", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
+    end_timestamp: Option<Parsed<i64>>,
+    /// The most trace messages of each broker [default: 64]
+    #[arg(id = "maxNum", short = 'c', long, value_parser = within(0..=i32::MAX))]
+    max_num: Option<Parsed<i32>>,
 }
 
-fn print_all(
-    given: &Given<'_>,
-    mut reader: Reader<'_>,
-    (end_ms, most): (i64, i64),
-    body_bytes_max: usize,
-) -> Outcome<Value> {
+fn trace(cluster: &Cluster, args: &QueryMsgTraceByIdArgs) -> Result<Vec<TraceEvent>> {
+    let (span, most) = (span(&args.begin_timestamp, &args.end_timestamp)?, args.max_num.get_or(64)?);
+    Ok(cluster.trace_events(args.trace_topic.as_deref().unwrap_or(TRACE_TOPIC), &args.msg_id, span, most)?)
+}
+
+fn print_all(out: &Output<'_>, mut reader: Reader<'_>, end_ms: i64, most: i64, body_bytes_max: usize) -> Result<()> {
     for _ in 0..most {
         let Some(message) = reader.read()?.filter(|message| message.stored_ms <= end_ms) else { break };
-        output::print(&message.to_json(body_bytes_max), given.on("json"))?;
-        output::write(if given.on("json") { b"" } else { b"\n" })?;
+        out.print(&message.view(body_bytes_max))?;
+        if !out.is_json {
+            output::write(b"\n")?;
+        }
     }
-    Ok(Value::Null)
+    Ok(())
 }
 
-fn print(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    check_charset(given, "charsetName")?;
-    let (mut reader, (begin_ms, end_ms)) =
-        (Reader::new(cluster, given.text("topic")), span(given, "beginTimestamp", "endTimestamp")?);
-    reader.tags = given.get("subExpression").unwrap_or("*");
-    reader.open_all(given.get("lmqParentTopic"), Start::Time(begin_ms))?;
-    print_all(given, reader, (end_ms, i64::MAX), if given.truth("printBody")? == Some(false) { 0 } else { usize::MAX })
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct PrintMsgArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Only UTF-8; other bodies are printed in Base64
+    #[arg(id = "charsetName", short = 'c', long)]
+    charset_name: Option<String>,
+    /// Only these tags, as 'A || B'
+    #[arg(id = "subExpression", short = 's', long)]
+    sub_expression: Option<String>,
+    #[arg(id = "beginTimestamp", short = 'b', long, value_parser = time_ms(), help = time::FORMS)]
+    begin_timestamp: Option<Parsed<i64>>,
+    #[arg(id = "endTimestamp", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
+    end_timestamp: Option<Parsed<i64>>,
+    /// Whether to print bodies [default: true]
+    #[arg(id = "printBody", short = 'd', long, value_parser = boolean())]
+    print_body: Option<Parsed<bool>>,
+    /// For a light queue, its parent topic
+    #[arg(id = "lmqParentTopic", short = 'l', long)]
+    lmq_parent_topic: Option<String>,
 }
 
-fn consume(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (topic, (begin_ms, end_ms), queue) =
-        (given.text("topic"), span(given, "beginTimestamp", "endTimestamp")?, given.int("queueId")?);
-    let start = match given.within("offset", 0..=i64::MAX)? {
-        Some(_) if queue.is_none() => return Err("-o needs -i".into()),
+fn print(cluster: &Cluster, args: &PrintMsgArgs, out: &Output<'_>) -> Result<()> {
+    check_charset("charsetName", args.charset_name.as_deref())?;
+    let (begin_ms, end_ms) = span(&args.begin_timestamp, &args.end_timestamp)?;
+    let mut reader = Reader::new(cluster, &args.topic);
+    reader.tags = args.sub_expression.as_deref().unwrap_or("*");
+    reader.open_all(args.lmq_parent_topic.as_deref(), Start::Time(begin_ms))?;
+    let body_bytes_max = if args.print_body.get_or(true)? { usize::MAX } else { 0 };
+    print_all(out, reader, end_ms, i64::MAX, body_bytes_max)
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ConsumeMessageArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Only this broker
+    #[arg(id = "brokerName", short = 'b', long)]
+    broker_name: Option<String>,
+    /// Only this queue
+    #[arg(id = "queueId", short = 'i', long, value_parser = within(0..=i32::MAX))]
+    queue_id: Option<Parsed<i32>>,
+    /// From this offset; needs -i
+    #[arg(short = 'o', long, value_parser = within(0..=i64::MAX))]
+    offset: Option<Parsed<i64>>,
+    /// Pull in the name of this group
+    #[arg(id = "consumerGroup", short = 'g', long)]
+    consumer_group: Option<String>,
+    #[arg(id = "beginTimestamp", short = 's', long, value_parser = time_ms(), help = time::FORMS)]
+    begin_timestamp: Option<Parsed<i64>>,
+    #[arg(id = "endTimestamp", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
+    end_timestamp: Option<Parsed<i64>>,
+    /// The most messages [default: 128]
+    #[arg(id = "MessageNumber", short = 'c', long, value_parser = within(1..=i64::MAX))]
+    message_number: Option<Parsed<i64>>,
+}
+
+fn consume(cluster: &Cluster, args: &ConsumeMessageArgs, out: &Output<'_>) -> Result<()> {
+    let (begin_ms, end_ms) = span(&args.begin_timestamp, &args.end_timestamp)?;
+    let queue = args.queue_id.get()?;
+    let start = match args.offset.get()? {
+        Some(_) if queue.is_none() => return Err(Error::Usage("-o needs -i")),
         Some(offset) => Start::Offset(offset),
         None => Start::Time(begin_ms),
     };
-    let mut reader = Reader::new(cluster, topic);
-    reader.group = given.get("consumerGroup").unwrap_or(TOOLS_CONSUMER);
-    let named = given.get("brokerName").map(|name| holder(cluster, topic, None, name)).transpose()?;
-    for (broker, queues) in
-        cluster.holders(topic, None)?.iter().filter(|holder| named.as_ref().is_none_or(|named| *named == holder.0))
-    {
-        queue.map_or(0..*queues, |id| id..id.saturating_add(1)).try_for_each(|id| reader.open(broker, id, start))?;
+    let mut reader = Reader::new(cluster, &args.topic);
+    reader.group = args.consumer_group.as_deref().unwrap_or(TOOLS_CONSUMER);
+    let named = args.broker_name.as_ref().map(|name| broker_named(cluster, &args.topic, None, name)).transpose()?;
+    for (broker, queues) in cluster.holders(&args.topic, None)? {
+        if named.as_ref().is_none_or(|named| *named == broker) {
+            let mut ids = queue.map_or(0..queues, |id| id..id.saturating_add(1));
+            ids.try_for_each(|id| reader.open(&broker, id, start))?;
+        }
     }
-    print_all(given, reader, (end_ms, given.within("MessageNumber", 1..=i64::MAX)?.unwrap_or(128)), usize::MAX)
+    print_all(out, reader, end_ms, args.message_number.get_or(128)?, usize::MAX)
 }
 
 /// Encodes the properties that have a value.
-pub(super) fn properties(pairs: &[(&str, Option<&str>)]) -> Outcome<String> {
+pub(super) fn properties(pairs: &[(&str, Option<&str>)]) -> Result<String> {
     let mut text = String::new();
-    for (name, value) in pairs.iter().filter_map(|(name, value)| Some((name, (*value)?))) {
-        if [*name, value].iter().any(|part| part.is_empty() || part.contains([NAME_END, VALUE_END])) {
-            return Err(
-                format!("property '{name}': a name or a value cannot be empty, or hold the bytes 1 and 2").into()
-            );
+    for (name, value) in pairs.iter().filter_map(|&(name, value)| Some((name, value?))) {
+        if [name, value].iter().any(|part| part.is_empty() || part.contains([NAME_END, VALUE_END])) {
+            return Err(Error::InvalidProperty(name.to_owned()));
         }
         push_property(&mut text, name, value);
     }
     Ok(text)
 }
 
-fn send(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    if given.truth("msgTraceEnable")? == Some(true) {
-        return Err("--msgTraceEnable true is not supported: only Apache's clients write traces".into());
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct SendMessageArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Its body
+    #[arg(short = 'p', long)]
+    body: String,
+    /// Its keys
+    #[arg(short = 'k', long)]
+    key: Option<String>,
+    /// Its tag
+    #[arg(short = 'c', long)]
+    tags: Option<String>,
+    /// To the broker of this name
+    #[arg(short = 'b', long)]
+    broker: Option<String>,
+    /// To this queue
+    #[arg(short = 'i', long, value_parser = within(0..=i32::MAX))]
+    qid: Option<Parsed<i32>>,
+    /// Only false: this command writes no traces
+    #[arg(id = "msgTraceEnable", short = 'm', long, value_parser = boolean())]
+    msg_trace_enable: Option<Parsed<bool>>,
+}
+
+fn send(cluster: &Cluster, args: &SendMessageArgs) -> Result<SendResult> {
+    if args.msg_trace_enable.get_or(false)? {
+        return Err(Error::UnsupportedTrace);
     }
-    let properties = properties(&[(prop::KEYS, given.get("key")), (prop::TAGS, given.get("tags"))])?;
-    let mut sender = Sender::new(cluster, given.text("topic"), given.get("broker"), given.int("qid")?)?;
-    Ok(json!([sender.send(&properties, given.text("body").as_bytes())?]))
+    let properties = properties(&[(prop::KEYS, args.key.as_deref()), (prop::TAGS, args.tags.as_deref())])?;
+    let mut sender = Sender::new(cluster, &args.topic, args.broker.as_deref(), args.qid.get()?)?;
+    Ok(sender.send(&properties, args.body.as_bytes())?)
 }

@@ -1,16 +1,18 @@
 //! The subcommands that mqadmin lacks: `produce`, `consume`, `lag` and `top`.
-use super::flags::{Given, LONG, TOPIC, many, may, rest, switch};
-use super::{Subcommand, groups, messages, output};
+use super::error::{Error, Result};
+use super::flags::{OptionalFlag, Parsed, Parser, within};
+use super::output::{self, Output};
+use super::render::visible;
+use super::top::{self, TopArgs};
+use super::{groups, messages};
 use crate::cluster::reader::{Reader, Start};
-use crate::cluster::sending::Sender;
-use crate::cluster::{Cluster, Outcome, unless, views};
+use crate::cluster::sending::{SendResult, Sender};
+use crate::cluster::{Cluster, rows, unless};
 use crate::time;
-use serde_json::{Value, json};
-use std::collections::HashMap;
+use clap::{Args, Subcommand};
 use std::io::{BufRead, IsTerminal, Read, stdin, stdout};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use uringmq_monitor::report::Scope;
 use uringmq_proto::codes::response;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::message::prop;
@@ -19,114 +21,126 @@ const POLL: Duration = Duration::from_millis(100);
 /// How often a reader commits, and looks for new queues.
 const UPKEEP: Duration = Duration::from_secs(1);
 
-pub(super) const ALL: &[Subcommand] = &[
-    Subcommand {
-        name: "produce",
-        about: "Send each argument, or each line of standard input, in order to one queue",
-        flags: &[
-            TOPIC,
-            rest("BODY", "Without one, standard input is read; empty lines are skipped"),
-            may('k', "keys", "Keys, separated by spaces"),
-            may(LONG, "tag", "A tag"),
-            many('p', "property", "A property, as NAME=VALUE"),
-            may('q', "queue", "The queue [default: any]"),
-            may(LONG, "delay", "Deliver after so many seconds"),
-            switch(LONG, "whole", "All of standard input is one message"),
-        ],
-        run: produce,
-    },
-    Subcommand {
-        name: "consume",
-        about: "Print the bodies of a topic's messages, the oldest first",
-        flags: &[
-            TOPIC,
-            switch('f', "follow", "Wait for more messages"),
-            may('g', "group", "Resume at this group's offsets, and commit them; it must have no other members"),
-            may(LONG, "from", "first, now, or a time such as '2026-01-31 08:00:00' [default: first]"),
-            may(LONG, "tag", "Only these tags, as 'A || B'"),
-            may('c', "count", "Stop after so many"),
-        ],
-        run: consume,
-    },
-    Subcommand {
-        name: "lag",
-        about: "Show the lag of all groups, or why one is behind",
-        flags: &[
-            may('g', "group", "Its queues, its members, and the causes of its lag"),
-            may('t', "topic", "Only this topic"),
-        ],
-        run: lag,
-    },
-    Subcommand {
-        name: "top",
-        about: "Show the brokers, the busiest topics and the largest lags, live",
-        flags: &[
-            may('i', "interval", "Seconds between two screens [default: 2]"),
-            may('c', "count", "Stop after so many"),
-            may(LONG, "rows", "Of each table [default: 10]"),
-        ],
-        run: top,
-    },
-];
-
-fn produce(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let delay = given.within("delay", 1..=i32::MAX.into())?.map(|seconds| seconds.to_string());
-    let mut pairs = vec![
-        (prop::KEYS, given.get("keys")),
-        (prop::TAGS, given.get("tag")),
-        (prop::TIMER_DELAY_SEC, delay.as_deref()),
-    ];
-    for pair in given.all("property") {
-        let (name, value) =
-            pair.split_once('=').ok_or_else(|| format!("--property is '{pair}'; expected NAME=VALUE"))?;
-        pairs.push((name, Some(value)));
-    }
-    let (topic, properties) = (given.text("topic"), messages::properties(&pairs)?);
-    let (mut sender, mut count) = (Sender::new(cluster, topic, None, given.int("queue")?)?, 0u64);
-    let mut send = |body: &[u8]| {
-        let sent = sender.send(&properties, body).map_err(|failure| match count {
-            0 => failure.text,
-            _ => format!("{} (messages sent before this one: {count})", failure.text),
-        })?;
-        count += 1;
-        let line = ["status", "id", "broker", "queue", "offset"]
-            .map(|key| sent[key].as_str().map_or_else(|| sent[key].to_string(), str::to_owned));
-        let [status, id, broker, queue, offset] = line;
-        let line = if given.on("json") {
-            sent.to_string()
-        } else {
-            format!("{status} {id} ({broker}, queue {queue}, offset {offset})")
-        };
-        // Sending goes on when nobody reads the results.
-        output::write((line + "\n").as_bytes())
-            .or_else(|failure| if failure.text == output::CLOSED { Ok(()) } else { Err(failure) })
-    };
-    match given.all("BODY").as_slice() {
-        [] => each_input(given.on("whole"), &mut send)?,
-        _ if given.on("whole") => return Err("--whole reads standard input, and takes no arguments".into()),
-        bodies => bodies.iter().try_for_each(|body| send(body.as_bytes()))?,
-    }
-    if count == 0 && given.on("whole") {
-        return Err("standard input is empty, and a message needs a body".into());
-    }
-    // The next command should find a new topic.
-    for _ in (0..30).take_while(|_| sender.creates && count > 0 && cluster.route(topic).is_err()) {
-        sleep(POLL);
-    }
-    Ok(Value::Null)
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// Send each argument, or each line of standard input, in order to one queue
+    Produce(ProduceArgs),
+    /// Print the bodies of a topic's messages, the oldest first
+    Consume(ConsumeArgs),
+    /// Show the lag of all groups, or why one is behind
+    Lag(LagArgs),
+    /// Show the brokers, the busiest topics and the largest lags, live
+    Top(TopArgs),
 }
 
-fn each_input(is_whole: bool, each: &mut dyn FnMut(&[u8]) -> Outcome<()>) -> Outcome<()> {
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::Produce(args) => produce(cluster, args, out),
+            Self::Consume(args) => consume(cluster, args, out),
+            Self::Lag(args) => lag(cluster, args, out),
+            Self::Top(args) => top::run(cluster, args, out),
+        }
+    }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ProduceArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Without one, standard input is read; empty lines are skipped
+    #[arg(id = "BODY", num_args = 1)]
+    body: Vec<String>,
+    /// Keys, separated by spaces
+    #[arg(short = 'k', long)]
+    keys: Option<String>,
+    /// A tag
+    #[arg(long)]
+    tag: Option<String>,
+    /// A property, as NAME=VALUE
+    #[arg(short = 'p', long, value_parser = name_and_value())]
+    property: Vec<Parsed<(String, String)>>,
+    /// The queue [default: any]
+    #[arg(short = 'q', long, value_parser = within(0..=i32::MAX))]
+    queue: Option<Parsed<i32>>,
+    /// Deliver after so many seconds
+    #[arg(long, value_parser = within(1..=i32::MAX))]
+    delay: Option<Parsed<i32>>,
+    /// All of standard input is one message
+    #[arg(long)]
+    whole: bool,
+}
+
+fn name_and_value() -> Parser<(String, String)> {
+    Parser::new("NAME=VALUE", |text| text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
+}
+
+impl ProduceArgs {
+    fn encoded_properties(&self) -> Result<String> {
+        let delay = self.delay.get()?.map(|seconds| seconds.to_string());
+        let custom = self.property.iter().map(Parsed::get).collect::<Result<Vec<_>>>()?;
+        let mut pairs = vec![
+            (prop::KEYS, self.keys.as_deref()),
+            (prop::TAGS, self.tag.as_deref()),
+            (prop::TIMER_DELAY_SEC, delay.as_deref()),
+        ];
+        pairs.extend(custom.iter().map(|(name, value)| (name.as_str(), Some(value.as_str()))));
+        messages::properties(&pairs)
+    }
+}
+
+fn produce(cluster: &Cluster, args: &ProduceArgs, out: &Output<'_>) -> Result<()> {
+    let properties = args.encoded_properties()?;
+    let (mut sender, mut count) = (Sender::new(cluster, &args.topic, None, args.queue.get()?)?, 0);
+    let mut send = |body: &[u8]| {
+        let result = sender.send(&properties, body).map_err(|cause| match count {
+            0 => Error::Request(cause),
+            sent => Error::PartlySent { cause, sent },
+        })?;
+        count += 1;
+        match print_send_result(&result, out) {
+            // Sending goes on when nobody reads the results.
+            Err(Error::OutputClosed) => Ok(()),
+            printed => printed,
+        }
+    };
+    match args.body.as_slice() {
+        [] => each_input(args.whole, &mut send)?,
+        _ if args.whole => return Err(Error::Usage("--whole reads standard input, and takes no arguments")),
+        bodies => bodies.iter().try_for_each(|body| send(body.as_bytes()))?,
+    }
+    if count == 0 && args.whole {
+        return Err(Error::InputEmpty);
+    }
+    // The next command should find a new topic.
+    for _ in (0..30).take_while(|_| sender.creates && count > 0 && cluster.route(&args.topic).is_err()) {
+        sleep(POLL);
+    }
+    Ok(())
+}
+
+fn print_send_result(result: &SendResult, out: &Output<'_>) -> Result<()> {
+    if out.is_json {
+        return out.print(result);
+    }
+    let SendResult { status, broker, queue, .. } = result;
+    let id = result.id.as_deref().unwrap_or("null");
+    let offset = result.offset.map_or("null".to_owned(), |offset| offset.to_string());
+    output::write(format!("{status} {id} ({broker}, queue {queue}, offset {offset})\n").as_bytes())
+}
+
+fn each_input(is_whole: bool, each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
     let (mut input, mut bytes) = (stdin().lock(), Vec::new());
     loop {
         bytes.clear();
         let mut limited = (&mut input).take(LARGE_FRAME_BYTES_MAX as u64);
         let read = if is_whole { limited.read_to_end(&mut bytes) } else { limited.read_until(b'\n', &mut bytes) };
-        match read.map_err(|error| format!("cannot read standard input: {error}"))? {
+        match read.map_err(Error::Input)? {
             0 => return Ok(()),
-            LARGE_FRAME_BYTES_MAX => {
-                return Err(format!("a message must have less than {LARGE_FRAME_BYTES_MAX} bytes").into());
-            }
+            LARGE_FRAME_BYTES_MAX => return Err(Error::InputTooLarge),
             _ => {}
         }
         let line = bytes.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
@@ -136,31 +150,55 @@ fn each_input(is_whole: bool, each: &mut dyn FnMut(&[u8]) -> Outcome<()>) -> Out
     }
 }
 
-fn consume(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let start = match given.get("from") {
-        None | Some("first") => Start::First,
-        Some("now") => Start::End,
-        Some(_) => Start::Time(given.time("from").map_err(|failure| failure.text + ", or first")?.unwrap_or_default()),
-    };
-    let (mut reader, follows) = (Reader::new(cluster, given.text("topic")), given.on("follow"));
-    reader.tags = given.get("tag").unwrap_or("*");
-    if let Some(group) = given.get("group") {
-        // A user who may only consume is not told the members.
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ConsumeArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Wait for more messages
+    #[arg(short = 'f', long)]
+    follow: bool,
+    /// Resume at this group's offsets, and commit them; it must have no other members
+    #[arg(short = 'g', long)]
+    group: Option<String>,
+    /// first, now, or a time such as '2026-01-31 08:00:00' [default: first]
+    #[arg(long, value_parser = start_position())]
+    from: Option<Parsed<Start>>,
+    /// Only these tags, as 'A || B'
+    #[arg(long)]
+    tag: Option<String>,
+    /// Stop after so many
+    #[arg(short = 'c', long, value_parser = within(1..=i64::MAX))]
+    count: Option<Parsed<i64>>,
+}
+
+fn start_position() -> Parser<Start> {
+    Parser::new(format!("{}, or first", time::FORMS), |text| match text {
+        "first" => Some(Start::First),
+        "now" => Some(Start::End),
+        _ => time::parse(text.trim()).map(Start::Time),
+    })
+}
+
+fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()> {
+    let start = args.from.get_or(Start::First)?;
+    let mut reader = Reader::new(cluster, &args.topic);
+    reader.tags = args.tag.as_deref().unwrap_or("*");
+    if let Some(group) = args.group.as_deref() {
+        // A user who may only consume cannot list the members.
         if unless(response::NO_PERMISSION, groups::online(cluster, group, None))?.flatten().is_some() {
-            return Err(format!(
-                "group {group} has members, whose offsets this would move; leave out -g, or stop them"
-            )
-            .into());
+            return Err(Error::GroupOnline(group.to_owned()));
         }
         (reader.group, reader.resumes) = (group, true);
     }
     match reader.open_all(None, start) {
-        Err(failure) if follows && failure.code == Some(response::TOPIC_NOT_EXIST) => {
-            eprintln!("{}; waiting for it", output::visible(&failure.text))
+        Err(failure) if args.follow && failure.code == Some(response::TOPIC_NOT_EXIST) => {
+            eprintln!("{}; waiting for it", visible(&failure.text))
         }
         opened => opened?,
     }
-    let (mut left, mut kept_up) = (given.within("count", 1..=i64::MAX)?.unwrap_or(i64::MAX), Instant::now());
+    let (mut left, mut kept_up) = (args.count.get_or(i64::MAX)?, Instant::now());
     while left > 0 {
         let mut step = || {
             if kept_up.elapsed() >= UPKEEP {
@@ -174,103 +212,49 @@ fn consume(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
             reader.read()
         };
         match step() {
-            Ok(Some(message)) if given.on("json") => {
-                output::print(&message.to_json(usize::MAX), true).map(|()| left -= 1)?
-            }
+            Ok(Some(message)) if out.is_json => out.print(&message.view(usize::MAX)).map(|()| left -= 1)?,
             Ok(Some(message)) => print_body(&message.body()).map(|()| left -= 1)?,
-            Ok(None) if follows => sleep(POLL),
+            Ok(None) if args.follow => sleep(POLL),
             Ok(None) => break,
             // A server restarts, or another takes over.
-            Err(failure) if follows && failure.code.is_none_or(|code| code == response::SYSTEM_BUSY) => {
-                eprintln!("warning: {}; trying again", output::visible(&failure.text));
+            Err(failure) if args.follow && failure.code.is_none_or(|code| code == response::SYSTEM_BUSY) => {
+                eprintln!("warning: {}; trying again", visible(&failure.text));
                 sleep(UPKEEP);
             }
-            Err(failure) => return Err(failure),
+            Err(failure) => return Err(failure.into()),
         }
     }
     if reader.resumes {
         reader.commit()?;
     }
-    Ok(Value::Null)
+    Ok(())
 }
 
 /// A pipe gets the bytes as they are.
-fn print_body(body: &[u8]) -> Outcome<()> {
+fn print_body(body: &[u8]) -> Result<()> {
     if stdout().is_terminal() {
         return output::write(
-            String::from_iter(String::from_utf8_lossy(body).lines().map(|line| output::visible(line) + "\n"))
-                .as_bytes(),
+            String::from_iter(String::from_utf8_lossy(body).lines().map(|line| visible(line) + "\n")).as_bytes(),
         );
     }
     output::write(&[body, b"\n"].concat())
 }
 
-fn lag(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    if let Some(group) = given.get("group") {
-        return cluster.group_view(group, given.get("topic"));
-    }
-    let (scope, reports) = cluster.reports_of(given.get("topic"))?;
-    Ok(views::lags(&reports, &scope).into())
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct LagArgs {
+    /// Its queues, its members, and the causes of its lag
+    #[arg(short = 'g', long)]
+    group: Option<String>,
+    /// Only this topic
+    #[arg(short = 't', long)]
+    topic: Option<String>,
 }
 
-fn top(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (pause, rows) = (given.within("interval", 1..=3600)?.unwrap_or(2), given.int("rows")?.unwrap_or(10) as usize);
-    let mut last: HashMap<String, (Instant, f64)> = HashMap::new();
-    for screen in 0..given.within("count", 1..=i64::MAX)?.unwrap_or(i64::MAX) {
-        sleep(Duration::from_secs(if screen == 0 { 0 } else { pause as u64 }));
-        let reports = match cluster.reports(&Scope::All) {
-            Err(failure) if screen > 0 => {
-                cluster.note(failure.text);
-                Vec::new()
-            }
-            reports => reports?,
-        };
-        let (before, now) = (std::mem::take(&mut last), Instant::now());
-        // Only UringMQ has totals that follow each message. Otherwise, and on the first screen, rates are those of the last minute.
-        let is_live = reports.iter().all(|report| report.node.now_time.is_some());
-        let mut since_last = |mut row: Value, name: String, totals: [Option<f64>; 2]| {
-            for (rate, total) in ["inRate", "outRate"]
-                .into_iter()
-                .zip(totals)
-                .filter_map(|(rate, total)| Some((rate, total.filter(|_| is_live)?)))
-            {
-                let key = format!("{name} {rate}");
-                if let Some((then, old)) = before.get(&key).filter(|before| before.1 <= total) {
-                    row[rate] = ((total - old) / (now - *then).as_secs_f64()).into();
-                }
-                last.insert(key, (now, total));
-            }
-            row
-        };
-        let mut live = |row: Value| {
-            let (name, totals) =
-                (format!("{} {}", row["group"], row["topic"]), [row["inTotal"].as_f64(), row["outTotal"].as_f64()]);
-            since_last(row, name, totals)
-        };
-        let mut topics =
-            Vec::from_iter(views::topics(&reports).into_iter().filter(|row| row["system"] == false).map(&mut live));
-        let mut lags = Vec::from_iter(views::lags(&reports, &Scope::All).into_iter().map(&mut live));
-        let load = |row: &Value| row["inRate"].as_f64().unwrap_or(0.0) + row["outRate"].as_f64().unwrap_or(0.0);
-        topics.sort_by(|a, b| load(b).total_cmp(&load(a)));
-        topics.truncate(rows);
-        lags.truncate(rows);
-        let nodes = reports.iter().map(|report| &report.node);
-        let mut brokers = Vec::from_iter(nodes.map(|node| {
-            since_last(
-                views::node(node),
-                node.address.clone(),
-                [node.sent, node.delivered].map(|count| Some(count.messages as f64)),
-            )
-        }));
-        for row in brokers.iter_mut().chain(&mut topics).filter_map(Value::as_object_mut) {
-            row.retain(|name, _| !["cluster", "id", "version", "startTime", "system"].contains(&name.as_str()));
-        }
-        output::write(if stdout().is_terminal() && !given.on("json") { b"\x1b[H\x1b[2J" } else { b"" })?;
-        output::print(
-            &json!({"nowTime": time::now_ms(), "brokers": brokers, "topics": topics, "lags": lags}),
-            given.on("json"),
-        )?;
-        output::problems(cluster);
+fn lag(cluster: &Cluster, args: &LagArgs, out: &Output<'_>) -> Result<()> {
+    if let Some(group) = &args.group {
+        return out.finish(cluster.group_details(group, args.topic.as_deref())?);
     }
-    Ok(Value::Null)
+    let (scope, reports) = cluster.reports_of(args.topic.as_deref())?;
+    out.finish(rows::lags(&reports, &scope))
 }

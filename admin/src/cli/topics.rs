@@ -1,10 +1,14 @@
 //! Subcommands for topics.
-use super::Subcommand;
-use super::flags::{BROKER, CLUSTER, Given, TOPIC, VIA, may, members, must, switch};
-use super::output::{on_each, warn_unless};
-use crate::cluster::{Broker, Cluster, Outcome, parse, views};
-use serde_json::{Value, json};
+use super::error::Result;
+use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
+use super::output::{Output, warn_unless};
+use super::targets::{Changed, Targets, brokers_with, change_each, masters_of};
+use crate::cluster::rows::{merged_subscriptions, merged_topics};
+use crate::cluster::{Broker, Cluster, parse};
+use clap::{Args, Subcommand};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::stats::{TopicList, TopicStatsTable};
 use uringmq_proto::body::topic::TopicConfig;
@@ -12,122 +16,170 @@ use uringmq_proto::codes::request;
 use uringmq_proto::headers::topic::CreateTopic;
 use uringmq_proto::names;
 
-pub(super) const ALL: &[Subcommand] = &[
-    Subcommand {
-        name: "topicList",
-        about: "List the topics",
-        flags: &[switch('c', "clusterModel", "With their clusters and groups")],
-        run: list,
-    },
-    Subcommand {
-        name: "topicRoute",
-        about: "Show the brokers and queues of a topic",
-        flags: &[TOPIC, switch('l', "list", "Has no effect: the result is always a list")],
-        run: route,
-    },
-    Subcommand {
-        name: "topicStatus",
-        about: "Show the offsets of a topic's queues",
-        flags: &[TOPIC, VIA],
-        run: status,
-    },
-    Subcommand {
-        name: "topicClusterList",
-        about: "List the clusters that have a topic",
-        flags: &[TOPIC],
-        run: clusters,
-    },
-    Subcommand {
-        name: "updateTopic",
-        about: "Create or replace a topic",
-        flags: &[
-            TOPIC,
-            BROKER,
-            CLUSTER,
-            may('r', "readQueueNums", "Queues to read [default: 8]"),
-            may('w', "writeQueueNums", "Queues to write [default: 8]"),
-            may('p', "perm", "2 write, 4 read, 6 both [default: 6]"),
-            may('o', "order", "Whether it is ordered"),
-            may('u', "unit", "Whether it is a unit topic"),
-            may('s', "hasUnitSub", "Whether it has unit subscribers"),
-            may('a', "attributes", "Changes, as +a=b,-c"),
-        ],
-        run: update,
-    },
-    Subcommand {
-        name: "updateTopicPerm",
-        about: "Change a topic's permission",
-        flags: &[TOPIC, BROKER, CLUSTER, must('p', "perm", "2 write, 4 read, 6 both")],
-        run: update_perm,
-    },
-    Subcommand {
-        name: "deleteTopic",
-        about: "Delete a topic with its messages",
-        flags: &[TOPIC, must('c', "clusterName", "From this cluster")],
-        run: delete,
-    },
-    Subcommand {
-        name: "statsAll",
-        about: "Show the rates and lags of topics and their groups",
-        flags: &[
-            switch('a', "activeTopic", "Only those with messages in the last day"),
-            may('t', "topic", "Only this topic"),
-        ],
-        run: stats,
-    },
-];
-
-fn list(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    if !given.on("clusterModel") {
-        let all: TopicList = parse(&cluster.ask_namesrv(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[])?)?;
-        return Ok(json!(BTreeSet::from_iter(all.topic_list)));
-    }
-    let reports = cluster.reports(&Scope::All)?;
-    let mut all: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
-    for report in &reports {
-        report.topics.iter().for_each(|topic| _ = all.entry((&report.node.cluster, &topic.name)).or_default());
-        report
-            .subscriptions
-            .iter()
-            .for_each(|row| _ = all.entry((&report.node.cluster, &row.topic)).or_default().insert(&row.group));
-    }
-    Ok(all
-        .iter()
-        .map(|((cluster, topic), groups)| json!({"cluster": cluster, "topic": topic, "groups": groups}))
-        .collect())
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// List the topics
+    TopicList(TopicListArgs),
+    /// Show the brokers and queues of a topic
+    TopicRoute(TopicRouteArgs),
+    /// Show the offsets of a topic's queues
+    TopicStatus(TopicStatusArgs),
+    /// List the clusters that have a topic
+    TopicClusterList(TopicClusterListArgs),
+    /// Create or replace a topic
+    UpdateTopic(UpdateTopicArgs),
+    /// Change a topic's permission
+    UpdateTopicPerm(UpdateTopicPermArgs),
+    /// Delete a topic with its messages
+    DeleteTopic(DeleteTopicArgs),
+    /// Show the rates and lags of topics and their groups
+    StatsAll(StatsAllArgs),
 }
 
-fn route(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let route = cluster.route(given.text("topic"))?;
-    let rows = route.broker_datas.iter().filter_map(|broker| {
-        let queues = route.queue_datas.iter().find(|queues| queues.broker_name == broker.broker_name)?;
-        Some(json!({
-            "cluster": broker.cluster, "broker": broker.broker_name, "addresses": Vec::from_iter(broker.broker_addrs.values()),
-            "readQueues": queues.read_queue_nums, "writeQueues": queues.write_queue_nums, "perm": queues.perm,
-        }))
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::TopicList(args) if args.cluster_model => out.finish(list_with_groups(cluster)?),
+            Self::TopicList(_) => out.finish(list(cluster)?),
+            Self::TopicRoute(args) => out.finish(route(cluster, args)?),
+            Self::TopicStatus(args) => out.finish(status(cluster, args)?),
+            Self::TopicClusterList(args) => out.finish(clusters(cluster, args)?),
+            Self::UpdateTopic(args) => out.finish(update(cluster, args)?),
+            Self::UpdateTopicPerm(args) => out.finish(update_perm(cluster, args)?),
+            Self::DeleteTopic(args) => out.finish(delete(cluster, args)?),
+            Self::StatsAll(args) => out.finish(stats(cluster, args)?),
+        }
+    }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct TopicListArgs {
+    /// With their clusters and groups
+    #[arg(id = "clusterModel", short = 'c', long)]
+    cluster_model: bool,
+}
+
+fn list(cluster: &Cluster) -> Result<BTreeSet<String>> {
+    let all: TopicList = parse(&cluster.ask_namesrv(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[])?)?;
+    Ok(all.topic_list.into_iter().collect())
+}
+
+#[derive(Serialize)]
+struct TopicGroups {
+    cluster: String,
+    topic: String,
+    groups: BTreeSet<Arc<str>>,
+}
+
+fn list_with_groups(cluster: &Cluster) -> Result<Vec<TopicGroups>> {
+    let reports = cluster.reports(&Scope::All)?;
+    let mut all: BTreeMap<(&str, &str), BTreeSet<Arc<str>>> = BTreeMap::new();
+    for report in &reports {
+        for topic in &report.topics {
+            all.entry((&report.node.cluster, &topic.name)).or_default();
+        }
+        for row in &report.subscriptions {
+            all.entry((&report.node.cluster, &row.topic)).or_default().insert(row.group.clone());
+        }
+    }
+    let rows = all.into_iter().map(|((cluster, topic), groups)| TopicGroups {
+        cluster: cluster.to_owned(),
+        topic: topic.to_owned(),
+        groups,
     });
     Ok(rows.collect())
 }
 
-fn status(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (topic, mut rows) = (given.text("topic"), Vec::new());
-    for (broker, _) in cluster.holders(topic, given.get("cluster"))? {
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct TopicRouteArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Has no effect: the result is always a list
+    #[arg(short = 'l', long)]
+    list: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RouteRow {
+    cluster: String,
+    broker: String,
+    addresses: Vec<String>,
+    read_queues: i32,
+    write_queues: i32,
+    perm: i32,
+}
+
+fn route(cluster: &Cluster, args: &TopicRouteArgs) -> Result<Vec<RouteRow>> {
+    let route = cluster.route(&args.topic)?;
+    let rows = route.broker_datas.into_iter().filter_map(|broker| {
+        let queues = route.queue_datas.iter().find(|queues| queues.broker_name == broker.broker_name)?;
+        Some(RouteRow {
+            cluster: broker.cluster,
+            broker: broker.broker_name,
+            addresses: broker.broker_addrs.values().cloned().collect(),
+            read_queues: queues.read_queue_nums,
+            write_queues: queues.write_queue_nums,
+            perm: queues.perm,
+        })
+    });
+    Ok(rows.collect())
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct TopicStatusArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Only this cluster; for a light queue, its parent topic
+    #[arg(short = 'c', long)]
+    cluster: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct QueueStatus {
+    broker: String,
+    queue: i32,
+    min_offset: i64,
+    max_offset: i64,
+    last_time: i64,
+}
+
+fn status(cluster: &Cluster, args: &TopicStatusArgs) -> Result<Vec<QueueStatus>> {
+    let (topic, mut rows) = (args.topic.as_str(), Vec::new());
+    for broker in brokers_with(cluster, topic, args.cluster.as_deref())? {
         let stats: TopicStatsTable =
             cluster.get(&broker.address, request::GET_TOPIC_STATS_INFO, &[("topic", topic.into())])?;
-        rows.extend(stats.offset_table.iter().map(|(queue, row)| {
-            json!({"broker": queue.broker_name, "queue": queue.queue_id, "minOffset": row.min_offset, "maxOffset": row.max_offset, "lastTime": row.last_update_timestamp})
+        rows.extend(stats.offset_table.iter().map(|(queue, row)| QueueStatus {
+            broker: queue.broker_name.clone(),
+            queue: queue.queue_id,
+            min_offset: row.min_offset,
+            max_offset: row.max_offset,
+            last_time: row.last_update_timestamp,
         }));
     }
-    Ok(rows.into())
+    Ok(rows)
 }
 
-fn clusters(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    Ok(json!(BTreeSet::from_iter(
-        cluster.holders(given.text("topic"), None)?.into_iter().map(|(broker, _)| broker.cluster)
-    )))
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct TopicClusterListArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
 }
 
-fn put(cluster: &Cluster, address: &str, config: &TopicConfig, attributes: Option<&str>) -> Outcome<Option<String>> {
+fn clusters(cluster: &Cluster, args: &TopicClusterListArgs) -> Result<BTreeSet<String>> {
+    Ok(brokers_with(cluster, &args.topic, None)?.into_iter().map(|broker| broker.cluster).collect())
+}
+
+fn put(cluster: &Cluster, address: &str, config: &TopicConfig, attributes: Option<&str>) -> Result<Option<String>> {
     let header = CreateTopic {
         topic: &config.topic_name,
         default_topic: Some(names::AUTO_CREATE_TOPIC),
@@ -143,28 +195,58 @@ fn put(cluster: &Cluster, address: &str, config: &TopicConfig, attributes: Optio
     Ok(cluster.ok(address, request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"")?.remark)
 }
 
-/// 1 is the bit that lets new topics inherit the others.
-fn permission(given: &Given<'_>) -> Outcome<i32> {
-    Ok(given.within("perm", 0..=7)?.unwrap_or(6) as i32)
+/// Besides write (2) and read (4), a permission may have the bit 1, which lets new topics inherit it.
+fn permission() -> Parser<i32> {
+    within(0..=7)
 }
 
-fn update(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let truth = |flag| given.truth(flag).map(Option::unwrap_or_default);
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct UpdateTopicArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    #[command(flatten)]
+    targets: Targets,
+    /// Queues to read [default: 8]
+    #[arg(id = "readQueueNums", short = 'r', long, value_parser = within(0..=i32::MAX))]
+    read_queue_nums: Option<Parsed<i32>>,
+    /// Queues to write [default: 8]
+    #[arg(id = "writeQueueNums", short = 'w', long, value_parser = within(0..=i32::MAX))]
+    write_queue_nums: Option<Parsed<i32>>,
+    /// 2 write, 4 read, 6 both [default: 6]
+    #[arg(short = 'p', long, value_parser = permission())]
+    perm: Option<Parsed<i32>>,
+    /// Whether it is ordered
+    #[arg(short = 'o', long, value_parser = boolean())]
+    order: Option<Parsed<bool>>,
+    /// Whether it is a unit topic
+    #[arg(short = 'u', long, value_parser = boolean())]
+    unit: Option<Parsed<bool>>,
+    /// Whether it has unit subscribers
+    #[arg(id = "hasUnitSub", short = 's', long, value_parser = boolean())]
+    has_unit_sub: Option<Parsed<bool>>,
+    /// Changes, as +a=b,-c
+    #[arg(short = 'a', long)]
+    attributes: Option<String>,
+}
+
+fn update(cluster: &Cluster, args: &UpdateTopicArgs) -> Result<Vec<Changed>> {
     let config = TopicConfig {
-        read_queue_nums: given.int("readQueueNums")?.unwrap_or(8),
-        write_queue_nums: given.int("writeQueueNums")?.unwrap_or(8),
-        perm: permission(given)?,
-        order: truth("order")?,
-        topic_sys_flag: i32::from(truth("unit")?) | i32::from(truth("hasUnitSub")?) << 1,
-        ..TopicConfig::new(given.text("topic"), 0)
+        read_queue_nums: args.read_queue_nums.get_or(8)?,
+        write_queue_nums: args.write_queue_nums.get_or(8)?,
+        perm: args.perm.get_or(6)?,
+        order: args.order.get_or(false)?,
+        topic_sys_flag: i32::from(args.unit.get_or(false)?) | i32::from(args.has_unit_sub.get_or(false)?) << 1,
+        ..TopicConfig::new(args.topic.as_str(), 0)
     };
-    let targets = given.targets(cluster, false)?;
-    let done = on_each(&targets, &|address| put(cluster, address, &config, given.get("attributes")))?;
+    let masters = args.targets.masters(cluster)?;
+    let done = change_each(&masters, |address| put(cluster, address, &config, args.attributes.as_deref()))?;
     if config.order {
         // Producers of an ordered topic take its queues from this entry.
-        let named = match given.get("brokerAddr") {
-            Some(_) => cluster.holders(&config.topic_name, None)?.into_iter().map(|holder| holder.0).collect(),
-            None => targets,
+        let named = match args.targets.broker_addr {
+            Some(_) => brokers_with(cluster, &args.topic, None)?,
+            None => masters,
         };
         let queues =
             Vec::from_iter(named.iter().map(|broker| format!("{}:{}", broker.name, config.write_queue_nums))).join(";");
@@ -181,59 +263,108 @@ fn update(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
     Ok(done)
 }
 
-fn update_perm(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (topic, perm) = (given.text("topic"), permission(given)?);
-    let targets = match given.get("clusterName").filter(|_| given.get("brokerAddr").is_none()) {
-        Some(name) => cluster.holders(topic, Some(name))?.into_iter().map(|holder| holder.0).collect(),
-        None => given.targets(cluster, false)?,
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct UpdateTopicPermArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    #[command(flatten)]
+    targets: Targets,
+    /// 2 write, 4 read, 6 both
+    #[arg(short = 'p', long, value_parser = permission())]
+    perm: Parsed<i32>,
+}
+
+fn update_perm(cluster: &Cluster, args: &UpdateTopicPermArgs) -> Result<Vec<Changed>> {
+    let (topic, perm) = (args.topic.as_str(), args.perm.get()?);
+    let brokers = match &args.targets {
+        Targets { broker_addr: None, cluster_name: Some(name) } => brokers_with(cluster, topic, Some(name))?,
+        targets => targets.masters(cluster)?,
     };
-    on_each(&targets, &|address| {
+    change_each(&brokers, |address| {
         let config = cluster.get(address, request::GET_TOPIC_CONFIG, &[("topic", topic.into())])?;
         put(cluster, address, &TopicConfig { perm, ..config }, None)
     })
 }
 
-/// From the brokers first, since their next registration would bring it back.
-pub(super) fn remove(cluster: &Cluster, topic: &str, brokers: &[Broker], of_cluster: Option<&str>) -> Outcome<Value> {
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct DeleteTopicArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// From this cluster
+    #[arg(id = "clusterName", short = 'c', long)]
+    cluster_name: String,
+}
+
+fn delete(cluster: &Cluster, args: &DeleteTopicArgs) -> Result<Vec<Changed>> {
+    let masters = masters_of(cluster, &args.cluster_name)?;
+    warn_unless(cluster, brokers_with(cluster, &args.topic, Some(&args.cluster_name)));
+    remove(cluster, &args.topic, &masters, &args.cluster_name)
+}
+
+/// Deletes a topic from the brokers and then from the NameServers. In the other order, a registration could restore it.
+pub(super) fn remove(cluster: &Cluster, topic: &str, brokers: &[Broker], cluster_name: &str) -> Result<Vec<Changed>> {
     let mut ext = vec![("topic", topic.into())];
     let done =
-        on_each(brokers, &|address| Ok(cluster.ok(address, request::DELETE_TOPIC_IN_BROKER, &ext, b"")?.remark))?;
-    if let Some(name) = of_cluster {
-        ext.push(("clusterName", name.into()));
-        cluster
-            .namesrv
-            .iter()
-            .try_for_each(|address| cluster.ok(address, request::DELETE_TOPIC_IN_NAMESRV, &ext, b"").map(drop))?;
+        change_each(brokers, |address| Ok(cluster.ok(address, request::DELETE_TOPIC_IN_BROKER, &ext, b"")?.remark))?;
+    ext.push(("clusterName", cluster_name.into()));
+    for address in &cluster.namesrv {
+        cluster.ok(address, request::DELETE_TOPIC_IN_NAMESRV, &ext, b"")?;
     }
     Ok(done)
 }
 
-fn delete(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let (name, topic) = (given.text("clusterName"), given.text("topic"));
-    let brokers = members(cluster, name, false)?;
-    warn_unless(cluster, cluster.holders(topic, Some(name)));
-    remove(cluster, topic, &brokers, Some(name))
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct StatsAllArgs {
+    /// Only those with messages in the last day
+    #[arg(id = "activeTopic", short = 'a', long)]
+    active_topic: bool,
+    /// Only this topic
+    #[arg(short = 't', long)]
+    topic: Option<String>,
 }
 
-fn stats(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let reports = cluster.reports_of(given.get("topic"))?.1;
+/// A topic with one of its groups, or alone if it has none.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct StatsRow {
+    topic: String,
+    group: Option<String>,
+    lag: Option<u64>,
+    in_rate: f64,
+    out_rate: Option<f64>,
+    in_day: u64,
+    out_day: Option<u64>,
+}
+
+fn stats(cluster: &Cluster, args: &StatsAllArgs) -> Result<Vec<StatsRow>> {
+    let (_, reports) = cluster.reports_of(args.topic.as_deref())?;
     let (mut readers, mut rows) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-    views::merged_subscriptions(&reports)
-        .into_iter()
-        .for_each(|((group, topic), row)| readers.entry(topic).or_default().push(Some((group, row))));
-    let is_derived = |name: &str| {
-        given.get("topic").is_none() && (name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX))
+    for ((group, topic), subscription) in merged_subscriptions(&reports) {
+        readers.entry(topic).or_default().push(Some((group, subscription)));
+    }
+    let is_hidden = |name: &str| {
+        args.topic.is_none() && (name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX))
     };
-    for (name, topic) in views::merged_topics(&reports).into_iter().filter(|(name, _)| !is_derived(name)) {
+    for (name, topic) in merged_topics(&reports).into_iter().filter(|(name, _)| !is_hidden(name)) {
         for reader in readers.remove(name).unwrap_or_else(|| vec![None]) {
-            let (group, got) = (reader.as_ref().map(|reader| reader.0), reader.as_ref().map(|reader| reader.1.got));
-            if !given.on("activeTopic") || topic.put.day + got.map_or(0, |got| got.day) > 0 {
-                rows.push(json!({
-                    "topic": name, "group": group, "lag": reader.and_then(|reader| reader.1.lag), "inRate": topic.put.rate,
-                    "outRate": got.map(|got| got.rate), "inDay": topic.put.day, "outDay": got.map(|got| got.day),
-                }));
-            }
+            let (group, subscription) = reader.unzip();
+            let got = subscription.as_ref().map(|subscription| subscription.got);
+            rows.push(StatsRow {
+                topic: name.to_owned(),
+                group: group.map(str::to_owned),
+                lag: subscription.and_then(|subscription| subscription.lag),
+                in_rate: topic.put.rate,
+                out_rate: got.map(|got| got.rate),
+                in_day: topic.put.day,
+                out_day: got.map(|got| got.day),
+            });
         }
     }
-    Ok(rows.into())
+    rows.retain(|row| !args.active_topic || row.in_day + row.out_day.unwrap_or(0) > 0);
+    Ok(rows)
 }

@@ -1,184 +1,335 @@
 //! Subcommands for the users and policies of ACL 2.0.
-use super::Subcommand;
-use super::flags::{BROKER, CLUSTER, Flag, Given, may, must};
-use super::output::{on_each, warn_unless};
-use crate::cluster::{Cluster, Outcome, parse};
-use serde_json::{Value, json};
-use uringmq_proto::codes::request as code;
+use super::error::{Error, Result};
+use super::output::{Output, warn_unless};
+use super::targets::{Changed, Targets, change_each};
+use crate::cluster::{Broker, Cluster, parse};
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use uringmq_monitor::report::Scope;
+use uringmq_proto::codes::request;
+use uringmq_proto::command::Value;
+use uringmq_security::acl::wire::AclInfo;
 
-const USER: Flag = must('u', "username", "The user");
-const USER_TYPE: Flag = may('t', "userType", "Normal or Super");
-const SUBJECT: Flag = must('s', "subject", "As User:NAME");
-const ENTRY: &[Flag] = &[
-    BROKER,
-    CLUSTER,
-    SUBJECT,
-    must('r', "resources", "As Topic:NAME,Group:PREFIX*"),
-    must('a', "actions", "Of Pub, Sub, Create, Update, Delete, Get, List and All"),
-    must('d', "decision", "Allow or Deny"),
-    may('i', "sourceIp", "Only from these addresses or CIDR ranges"),
-];
-
-pub(super) const ALL: &[Subcommand] = &[
-    Subcommand {
-        name: "createUser",
-        about: "Create a user",
-        flags: &[BROKER, CLUSTER, USER, must('p', "password", "Its password"), USER_TYPE],
-        run: |cluster, given| put_user(cluster, given, code::AUTH_CREATE_USER, None),
-    },
-    Subcommand {
-        name: "updateUser",
-        about: "Change a user",
-        flags: &[
-            BROKER,
-            CLUSTER,
-            USER,
-            may('p', "password", "Its password"),
-            USER_TYPE,
-            may('s', "userStatus", "enable or disable"),
-        ],
-        run: |cluster, given| {
-            if ["password", "userType", "userStatus"].iter().all(|flag| given.get(flag).is_none()) {
-                return Err("give at least one of -p, -t and -s".into());
-            }
-            put_user(cluster, given, code::AUTH_UPDATE_USER, given.get("userStatus"))
-        },
-    },
-    Subcommand {
-        name: "deleteUser",
-        about: "Delete a user",
-        flags: &[BROKER, CLUSTER, USER],
-        run: |cluster, given| {
-            warn_unless(cluster, user(cluster, given));
-            change(cluster, given, code::AUTH_DELETE_USER, &[("username", given.get("username"))], None)
-        },
-    },
-    Subcommand { name: "getUser", about: "Show a user, with its password", flags: &[BROKER, CLUSTER, USER], run: user },
-    Subcommand {
-        name: "listUser",
-        about: "List the users",
-        flags: &[BROKER, CLUSTER, may('f', "filter", "Only names that contain this")],
-        run: |cluster, given| {
-            let mut users = read(cluster, given, code::AUTH_LIST_USER, &[("filter", given.get("filter"))])?;
-            users
-                .iter_mut()
-                .filter_map(Value::as_object_mut)
-                .for_each(|user| user.retain(|name, _| name != "password"));
-            Ok(users.into())
-        },
-    },
-    Subcommand {
-        name: "createAcl",
-        about: "Add entries to a user's policy",
-        flags: ENTRY,
-        run: |cluster, given| put_acl(cluster, given, code::AUTH_CREATE_ACL),
-    },
-    Subcommand {
-        name: "updateAcl",
-        about: "Replace entries of a user's policy",
-        flags: ENTRY,
-        run: |cluster, given| put_acl(cluster, given, code::AUTH_UPDATE_ACL),
-    },
-    Subcommand {
-        name: "deleteAcl",
-        about: "Delete a user's policy, or its entry for a resource",
-        flags: &[BROKER, CLUSTER, SUBJECT, may('r', "resources", "Only this resource")],
-        run: |cluster, given| {
-            change(
-                cluster,
-                given,
-                code::AUTH_DELETE_ACL,
-                &[("subject", given.get("subject")), ("resource", given.get("resources"))],
-                None,
-            )
-        },
-    },
-    Subcommand {
-        name: "getAcl",
-        about: "Show a user's policy",
-        flags: &[BROKER, CLUSTER, SUBJECT],
-        run: |cluster, given| {
-            Ok(entries(&read(cluster, given, code::AUTH_GET_ACL, &[("subject", given.get("subject"))])?))
-        },
-    },
-    Subcommand {
-        name: "listAcl",
-        about: "List the policies",
-        flags: &[
-            BROKER,
-            CLUSTER,
-            may('s', "subject", "Only subjects that contain this"),
-            may('r', "resource", "Only resources that contain this"),
-        ],
-        run: |cluster, given| {
-            Ok(entries(&read(
-                cluster,
-                given,
-                code::AUTH_LIST_ACL,
-                &[("subjectFilter", given.get("subject")), ("resourceFilter", given.get("resource"))],
-            )?))
-        },
-    },
-];
-
-type Named<'a> = [(&'a str, Option<&'a str>)];
-
-fn fields<'a>(named: &Named<'a>) -> Vec<(&'a str, uringmq_proto::command::Value<'a>)> {
-    named.iter().filter_map(|(name, value)| Some((*name, (*value)?.into()))).collect()
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// Create a user
+    CreateUser(CreateUserArgs),
+    /// Change a user
+    UpdateUser(UpdateUserArgs),
+    /// Delete a user
+    DeleteUser(UserArgs),
+    /// Show a user, with its password
+    GetUser(UserArgs),
+    /// List the users
+    ListUser(ListUserArgs),
+    /// Add entries to a user's policy
+    CreateAcl(PutAclArgs),
+    /// Replace entries of a user's policy
+    UpdateAcl(PutAclArgs),
+    /// Delete a user's policy, or its entry for a resource
+    DeleteAcl(DeleteAclArgs),
+    /// Show a user's policy
+    GetAcl(GetAclArgs),
+    /// List the policies
+    ListAcl(ListAclArgs),
 }
 
-/// Apache's slaves do not copy their master's users, so they are changed too.
-fn change(cluster: &Cluster, given: &Given<'_>, code: i32, named: &Named<'_>, body: Option<Value>) -> Outcome<Value> {
-    let body = body.map(|body| body.to_string()).unwrap_or_default();
-    let mut targets = given.targets(cluster, true)?;
-    targets.retain(|broker| {
-        broker.id == 0
-            || cluster
-                .report(broker, &uringmq_monitor::report::Scope::Node)
-                .is_ok_and(|report| report.node.now_time.is_none())
-    });
-    on_each(&targets, &|address| Ok(cluster.ok(address, code, &fields(named), body.as_bytes())?.remark))
-}
-
-fn user(cluster: &Cluster, given: &Given<'_>) -> Outcome<Value> {
-    let name = given.text("username");
-    let found = read(cluster, given, code::AUTH_GET_USER, &[("username", Some(name))])?;
-    if found.is_empty() { Err(format!("user {name} does not exist").into()) } else { Ok(found.into()) }
-}
-
-fn put_user(cluster: &Cluster, given: &Given<'_>, code: i32, status: Option<&str>) -> Outcome<Value> {
-    let body = json!({"username": given.text("username"), "password": given.get("password"), "userType": given.get("userType"), "userStatus": status});
-    change(cluster, given, code, &[("username", given.get("username"))], Some(body))
-}
-
-fn put_acl(cluster: &Cluster, given: &Given<'_>, code: i32) -> Outcome<Value> {
-    let list = |flag| Vec::from_iter(given.get(flag).into_iter().flat_map(|text| text.split(',')).map(str::trim));
-    let entry = |resource| json!({"resource": resource, "actions": list("actions"), "sourceIps": list("sourceIp"), "decision": given.text("decision")});
-    let body = json!({"subject": given.text("subject"), "policies": [{"entries": Vec::from_iter(list("resources").into_iter().map(entry))}]});
-    change(cluster, given, code, &[("subject", given.get("subject"))], Some(body))
-}
-
-/// From the first master.
-fn read(cluster: &Cluster, given: &Given<'_>, code: i32, named: &Named<'_>) -> Outcome<Vec<Value>> {
-    let answer = cluster.ok(&given.targets(cluster, false)?[0].address, code, &fields(named), b"")?;
-    Ok(match if answer.body.is_empty() { Value::Null } else { parse(&answer)? } {
-        Value::Null => Vec::new(),
-        Value::Array(all) => all,
-        one => vec![one],
-    })
-}
-
-fn entries(acls: &[Value]) -> Value {
-    let mut rows = Vec::new();
-    for acl in acls {
-        for policy in acl["policies"].as_array().into_iter().flatten() {
-            rows.extend(policy["entries"].as_array().into_iter().flatten().map(|entry| {
-                json!({
-                    "subject": acl["subject"], "policyType": policy["policyType"], "resource": entry["resource"], "actions": entry["actions"],
-                    "sourceIps": entry["sourceIps"], "decision": entry["decision"],
-                })
-            }));
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::CreateUser(args) => out.finish(create_user(cluster, args)?),
+            Self::UpdateUser(args) => out.finish(update_user(cluster, args)?),
+            Self::DeleteUser(args) => out.finish(delete_user(cluster, args)?),
+            Self::GetUser(args) => out.finish([get_user(cluster, args)?]),
+            Self::ListUser(args) => out.finish(list_users(cluster, args)?),
+            Self::CreateAcl(args) => out.finish(put_acl(cluster, args, request::AUTH_CREATE_ACL)?),
+            Self::UpdateAcl(args) => out.finish(put_acl(cluster, args, request::AUTH_UPDATE_ACL)?),
+            Self::DeleteAcl(args) => out.finish(delete_acl(cluster, args)?),
+            Self::GetAcl(args) => out.finish(get_acl(cluster, args)?),
+            Self::ListAcl(args) => out.finish(list_acls(cluster, args)?),
         }
     }
-    rows.into()
+}
+
+/// Header fields. Those without a value are not sent.
+type OptionalFields<'a> = [(&'a str, Option<&'a str>)];
+
+fn present<'a>(fields: &OptionalFields<'a>) -> Vec<(&'a str, Value<'a>)> {
+    fields.iter().filter_map(|(name, value)| Some((*name, (*value)?.into()))).collect()
+}
+
+fn encode(body: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(body).expect("a body consists of strings and lists")
+}
+
+/// Changes the masters, and also Apache's slaves, which do not copy their master's users.
+fn change(
+    cluster: &Cluster,
+    targets: &Targets,
+    code: i32,
+    fields: &OptionalFields<'_>,
+    body: &[u8],
+) -> Result<Vec<Changed>> {
+    let is_apache =
+        |broker: &Broker| cluster.report(broker, &Scope::Node).is_ok_and(|report| report.node.now_time.is_none());
+    let mut brokers = targets.replicas(cluster)?;
+    brokers.retain(|broker| broker.id == 0 || is_apache(broker));
+    change_each(&brokers, |address| Ok(cluster.ok(address, code, &present(fields), body)?.remark))
+}
+
+/// Queries the first master. Returns `None` if it finds nothing.
+fn query<T: DeserializeOwned>(
+    cluster: &Cluster,
+    targets: &Targets,
+    code: i32,
+    fields: &OptionalFields<'_>,
+) -> Result<Option<T>> {
+    let response = cluster.ok(&targets.masters(cluster)?[0].address, code, &present(fields), b"")?;
+    Ok(if response.body.is_empty() { None } else { parse(&response)? })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct UserBody<'a> {
+    username: &'a str,
+    password: Option<&'a str>,
+    user_type: Option<&'a str>,
+    user_status: Option<&'a str>,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct CreateUserArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// The user
+    #[arg(short = 'u', long)]
+    username: String,
+    /// Its password
+    #[arg(short = 'p', long)]
+    password: String,
+    /// Normal or Super
+    #[arg(id = "userType", short = 't', long)]
+    user_type: Option<String>,
+}
+
+fn create_user(cluster: &Cluster, args: &CreateUserArgs) -> Result<Vec<Changed>> {
+    let user = UserBody {
+        username: &args.username,
+        password: Some(&args.password),
+        user_type: args.user_type.as_deref(),
+        user_status: None,
+    };
+    change(cluster, &args.targets, request::AUTH_CREATE_USER, &[("username", Some(user.username))], &encode(&user))
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct UpdateUserArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// The user
+    #[arg(short = 'u', long)]
+    username: String,
+    /// Its password
+    #[arg(short = 'p', long)]
+    password: Option<String>,
+    /// Normal or Super
+    #[arg(id = "userType", short = 't', long)]
+    user_type: Option<String>,
+    /// enable or disable
+    #[arg(id = "userStatus", short = 's', long)]
+    user_status: Option<String>,
+}
+
+fn update_user(cluster: &Cluster, args: &UpdateUserArgs) -> Result<Vec<Changed>> {
+    if args.password.is_none() && args.user_type.is_none() && args.user_status.is_none() {
+        return Err(Error::Usage("give at least one of -p, -t and -s"));
+    }
+    let user = UserBody {
+        username: &args.username,
+        password: args.password.as_deref(),
+        user_type: args.user_type.as_deref(),
+        user_status: args.user_status.as_deref(),
+    };
+    change(cluster, &args.targets, request::AUTH_UPDATE_USER, &[("username", Some(user.username))], &encode(&user))
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct UserArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// The user
+    #[arg(short = 'u', long)]
+    username: String,
+}
+
+fn delete_user(cluster: &Cluster, args: &UserArgs) -> Result<Vec<Changed>> {
+    warn_unless(cluster, get_user(cluster, args));
+    change(cluster, &args.targets, request::AUTH_DELETE_USER, &[("username", Some(&args.username))], b"")
+}
+
+/// A user, with the fields that the broker sent and in its order.
+type User = serde_json::Map<String, serde_json::Value>;
+
+fn get_user(cluster: &Cluster, args: &UserArgs) -> Result<User> {
+    query(cluster, &args.targets, request::AUTH_GET_USER, &[("username", Some(&args.username))])?
+        .ok_or_else(|| Error::UnknownUser(args.username.clone()))
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ListUserArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// Only names that contain this
+    #[arg(short = 'f', long)]
+    filter: Option<String>,
+}
+
+fn list_users(cluster: &Cluster, args: &ListUserArgs) -> Result<Vec<User>> {
+    let fields = [("filter", args.filter.as_deref())];
+    let mut users: Vec<User> = query(cluster, &args.targets, request::AUTH_LIST_USER, &fields)?.unwrap_or_default();
+    for user in &mut users {
+        user.shift_remove("password");
+    }
+    Ok(users)
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct PutAclArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// As User:NAME
+    #[arg(short = 's', long)]
+    subject: String,
+    /// As Topic:NAME,Group:PREFIX*
+    #[arg(short = 'r', long)]
+    resources: String,
+    /// Of Pub, Sub, Create, Update, Delete, Get, List and All
+    #[arg(short = 'a', long)]
+    actions: String,
+    /// Allow or Deny
+    #[arg(short = 'd', long)]
+    decision: String,
+    /// Only from these addresses or CIDR ranges
+    #[arg(id = "sourceIp", short = 'i', long)]
+    source_ip: Option<String>,
+}
+
+#[derive(Serialize)]
+struct AclBody<'a> {
+    subject: &'a str,
+    policies: [PolicyBody<'a>; 1],
+}
+
+#[derive(Serialize)]
+struct PolicyBody<'a> {
+    entries: Vec<EntryBody<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EntryBody<'a> {
+    resource: &'a str,
+    actions: Vec<&'a str>,
+    source_ips: Vec<&'a str>,
+    decision: &'a str,
+}
+
+fn split_list(text: &str) -> Vec<&str> {
+    text.split(',').map(str::trim).collect()
+}
+
+fn put_acl(cluster: &Cluster, args: &PutAclArgs, code: i32) -> Result<Vec<Changed>> {
+    let entries = split_list(&args.resources).into_iter().map(|resource| EntryBody {
+        resource,
+        actions: split_list(&args.actions),
+        source_ips: args.source_ip.as_deref().map(split_list).unwrap_or_default(),
+        decision: &args.decision,
+    });
+    let acl = AclBody { subject: &args.subject, policies: [PolicyBody { entries: entries.collect() }] };
+    change(cluster, &args.targets, code, &[("subject", Some(acl.subject))], &encode(&acl))
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct DeleteAclArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// As User:NAME
+    #[arg(short = 's', long)]
+    subject: String,
+    /// Only this resource
+    #[arg(short = 'r', long)]
+    resources: Option<String>,
+}
+
+fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs) -> Result<Vec<Changed>> {
+    let fields = [("subject", Some(args.subject.as_str())), ("resource", args.resources.as_deref())];
+    change(cluster, &args.targets, request::AUTH_DELETE_ACL, &fields, b"")
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct GetAclArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// As User:NAME
+    #[arg(short = 's', long)]
+    subject: String,
+}
+
+fn get_acl(cluster: &Cluster, args: &GetAclArgs) -> Result<Vec<EntryRow>> {
+    let acl = query(cluster, &args.targets, request::AUTH_GET_ACL, &[("subject", Some(&args.subject))])?;
+    Ok(acl.map(entry_rows).unwrap_or_default())
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ListAclArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// Only subjects that contain this
+    #[arg(short = 's', long)]
+    subject: Option<String>,
+    /// Only resources that contain this
+    #[arg(short = 'r', long)]
+    resource: Option<String>,
+}
+
+fn list_acls(cluster: &Cluster, args: &ListAclArgs) -> Result<Vec<EntryRow>> {
+    let fields = [("subjectFilter", args.subject.as_deref()), ("resourceFilter", args.resource.as_deref())];
+    let acls: Vec<AclInfo> = query(cluster, &args.targets, request::AUTH_LIST_ACL, &fields)?.unwrap_or_default();
+    Ok(acls.into_iter().flat_map(entry_rows).collect())
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EntryRow {
+    subject: Option<String>,
+    policy_type: Option<String>,
+    resource: Option<String>,
+    actions: Option<Vec<String>>,
+    source_ips: Option<Vec<String>>,
+    decision: Option<String>,
+}
+
+fn entry_rows(acl: AclInfo) -> Vec<EntryRow> {
+    let mut rows = Vec::new();
+    for policy in acl.policies.unwrap_or_default() {
+        rows.extend(policy.entries.into_iter().flatten().map(|entry| EntryRow {
+            subject: acl.subject.clone(),
+            policy_type: policy.policy_type.clone(),
+            resource: entry.resource,
+            actions: entry.actions,
+            source_ips: entry.source_ips,
+            decision: entry.decision,
+        }));
+    }
+    rows
 }

@@ -1,5 +1,6 @@
 //! Why a group is behind, from one broker's report of it.
 use crate::time::show_span;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use uringmq_monitor::report::{Group, Queue, Report, Subscription};
 use uringmq_proto::names::perm;
@@ -8,6 +9,7 @@ use uringmq_proto::names::perm;
 const IDLE_MS: i64 = 30_000;
 const NAMES_SHOWN: usize = 8;
 
+#[derive(Serialize)]
 pub struct Finding {
     pub cause: String,
     pub remedy: &'static str,

@@ -2,6 +2,7 @@
 use super::{Broker, Cluster, Outcome, unless};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -31,6 +32,37 @@ pub struct Message {
     pub(super) properties: String,
     /// As stored, perhaps compressed.
     pub(super) stored_body: Vec<u8>,
+}
+
+/// A message as it is shown to operators.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MessageView {
+    pub id: String,
+    pub offset_id: String,
+    pub topic: String,
+    pub broker: String,
+    pub queue: i32,
+    pub offset: i64,
+    pub tags: Option<String>,
+    pub keys: Option<String>,
+    pub born_time: i64,
+    pub born_host: String,
+    pub store_time: i64,
+    pub reconsume_times: i32,
+    /// The properties, in their stored order.
+    pub properties: Map<String, Value>,
+    pub body_bytes: usize,
+    #[serde(flatten)]
+    pub body: Body,
+}
+
+#[derive(Serialize)]
+pub(crate) enum Body {
+    #[serde(rename = "body")]
+    Text(String),
+    #[serde(rename = "bodyBase64")]
+    Base64(String),
 }
 
 /// What a key is compared with.
@@ -115,20 +147,33 @@ impl Message {
 
     /// With at most so much of its body: as `body` if that is UTF-8, else as `bodyBase64`.
     pub fn to_json(&self, body_bytes_max: usize) -> Value {
+        json!(self.view(body_bytes_max))
+    }
+
+    pub(crate) fn view(&self, body_bytes_max: usize) -> MessageView {
         let body = self.body();
-        let properties: Map<_, _> =
-            message::properties(&self.properties).map(|(name, value)| (name.to_owned(), value.into())).collect();
-        let mut json = json!({
-            "id": self.id(), "offsetId": self.offset_id(), "topic": self.topic, "broker": self.broker, "queue": self.queue, "offset": self.offset,
-            "tags": self.property(prop::TAGS), "keys": self.property(prop::KEYS), "bornTime": self.born_ms, "bornHost": self.born_host.to_string(),
-            "storeTime": self.stored_ms, "reconsumeTimes": self.reconsume_times, "properties": properties, "bodyBytes": body.len(),
-        });
         let shown = &body[..body.len().min(body_bytes_max)];
-        match std::str::from_utf8(&body) {
-            Ok(_) => json["body"] = shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()).into(),
-            Err(_) => json["bodyBase64"] = STANDARD.encode(shown).into(),
+        let properties = message::properties(&self.properties).map(|(name, value)| (name.to_owned(), value.into()));
+        MessageView {
+            id: self.id(),
+            offset_id: self.offset_id(),
+            topic: self.topic.clone(),
+            broker: self.broker.clone(),
+            queue: self.queue,
+            offset: self.offset,
+            tags: self.property(prop::TAGS).map(str::to_owned),
+            keys: self.property(prop::KEYS).map(str::to_owned),
+            born_time: self.born_ms,
+            born_host: self.born_host.to_string(),
+            store_time: self.stored_ms,
+            reconsume_times: self.reconsume_times,
+            properties: properties.collect(),
+            body_bytes: body.len(),
+            body: match std::str::from_utf8(&body) {
+                Ok(_) => Body::Text(shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()).to_owned()),
+                Err(_) => Body::Base64(STANDARD.encode(shown)),
+            },
         }
-        json
     }
 }
 

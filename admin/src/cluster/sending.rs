@@ -2,6 +2,7 @@
 use super::messages::Message;
 use super::{Broker, Cluster, Outcome, number, unless};
 use crate::time::now_ms;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use uringmq_monitor::report::Scope;
@@ -13,6 +14,17 @@ use uringmq_proto::names::{self, perm};
 const GROUP: &str = "uringmq-admin";
 /// Of a topic that a send creates, as with Apache's client.
 const NEW_QUEUES: i32 = 4;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SendResult {
+    pub status: &'static str,
+    pub broker: String,
+    pub queue: i32,
+    pub offset: Option<i64>,
+    pub id: Option<String>,
+    pub offset_id: Option<String>,
+}
 
 /// Sends to one queue, so that its messages stay in order.
 pub(crate) struct Sender<'a> {
@@ -57,7 +69,7 @@ impl<'a> Sender<'a> {
         Ok(Sender { cluster, topic, broker, queue, creates, ids })
     }
 
-    pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<Value> {
+    pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
         let mut properties = properties.to_owned();
         message::push_property(&mut properties, prop::UNIQ_KEY, &self.ids.next(now_ms()));
         self.send_with((0, 0, now_ms()), &properties, body)
@@ -68,7 +80,7 @@ impl<'a> Sender<'a> {
         (flag, sys_flag, born_timestamp_ms): (i32, i32, i64),
         properties: &str,
         body: &[u8],
-    ) -> Outcome<Value> {
+    ) -> Outcome<SendResult> {
         if properties.len() > uringmq_proto::record::PROPERTIES_BYTES_MAX {
             return Err(format!(
                 "the properties have {} bytes, limit {}",
@@ -107,16 +119,20 @@ impl<'a> Sender<'a> {
             }
             _ => return Err(self.cluster.refusal(&self.broker.address, &answer)),
         };
-        Ok(json!({
-            "status": status, "broker": self.broker.name, "queue": self.queue, "offset": number(&answer, "queueOffset").ok(),
-            "id": message::property(properties, prop::UNIQ_KEY), "offsetId": answer.get("msgId"),
-        }))
+        Ok(SendResult {
+            status,
+            broker: self.broker.name.clone(),
+            queue: self.queue,
+            offset: number(&answer, "queueOffset").ok(),
+            id: message::property(properties, prop::UNIQ_KEY).map(str::to_owned),
+            offset_id: answer.get("msgId").map(str::to_owned),
+        })
     }
 }
 
 impl Cluster {
     /// Sends a copy with the same id, and without what earlier deliveries and delays added.
-    pub(crate) fn send_copy(&self, message: &Message, topic: &str) -> Outcome<Value> {
+    pub(crate) fn send_copy(&self, message: &Message, topic: &str) -> Outcome<SendResult> {
         use prop::*;
         let mut added = vec![
             DELAY,
@@ -153,10 +169,8 @@ impl Cluster {
         let found = self.find_by_id(&dead, None, offset_id)?.into_iter().find(|message| message.topic == dead);
         let message = found.ok_or_else(|| format!("group {group} has no dead letter {offset_id}"))?;
         if to_all_groups {
-            return self.send_copy(
-                &message,
-                message.property(prop::RETRY_TOPIC).ok_or("the message does not name its first topic")?,
-            );
+            let topic = message.property(prop::RETRY_TOPIC).ok_or("the message does not name its first topic")?;
+            return Ok(json!(self.send_copy(&message, topic)?));
         }
         let reports = self.reports(&Scope::Group(group.to_owned()))?;
         if reports
@@ -167,6 +181,6 @@ impl Cluster {
         {
             return Err("the group consumes in order, so the broker would make a retry a dead letter again; resend it to the topic".into());
         }
-        self.send_copy(&message, &names::retry_topic(group))
+        Ok(json!(self.send_copy(&message, &names::retry_topic(group))?))
     }
 }

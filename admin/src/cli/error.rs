@@ -1,0 +1,112 @@
+//! The errors of `uringmq admin`, with the texts that operators see.
+use crate::cluster::Failure;
+use std::io;
+use thiserror::Error;
+use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
+use uringmq_proto::properties::PropertiesError;
+use uringmq_security::signature::CredentialsError;
+use uringmq_security::tls::TlsError;
+
+pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A flag's value has the wrong form or is out of range.
+#[derive(Clone, Debug, Error)]
+#[error("--{flag} is '{text}'; expected {expected}")]
+pub(super) struct InvalidValue {
+    pub flag: String,
+    pub text: String,
+    pub expected: String,
+}
+
+#[derive(Debug, Error)]
+pub(super) enum Error {
+    // The command line
+    #[error(transparent)]
+    InvalidValue(#[from] InvalidValue),
+    /// The flags cannot be used in this combination.
+    #[error("{0}")]
+    Usage(&'static str),
+    #[error("--groupRetryPolicy: {0}")]
+    InvalidRetryPolicy(serde_json::Error),
+    #[error("property '{0}': a name or a value cannot be empty, or hold the bytes 1 and 2")]
+    InvalidProperty(String),
+    #[error("--{flag} {charset} is not supported; leave it out to get such bodies in Base64")]
+    UnsupportedCharset { flag: &'static str, charset: String },
+    #[error("--msgTraceEnable true is not supported: only Apache's clients write traces")]
+    UnsupportedTrace,
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+
+    // Standard input and output
+    #[error("cannot read standard input: {0}")]
+    Input(io::Error),
+    #[error("standard input is empty, and a message needs a body")]
+    InputEmpty,
+    #[error("a message must have less than {LARGE_FRAME_BYTES_MAX} bytes")]
+    InputTooLarge,
+    #[error("cannot write the result: {0}")]
+    Output(io::Error),
+    /// The reader of the output has exited, as `head` does. The command ends with status 0.
+    #[error("standard output is closed")]
+    OutputClosed,
+
+    // Requests
+    #[error("{}", .0.text)]
+    Request(Failure),
+    /// A change failed on one server after it had been made on those in `done`.
+    #[error("{cause}{}", done_on(.done))]
+    PartlyChanged { cause: Box<Error>, done: Vec<String> },
+    #[error("{} (messages sent before this one: {sent})", .cause.text)]
+    PartlySent { cause: Failure, sent: u64 },
+    #[error("{address}: {cause}")]
+    UnreadableConfig { address: String, cause: PropertiesError },
+    #[error("{address}: {remark}")]
+    UnknownKey { address: String, remark: String },
+    #[error("{reason}")]
+    NoBrokerResponds { reason: String },
+
+    // The state of the cluster
+    #[error("cluster {0} has no master; see clusterList")]
+    NoMaster(String),
+    #[error("the controllers have no leader, or {0} is not a member")]
+    NoLeader(String),
+    #[error("broker {0} does not exist; see clusterList")]
+    UnknownBroker(String),
+    #[error("the controllers do not know broker {0}")]
+    UnknownToControllers(String),
+    #[error("group {0} does not exist")]
+    UnknownGroup(String),
+    #[error("user {0} does not exist")]
+    UnknownUser(String),
+    #[error("topic {topic} is not on broker {broker}")]
+    TopicNotOnBroker { topic: String, broker: String },
+    #[error("topic {topic} has no message {id}")]
+    NoMessageWithId { topic: String, id: String },
+    #[error("topic {topic} has no message at offset {offset} of that queue")]
+    NoMessageAtOffset { topic: String, offset: i64 },
+    #[error("group {group} has no offsets on topic {topic}")]
+    NoOffsets { group: String, topic: String },
+    #[error("no consumer of group {0} is connected")]
+    GroupOffline(String),
+    #[error("group {0} has members, whose offsets this would move; leave out -g, or stop them")]
+    GroupOnline(String),
+    #[error(
+        "no other replica of {0} is in the SyncStateSet, so none could be elected without losing messages; \
+         -l removes it anyway"
+    )]
+    LastReplicaInSync(String),
+    #[error("{failed} of {total} checks failed")]
+    ChecksFailed { failed: usize, total: usize },
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Error::Request(failure)
+    }
+}
+
+fn done_on(addresses: &[String]) -> String {
+    addresses.iter().flat_map(|address| ["; done on ", address]).collect()
+}

@@ -1,0 +1,119 @@
+//! Selects the servers that a subcommand addresses, and queries or changes each of them.
+use super::error::{Error, Result};
+use crate::cluster::{Broker, Cluster};
+use clap::Args;
+use serde::{Serialize, Serializer};
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct Targets {
+    /// One broker, as HOST:PORT
+    #[arg(id = "brokerAddr", short = 'b', long)]
+    pub broker_addr: Option<String>,
+    /// The brokers of this cluster
+    #[arg(id = "clusterName", short = 'c', long)]
+    pub cluster_name: Option<String>,
+}
+
+impl Targets {
+    /// The broker of `-b`, or the masters of the cluster of `-c`.
+    pub fn masters(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
+        self.select(|name| masters_of(cluster, name))
+    }
+
+    /// The broker of `-b`, or the masters and slaves of the cluster of `-c`.
+    pub fn replicas(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
+        self.select(|name| replicas_of(cluster, name))
+    }
+
+    fn select(&self, of_cluster: impl FnOnce(&str) -> Result<Vec<Broker>>) -> Result<Vec<Broker>> {
+        match (&self.broker_addr, &self.cluster_name) {
+            (Some(address), None) => Ok(vec![server_at(address)]),
+            (None, Some(name)) => of_cluster(name),
+            _ => Err(Error::Usage("give either -b HOST:PORT or -c CLUSTER")),
+        }
+    }
+}
+
+pub(super) fn server_at(address: &str) -> Broker {
+    Broker { address: address.to_owned(), ..Broker::default() }
+}
+
+pub(super) fn name_servers(cluster: &Cluster) -> Vec<Broker> {
+    cluster.namesrv.iter().map(|address| server_at(address)).collect()
+}
+
+pub(super) fn masters_of(cluster: &Cluster, name: &str) -> Result<Vec<Broker>> {
+    members_of(cluster, name, |broker| broker.id == 0)
+}
+
+pub(super) fn replicas_of(cluster: &Cluster, name: &str) -> Result<Vec<Broker>> {
+    members_of(cluster, name, |_| true)
+}
+
+fn members_of(cluster: &Cluster, name: &str, is_wanted: fn(&Broker) -> bool) -> Result<Vec<Broker>> {
+    let mut brokers = cluster.brokers()?;
+    brokers.retain(|broker| broker.cluster == name && is_wanted(broker));
+    if brokers.is_empty() { Err(Error::NoMaster(name.to_owned())) } else { Ok(brokers) }
+}
+
+/// [`Cluster::holders`] without the numbers of queues.
+pub(super) fn brokers_with(cluster: &Cluster, topic: &str, via: Option<&str>) -> Result<Vec<Broker>> {
+    Ok(cluster.holders(topic, via)?.into_iter().map(|(broker, _)| broker).collect())
+}
+
+/// A result for each server. It is serialized as an object whose keys are the addresses, in the order of the queries.
+pub(super) struct ByAddress<T>(Vec<(String, T)>);
+
+impl<T: Serialize> Serialize for ByAddress<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(address, result)| (address, result)))
+    }
+}
+
+pub(super) fn query_each<T>(servers: &[Broker], query: impl Fn(&str) -> Result<T>) -> Result<ByAddress<T>> {
+    let results = servers.iter().map(|server| Ok((server.address.clone(), query(&server.address)?)));
+    results.collect::<Result<_>>().map(ByAddress)
+}
+
+/// A server's confirmation of a change.
+#[derive(Serialize)]
+pub(super) struct Changed {
+    address: String,
+    result: &'static str,
+    remark: Option<String>,
+}
+
+/// Makes a change on each server; `change` returns the server's remark. An error lists the servers already changed.
+pub(super) fn change_each(servers: &[Broker], change: impl Fn(&str) -> Result<Option<String>>) -> Result<Vec<Changed>> {
+    let mut done = Vec::new();
+    for server in servers {
+        match change(&server.address) {
+            Ok(remark) => done.push(Changed { address: server.address.clone(), result: "success", remark }),
+            Err(cause) if done.is_empty() => return Err(cause),
+            Err(cause) => {
+                let done = done.into_iter().map(|changed| changed.address).collect();
+                return Err(Error::PartlyChanged { cause: Box::new(cause), done });
+            }
+        }
+    }
+    Ok(done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_change_lists_the_servers_already_changed() {
+        let change = |address: &str| if address == "c" { Err(Error::UnknownUser("u".to_owned())) } else { Ok(None) };
+        let error = change_each(&["a", "b", "c", "d"].map(server_at), change).err().unwrap();
+        assert_eq!(error.to_string(), "user u does not exist; done on a; done on b");
+    }
+
+    #[test]
+    fn results_keep_the_order_of_the_servers() {
+        let results = query_each(&["bb", "a"].map(server_at), |address| Ok(address.len())).unwrap();
+        assert_eq!(serde_json::to_string(&results).unwrap(), r#"{"bb":2,"a":1}"#);
+    }
+}
