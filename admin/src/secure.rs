@@ -1,12 +1,15 @@
 //! `uringmq admin secure`: writes the credentials, certificates and settings of a closed cluster.
 use clap::{Args, Subcommand};
+use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use thiserror::Error;
 use uringmq_proto::properties;
 use uringmq_proto::settings::ConfigValue;
 use uringmq_security::networks::Networks;
-use uringmq_security::tls::certificates::{self, random_secret};
+use uringmq_security::tls::TlsError;
+use uringmq_security::tls::certificates::{generate_cluster, generate_secret};
 use uringmq_security::write_private;
 
 const ADMINISTRATOR: &str = "admin";
@@ -41,11 +44,25 @@ struct SecureArgs {
     days: u16,
 }
 
-fn host(text: &str) -> Result<String, String> {
+#[derive(Debug, Error)]
+enum SecureError {
+    #[error("not a host name or an IP address; leave out the port")]
+    InvalidHost,
+    #[error("the path of --dir is not UTF-8")]
+    PathNotUtf8,
+    #[error("{0} is not empty; existing credentials are never overwritten")]
+    NotEmpty(PathBuf),
+    #[error("{path}: {cause}")]
+    File { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+fn host(text: &str) -> Result<String, SecureError> {
     let text = text.trim();
     let is_name = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-.*".contains(c));
     let is_host = is_name || text.parse::<IpAddr>().is_ok();
-    if is_host { Ok(text.to_owned()) } else { Err("not a host name or an IP address; leave out the port".to_owned()) }
+    if is_host { Ok(text.to_owned()) } else { Err(SecureError::InvalidHost) }
 }
 
 /// The exit status.
@@ -73,14 +90,14 @@ pub fn main(args: AdminArgs) -> i32 {
     }
 }
 
-fn secure(args: &SecureArgs) -> Result<PathBuf, String> {
-    let failed = |path: &Path, error| format!("{}: {error}", path.display());
+fn secure(args: &SecureArgs) -> Result<PathBuf, SecureError> {
+    let failed = |path: &Path, cause| SecureError::File { path: path.to_owned(), cause };
     let dir = std::path::absolute(&args.dir).map_err(|error| failed(&args.dir, error))?;
     if uringmq_proto::settings::file::has_entries(&dir) {
-        return Err(format!("{} is not empty; existing credentials are never overwritten", dir.display()));
+        return Err(SecureError::NotEmpty(dir));
     }
-    let made = certificates::cluster(&args.hosts, args.days)?;
-    let password = random_secret()?;
+    let made = generate_cluster(&args.hosts, args.days)?;
+    let password = generate_secret()?;
     let files = [
         ("ca.pem", made.authority.certificate),
         ("ca.key", made.authority.key),
@@ -98,15 +115,15 @@ fn secure(args: &SecureArgs) -> Result<PathBuf, String> {
     Ok(dir)
 }
 
-fn settings(dir: &Path, nodes: Option<&Networks>, password: &str) -> Result<String, String> {
-    let dir = dir.to_str().ok_or("the path of --dir is not UTF-8")?;
+fn settings(dir: &Path, nodes: Option<&Networks>, password: &str) -> Result<String, SecureError> {
+    let dir = dir.to_str().ok_or(SecureError::PathNotUtf8)?;
     let switches = ["authenticationEnabled", "authorizationEnabled", "haTlsEnable", "tls.client.authServer"];
     let mut rows = Vec::from_iter(switches.map(|key| (key, "true".to_owned())));
     rows.extend([
         ("initAuthenticationUser", format!(r#"{{"username":"{ADMINISTRATOR}","password":"{password}"}}"#)),
         (
             "innerClientAuthenticationCredentials",
-            format!(r#"{{"accessKey":"{NODE_USER}","secretKey":"{}"}}"#, random_secret()?),
+            format!(r#"{{"accessKey":"{NODE_USER}","secretKey":"{}"}}"#, generate_secret()?),
         ),
         ("tls.server.mode", "enforcing".to_owned()),
         ("tls.test.mode.enable", "false".to_owned()),

@@ -1,6 +1,6 @@
 //! The JSON that the console's pages fetch, and the right that each call needs.
 use crate::listener::Peer;
-use crate::login::{Password, USER};
+use crate::login::{LoginError, Password, USER};
 use crate::replies::{self, JSON, Reply};
 use crate::{Port, health};
 use http_body_util::{BodyExt, Limited};
@@ -74,6 +74,10 @@ impl Form {
 
 type Refusal = (StatusCode, String);
 
+fn internal_error(error: LoginError) -> Refusal {
+    (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+}
+
 pub(crate) async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Reply {
     let refuse = |(status, why): Refusal| replies::reply(status, JSON, json!({"error": why}).to_string().into());
     let (head, body) = request.into_parts();
@@ -118,8 +122,7 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
     if seen.transport.enforces_tls() && !peer.has_tls && !peer.ip.is_loopback() {
         return Err((StatusCode::FORBIDDEN, "this broker enforces TLS: open the console by https".to_owned()));
     }
-    let broken = |why| (StatusCode::INTERNAL_SERVER_ERROR, why);
-    let admits = |user: &Credentials| password.admits(&broker.users, user).map_err(broken);
+    let admits = |user: &Credentials| password.admits(&broker.users, user).map_err(internal_error);
     let token = header(head, "authorization").and_then(|text| text.strip_prefix("Bearer ")).unwrap_or_default();
     let mut user = port.sessions.user(token, Instant::now());
     if !user.as_ref().map_or(Ok(true), admits)? {
@@ -184,8 +187,7 @@ fn log_in(
         warn!(peer = %from, "console login refused");
         return Err((StatusCode::FORBIDDEN, "The name or the password is wrong.".to_owned()));
     }
-    let token =
-        port.sessions.open(user, from, Instant::now()).map_err(|why| (StatusCode::INTERNAL_SERVER_ERROR, why))?;
+    let token = port.sessions.open(user, from, Instant::now()).map_err(internal_error)?;
     Ok(json!({"token": token}))
 }
 

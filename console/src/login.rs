@@ -2,16 +2,18 @@
 //! site's request, nor sends it to another port of this host.
 use crate::Port;
 use std::collections::{HashMap, VecDeque};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+use thiserror::Error;
 use tracing::warn;
 use uringmq_security::acl::Keeper;
 use uringmq_security::config::Secret;
 use uringmq_security::signature::Credentials;
-use uringmq_security::tls::certificates::random_secret;
+use uringmq_security::tls::TlsError;
+use uringmq_security::tls::certificates::generate_secret;
 use uringmq_security::write_private;
 
 pub(crate) const USER: &str = "admin";
@@ -22,6 +24,15 @@ const SESSIONS_MAX: usize = 256;
 const FAILURES_MAX: u32 = 10;
 const FAILURES_SPAN: Duration = Duration::from_secs(60);
 const ADDRESSES_MAX: usize = 4096;
+
+/// A fault of the server that prevents a login.
+#[derive(Debug, Error)]
+pub(crate) enum LoginError {
+    #[error("{path}: {cause}")]
+    PasswordFile { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Random(#[from] TlsError),
+}
 
 /// The password of `admin` while ACL is off.
 pub struct Password {
@@ -36,10 +47,10 @@ impl Password {
     }
 
     /// Blocking. The file is read each time, so that replacing or removing it ends the sessions.
-    fn credentials(&self) -> Result<Credentials, String> {
+    fn credentials(&self) -> Result<Credentials, LoginError> {
         static WRITING: Mutex<()> = Mutex::new(());
         let _writing = WRITING.lock();
-        let failed = |error| format!("{}: {error}", self.file.display());
+        let failed = |cause| LoginError::PasswordFile { path: self.file.clone(), cause };
         if let Some(configured) = self.configured.of_user(USER) {
             return Ok(configured);
         }
@@ -47,14 +58,14 @@ impl Password {
             if error.kind() == ErrorKind::NotFound { Ok(String::new()) } else { Err(failed(error)) }
         })?;
         if text.trim().is_empty() {
-            text = random_secret()? + "\n";
+            text = generate_secret()? + "\n";
             write_private(&self.file, text.as_bytes()).map_err(failed)?;
         }
         Ok(Credentials::new(USER, text.trim()))
     }
 
     /// With ACL, only its super users pass: the broker would judge a policy's source addresses by the console's.
-    pub(crate) fn admits(&self, users: &Keeper, given: &Credentials) -> Result<bool, String> {
+    pub(crate) fn admits(&self, users: &Keeper, given: &Credentials) -> Result<bool, LoginError> {
         if users.authenticates() {
             Ok(users.table().is_super_user(given))
         } else {
@@ -106,8 +117,8 @@ impl Sessions {
     }
 
     /// Returns the token.
-    pub fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, String> {
-        let (token, mut tables) = (random_secret()?, self.tables());
+    pub fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, LoginError> {
+        let (token, mut tables) = (generate_secret()?, self.tables());
         tables.attempts.entry(from).and_modify(|(_, count)| *count = count.saturating_sub(1));
         if tables.open.len() == SESSIONS_MAX {
             tables.open.pop_front();
