@@ -41,6 +41,7 @@ impl From<ureq::Error> for FetchError {
         match error {
             ureq::Error::Timeout(_) => FetchError::Timeout,
             ureq::Error::Io(error) if error.kind() == ErrorKind::UnexpectedEof => FetchError::Truncated,
+            ureq::Error::BodyStalled => FetchError::Truncated, // closed within the size line of a chunk
             ureq::Error::BodyExceedsLimit(_) | ureq::Error::LargeResponseHeader(..) => FetchError::TooLong,
             ureq::Error::Protocol(error) => FetchError::NotHttp(error.to_string()),
             other => FetchError::Other(other.into_io()),
