@@ -1,6 +1,9 @@
 //! Uses the members of `Shard` that earlier releases had, by their released paths, on a broker in this process.
 #![expect(deprecated)]
+use futures_lite::FutureExt;
 use std::cell::Cell;
+use std::net::TcpStream;
+use std::panic::AssertUnwindSafe;
 use std::ptr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,7 +28,7 @@ use uringmq_proto::command::{Command, Value, write_request};
 use uringmq_proto::frame::{self, Split};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{message, names};
-use uringmq_remoting::ConnId;
+use uringmq_remoting::turn::yield_to_io;
 
 const GROUP: &str = "readers";
 
@@ -44,10 +47,13 @@ fn released_members_act_on_a_running_shard() {
     let (stop, (passed, outcome)) = (StopHandle::new(), flume::bounded(1));
     let run = BrokerRun { config, beside: None, stop: stop.clone(), ready: Box::new(drop) };
     let guest: Guest = Box::new(|host| {
+        let client = TcpStream::connect(&host.address).expect("the broker listens");
         assert!(host.with_shard(|shard| {
             glommio::spawn_local(async move {
-                use_members(&shard).await;
-                passed.send(()).expect("the test waits");
+                // A failed check must stop the broker too, or the test would hang.
+                let checked = AssertUnwindSafe(use_members(&shard)).catch_unwind().await;
+                passed.send(checked.is_ok()).expect("the test waits");
+                drop(client);
                 stop.request();
             })
             .detach();
@@ -55,10 +61,13 @@ fn released_members_act_on_a_running_shard() {
         Ok(())
     });
     assert_eq!(run_with(run, Some(guest)), Ended::Status(0));
-    outcome.try_recv().expect("all checks ran");
+    assert_eq!(outcome.try_recv(), Ok(true));
 }
 
 async fn use_members(shard: &Rc<Shard>) {
+    while shard.conns.count() == 0 {
+        yield_to_io().await;
+    }
     fields_are_the_live_components(shard);
     let topic = control::ensure_topic(shard, "orders", 1, 0).expect("a topic");
     let key = QueueKey { topic: topic.id, queue: 0 };
@@ -86,9 +95,11 @@ fn fields_are_the_live_components(shard: &Rc<Shard>) {
     assert_eq!(shard.dispatch.lives.take().get("lite"), Some(&PhyOffset(7)));
 }
 
-/// A client whose connection has closed, so responses are dropped.
+/// The test's only client.
 fn origin(shard: &Shard) -> Origin {
-    let conn = ConnId { shard: 0, serial: u64::MAX };
+    let conn = Cell::new(None);
+    shard.conns.for_each(|open| conn.set(Some(open.id())));
+    let conn = conn.get().expect("connected");
     Origin { conn, opaque: 1, oneway: false, peer: shard.store_host, version: 0, language: 0, fast: false }
 }
 
