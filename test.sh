@@ -128,7 +128,7 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/eslint-9.39.1
   [ -x "$node/node_modules/.bin/eslint" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 || return
-  shellcheck -x .ci/run scripts/needs.sh scripts/check-* bench-harness/interop/run-{security,operations,grpc} bench-harness/interop/grpc/*.sh deploy/build-deb deploy/debian/* \
+  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc} bench-harness/interop/grpc/*.sh deploy/build-deb deploy/debian/* \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,grpc/python} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \

@@ -1,5 +1,6 @@
 //! Replaces a file durably, so that a crash leaves either its old or its new content. These calls block; a shard uses
 //! the store's `json_table`, whose I/O is asynchronous and can be simulated.
+#![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;

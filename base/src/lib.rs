@@ -1,4 +1,5 @@
 //! Mechanisms that several crates share. They depend on neither RocketMQ's protocol nor a runtime.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod atomic_file;
 pub mod log_limiter;
 pub mod wake;

@@ -2,6 +2,7 @@
 mod components;
 mod figures;
 mod shard_members;
+mod waiting;
 
 pub(crate) mod errors;
 
@@ -15,7 +16,8 @@ pub use crate::server::{start_checks, startup};
 pub use crate::shard::stages;
 
 pub mod delay {
-    pub use crate::base::join::run_all;
+    #[allow(deprecated)]
+    pub use super::waiting::join::run_all;
     pub use crate::base::quiet::Quiet;
     pub use crate::delivery::append::{destination, real_topic};
     pub use crate::delivery::delay::*;
@@ -44,8 +46,8 @@ pub mod lite {
 }
 
 pub mod mesh {
-    pub use crate::base::event::Event;
     pub use crate::shard::mesh::*;
+    pub use uringmq_base::wake::Event;
 }
 
 pub mod requests {
@@ -56,8 +58,12 @@ pub mod requests {
 
 // Modules that still exist take their former members from here, with one `pub use crate::compat::...` line each.
 
+pub(crate) mod in_base {
+    pub use super::waiting::{event, join, progress};
+}
+
 pub(crate) mod in_control {
-    pub use crate::base::progress;
+    pub use super::waiting::progress;
     pub use crate::metadata::{assign, attributes, clients, filters, groups, locks, mappings, modes, topics};
 }
 

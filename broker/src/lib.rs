@@ -1,6 +1,7 @@
 //! The broker. It runs as one process with one executor per core and uses no locks.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it; `ARCHITECTURE.md` describes them.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
 
 pub mod base;

@@ -16,6 +16,7 @@
 //!
 //! Two limits that Apache lacks, [`TEXT_BYTES_MAX`] and [`DEPTH_MAX`], keep an expression from overflowing the broker's stack (known fault
 //! L01).
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod bloom;
 mod cache;
 mod evaluate;

@@ -95,21 +95,21 @@ fn properties_file(input: &[u8]) {
 }
 
 fn tables(text: &[u8]) {
-    if let Ok(file) = topics::parse_file(text) {
+    if let Ok(file) = topics::decode_file(text) {
         let table = topics::Topics::load(&[], Some(file), [], 0).0;
-        assert_eq!(topics::parse_file(&table.file_text()), Ok(table.wrapper(table.all())));
+        assert_eq!(topics::decode_file(&table.file_text()).ok(), Some(table.wrapper(table.all())));
     }
-    if let Ok(file) = groups::parse_file(text) {
+    if let Ok(file) = groups::decode_file(text) {
         let table = groups::Groups::load(Some(file), 0).0;
-        assert_eq!(groups::parse_file(&table.file_text()), Ok(table.wrapper(table.all().iter())));
+        assert_eq!(groups::decode_file(&table.file_text()).ok(), Some(table.wrapper(table.all().iter())));
     }
-    let _ = mappings::parse_file(text).map(|file| mappings::Mappings::load(Some(file)).snapshot("b"));
+    let _ = mappings::decode_file(text).map(|file| mappings::Mappings::load(Some(file)).snapshot("b"));
     let bloom = uringmq_filter::bloom::Bloom::new(32, 20).expect("the defaults");
-    let _ = filters::parse_file(text)
+    let _ = filters::decode_file(text)
         .map(|file| filters::Filters::load(bloom, Some(file), 0).table().map_of("T", |_| None));
     let _ = body::parse::<offset::ConsumerOffsetTable>(text).map(|table| table.rows().count());
     let _ = (body::parse::<offset::DelayOffsetTable>(text), body::parse::<pop::OrderInfoTable>(text));
-    let _ = (body::parse::<timer::TimerMetrics>(text), modes::parse_file(text), uringmq_namesrv::kv::Kv::decode(text));
+    let _ = (body::parse::<timer::TimerMetrics>(text), modes::decode_file(text), uringmq_namesrv::kv::Kv::decode(text));
 }
 
 /// As it is, and with the right checksum before each line.
@@ -128,8 +128,8 @@ fn small_texts(input: &[u8]) {
         assert_eq!(Epochs::parse(&epochs.to_text()), Ok(epochs));
     }
     let _ = Identity::parse(&text);
-    let _ = attributes::parse(&text)
-        .map(|signed| (attributes::alter_topic(None, &signed), attributes::alter_group(None, &signed)));
+    let _ = attributes::parse_changes(&text)
+        .map(|signed| (attributes::apply_to_topic(None, &signed), attributes::apply_to_group(None, &signed)));
 }
 
 fn binary(bytes: &[u8]) {
@@ -150,7 +150,7 @@ fn access(text: &[u8]) {
     std::fs::write(&config.plain_file, text).expect("a temporary file");
     for plain in [false, true] {
         config.plain = plain;
-        let Ok(keeper) = Keeper::open(&SecurityConfig::default(), &config, dir.path(), None) else { continue };
+        let Ok(keeper) = Keeper::load(&SecurityConfig::default(), &config, dir.path(), None) else { continue };
         let (table, peer) = (keeper.table(), Ipv4Addr::new(10, 3, 0, 1).into());
         let _ = (
             table.caller(None, peer),

@@ -50,7 +50,7 @@ fn greeting(input: &[u8]) {
     static BEHIND_A_PROXY: LazyLock<Arc<Transport>> = LazyLock::new(|| {
         let mut config = SecurityConfig::default();
         config.proxy_addresses = Networks::parse(["127.0.0.1"]).expect("an address");
-        Transport::open(&config).expect("the default settings")
+        Transport::load(&config).expect("the default settings")
     });
     if let Ok(Some(greeting)) = BEHIND_A_PROXY.greet(([127, 0, 0, 1], 1).into(), input) {
         assert!(greeting.header_bytes < input.len());

@@ -102,6 +102,7 @@ impl Settings for NamesrvConfig {
         self.store_path = path.to_owned();
     }
 
+    #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     fn has_data(&self) -> bool {
         self.kv_path.exists()
     }

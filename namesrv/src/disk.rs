@@ -29,12 +29,14 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
 }
 
 /// Durable when it returns; at each moment the file or its `.bak` is a whole one. Blocking.
+#[expect(clippy::disallowed_methods, reason = "runs on the blocking thread")]
 pub fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
     AtomicFile::new(path, beside(path, ".tmp")).with_backup(beside(path, ".bak")).create_dir()?.write(bytes)?;
     Ok(())
 }
 
 /// The file if `parse` takes it, else its `.bak` (the second value then says why); `None` when there is neither. Blocking.
+#[expect(clippy::disallowed_methods, reason = "runs on the blocking thread")]
 pub fn load<T>(
     path: &Path,
     parse: impl Fn(&[u8]) -> Result<T, String>,

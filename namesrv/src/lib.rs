@@ -1,5 +1,6 @@
 //! The NameServer, which tracks brokers and serves topic routes. All its state is local to one executor. It runs in its own process or,
 //! in standalone mode, on the broker's shard 0.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
 pub mod disk;
 mod handlers;
@@ -236,10 +237,10 @@ impl Service for Namesrv {
         self.requests.set(self.requests.get() + 1);
         let admitted = match requests::who(cmd.code) {
             requests::Who::Anyone => Ok(()),
-            requests::Who::Nodes => self.transport.admit_node(conn.peer().ip(), cmd),
+            requests::Who::Nodes => self.transport.check_node(conn.peer().ip(), cmd),
         };
         let outcome = admitted
-            .map_err(|why| Response::err(response::NO_PERMISSION, why))
+            .map_err(|why| Response::err(response::NO_PERMISSION, why.to_string()))
             .and_then(|()| requests::dispatch(self, &Ask { conn, cmd }).map_err(|error| error.response()));
         let answer = outcome.unwrap_or_else(|response| {
             if let Some(line) = self.refusals.borrow_mut().line(conn.peer(), cmd.code, &response, Instant::now) {
@@ -269,7 +270,7 @@ impl Service for Namesrv {
 pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
     let (addr, security) = (config.listen_addr(), config.security.clone());
     let open = move || {
-        Transport::open_for("NameServer", &security, addr.ip(), "register brokers and change its configuration")
+        Transport::load_for("NameServer", &security, addr.ip(), "register brokers and change its configuration")
     };
     let opened = glommio::executor().spawn_blocking(open).await;
     config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;

@@ -12,7 +12,6 @@ mod waiters;
 mod writer;
 
 use crate::party::Party;
-use crate::wait::{Bell, Line};
 use crate::{ConnId, Limits, Service};
 use backlog::{Backlog, SOCKET_BYTES};
 use futures_lite::future::or;
@@ -23,7 +22,6 @@ use pressure::{Holding, ROUND};
 use reader::{End, Reader};
 use shared::Shared;
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -35,6 +33,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::debug;
+use uringmq_base::wake::{Event, WaitQueue};
 use uringmq_net::client::Request;
 use uringmq_proto::command::{self, Head, OwnedCommand, Response, Value};
 use uringmq_security::Transport;
@@ -102,10 +101,10 @@ pub struct Conn {
     /// Of the last read.
     refused_bytes: Cell<usize>,
     paused: Cell<bool>,
-    reader: Bell,
-    writer: Bell,
+    reader: Event,
+    writer: Event,
     /// Waits for `phase` to leave `Open`, and for the reader's end.
-    closing: Line,
+    closing: WaitQueue,
     read_ended: Cell<bool>,
     write_ended: Cell<bool>,
     /// Read or written since the idle timer last looked.
@@ -150,7 +149,7 @@ impl Conn {
         fill(&mut out);
         self.out_bytes.set(out.len());
         if before == 0 && !out.is_empty() {
-            self.writer.ring();
+            self.writer.set();
         }
         self.count_backlog();
         self.check_overdraft(out.len().saturating_sub(before));
@@ -295,12 +294,12 @@ impl Conn {
     }
 
     /// Rung when reading may go on, or must end.
-    pub(crate) fn reader_bell(&self) -> &Bell {
+    pub(crate) fn reader_wakeup(&self) -> &Event {
         &self.reader
     }
 
     /// Rung when there is output, or writing must end.
-    pub(crate) fn writer_bell(&self) -> &Bell {
+    pub(crate) fn writer_wakeup(&self) -> &Event {
         &self.writer
     }
 
@@ -414,7 +413,7 @@ impl Conn {
 
     pub(crate) fn ring_if_paused(&self) {
         if self.paused.get() && !self.must_pause() {
-            self.reader.ring();
+            self.reader.set();
         }
     }
 
@@ -437,8 +436,8 @@ impl Conn {
 
     fn leave_open(&self, phase: Phase) {
         self.phase.set(phase);
-        self.reader.ring();
-        self.writer.ring();
+        self.reader.set();
+        self.writer.set();
         self.backlog.line.wake_all();
         self.closing.wake_all();
     }
@@ -465,15 +464,7 @@ impl Conn {
     }
 
     async fn wait_until(&self, done: impl Fn(&Conn) -> bool) {
-        let place = self.closing.place();
-        poll_fn(|cx| {
-            if done(self) {
-                return Poll::Ready(());
-            }
-            place.park(cx);
-            Poll::Pending
-        })
-        .await
+        self.closing.waiter().until(|| done(self)).await
     }
 
     /// Called now and then: closes the connection when nothing moved for `idle_ms`, or one frame takes as long.
@@ -585,9 +576,9 @@ fn register(
         congested: Cell::new(false),
         refused_bytes: Cell::new(0),
         paused: Cell::new(false),
-        reader: Bell::default(),
-        writer: Bell::default(),
-        closing: Line::default(),
+        reader: Event::default(),
+        writer: Event::default(),
+        closing: WaitQueue::default(),
         read_ended: Cell::new(false),
         write_ended: Cell::new(false),
         active: Cell::new(false),

@@ -3,6 +3,7 @@
 //!
 //! A connection runs as two tasks on the shard that owns its socket. One reads and dispatches frames, and the other writes the buffered
 //! output. Queuing output is synchronous, so all responses produced in one event loop iteration go out in one write.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod client;
 pub mod connection;
 pub mod greeting;
@@ -15,7 +16,6 @@ pub mod stop;
 #[deprecated(note = "use glommio's `spawn_local`, `spawn_local_into` and `LocalExecutorBuilder::spawn`")]
 pub mod task;
 pub mod turn;
-mod wait;
 
 use connection::Conn;
 use std::rc::Rc;

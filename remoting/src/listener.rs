@@ -154,6 +154,7 @@ pub fn bind(addr: SocketAddr) -> std::io::Result<Bound> {
 }
 
 /// As [`bind`], asking for a port in use for so long.
+#[expect(clippy::disallowed_methods, reason = "runs before the server takes requests")]
 pub fn bind_within(addr: SocketAddr, patience: Duration) -> std::io::Result<Bound> {
     let begun = Instant::now();
     loop {

@@ -1,9 +1,7 @@
 //! Orderly shutdown. A gate counts running tasks, rejects new ones once it is closed, and can be awaited.
-use crate::wait::Line;
 use std::cell::Cell;
-use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::Poll;
+use uringmq_base::wake::WaitQueue;
 
 /// One per kind of work and executor. Only tasks count behind it, not connections (those end by
 /// [`Conns::close_all`](crate::connection::Conns::close_all)), so that `drained` may be awaited while answers still have a way out.
@@ -11,7 +9,7 @@ use std::task::Poll;
 pub struct Gate {
     closed: Cell<bool>,
     inside: Cell<usize>,
-    line: Line,
+    line: WaitQueue,
 }
 
 impl Gate {
@@ -48,15 +46,7 @@ impl Gate {
     }
 
     async fn wait_until(&self, done: impl Fn(&Gate) -> bool) {
-        let place = self.line.place();
-        poll_fn(|cx| {
-            if done(self) {
-                return Poll::Ready(());
-            }
-            place.park(cx);
-            Poll::Pending
-        })
-        .await
+        self.line.waiter().until(|| done(self)).await
     }
 }
 

@@ -1,11 +1,16 @@
-//! Released functions that return their error as a `String`, for programs outside this workspace.
+//! Retired functions of earlier releases, for programs outside this workspace.
 use crate::acl::{Caller, Keeper, Table};
 use crate::config::{AclConfig, SecurityConfig};
 use crate::signature::Credentials;
+use crate::tls::Purpose;
+use crate::tls::blocking::Stream;
 use crate::transport::Transport;
+use std::io;
 use std::net::IpAddr;
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use uringmq_proto::command::Command;
 
 impl Credentials {
@@ -99,6 +104,15 @@ pub(crate) mod in_certificates {
     #[deprecated(note = "use generate_secret")]
     pub fn random_secret() -> Result<String, String> {
         generate_secret().map_err(|error| error.to_string())
+    }
+}
+
+impl Stream {
+    #[doc(hidden)]
+    #[deprecated(note = "use Stream::handshake")]
+    pub fn open(socket: TcpStream, transport: &Transport, purpose: Purpose, timeout: Duration) -> io::Result<Self> {
+        socket.set_read_timeout(Some(timeout))?;
+        Self::handshake(socket, transport.client_tls(purpose))
     }
 }
 

@@ -228,6 +228,7 @@ impl SecurityConfig {
     }
 
     /// A copy with the keys of `tls.config.file` filled in. Blocking.
+    #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
     pub(crate) fn with_tls_file(&self) -> Result<Self, TlsFileError> {
         let (path, mut all) = (&self.tls_file, self.clone());
         if !is_set(path) || (self.has_default_file() && std::fs::File::open(path).is_err()) {

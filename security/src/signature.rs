@@ -42,6 +42,7 @@ impl Credentials {
     }
 
     /// From a YAML file with `accessKey` and `secretKey`, like mqadmin's `tools.yml`. Blocking.
+    #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
     pub fn from_file(path: &Path) -> Result<Self, CredentialsError> {
         let text =
             std::fs::read_to_string(path).map_err(|source| CredentialsError::Read { path: path.to_owned(), source })?;

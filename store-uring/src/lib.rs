@@ -2,6 +2,7 @@
 //! [`io::Io`].
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod io;
 
 mod state;

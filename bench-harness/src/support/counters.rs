@@ -55,19 +55,25 @@ fn sum(counters: &mut [Counter]) -> Option<u64> {
 }
 
 #[cfg(test)]
+#[allow(dead_code)]
+#[path = "../../../uringmq/tests/integration/common/skip.rs"]
+mod skip;
+
+#[cfg(test)]
 mod tests {
+    use super::skip::{Lack, skip};
     use super::*;
 
     #[test]
     fn system_calls_of_this_process_are_counted() {
-        let mut counters = Counters::attach(std::process::id());
-        let Some(before) = counters.system_calls() else {
-            // Whoever may not count is told so by the kernel: no trace directory, or no right to it.
-            let readable = system_call_point().is_some();
-            let refused = Builder::new(Hardware::CPU_CYCLES).observe_self().build().is_err();
-            assert!(!readable || refused, "there is a trace point, and it is not counted");
-            return;
+        let Some(point) = system_call_point() else {
+            return skip(Lack::Machine, "no readable tracefs is mounted");
         };
+        if let Err(error) = Builder::new(point).observe_self().include_kernel().build() {
+            return skip(Lack::Rights, &format!("the kernel refuses to count system calls: {error}"));
+        }
+        let mut counters = Counters::attach(std::process::id());
+        let before = counters.system_calls().expect("a count");
         for _ in 0..1000 {
             // SAFETY: takes nothing and cannot fail.
             unsafe { libc::syscall(libc::SYS_getppid) };

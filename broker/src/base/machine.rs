@@ -35,12 +35,14 @@ pub fn memory_bytes() -> u64 {
 }
 
 /// The machine's memory, or the limit of this process's cgroup if that is lower. Blocking.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub(crate) fn available_memory_bytes() -> u64 {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     cgroup_limit(&groups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX).min(memory_bytes())
 }
 
 /// The lowest limit on the way up from the groups of `/proc/self/cgroup`. A container may see only the last part of that way.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;

@@ -1,14 +1,15 @@
-//! Utilities shared by all layers: errors, response codes, queue placement, wake-up primitives and machine information.
+//! Utilities shared by all layers: errors, response codes, queue placement and machine information.
 pub(crate) mod aside;
 pub mod descriptors;
 pub mod error;
-pub mod event;
-pub mod join;
 pub mod machine;
+pub(crate) mod pace;
 pub mod placement;
-pub mod progress;
 pub mod quiet;
 pub mod responses;
 pub mod stop_signal;
 #[cfg(test)]
 pub(crate) mod testing;
+
+#[doc(hidden)]
+pub use crate::compat::in_base::*;

@@ -42,7 +42,7 @@ impl Deref for Lite {
     type Target = LiteGenerations;
 
     fn deref(&self) -> &LiteGenerations {
-        &self.generations
+        LiteGenerations::of_this_shard()
     }
 }
 
@@ -50,7 +50,7 @@ impl Deref for Cursor {
     type Target = LiteGenerations;
 
     fn deref(&self) -> &LiteGenerations {
-        &self.generations
+        LiteGenerations::of_this_shard()
     }
 }
 

@@ -57,6 +57,7 @@ fn is_global(ip: IpAddr) -> bool {
 }
 
 /// The first IPv4 address of a name or literal, else its first address.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 fn resolve(host: &str) -> io::Result<IpAddr> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     let found: Vec<IpAddr> = (host, 0u16).to_socket_addrs()?.map(|addr| addr.ip()).collect();

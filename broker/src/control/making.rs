@@ -4,7 +4,6 @@
 //! while they wait for that. The files of a deleted topic must be removed before a new topic with the same name creates its own (known
 //! fault F05).
 use crate::base::error::BrokerError;
-use crate::base::progress::Progress;
 use crate::control::{Change, Control, persist};
 use crate::shard::Shard;
 use crate::shard::mesh::{Forward, Msg};
@@ -14,6 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_base::wake::Progress;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::memory::Charge;
 use uringmq_store::{StoreError, deleted_topics};

@@ -17,7 +17,6 @@ pub use crate::compat::in_control::*;
 
 use crate::Io;
 use crate::base::error::BrokerError;
-use crate::base::event::Event;
 use crate::config::BrokerConfig;
 use crate::control::registration::Registration;
 use crate::metadata;
@@ -45,6 +44,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{debug, info};
+use uringmq_base::wake::Event;
 use uringmq_filter::bloom::Bloom;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::group::SubscriptionGroupConfig;

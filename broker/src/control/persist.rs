@@ -7,13 +7,11 @@ pub use crate::compat::errors::in_control_persist::*;
 #[doc(hidden)]
 pub use crate::compat::in_control_persist::*;
 pub use crate::control::offsets_file::OffsetsFile;
-pub(crate) use crate::control::table_file::TableFile;
+use crate::control::table_file::TableFile;
 pub use crate::control::table_file::{Watch, path};
 
 use crate::base::aside::aside;
 use crate::base::error::{BrokerError, stopping};
-use crate::base::event::Event;
-use crate::base::progress::Progress;
 use crate::config::BrokerConfig;
 use crate::control::offsets_file::{step_offsets_version, step_version};
 use crate::control::{Control, is_stopping, make_lights, resets, slave_commits, table_file};
@@ -27,6 +25,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{error, info, warn};
+use uringmq_base::wake::Event;
+use uringmq_base::wake::Progress;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;

@@ -2,14 +2,14 @@
 //! gives the same text to a master that starts.
 use super::Control;
 use super::table_file::{self, TableFile};
-use crate::base::aside::{INLINE_ENTRIES_MAX, aside};
+use crate::base::aside::aside;
+use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
-use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
 const FILE: &str = "slaveCommits.json";
@@ -57,13 +57,6 @@ impl Commit {
     }
 }
 
-/// Yields now and then in a walk over commits.
-pub(crate) async fn pace(index: usize) {
-    if index % INLINE_ENTRIES_MAX == INLINE_ENTRIES_MAX - 1 {
-        yield_to_io().await;
-    }
-}
-
 /// Whether this broker records them. In controller mode a slave becomes the master, with all its offsets.
 pub(crate) fn are_recorded(shard: &Shard) -> bool {
     shard.follows() && !shard.config.borrow().controller_mode
@@ -74,7 +67,7 @@ pub(crate) async fn gather(shard: &Rc<Shard>) -> Vec<Commit> {
     let of_shard = |owner: Rc<Shard>| async move {
         let mut commits = Vec::new();
         for index in 0.. {
-            pace(index).await;
+            pace(index, OFFSET_ROWS).await;
             let Some((key, group, offset, copied)) = owner.offsets.own_commit(index) else { break };
             let Some(topic) = owner.topics.borrow().by_id(key.topic).map(|topic| topic.name.clone()) else { continue };
             commits.push(Commit { topic, group, queue: key.queue, offset, basis: Basis::Copied(copied) });

@@ -9,7 +9,6 @@
 //! Once a level has been read to its end, nothing in it can be due until its delay has passed. An empty queue is therefore polled rarely,
 //! while the task sleeps until the exact millisecond at which the first waiting message is due.
 use crate::base::error::stopping;
-use crate::base::join::run_all;
 use crate::base::placement::ShardId;
 use crate::base::quiet::Quiet;
 use crate::control::is_stopping;
@@ -20,6 +19,7 @@ use crate::delivery::system_queue::{self, Step};
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage};
 use crate::shard::components::{Component, Slot};
+use futures_util::future::join_all;
 use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -380,7 +380,7 @@ impl Level {
     /// The first error, if any.
     async fn deliver_open(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<Unstored> {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
-        let reads = run_all(open.iter().map(|index| self.read(batch[*index])).collect()).await;
+        let reads = join_all(open.iter().map(|index| self.read(batch[*index]))).await;
         let (mut failed, mut gathered) = (None, Vec::with_capacity(open.len()));
         for (index, read) in open.into_iter().zip(reads) {
             let copied = read.and_then(|read| match read {
@@ -419,7 +419,7 @@ impl Level {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let mut failed = None;
         for some in open.chunks(escape::AT_ONCE) {
-            let sent = run_all(some.iter().map(|index| self.escape(batch[*index])).collect()).await;
+            let sent = join_all(some.iter().map(|index| self.escape(batch[*index]))).await;
             for (index, sent) in some.iter().zip(sent) {
                 match sent {
                     Ok(()) => {
@@ -516,7 +516,6 @@ mod tests {
     use super::*;
     use crate::base::testing;
     use crate::metadata::snapshot::Topic;
-    use futures_lite::future;
     use std::sync::Arc;
     use uringmq_proto::body::topic::TopicConfig;
     use uringmq_proto::types::{PhyOffset, TopicId};
@@ -621,21 +620,6 @@ mod tests {
         assert_eq!(queue, 17);
         assert_eq!(text, "TAGS\u{1}a\u{2}DELAY\u{1}18\u{2}REAL_TOPIC\u{1}%RETRY%g\u{2}REAL_QID\u{1}2\u{2}");
         assert_eq!(divert("", 3, 18, "T", 0).1, 2);
-    }
-
-    #[test]
-    fn all_futures_are_begun_in_order_and_waited_for() {
-        let begun = RefCell::new(Vec::new());
-        let begun = &begun;
-        let futures = (0..4).map(|n| async move {
-            begun.borrow_mut().push(n);
-            for _ in 0..(4 - n) {
-                future::yield_now().await;
-            }
-            n * 10
-        });
-        let outcomes = future::block_on(run_all(futures.collect()));
-        assert_eq!((begun.borrow().as_slice(), outcomes.as_slice()), (&[0, 1, 2, 3][..], &[0, 10, 20, 30][..]));
     }
 
     #[test]

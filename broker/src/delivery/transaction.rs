@@ -16,7 +16,6 @@ pub mod halves;
 
 use crate::access;
 use crate::base::error::stopping;
-use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::control::{self, Control};
 use crate::delivery::append;
@@ -34,6 +33,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{error, info, warn};
+use uringmq_base::wake::Event;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
 use uringmq_proto::message::{self, prop, sys_flag};

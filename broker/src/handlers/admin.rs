@@ -105,7 +105,7 @@ async fn check_next_start(update: &Update<BrokerConfig>) -> Result<(), UpdateErr
         let why = match key.as_str() {
             "brokerIP1" | "brokerIP2" if !value.is_empty() => {
                 let host = HostPort { host: value.trim_matches(['[', ']']).to_owned(), port: 0 };
-                registration::resolve::resolve(&host).await.err().map(|why| format!("does not resolve ({why})"))
+                registration::resolve::look_up(&host).await.err().map(|why| format!("does not resolve ({why})"))
             }
             "listenPort" if update.next.listen_port == u16::MAX => Some("leaves no port for haListenPort".to_owned()),
             "mappedFileSizeCommitLog" if update.next.segment_bytes != update.running.segment_bytes => {

@@ -1,11 +1,11 @@
 //! Queue locks for orderly consumers: LOCK_BATCH_MQ (41), UNLOCK_BATCH_MQ (42).
 use crate::base::error::BrokerError;
-use crate::base::join::run_all;
 use crate::control::Control;
 use crate::handlers::client::{body, not_blank};
 use crate::handlers::request::Request;
 use crate::metadata::ranges;
 use crate::shard::Shard;
+use futures_util::future::join_all;
 use hashbrown::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -70,7 +70,7 @@ async fn of_replicas(shard: &Rc<Shard>, code: i32, mut ask: LockBatchRequest) ->
         let (body, name) = (&body, &config.broker_name);
         async move { control.peers.call(name, &addr, (code, &[], body), REPLICA_TIMEOUT).await }
     });
-    let answers = run_all(calls.collect()).await;
+    let answers = join_all(calls).await;
     answers
         .into_iter()
         .filter_map(|answer| answer.inspect_err(|e| debug!(code, error = %e, "no response from replica")).ok())

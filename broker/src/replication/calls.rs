@@ -41,10 +41,11 @@ impl SyncError {
 pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<Rc<Conn>, SyncError> {
     let at = master.parse::<HostPort>().map_err(|error| SyncError::Address(error.to_string()))?;
     let found = look_up(&at).await.map_err(|error| SyncError::Address(error.to_string()))?;
-    let address = *found.first().expect("a resolved name has an address");
     let timeout = Duration::from_millis(shard.config().connect_timeout_ms);
     conns.secure(&shard.config().transport);
-    Ok(client::connect(address, conns, Rc::new(NoService), Limits::default(), timeout).await?)
+    Ok(found
+        .try_each(|address| client::connect(address, conns, Rc::new(NoService), Limits::default(), timeout))
+        .await?)
 }
 
 pub async fn call(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<OwnedCommand, SyncError> {

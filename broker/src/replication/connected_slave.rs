@@ -1,10 +1,10 @@
 //! A master's state for one connected slave.
-use crate::base::event::Event;
 use crate::replication::link::Link;
 use crate::shard::Shard;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use uringmq_base::wake::Event;
 
 /// One connection from a slave.
 pub struct Slave {

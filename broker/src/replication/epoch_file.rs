@@ -31,6 +31,7 @@ pub fn path(root: &Path) -> PathBuf {
 ///
 /// # Errors
 /// Neither is of use though one is there.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
     let path = path(root);
     let one = |path: &Path| match fs::read_to_string(path) {

@@ -3,9 +3,10 @@
 //! this slave, and an Apache master. Runs on shard 0.
 use super::calls::{self, SyncError};
 use crate::base::aside::aside;
-use crate::base::join::run_all;
-use crate::control::slave_commits::{self, Commit, pace};
+use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::control::slave_commits::{self, Commit};
 use crate::shard::Shard;
+use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{debug, info};
@@ -30,7 +31,7 @@ pub(super) async fn commit_at_master(
 ) -> Result<Settled, SyncError> {
     let (mut newer, mut older, mut taken) = (Vec::new(), Settled::new(), Settled::new());
     for (index, commit) in slave_commits::gather(shard).await.into_iter().enumerate() {
-        pace(index).await;
+        pace(index, OFFSET_ROWS).await;
         let at_master = offset_in(table, &commit).unwrap_or(-1);
         // A request would name a static topic's logical queue, and these are physical ones.
         let may_send = !shard.config.borrow().skip_pre_online && !shard.mappings.borrow().contains_key(&*commit.topic);
@@ -39,7 +40,7 @@ pub(super) async fn commit_at_master(
     }
     while !newer.is_empty() {
         let batch = newer.split_off(newer.len().saturating_sub(AT_ONCE));
-        let outcomes = run_all(batch.iter().map(|(commit, _)| send(conn, commit)).collect()).await;
+        let outcomes = join_all(batch.iter().map(|(commit, _)| send(conn, commit))).await;
         for ((commit, at_master), is_taken) in batch.into_iter().zip(outcomes) {
             let (list, at_master) = if is_taken? { (&mut taken, commit.offset) } else { (&mut older, at_master) };
             list.push((commit, at_master));
@@ -86,7 +87,7 @@ pub(super) async fn settle(shard: &Rc<Shard>, settled: Settled) {
         let settled = shared.clone();
         async move {
             for (index, (commit, at_master)) in settled.iter().enumerate() {
-                pace(index).await;
+                pace(index, OFFSET_ROWS).await;
                 let Some(key) = commit.key_on(&owner) else { continue };
                 owner.offsets.settle_own_commit(key, &commit.group, commit.offset, *at_master);
             }

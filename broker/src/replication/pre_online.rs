@@ -5,17 +5,18 @@ use super::agree::{Asked, Bounds};
 use super::calls::{self, SyncError};
 use super::tables;
 use crate::base::aside::aside;
-use crate::base::join::run_all;
+use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::control::offsets_file::stored_offsets_version;
 use crate::control::peers::PeerError;
 use crate::control::registration::{Master, slaves};
 use crate::control::resets::Recent;
-use crate::control::slave_commits::{self, Basis, Commit, pace};
+use crate::control::slave_commits::{self, Basis, Commit};
 use crate::control::{Control, TELL_MAX, persist};
 use crate::delivery::pop::REVIVE_GROUP;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
 use futures_lite::future;
+use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +79,7 @@ pub async fn take_offsets(shard: &Rc<Shard>) {
     let own = shard.store_host.to_string();
     let slaves = found.into_iter().filter(|addr| *addr != own).map(|broker| Master { ha: String::new(), broker });
     let slaves = Vec::from_iter(slaves);
-    for (slave, offer) in slaves.iter().zip(run_all(slaves.iter().map(|slave| ask(shard, slave)).collect()).await) {
+    for (slave, offer) in slaves.iter().zip(join_all(slaves.iter().map(|slave| ask(shard, slave))).await) {
         let addr = &slave.broker;
         match async { take(shard, offer?).await }.await {
             Ok(taken) => info!(addr, taken, "took consumer offsets from a slave"),
@@ -167,7 +168,7 @@ async fn select(
 ) -> Result<Vec<Accepted>, StoreError> {
     let mut accepted = Vec::new();
     for (index, commit) in commits.iter().enumerate() {
-        pace(index).await;
+        pace(index, OFFSET_ROWS).await;
         let Some(queue) = commit.key_on(&owner).and_then(|key| owner.queues.get(key)) else { continue };
         // The master's transaction checks and POP revival keep their own progress.
         if commit.offset < 0 || [names::TRANS_CONSUMER, REVIVE_GROUP].contains(&&*commit.group) {

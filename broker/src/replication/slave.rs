@@ -4,7 +4,6 @@
 //!
 //! A report covers data written with direct I/O (and made durable, under SYNC_FLUSH). Apache's slave reports data that has reached its page
 //! cache.
-use crate::base::event::Event;
 use crate::config::HostPort;
 use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
@@ -27,6 +26,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
+use uringmq_base::wake::Event;
 use uringmq_proto::codes::request;
 use uringmq_proto::epochs::Epoch;
 use uringmq_proto::ha::{self, TransferHead};
@@ -265,8 +265,8 @@ async fn follow_once(shard: &Rc<Shard>, master: &str) -> Result<(), Ended> {
     };
     let at = master.parse::<HostPort>().map_err(|error| Ended::Resolve(master.to_owned(), error.to_string()))?;
     let found = look_up(&at).await.map_err(|error| Ended::Resolve(master.to_owned(), error.to_string()))?;
-    let address = *found.first().expect("a resolved name has an address");
-    let link = Link::connect(address, Duration::from_millis(config.connect_timeout_ms)).await?;
+    let link =
+        found.try_each(|address| Link::connect(address, Duration::from_millis(config.connect_timeout_ms))).await?;
     let link = link.secure_as_slave(&config.transport).await?;
     let end = shard.run_on(shard.writer_shard, |s| async move {
         let writer = s.get::<Writer>();

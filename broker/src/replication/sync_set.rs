@@ -5,7 +5,6 @@
 //! While a change is in progress, both the old and the new set apply: acknowledgements wait for the members of either. If the change gets
 //! no response, they keep doing so until a newer set shows the outcome. A new member is proposed only once it has everything that was
 //! acknowledged before acknowledgements began to wait for it. The rules are in [`uringmq_proto::in_sync`].
-use crate::base::event::Event;
 use crate::replication::connected_slave::Slave;
 use crate::replication::controller::{AlterError, Replicas, View};
 use crate::replication::{Replication, epoch_file};
@@ -19,6 +18,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
+use uringmq_base::wake::Event;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, Change, Joining, Stamp};
 

@@ -24,6 +24,7 @@ pub fn wanted_bytes(executors: usize) -> u64 {
 
 /// The limit that the kernel enforces on this process. It counts nothing with CAP_IPC_LOCK, unless that is of a user
 /// namespace.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn enforced_bytes(limit_bytes: u64) -> u64 {
     const CAP_IPC_LOCK: u64 = 1 << 14;
     let read = |file: &str| std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();

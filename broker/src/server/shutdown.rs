@@ -36,6 +36,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
             // Nobody reads any more, and the derived files end where the log does.
             writer.unconfirmed.release(&s, u64::MAX);
             let path = s.config.borrow().operation_log_path.clone();
+            #[expect(clippy::disallowed_methods, reason = "a diagnostic, written after the last request")]
             if let Some(ops) = &writer.ops
                 && let Err(e) = std::fs::write(&path, ops.text())
             {

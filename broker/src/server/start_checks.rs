@@ -1,6 +1,7 @@
 //! Checks the host once, before any shard starts: io_uring, locked memory, the open-file limit, a filesystem with direct I/O, and the store
 //! lock. Each error is one sentence that includes the remedy. Also finds the core that handles the disk's interrupts. The writer performs
 //! best on that core, because completions of direct writes run there.
+#![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub use crate::server::locked_memory::IO_MEMORY_BYTES;
 
 use crate::base::machine;

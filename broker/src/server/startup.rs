@@ -107,6 +107,7 @@ pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, RunError> {
     let started = Instant::now();
     machine::small_pages();
@@ -279,6 +280,7 @@ fn executor(name: &str, placement: Placement) -> LocalExecutorBuilder {
 }
 
 /// A port in use is waited for longer where this store's last broker was killed or started over: the kernel may still be closing it.
+#[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 fn bind(config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
     let was_own = config.store_root.join("abort").exists() || std::env::var_os(Kept::VARIABLE).is_some();
     let bound = if was_own { listener::bind_within(addr, OWN_PORT_PATIENCE) } else { listener::bind(addr) };

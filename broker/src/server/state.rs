@@ -12,7 +12,6 @@ use crate::handlers::stats::Figures;
 use crate::replication::Replication;
 use crate::replication::controller::Replicas;
 use crate::shard::components::{ComponentSet, Components, Slot};
-use crate::shard::dispatch::Cursor;
 use crate::writer::Writer;
 use std::any::Any;
 
@@ -52,7 +51,7 @@ pub(super) struct Roles {
     pub replicas: Option<Replicas>,
 }
 
-pub(super) fn components(roles: Roles, access: Access, dispatch: &Cursor) -> Components {
+pub(super) fn components(roles: Roles, access: Access) -> Components {
     Components(Box::new(ShardState {
         access,
         writer: roles.writer,
@@ -62,7 +61,7 @@ pub(super) fn components(roles: Roles, access: Access, dispatch: &Cursor) -> Com
         half_messages: HalfMessages::default(),
         timer: Timers::default(),
         pop: Pop::default(),
-        lite: Lite { generations: dispatch.generations.clone(), ..Lite::default() },
+        lite: Lite::default(),
         replication: roles.replication,
         replicas: roles.replicas,
         figures: Figures::default(),

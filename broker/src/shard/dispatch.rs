@@ -1,8 +1,6 @@
 //! The shard's dispatch cursor over the commit log (Apache's reput). It builds the consume queue entries of the shard's own queues and,
 //! on shard 0, the key index. The writer's hints normally carry all the data needed; any gap between the cursor and a hint is read from
 //! the commit log. A hint without work for the shard is quiet: it waits until the shard runs for another reason.
-use crate::base::event::Event;
-use crate::base::progress::Progress;
 use crate::shard::Shard;
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::queues::Queue;
@@ -13,6 +11,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{debug, error, info, warn};
+use uringmq_base::wake::Event;
+use uringmq_base::wake::Progress;
 use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
@@ -45,7 +45,6 @@ pub struct Cursor {
     /// The queue whose growth is reported once a batch: the timer queue.
     pub watched: Cell<Option<QueueKey>>,
     watched_grew: Cell<bool>,
-    pub(crate) generations: Rc<LiteGenerations>,
 }
 
 /// On a slave, where the current generation of each recreated lite topic starts. Catching up finds queues by name, and
@@ -53,6 +52,14 @@ pub struct Cursor {
 #[derive(Default)]
 pub struct LiteGenerations {
     pub lives: RefCell<Lives>,
+}
+
+impl LiteGenerations {
+    /// A shard is a thread. The table is not a field because two released types expose it, and one must stay `Send`.
+    pub(crate) fn of_this_shard() -> &'static Self {
+        thread_local!(static TABLE: &'static LiteGenerations = Box::leak(Box::default()));
+        TABLE.with(|table| *table)
+    }
 }
 
 impl Cursor {
@@ -70,7 +77,6 @@ impl Cursor {
             got_entries: Cell::new(false),
             watched: Cell::new(None),
             watched_grew: Cell::new(false),
-            generations: Rc::default(),
         }
     }
     pub fn at(&self) -> PhyOffset {
@@ -359,7 +365,7 @@ impl Shard {
                 self.dispatch_one(&e, &hashes, Some(d.properties), &mut woken);
                 if light {
                     dispatch::light_places(&d, |d| {
-                        let former = is_former(&self.dispatch.generations.lives.borrow(), d.topic, d.phy);
+                        let former = is_former(&LiteGenerations::of_this_shard().lives.borrow(), d.topic, d.phy);
                         let Some(topic) = topics.stored(d.topic).filter(|_| !former) else { return };
                         self.dispatch_one(&entry_of(&d, topic.id, 0, 0), &[], Some(d.properties), &mut woken);
                     });

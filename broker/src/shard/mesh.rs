@@ -1,5 +1,4 @@
 //! Messages between cores. Except for quiet hints, all of them use one mesh and one enum, so they stay in order between each pair of cores. `push` never waits.
-use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::metadata::snapshot::{GroupTable, TopicTable};
 use crate::shard::Shard;
@@ -12,6 +11,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_base::wake::Event;
 use uringmq_proto::command::Response;
 use uringmq_remoting::memory::Pool;
 use uringmq_remoting::turn::yield_to_io;

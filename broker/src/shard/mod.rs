@@ -125,7 +125,7 @@ pub struct Shard {
     pub marks: Arc<Marks>,
     pub(crate) on_disk: Arc<records::OnDisk>,
     /// Set when something happened that the shard's timer has to follow closely.
-    pub(crate) stirred: crate::base::event::Event,
+    pub(crate) stirred: uringmq_base::wake::Event,
     pub io: Io,
     pub reader: LogReader,
     pub tail: RefCell<tail_cache::TailCache>,

@@ -1,7 +1,5 @@
 //! The queues that this shard owns: consume-queue tails and held pulls.
-use crate::base::event::Event;
 use crate::base::placement;
-use crate::base::progress::Progress;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Topic, TopicTable};
 use crate::shard::addresses::{Compacted, Numbers};
@@ -16,6 +14,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tracing::warn;
+use uringmq_base::wake::Event;
+use uringmq_base::wake::Progress;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_store::consume_queue::{Bounds, Entry, Form};

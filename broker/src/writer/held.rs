@@ -1,7 +1,6 @@
 //! Holds acknowledgements that wait for slaves (`SYNC_MASTER` with `inSyncReplicas` above 1). They are released in log order when the
 //! replicated offset passes their batch or `slaveTimeout` expires. The messages are stored in either case. The writer continues in the
 //! meantime; the shards' limit on in-flight appends bounds the number held here.
-use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::appends::{Appended, Receipt, Refusal};
@@ -16,6 +15,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_base::wake::Event;
 
 /// The first deadline may move forward while it is waited for.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);

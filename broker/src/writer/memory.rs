@@ -3,8 +3,6 @@
 use super::commit::announce;
 use super::{Waiting, Writer, await_checkpoint, refused_now, sync};
 use crate::Log;
-use crate::base::event::Event;
-use crate::base::progress::Progress;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
 use futures_lite::future;
@@ -14,6 +12,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{error, warn};
+use uringmq_base::wake::Event;
+use uringmq_base::wake::Progress;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Written;
 

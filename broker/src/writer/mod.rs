@@ -16,7 +16,6 @@ pub mod upkeep;
 #[doc(hidden)]
 pub use crate::compat::in_writer::*;
 
-use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::appends::{AppendGroup, Receipt, Refusal, Run};
@@ -38,6 +37,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tracing::error;
 use unconfirmed::Unconfirmed;
+use uringmq_base::wake::Event;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};

@@ -16,6 +16,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use uringmq_base::atomic_file::{AtomicFile, FailedStep};
 
 const MAGIC: &[u8; 4] = b"UQR1";
 const HEAD_BYTES: usize = 12;
@@ -184,12 +185,8 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<(Vec<Record>, usize), DiskError> {
 
 /// Puts `bytes` in the place of the file `path`: a new file, synced, renamed, the directory synced. The open new file, at its end.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<File, DiskError> {
-    let tmp = path.with_extension("tmp");
-    let mut file = File::create(&tmp).map_err(io_error("create", &tmp))?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(io_error("write", &tmp))?;
-    fs::rename(&tmp, path).map_err(io_error("rename to", path))?;
-    sync_dir(path.parent().expect("a file in a directory"))?;
-    Ok(file)
+    let replaced = AtomicFile::new(path, path.with_extension("tmp")).write(bytes);
+    replaced.map_err(|FailedStep { op, path, source }| DiskError::Io { op, path, source })
 }
 
 pub fn sync_dir(dir: &Path) -> Result<(), DiskError> {

@@ -1,5 +1,6 @@
 //! Lets the first few of a warning or an error pass in each period, and counts the rest. Lines are alike if their messages are, whatever
 //! their fields.
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "shards only try the lock")]
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
 use std::sync::Mutex;

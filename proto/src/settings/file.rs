@@ -1,4 +1,5 @@
 //! Reads a configuration file, handling its encoding, and writes changed values back. All file access here is blocking.
+#![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use super::ConfigError;
 use crate::properties;
 use std::fs::{self, File};

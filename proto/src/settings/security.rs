@@ -54,6 +54,7 @@ pub(super) fn hide(key: &str, value: &mut String) {
 }
 
 /// A warning if every user of the machine can read this file, which holds a secret.
+#[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 pub fn exposure(path: &Path) -> Option<String> {
     let is_readable = std::fs::metadata(path).ok()?.permissions().mode() & 0o004 != 0;
     is_readable.then(|| format!("{} holds a secret, and every user can read it; run chmod o-r on it", path.display()))

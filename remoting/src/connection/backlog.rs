@@ -2,11 +2,11 @@
 //! them. As the memory for responses fills, connections with unsent responses wait first, then those that have not yet shown that they read.
 use super::Conn;
 use super::pressure::Holding;
-use crate::wait::Line;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
+use uringmq_base::wake::WaitQueue;
 
 /// Unsent bytes that the kernel keeps for a socket (`TCP_NOTSENT_LOWAT`). Without a limit it keeps megabytes that nobody here counts.
 pub(crate) const SOCKET_BYTES: usize = 256 * 1024;
@@ -25,7 +25,7 @@ pub(crate) struct Backlog {
     pub(crate) sent_bytes: Cell<u64>,
     reserved_bytes: Cell<usize>,
     /// Reservations that wait, in their order, and what they ask for.
-    pub(crate) line: Line,
+    pub(crate) line: WaitQueue,
     wanted_bytes: Cell<usize>,
 }
 
@@ -80,7 +80,7 @@ impl Conn {
         let (backlog, shared) = (self.backlog(), self.shared());
         let wanted = Wanted(self, bytes.max(WAITER_BYTES));
         backlog.wanted_bytes.set(backlog.wanted_bytes.get() + wanted.1);
-        let (own, mut common) = (backlog.line.place(), None);
+        let (own, mut common) = (backlog.line.waiter(), None);
         poll_fn(|cx| {
             if !self.is_open() {
                 return Poll::Ready(None);
@@ -90,7 +90,7 @@ impl Conn {
                 Verdict::Behind => common = None,
                 Verdict::Short => {
                     shared.responses.account.pool().note_shortage();
-                    common.get_or_insert_with(|| shared.responses.line.place()).park(cx);
+                    common.get_or_insert_with(|| shared.responses.line.waiter()).park(cx);
                 }
             }
             own.park(cx);

@@ -4,14 +4,12 @@ use super::shared::Shared;
 use super::table::{self, Table};
 use crate::ConnId;
 use crate::memory::Pool;
-use crate::wait::Line;
 use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
+use uringmq_base::wake::WaitQueue;
 use uringmq_security::Transport;
 
 /// The connections of one shard, by id.
@@ -21,7 +19,7 @@ pub struct Conns {
     shared: Rc<Shared>,
     pub(crate) shard: Cell<u16>,
     transport: RefCell<Option<Arc<Transport>>>,
-    emptied: Line,
+    emptied: WaitQueue,
     /// The idle timer runs, looking so often.
     ticking: Cell<bool>,
     tick_ms: Cell<Option<u64>>,
@@ -67,15 +65,7 @@ impl Conns {
 
     /// Resolves when no connection is left (each has then had its `on_close`).
     pub async fn emptied(&self) {
-        let place = self.emptied.place();
-        poll_fn(|cx| {
-            if self.count() == 0 {
-                return Poll::Ready(());
-            }
-            place.park(cx);
-            Poll::Pending
-        })
-        .await
+        self.emptied.waiter().until(|| self.count() == 0).await
     }
 
     pub(crate) fn shared(&self) -> &Rc<Shared> {

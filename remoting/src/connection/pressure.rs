@@ -3,10 +3,10 @@
 use super::Conn;
 use super::table::{self, Table};
 use crate::memory::Account;
-use crate::wait::Line;
 use std::cell::Cell;
 use std::cmp::Reverse;
 use std::time::Duration;
+use uringmq_base::wake::WaitQueue;
 
 pub(crate) const ROUND: Duration = Duration::from_millis(50);
 /// A connection without progress for so many rounds is closed if its memory is wanted.
@@ -16,7 +16,7 @@ const STALL_ROUNDS: u64 = 8;
 #[derive(Default)]
 pub(crate) struct Room {
     pub(crate) account: Account,
-    pub(crate) line: Line,
+    pub(crate) line: WaitQueue,
     shortages_seen: Cell<u64>,
     /// The round until which the last shortage counts.
     short_until: Cell<u64>,

@@ -79,7 +79,7 @@ impl<'a, S: Service> Reader<'a, S> {
                 }
                 self.conn.set_congested();
             };
-            or(self.conn.reader_bell().heard(), too_long).await;
+            or(self.conn.reader_wakeup().wait(), too_long).await;
             self.hold(self.rest.capacity());
         }
         if !self.conn.is_open() {
@@ -167,7 +167,7 @@ impl<'a, S: Service> Reader<'a, S> {
     /// Waits until the whole rest of a frame may be taken. One frame of a shard always may.
     async fn await_memory(&self) -> Result<Whole<'a>, End> {
         let conn: &'a Conn = self.conn;
-        let (shared, place) = (conn.shared(), conn.shared().requests.line.place());
+        let (shared, place) = (conn.shared(), conn.shared().requests.line.waiter());
         conn.input().resume();
         poll_fn(|cx| {
             if !conn.is_open() {
@@ -180,8 +180,8 @@ impl<'a, S: Service> Reader<'a, S> {
             shared.requests.account.pool().note_shortage();
             shared.watch();
             place.park(cx);
-            // A close rings. What was rung before is heard first, so that the bell then listens for this task.
-            while conn.reader_bell().poll_heard(cx).is_ready() {}
+            // A close sets the event. Earlier notifications are taken first, so that it then wakes this task.
+            while conn.reader_wakeup().poll_wait(cx).is_ready() {}
             Poll::Pending
         })
         .await

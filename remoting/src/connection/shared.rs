@@ -129,7 +129,7 @@ impl Shared {
     pub(crate) fn complain(&self, peer: SocketAddr, reason: &str) {
         let line = || format!("{peer} {reason}; connection closed");
         if let Some(line) = self.complaints.borrow_mut().paced(Instant::now(), line) {
-            warn!("{line}");
+            warn!(target: "uringmq_remoting::shared", "{line}");
         }
     }
 }

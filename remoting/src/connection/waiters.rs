@@ -1,8 +1,8 @@
 //! Wakes the tasks that await a response on a connection.
 use std::cell::RefCell;
-use uringmq_net::client::Calls;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
+use uringmq_net::client::Calls;
 use uringmq_proto::command::{Command, OwnedCommand};
 
 enum Waiter {

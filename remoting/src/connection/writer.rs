@@ -20,7 +20,7 @@ pub(crate) async fn run(conn: Rc<Conn>) {
     let mut spare = Vec::new();
     loop {
         while conn.is_open() && !conn.has_output() {
-            conn.writer_bell().heard().await;
+            conn.writer_wakeup().wait().await;
         }
         let Some(output) = conn.take_output(std::mem::take(&mut spare)) else { break };
         let sent = or(send(&conn, &output), async {

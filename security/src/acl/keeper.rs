@@ -1,6 +1,7 @@
 //! Keeps a broker's table of users current. A change is on disk before it is published, and all shards see it at the same moment.
 //!
 //! [`Keeper::table`] takes no lock. The other methods block, and belong on a thread that is no shard.
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "callers run it outside the shards")]
 use super::admin::{self, Asker};
 use super::echo;
 use super::error::AclError;

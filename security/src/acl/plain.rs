@@ -1,4 +1,5 @@
 //! ACL 1.0: the accounts of `plain_acl.yml` as users, and the requests that edit the file (50 to 53). All file access here is blocking.
+#![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use super::error::{AclError, RuleError, YamlError};
 use super::policy::{Actions, Entry, Kind, Policy, Resource};
 use super::table::{Table, USERS_MAX, User};

@@ -1,11 +1,8 @@
 //! An outgoing connection for threads that may block, with or without TLS.
-use super::Purpose;
-use crate::transport::Transport;
 use rustls::{ClientConfig, ClientConnection, Stream as Tls};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::Duration;
 
 pub struct Stream {
     socket: TcpStream,
@@ -63,14 +60,5 @@ impl Write for Stream {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl Stream {
-    #[doc(hidden)]
-    #[deprecated(note = "use Stream::handshake")]
-    pub fn open(socket: TcpStream, transport: &Transport, purpose: Purpose, timeout: Duration) -> io::Result<Self> {
-        socket.set_read_timeout(Some(timeout))?;
-        Self::handshake(socket, transport.client_tls(purpose))
     }
 }

@@ -1,4 +1,5 @@
 //! Builds rustls's configurations from the keys, and builds them again when a file changes. Open connections keep the old ones.
+#![expect(clippy::disallowed_methods, reason = "runs at startup and on the thread that watches the files")]
 use super::error::TlsError;
 use super::verify::NodeVerifier;
 use super::{Purpose, certificates};

@@ -151,6 +151,7 @@ pub(crate) async fn verify<I: Io>(io: &I, root: &Path, dirs: &LogDirs) -> Result
 ///
 /// # Errors
 /// `Refused`, with the directory and the remedy; `File` if a directory or the record cannot be read.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn verify_blocking(root: &Path, dirs: &LogDirs) -> Result<Vec<String>, StoreError> {
     let path = root.join(RECORD);
     let known = match std::fs::read(&path) {

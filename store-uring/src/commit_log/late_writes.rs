@@ -3,6 +3,7 @@
 //! The kernel does not wait for a killed process's io_uring writes. They can still be in flight after the process has exited, its locks are
 //! released and its exit status is available. On a slow disk they land seconds later and overwrite whatever the next process has written
 //! there. Measured: `fio`, killed while its writes were throttled, kept changing its file for seven seconds.
+#![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 use crate::StoreError;
 use crate::commit_log::dirs::asides;
 use crate::commit_log::segment::parse_name;

@@ -11,6 +11,7 @@
 //! - Its errors wrap the OS error. This module extracts the error number, so callers need not.
 //!
 //! glommio has no io_uring operations for directory entries, so those run on the executor's blocking thread.
+#![expect(clippy::disallowed_methods, reason = "these calls go to the blocking thread")]
 use super::{Access, File, Io, Metadata, Open, Space};
 use glommio::GlommioError;
 use glommio::io::{BufferedFile, DmaBuffer, DmaFile, OpenOptions, ReadResult};

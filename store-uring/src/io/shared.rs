@@ -1,5 +1,6 @@
 //! Memory that outlives the process but not the machine: in production a mapped file on tmpfs. The calls block, and are made only while the
 //! store is opened or closed.
+#![expect(clippy::disallowed_methods, reason = "runs only while the store opens or closes")]
 use crate::io::glommio::GlommioIo;
 use memmap2::{MmapMut, MmapOptions};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};

@@ -6,6 +6,7 @@
 //! a symlink to one of this process's descriptors in the commit log directory. While the process lives, the Apache broker sees a file of
 //! the wrong length and stops. Once the process exits or is killed, the link dangles and the Apache broker removes it as an empty last
 //! file.
+#![expect(clippy::disallowed_methods, reason = "runs before the shards start and after they stop")]
 use crate::StoreError;
 use nix::sys::resource::{Resource, getrlimit};
 use std::fs::{File, OpenOptions};

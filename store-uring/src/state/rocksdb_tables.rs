@@ -18,6 +18,7 @@ const TABLES: [(&str, &str); 5] = [
 ///
 /// # Errors
 /// `Refused` for the first table that exists in RocksDB only.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn check(root: &Path) -> Result<(), StoreError> {
     let config = root.join("config");
     let is_there = |file: &str| config.join(file).exists() || config.join(format!("{file}.bak")).exists();

@@ -2,13 +2,11 @@
 //! broker, `namesrvAddr` takes precedence over the address server. A failed lookup keeps the last list. Runs on shard 0.
 use super::address_server::{self, FetchError};
 use super::resolve::look_up;
-use crate::base::event::Event;
-use crate::base::join::run_all;
-use crate::base::progress::Progress;
 use crate::config::{BrokerConfig, HostPort, NamesrvAddrs};
 use crate::control::{Control, is_stopping};
 use crate::shard::Shard;
 use futures_lite::future;
+use futures_util::future::join_all;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -16,6 +14,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use thiserror::Error;
 use tracing::{debug, info, warn};
+use uringmq_base::wake::Event;
+use uringmq_base::wake::Progress;
 use uringmq_proto::settings::ConfigValue;
 
 /// Each NameServer takes a connection, a task and every registration.
@@ -158,7 +158,7 @@ async fn by_dns(
 ) -> (Vec<HostPort>, Option<LookupError>) {
     resolved.retain(|name, _| names.contains(name));
     let mut failure = None;
-    for (name, result) in names.iter().zip(run_all(names.iter().map(look_up).collect()).await) {
+    for (name, result) in names.iter().zip(join_all(names.iter().map(look_up)).await) {
         match result {
             Ok(addrs) => {
                 let addrs = addrs.iter().map(|addr| HostPort { host: addr.ip().to_string(), port: addr.port() });

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use uringmq_net::client::Addresses;
 
 /// The addresses of `at` in the resolver's order, IPv4 first; literals need no resolver.
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of its own")]
 pub async fn look_up(at: &HostPort) -> io::Result<Addresses> {
     if let Ok(ip) = at.host.parse::<IpAddr>() {
         return Addresses::new([SocketAddr::new(ip, at.port)]);
@@ -14,11 +15,6 @@ pub async fn look_up(at: &HostPort) -> io::Result<Addresses> {
     let mut found = Vec::from_iter(off_shard::run("resolve", move || name.to_socket_addrs()).await??);
     found.sort_by_key(SocketAddr::is_ipv6);
     Addresses::new(found)
-}
-
-/// As [`look_up`], with the error as text.
-pub async fn resolve(at: &HostPort) -> Result<Addresses, String> {
-    look_up(at).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! The broker's state for one NameServer: the connection, the changes not yet registered, and whether it responds. Each NameServer has
 //! its own task, so an unreachable one delays nothing else (known fault N06).
-use crate::base::event::Event;
-use crate::base::progress::Progress;
 use crate::config::HostPort;
 use crate::control::registration::resolve::look_up;
 use futures_lite::future;
@@ -13,6 +11,8 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_base::wake::Event;
+use uringmq_base::wake::Progress;
 use uringmq_proto::command::Command;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service, client};

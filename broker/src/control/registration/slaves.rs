@@ -1,17 +1,17 @@
 //! Asks the NameServers for a master's slaves before the master registers, and so before routes lead clients to it.
 use super::discovery;
 use super::server::{LinkError, Server};
-use crate::base::event::Event;
-use crate::base::join::run_all;
 use crate::config::HostPort;
 use crate::control::Control;
 use crate::shard::Shard;
 use futures_lite::future;
+use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::debug;
+use uringmq_base::wake::Event;
 use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
@@ -39,7 +39,7 @@ pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<
     };
     let all = async {
         discovery::first(shard).await;
-        run_all(discovery::name_servers(shard).0.iter().map(&ask_one).collect()).await;
+        join_all(discovery::name_servers(shard).0.iter().map(&ask_one)).await;
     };
     let enough = async {
         responded.wait().await;

@@ -8,7 +8,6 @@ pub(crate) mod done;
 
 pub use done::Item;
 
-use crate::base::event::Event;
 use crate::base::quiet::Quiet;
 use crate::control::Control;
 use crate::shard::Shard;
@@ -16,6 +15,7 @@ use crate::shard::components::{Component, Slot};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 use thiserror::Error;
+use uringmq_base::wake::Event;
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;
@@ -102,7 +102,7 @@ pub struct Escape {
     /// Sends that have no answer yet.
     pub(crate) under_way: Cell<usize>,
     pub(crate) done: RefCell<done::Done>,
-    pub(crate) file: crate::control::persist::TableFile,
+    pub(crate) file: crate::control::table_file::TableFile,
     pub(crate) save_failures: Quiet,
     /// Set when the group may have changed: the NameServers are asked at once.
     pub news: Event,

@@ -11,7 +11,7 @@ use crate::delivery::lite::Lite;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::dispatch::Lives;
+use crate::shard::dispatch::{LiteGenerations, Lives};
 use crate::shard::queue_info::{Wanted, facts_of};
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
@@ -24,7 +24,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
     let told = lives.clone();
     let note = move |s: Rc<Shard>| {
-        let mut lives = s.get::<Lite>().generations.lives.borrow_mut();
+        let mut lives = LiteGenerations::of_this_shard().lives.borrow_mut();
         lives.retain(|_, begins| *begins > s.marks.min());
         lives.extend(told.clone());
         std::future::ready(())

@@ -18,7 +18,6 @@ use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
-use crate::shard::dispatch::LiteGenerations;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use std::cell::RefCell;
@@ -41,8 +40,6 @@ pub struct Lite {
     pub(crate) subscribing: Turn,
     /// Keeps a lite topic from expiring while this shard sends to it.
     pub sends: Sends,
-    /// Shared with the shard's dispatch cursor.
-    pub(crate) generations: Rc<LiteGenerations>,
 }
 
 impl Component for Lite {

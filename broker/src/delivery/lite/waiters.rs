@@ -1,11 +1,11 @@
 //! Lite pop requests that are waiting for messages (long polling). Runs on shard 0.
-use crate::base::event::Event;
 use crate::shard::Shard;
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_base::wake::Event;
 use uringmq_proto::headers::lite::PopLiteMessage;
 
 type ByClient = HashMap<String, Vec<Rc<Event>>>;

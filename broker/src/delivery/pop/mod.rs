@@ -27,7 +27,7 @@ pub mod revive;
 pub mod take;
 
 use crate::base::quiet::Quiet;
-use crate::control::persist::TableFile;
+use crate::control::table_file::TableFile;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use hashbrown::HashMap;

@@ -2,7 +2,6 @@
 //! task tries the first pop and, if it finds nothing, asks the queues' owners to notify it when a message arrives. An owner notifies
 //! immediately if a message is already there, so none is missed between the attempt and the registration.
 use crate::base::error::BrokerError;
-use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::base::responses;
 use crate::delivery::pop::Pop;
@@ -19,6 +18,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_base::wake::Event;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};

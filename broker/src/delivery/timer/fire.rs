@@ -2,13 +2,13 @@
 use super::near::Waiting;
 use super::{count, follow, note_failure, note_skip, sleep, sleep_or, sweep};
 use crate::base::error::stopping;
-use crate::base::join::run_all;
 use crate::delivery::append::{self, destination};
 use crate::delivery::escape::{self, Item};
 use crate::delivery::timer::Timers;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage};
+use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::message::{self, prop};
@@ -63,7 +63,7 @@ async fn deliver(shard: &Shard, mut open: Vec<(PhyOffset, Waiting)>) {
 /// One try of what is open, in order: reads what is not in memory, hands the copies to the writer, waits for its word. What is done is
 /// taken off. The first error, if any.
 async fn deliver_open(shard: &Shard, open: &mut Vec<(PhyOffset, Waiting)>, tries: u32) -> Option<StoreError> {
-    let reads = run_all(open.iter_mut().map(|(phy, waiting)| record_of(shard, *phy, waiting)).collect()).await;
+    let reads = join_all(open.iter_mut().map(|(phy, waiting)| record_of(shard, *phy, waiting))).await;
     let (mut failed, mut gathered, mut left) = (None, Vec::with_capacity(open.len()), Vec::new());
     for ((phy, waiting), read) in std::mem::take(open).into_iter().zip(reads) {
         let bytes = match read {

@@ -4,11 +4,11 @@ use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::put::Wish;
 use super::{count, note_failure, note_skip, queue_of, sleep, sleep_or};
 use crate::base::error::stopping;
-use crate::base::join::run_all;
 use crate::config::BrokerConfig;
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
+use futures_util::future::join_all;
 use std::collections::HashMap;
 use std::rc::Rc;
 use tracing::warn;
@@ -58,7 +58,7 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
         }
     };
     for entries in fetched.chunks(READS) {
-        let reads = run_all(entries.iter().map(|entry| read(shard, *entry)).collect()).await;
+        let reads = join_all(entries.iter().map(|entry| read(shard, *entry))).await;
         let mut batch = Batch::new(shard);
         for (entry, bytes) in entries.iter().zip(reads) {
             match bytes? {

@@ -1,9 +1,9 @@
 //! Loads the slots that are nearly due: reads each slot's chain from the timer log, then the records, which determine the delivery order.
 use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::{follow, note_failure, note_skip, sleep, sleep_or};
-use crate::base::join::run_all;
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
+use futures_util::future::join_all;
 use std::rc::Rc;
 use tracing::error;
 use uringmq_proto::message::{self, prop};
@@ -57,7 +57,7 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
         if units.is_empty() {
             break;
         }
-        let reads = run_all(units.iter().map(|unit| read(shard, unit)).collect()).await;
+        let reads = join_all(units.iter().map(|unit| read(shard, unit))).await;
         for (unit, bytes) in units.iter().zip(reads) {
             match bytes {
                 Some(bytes) => add(shard, slot_ms, unit, bytes),

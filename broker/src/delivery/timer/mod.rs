@@ -23,11 +23,11 @@ pub mod put;
 
 use crate::Io;
 use crate::base::error::stopping;
-use crate::base::event::Event;
 use crate::base::placement::ShardId;
 use crate::base::quiet::Quiet;
 use crate::config::BrokerConfig;
 use crate::control::persist;
+use crate::control::table_file::TableFile;
 use crate::delivery::system_queue;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
@@ -42,6 +42,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{error, info, warn};
+use uringmq_base::wake::Event;
 use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
@@ -82,7 +83,7 @@ pub struct Timers {
     /// [`Timers::work`] when it was saved.
     saved_work: Cell<u64>,
     metrics_at_ms: Cell<i64>,
-    metrics_file: persist::TableFile,
+    metrics_file: TableFile,
     saving: uringmq_store::turn::Turn,
     /// Units of the timer log that the start read before the broker was ready.
     pub walked: Cell<u64>,

@@ -2,7 +2,7 @@
 //! a master, whether or not metrics are exported.
 use super::Figures;
 use super::forecast::{Cause, HOUR_MS, Outlook, Removal};
-use super::history::pace;
+use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::metadata::attributes;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
@@ -161,7 +161,7 @@ async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreE
     };
     let (limit_ms, mut earliest_ms) = (i64::from(config.expiry_warning_hours) * HOUR_MS, 0);
     for (index, (start, modified_ms)) in closed.into_iter().enumerate() {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         let is_near = |removal: &Removal| removal.in_ms < limit_ms && now_ms - modified_ms >= CLOSED_MIN_MS;
         let Some(removal) = outlook.removal((start, modified_ms)).filter(is_near) else { break };
         // No segment goes before an older one.
@@ -181,7 +181,7 @@ async fn risks_on(owner: Rc<Shard>, doomed: Arc<Doomed>) -> Result<Risks, StoreE
     let (mut risks, mut first_safe) = (Risks::default(), HashMap::<QueueKey, u64>::new());
     let horizon = doomed.last_key_value().map_or(0, |(end, _)| *end);
     for index in 0.. {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         let Some((row, _)) = owner.offsets.surveyed(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
         let first = committed.max(queue.cq.min().0);

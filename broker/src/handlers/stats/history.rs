@@ -1,6 +1,7 @@
 //! Collects the traffic of all shards on shard 0: the totals, the counts of the last minute, hour and day by topic and
 //! group, and the recent send times.
 use super::samples::{Sample, Samples};
+use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use crate::shard::traffic::{Count, Counted, Counters, SERIES_MAX, Series, Spreads, Totals, no_times};
@@ -14,14 +15,10 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_monitor::report::Traffic;
 use uringmq_proto::names;
-use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::turn::Turn;
 
 /// The shortest bucket. Times are counted in ticks from the start.
 const TICK: Duration = Duration::from_secs(10);
-/// Rows of a table that are handled in one turn of the event loop. Most rows miss the processor's caches, and a send takes several turns.
-const ROWS_A_TURN: usize = 32;
-
 /// A number of buckets, of which the newest is still being filled.
 #[derive(Clone, Copy)]
 pub(crate) struct Window {
@@ -191,7 +188,7 @@ impl History {
                 if is_kept(shard, &series) {
                     self.add(tick, series, count);
                 }
-                pace(nth).await;
+                pace(nth, STATISTICS_ROWS).await;
             }
         }
         self.as_of.set(uptime);
@@ -206,7 +203,7 @@ impl History {
         let is_recent = |past: &Past| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
         let count = self.series.borrow().len();
         for index in (0..count).rev() {
-            pace(index).await;
+            pace(index, STATISTICS_ROWS).await;
             let mut all = self.series.borrow_mut();
             let stays =
                 |(series, past): (&Series, _)| series.topic().is_none() || (is_recent(past) && is_kept(shard, series));
@@ -258,13 +255,6 @@ fn is_kept(shard: &Shard, series: &Series) -> bool {
     series
         .topic()
         .is_none_or(|id| shard.topics.borrow().by_id(id).is_some_and(|topic| !names::is_light_queue(&topic.name)))
-}
-
-/// For each row of a walk through a table, so that requests are served in between.
-pub(super) async fn pace(row: usize) {
-    if row % ROWS_A_TURN == ROWS_A_TURN - 1 {
-        yield_to_io().await;
-    }
 }
 
 /// Collects the traffic of all shards and returns its totals. Callable on any shard.

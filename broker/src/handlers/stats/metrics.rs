@@ -1,7 +1,8 @@
 //! Answers the HTTP port's questions about health and metrics, on shard 0. That port's thread does the joins and the encoding.
-use super::history::{History, pace};
+use super::history::History;
 use super::{Figures, broker_addr, report};
 use crate::access::Access;
+use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::control::Control;
 use crate::control::registration::discovery;
 use crate::delivery::timer::{self, Timers};
@@ -111,7 +112,7 @@ async fn add_producers(shard: &Shard, out: &mut Metrics) {
     let clients = &shard.get::<Control>().clients;
     let (mut counted, mut kinds, mut name) = (HashSet::new(), HashMap::<_, u64>::new(), Arc::<str>::default());
     for index in 0.. {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         let Some(next) = clients.borrow().producer_group_after(&name) else { break };
         name = next;
         for client in

@@ -1,5 +1,6 @@
 //! Copies the rows of a report from the tables of all shards, a few in each turn of their event loops.
-use super::history::{History, pace};
+use super::history::History;
+use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::control::Control;
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
@@ -27,7 +28,7 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
     }
     let (config, normal) = (shard.config(), Arc::<str>::from("normal"));
     for index in 0.. {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         let Some(topic) = topic_at(shard, index, scope) else { break };
         let Some(topic) = topic else { continue };
         let mut row = report::Topic {
@@ -48,13 +49,13 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
         survey.topics.push((topic.id, row));
     }
     for index in 0.. {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         let Some(counted) = history.traffic_at(index) else { break };
         survey.counts.push(counted);
     }
     let groups = shard.groups.borrow().clone();
     for (index, group) in groups.by_name.values().enumerate() {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         if scope.has_group(&group.name) {
             add_group(shard, group, &mut survey);
         }
@@ -64,7 +65,7 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
     if let Scope::Group(group) = scope {
         let rows = survey.shards.iter().flat_map(|share| &share.bounds);
         for (index, (key, ..)) in rows.enumerate() {
-            pace(index).await;
+            pace(index, STATISTICS_ROWS).await;
             survey.locks.extend(lock_on(shard, group, *key));
         }
     }
@@ -121,19 +122,19 @@ fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)
 async fn share(owner: Rc<Shard>, scope: Scope) -> Share {
     let (mut share, mut steps) = (Share::default(), 0..);
     for index in 0.. {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         let Some(topic) = topic_at(&owner, index, &scope) else { break };
         let Some(topic) = topic else { continue };
         let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums).max(0) as u32;
         for (queue, step) in (0..queues).zip(&mut steps) {
-            pace(step).await;
+            pace(step, STATISTICS_ROWS).await;
             let key = QueueKey { topic: topic.id, queue };
             share.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
         }
     }
     let mut dating = Duration::ZERO;
     for index in 0.. {
-        pace(index).await;
+        pace(index, STATISTICS_ROWS).await;
         let Some((mut row, dated)) = owner.offsets.surveyed(index) else { break };
         let has_topic = |topic: &Arc<Topic>| scope.has_topic(&topic.name) && !names::is_light_queue(&topic.name);
         if scope.has_group(&row.group) && owner.topics.borrow().by_id(row.key.topic).is_some_and(has_topic) {

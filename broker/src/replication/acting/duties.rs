@@ -2,7 +2,6 @@
 //! work is known at the start. Each of the three services lists its open items by its own rules, and this module sends each item when it is
 //! due. Runs on shard 0.
 use super::hand_over;
-use crate::base::join::run_all;
 use crate::base::quiet::Quiet;
 use crate::delivery::append::real_topic;
 use crate::delivery::escape::done::{self, Done, Item};
@@ -13,6 +12,7 @@ use crate::delivery::timer::acting as timers;
 use crate::delivery::timer::acting::{Recalls, Waits};
 use crate::delivery::transaction;
 use crate::shard::Shard;
+use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -176,7 +176,7 @@ impl<'s> Term<'s> {
                 break;
             }
         }
-        let outcomes = run_all(batch.iter_mut().map(|job| self.attempt(job)).collect()).await;
+        let outcomes = join_all(batch.iter_mut().map(|job| self.attempt(job))).await;
         for (job, done) in batch.into_iter().zip(outcomes) {
             any |= done;
             if !done {

@@ -1,7 +1,6 @@
 //! The work that a slave did for its master: persisted in `config/escaped.json` and reported to the master when it starts
 //! (GET_ALL_DELAY_OFFSET, with the UringMQ-specific field `handOver`). Offsets are meaningful only within one log, so each report names the
 //! last record of its log and is accepted only by a broker that has that exact record. Runs on shard 0.
-use crate::base::join::run_all;
 use crate::control::peers::PeerError;
 use crate::control::{Control, table_file};
 use crate::delivery::delay::{self, Delay};
@@ -11,6 +10,7 @@ use crate::replication::agree;
 use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
 use futures_lite::future;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -148,7 +148,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
         done.merge(own.done);
     }
     let slaves = if shard.follows() { BTreeSet::new() } else { slaves(shard).await };
-    let reports = run_all(slaves.iter().map(|addr| ask(shard, addr)).collect()).await;
+    let reports = join_all(slaves.iter().map(|addr| ask(shard, addr))).await;
     for (addr, report) in slaves.iter().zip(reports) {
         match report {
             Ok(report) if report.last.is_none() => {}

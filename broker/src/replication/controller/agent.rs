@@ -1,5 +1,6 @@
 //! The agent thread: finds the controller leader, obtains this broker's id, reports that the broker is alive, and polls for the state of
 //! its replica group.
+#![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use super::beats::Beats;
 use super::call::Line;
 use super::identity::{self, Files, Identity, IdentityError};

@@ -1,5 +1,6 @@
 //! Sends heartbeats, with one thread per controller. A controller that stops reading, a slow name lookup or an agent request awaiting its
 //! response therefore cannot delay heartbeats to the other controllers.
+#![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use super::{Kept, Told, Who, call};
 use crate::config::{BrokerConfig, HostPort};
 use flume::RecvTimeoutError;

@@ -1,5 +1,6 @@
 //! The broker id assigned by the controller, stored in Apache's files: `brokerIdentity`, and `brokerIdentity-temp` while the id is being
 //! requested.
+#![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};

@@ -145,6 +145,7 @@ impl Replicas {
     }
 
     /// The thread ends; its heartbeats' sockets stay open in what is returned.
+    #[expect(clippy::disallowed_methods, reason = "runs after the shards stop")]
     pub fn end(&self) -> Kept {
         let (sender, kept) = flume::bounded(1);
         match self.orders.send(Order::End(sender)) {

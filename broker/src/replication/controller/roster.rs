@@ -4,15 +4,17 @@
 //! - with `fetchControllerAddrByDnsLookup`, every address of its host names, which a thread looks up again and again;
 //! - the members that the leader lists once they have changed. They are saved in `controllerMembers` in the store's root, because all
 //!   configured controllers may be gone by the next start.
+#![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use crate::config::{BrokerConfig, HostPort, HostPortError};
 use flume::TrySendError;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::time::Duration;
 use thiserror::Error;
 use tracing::{info, warn};
+use uringmq_base::atomic_file::AtomicFile;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 
 /// A replacement adds one controller to a full group.
@@ -116,12 +118,9 @@ impl Roster {
     }
 
     fn save(&self) -> io::Result<()> {
-        let temporary = self.path.with_extension("tmp");
-        let mut file = File::create(&temporary)?;
-        file.write_all(format!("{}\n{}\n", self.setting, joined(&self.members)).as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, &self.path)?;
-        File::open(self.path.parent().expect("a file in the store"))?.sync_all()
+        let text = format!("{}\n{}\n", self.setting, joined(&self.members));
+        AtomicFile::new(&self.path, self.path.with_extension("tmp")).write(text.as_bytes())?;
+        Ok(())
     }
 }
 

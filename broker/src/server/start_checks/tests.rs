@@ -1,49 +1,6 @@
 use super::*;
-use std::ffi::{CStr, CString};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use tempfile::TempDir;
-
-/// Mounts `kind` on `dir`; prints why and gives `None` where that is forbidden. By system call: the child of a fork would
-/// hold the locks of the tests beside this one until it has become another program.
-struct Mounted(CString, TempDir);
-
-impl Mounted {
-    fn new(kind: &CStr) -> Option<Self> {
-        let dir = TempDir::new().unwrap();
-        let at = CString::new(dir.path().as_os_str().as_bytes()).unwrap();
-        // SAFETY: the strings end in NUL and live through the call; no data is given.
-        if unsafe { libc::mount(c"none".as_ptr(), at.as_ptr(), kind.as_ptr(), 0, std::ptr::null()) } == 0 {
-            return Some(Mounted(at, dir));
-        }
-        println!("skipped: {kind:?} cannot be mounted here: {}", io::Error::last_os_error());
-        None
-    }
-
-    fn path(&self) -> &Path {
-        self.1.path()
-    }
-}
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        // SAFETY: the string ends in NUL and lives through the call.
-        unsafe { libc::umount(self.0.as_ptr()) };
-    }
-}
-
-#[test]
-fn a_store_on_ramfs_is_refused_and_one_on_tmpfs_warned_of() {
-    if let Some(ramfs) = Mounted::new(c"ramfs") {
-        let refused = check(1, &ramfs.path().join("store"), &[]).unwrap_err();
-        assert!(matches!(&refused, StartError::NoDirectIo { .. }), "{refused}");
-        assert!(refused.to_string().contains("put the store on"), "{refused}");
-    }
-    if let Some(tmpfs) = Mounted::new(c"tmpfs") {
-        let warning = direct_io(tmpfs.path()).unwrap().expect("a warning");
-        assert!(warning.contains("tmpfs"), "{warning}");
-    }
-}
 
 #[test]
 fn a_disk_passes_and_the_probe_leaves_nothing_behind() {

@@ -103,7 +103,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError>
         replicas: parts.replicas.as_ref().map(|(replicas, _)| replicas.clone()),
     };
     let dispatch = shard::dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
-    let components = state::components(roles, Access::new(parts.users.clone()), &dispatch);
+    let components = state::components(roles, Access::new(parts.users.clone()));
     let shard = Rc::new(Shard {
         id,
         shards: parts.shards,

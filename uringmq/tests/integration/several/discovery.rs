@@ -34,7 +34,9 @@ impl AddressServer {
                 let head = Vec::from_iter(lines);
                 if response.is_empty() {
                     unanswered.push(conn);
-                } else if head.starts_with(&["GET /rocketmq/tests HTTP/1.1".to_owned(), format!("Host: {addr}")]) {
+                } else if head.first().is_some_and(|line| line == "GET /rocketmq/tests HTTP/1.1")
+                    && head.iter().any(|line| line.eq_ignore_ascii_case(&format!("Host: {addr}")))
+                {
                     let _ = conn.write_all(response.as_bytes()); // the broker does not read a long one to its end
                 }
             }

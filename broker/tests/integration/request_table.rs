@@ -1,4 +1,5 @@
-//! Checks that the manual's table of request codes matches the dispatch table. `UPDATE=1 cargo test --test request_table` regenerates it.
+//! Checks that the manual's table of request codes matches the dispatch table.
+//! `UPDATE=1 cargo test --test integration request_table` regenerates it.
 use std::fmt::Write as _;
 use uringmq_broker::requests::{Home, ROWS};
 use uringmq_broker::server::requests::RULES;

@@ -1,1 +1,0 @@
-pub use uringmq_base::wake::Event;

@@ -1,0 +1,3 @@
+//! Tests of the broker's public interface.
+mod released_shard;
+mod request_table;
