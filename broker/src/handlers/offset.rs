@@ -59,13 +59,27 @@ pub fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Ans
     }
     let remark = if h.set_zero_if_not_found == Some(false) {
         "Not found, do not set to zero, maybe this group boot first"
+    } else if key.is_some_and(|key| starts_at_zero(shard, key)) {
+        return Ok(offset_answer(0).into());
     } else {
-        match key.and_then(|key| shard.queues.get(key)).map(|queue| (queue.cq.min().0, queue.cq.max().0)) {
-            Some((0, max)) if max > 0 => return Ok(offset_answer(0).into()),
-            _ => "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first",
-        }
+        "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"
     };
     Err(BrokerError::refused(code::QUERY_NOT_FOUND, remark))
+}
+
+/// Whether a group without an offset starts at 0. That includes a queue that was never written: a client that got no
+/// offset would ask for the queue's end next, and skip the messages sent in between.
+fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
+    match shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0)) {
+        // A slave may only lack the queue's messages.
+        (_, 0) if shard.follows() => false,
+        (_, 0) => shard
+            .topics
+            .borrow()
+            .by_id(key.topic)
+            .is_some_and(|topic| i64::from(key.queue) < i64::from(topic.config.read_queue_nums)),
+        (min, _) => min == 0,
+    }
 }
 
 /// 15, on the owner.

@@ -205,8 +205,6 @@ async fn take_one(
         if let Some(to) = shard.offsets.take_reset(key, group) {
             shard.get::<Pop>().orders.forget(key, group);
             offset = to;
-        } else if shard.offsets.get(key, group).is_none() {
-            shard.offsets.set(key, group, offset);
         }
         shard.offsets.asked(key, group, None, (ask.pop_ms, ask.origin.conn.serial));
     }
@@ -304,12 +302,25 @@ async fn whole(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerE
     }
 }
 
-/// Where the group goes on, or would begin. Changes nothing.
+/// The group's offset. Its first pop fixes the start in every queue that it covers, even if it takes nothing there.
+/// Otherwise the start would follow the end of the queue, past messages that were sent since.
 async fn pop_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
-    let key = target.key();
-    if let Some(offset) = shard.offsets.get(key, &ask.group.name) {
+    let (key, group) = (target.key(), &ask.group.name);
+    if let Some(offset) = shard.offsets.get(key, group) {
         return Ok(offset);
     }
+    let start = start_offset(shard, ask, target).await?;
+    // Another pop or a reset may have stored an offset during the read.
+    let stored = shard.offsets.get(key, group);
+    if stored.is_none() && ask.mode != Mode::Peek {
+        shard.offsets.set(key, group, start);
+    }
+    Ok(stored.unwrap_or(start))
+}
+
+/// Where a group without an offset would start now.
+async fn start_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
+    let key = target.key();
     let Some(queue) = shard.queues.get(key) else { return Ok(0) };
     let (min, max) = (queue.cq.min().0, queue.cq.max().0);
     if ask.from_min || target.source != Source::Topic {

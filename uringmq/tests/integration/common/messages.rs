@@ -355,8 +355,18 @@ impl Client {
 
     /// 14; `None` when nothing is stored.
     pub fn committed(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+        self.query_offset(group, topic, queue, &[])
+    }
+
+    /// As `committed`, without the 0 that a new group gets.
+    pub fn stored_offset(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+        self.query_offset(group, topic, queue, &[("setZeroIfNotFound", "false")])
+    }
+
+    fn query_offset(&mut self, group: &str, topic: &str, queue: i32, more: &[(&str, &str)]) -> Option<i64> {
         let queue = queue.to_string();
-        let answer = self.call(14, &[("consumerGroup", group), ("topic", topic), ("queueId", &queue)], b"");
+        let answer =
+            self.call(14, &[&[("consumerGroup", group), ("topic", topic), ("queueId", &queue)], more].concat(), b"");
         match answer.code {
             0 => Some(answer.get("offset").and_then(|text| text.parse().ok()).expect("an offset")),
             22 => None,

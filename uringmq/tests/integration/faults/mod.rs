@@ -11,6 +11,7 @@ pub mod extension;
 pub mod fields;
 mod filter;
 pub mod full_disk;
+mod group_start;
 mod inner_batch;
 mod late_writes;
 pub mod lite;

@@ -191,7 +191,7 @@ fn f05_offsets_of_an_unknown_topic_go_when_it_is_made() {
     server.start_again();
     let mut client = server.client();
     client.create_topic("Ghost", 1);
-    assert_eq!(client.committed("f05", "Ghost", 0), None);
+    assert_eq!(client.stored_offset("f05", "Ghost", 0), None);
     client.send_many("Ghost", 0, "", 3);
     client.pull_all("Ghost", 0, 0, 3);
     assert!(lags(&mut client, "f05", "Ghost").iter().all(|lag| (0..=3).contains(lag)));

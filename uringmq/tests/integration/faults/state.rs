@@ -160,7 +160,7 @@ fn a10_with_both_bad_it_refuses_and_names_the_table() {
     let restarted_ms = crate::common::now_ms();
     server.start_again();
     let mut client = server.client();
-    assert_eq!(client.committed("kept-group", "Kept", 0), None, "the offsets are gone, as the operator said");
+    assert_eq!(client.stored_offset("kept-group", "Kept", 0), None, "the offsets are gone, as the operator said");
     client.create_topic("Kept", 2);
     // Without the delay offsets, both may be delivered once more behind the old ones.
     let messages = client.pull(&Pull::at("Kept", 1, 0).now()).messages;
