@@ -119,9 +119,12 @@ fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Resu
     if shard.get::<Control>().topics.borrow().get(h.topic).is_none() {
         ranges::check_new_topic(&shard.config(), h.topic)?;
     }
-    let enabled = shard.config.borrow().auto_create_topic;
-    let template =
-        Template { default_topic: h.default_topic, queues: h.default_topic_queue_nums, unit: h.unit_mode, enabled };
+    let config = shard.config();
+    let enabled = config.auto_create_topic;
+    // The broker itself makes these two topics inheritable. Like TBW102, they follow autoCreateTopicEnable.
+    let is_disabled = !enabled && (h.default_topic == config.cluster_name || h.default_topic == config.broker_name);
+    let default_topic = if is_disabled { names::AUTO_CREATE_TOPIC } else { h.default_topic };
+    let template = Template { default_topic, queues: h.default_topic_queue_nums, unit: h.unit_mode, enabled };
     let (now_ms, most) = (shard.now_ms(), shard.topic(h.default_topic).map_or(0, |t| t.config.write_queue_nums));
     with_topic(shard, req, (h.topic, h.default_topic_queue_nums.min(most)), |topics| {
         topics.auto_create(h.topic, template, now_ms)

@@ -106,7 +106,8 @@ fn store<'a>(
     let header = SendMessage {
         producer_group: topic,
         topic,
-        default_topic: names::AUTO_CREATE_TOPIC,
+        // A missing topic cannot be its own template, so a cached route does not recreate a deleted one.
+        default_topic: topic,
         default_topic_queue_nums: 4,
         queue_id: target.queue,
         sys_flag: message.sys_flag(),

@@ -88,3 +88,16 @@ fn a_subscription_counts_by_its_tags_whatever_codes_come_with_it() {
     }
     client.ok(35, &[], b"");
 }
+
+#[test]
+fn no_built_in_template_creates_a_topic_when_automatic_creation_is_off() {
+    for (enabled, code) in [(false, 17), (true, 0)] {
+        let server = Server::start("refusals-templates", &format!("brokerName=b\nautoCreateTopicEnable={enabled}"));
+        for template in ["TBW102", "DefaultCluster", "b"] {
+            let topic = format!("From{template}");
+            let mut ext = crate::common::send_ext(&topic, "0", "", "0");
+            ext.iter_mut().find(|(name, _)| *name == "c").unwrap().1 = template;
+            assert_eq!(server.client().call(310, &ext, b"x").code, code, "{template}");
+        }
+    }
+}

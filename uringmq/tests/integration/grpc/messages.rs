@@ -242,3 +242,11 @@ fn a_lite_consumer_gets_only_the_lite_topics_that_it_has_subscribed() {
         assert_eq!(grpc.ack("lite", &got), Code::Ok);
     }
 }
+
+#[test]
+fn a_send_by_a_cached_route_does_not_recreate_a_deleted_topic() {
+    let (server, grpc) = serve("grpc-deleted-topic", "", &["t"]);
+    server.client().delete_topic("t");
+    assert_eq!(grpc.try_send(&message("t", "x", |_| {})).unwrap().status.unwrap().code(), Code::TopicNotFound);
+    assert_eq!(server.client().pull(&Pull::at("t", 0, 0).now()).code, 17);
+}
