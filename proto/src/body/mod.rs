@@ -237,6 +237,7 @@ impl<'de, K: BareKey, V: Deserialize<'de>> Visitor<'de> for Filling<K, V> {
 /// Declares an enum that travels by its constant's name. The name in any case is read too, and so is the number behind `at`, its
 /// ordinal in Java, which the C++ client sends. Null reads as the first one. So does an unknown name or number, on which peers of
 /// another version and stored tables must not fail. But with `saved` behind the enum's name, a request with one is refused.
+/// With `required`, so is a request with null or an empty name.
 macro_rules! text_enum {
     ($($(#[$meta:meta])* pub enum $name:ident $($saved:ident)? {
         $first:ident = $first_text:literal at $first_ordinal:literal,
@@ -281,7 +282,8 @@ macro_rules! text_enum {
                 let mut all = Self::ALL.iter();
                 let found = all.find(|(text, ordinal, _)| text.eq_ignore_ascii_case(name) || Some(*ordinal) == number);
                 let is_blank = value.is_null() || value == "";
-                if found.is_none() && is_request && !is_blank && stringify!($($saved)?) == "saved" {
+                let rule = stringify!($($saved)?);
+                if found.is_none() && is_request && (rule == "required" || (rule == "saved" && !is_blank)) {
                     let names = [$first_text, $($text),*].join(", ");
                     return Err(serde::de::Error::custom(format!("{:.40} is not one of {names}", value.to_string())));
                 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 text_enum! {
-    pub enum MessageRequestMode saved {
+    pub enum MessageRequestMode required {
         Pull = "PULL" at 0,
         Pop = "POP" at 1,
     }
