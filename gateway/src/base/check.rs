@@ -49,10 +49,12 @@ pub fn optional_lite_topic(name: &Option<String>) -> Outcome<Option<&str>> {
 pub fn invisible_ms(given: &Option<Duration>, least: i64) -> Outcome<i64> {
     match given.as_ref().map_or(0, Duration::ms) {
         ms if (least..=INVISIBLE_MS_MAX).contains(&ms) => Ok(ms),
-        ms => refuse(
-            Code::IllegalInvisibleTime,
-            format!("invisible_duration is {ms} ms, not {least} to {INVISIBLE_MS_MAX}"),
-        ),
+        ms => {
+            // Programs match on the text of Apache's proxy, which comes first.
+            let size = if ms < least { "small" } else { "large" };
+            let limits = format!("invisible_duration is {ms} ms, not {least} to {INVISIBLE_MS_MAX}");
+            refuse(Code::IllegalInvisibleTime, format!("the invisibleTime is too {size}: {limits}"))
+        }
     }
 }
 

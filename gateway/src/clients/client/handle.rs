@@ -52,7 +52,8 @@ impl Handle {
         let receipt = self.receipt()?;
         match receipt.pop_ms.saturating_add(receipt.invisible_ms) > now_ms() {
             true => Ok(receipt),
-            false => refuse(Code::InvalidReceiptHandle, "receipt handle is expired"),
+            // Programs look for the name of the code in the text.
+            false => refuse(Code::InvalidReceiptHandle, "receipt handle is expired (INVALID_RECEIPT_HANDLE)"),
         }
     }
 

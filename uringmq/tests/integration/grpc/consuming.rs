@@ -218,3 +218,19 @@ fn a_long_poll_gets_a_new_message_and_a_cancelled_one_gives_it_back() {
     let got = grpc.receive_all(&ask("g", "t"), 1).remove(0);
     assert_eq!((body(&got), system(&got).delivery_attempt()), ("unseen", 1));
 }
+
+#[test]
+fn refusals_contain_the_texts_that_programs_match() {
+    let (_server, grpc) = serve("grpc-texts", "minInvisibleTimeMillsForRecv=10000", &["t"]);
+    for (ms, text) in [(9_999, "the invisibleTime is too small"), (43_200_001, "the invisibleTime is too large")] {
+        let request = ReceiveMessageRequest { invisible_duration: Some(Duration::of_ms(ms)), ..ask("g", "t") };
+        let (status, _) = grpc.try_receive(&request);
+        assert!(status.message.contains(text), "{status:?}");
+    }
+    grpc.send(&message("t", "x", |_| {}));
+    let got = grpc.receive_all(&ask("g", "t"), 1).remove(0);
+    let expired = AckMessageEntry { receipt_handle: grpc.change("g", &got, 0).receipt_handle, ..Default::default() };
+    let late = AckMessageRequest { group: Resource::named("g"), topic: got.topic, entries: vec![expired] };
+    let status = grpc.status("AckMessage", &late);
+    assert!(status.message.contains("INVALID_RECEIPT_HANDLE"), "{status:?}");
+}
