@@ -60,10 +60,36 @@ impl Region for Mapped {
     }
 }
 
-/// A copy of a store has another inode, and so cannot take the region of the original.
-fn name_prefix(store_root: &Path) -> io::Result<String> {
-    let root = std::fs::metadata(store_root)?;
-    Ok(format!("uringmq-ring-{:x}-{:x}-", root.dev(), root.ino()))
+/// The parts of a region's name that tie it to a store, so that a copy of the store cannot take the region.
+struct StoreIdentity {
+    device: String,
+    inode: String,
+    path_crc: String,
+}
+
+impl StoreIdentity {
+    const PREFIX: &str = "uringmq-ring-";
+
+    fn of(store_root: &Path) -> io::Result<Self> {
+        let (root, path) = (std::fs::metadata(store_root)?, std::fs::canonicalize(store_root)?);
+        Ok(StoreIdentity {
+            device: format!("{:x}", root.dev()),
+            inode: format!("{:x}", root.ino()),
+            path_crc: format!("{:08x}", crc32fast::hash(path.as_os_str().as_encoded_bytes())),
+        })
+    }
+
+    fn new_region_name(&self) -> String {
+        format!("{}{}-{}-{}-{:016x}", Self::PREFIX, self.device, self.inode, self.path_crc, fastrand::u64(..))
+    }
+
+    /// A remount can change the device number, and a rename changes the path, so one of the two must match. The names
+    /// of release 42f71ec have their random part in place of the path's checksum.
+    fn owns(&self, region: &Path) -> bool {
+        let name = region.file_name().and_then(|name| name.to_str()?.strip_prefix(Self::PREFIX)).unwrap_or_default();
+        let [device, inode, path_crc, ..] = Vec::from_iter(name.split('-'))[..] else { return false };
+        inode == self.inode && (device == self.device || path_crc == self.path_crc)
+    }
 }
 
 impl SharedMemory for GlommioIo {
@@ -72,7 +98,7 @@ impl SharedMemory for GlommioIo {
         if statfs(dir)?.filesystem_type() != TMPFS_MAGIC {
             return Err(io::Error::new(ErrorKind::Unsupported, "not on tmpfs"));
         }
-        let path = std::path::absolute(dir)?.join(format!("{}{:016x}", name_prefix(store_root)?, fastrand::u64(..)));
+        let path = std::path::absolute(dir)?.join(StoreIdentity::of(store_root)?.new_region_name());
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         // With all pages allocated, a full tmpfs cannot end the process with SIGBUS later.
         let allocated = nix::fcntl::posix_fallocate(file.as_raw_fd(), 0, bytes as i64);
@@ -86,8 +112,7 @@ impl SharedMemory for GlommioIo {
     }
 
     fn open_region(&self, path: &Path, store_root: &Path) -> io::Result<Option<Box<dyn Region>>> {
-        let prefix = name_prefix(store_root)?;
-        if !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes())) {
+        if !StoreIdentity::of(store_root)?.owns(path) {
             return Ok(None);
         }
         let file = match OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path) {

@@ -224,3 +224,23 @@ fn a_slave_confirms_from_its_ring_and_replays_it() {
     assert!(pair.slave.stop().success());
     assert_eq!(store_tool("dump", &pair.slave.store()).1.matches(TOPIC).count(), 3);
 }
+
+/// The ring's name records the device number that the store had, so changing the name stands for a remount.
+#[test]
+fn a_ring_is_replayed_unless_both_the_device_and_the_path_have_changed() {
+    for (remounted, moved, expected) in [(true, false, "replayed"), (false, true, "replayed"), (true, true, "is gone")]
+    {
+        let (server, dir) = killed("ring-remount");
+        let (ring, marker) = (rings(&dir).remove(0), server.store().join("config/ring.json"));
+        if remounted {
+            let other_device = |text: &str| text.replace("uringmq-ring-", "uringmq-ring-f");
+            fs::rename(&ring, other_device(ring.to_str().unwrap())).unwrap();
+            fs::write(&marker, other_device(&fs::read_to_string(&marker).unwrap())).unwrap();
+        }
+        let store = server.dir.join(if moved { "moved" } else { "store" });
+        fs::rename(server.store(), &store).unwrap();
+        let (_, said) = store_tool("replay", &store);
+        assert!(said.contains(expected), "{remounted} {moved}: {said}");
+        assert_eq!(store_tool("dump", &store).1.matches(TOPIC).count(), if remounted && moved { 1 } else { 3 });
+    }
+}
