@@ -23,6 +23,7 @@ use uringmq_store::io::blocks::WithBlocks;
 static ALLOCATOR: WithBlocks<mimalloc::MiMalloc> = WithBlocks(mimalloc::MiMalloc);
 
 fn main() {
+    servers::restore_process_name();
     let cli = Cli::try_parse_from(uringmq_admin::cli::arguments()).unwrap_or_else(|error| {
         // Help and version are no errors; a bad option ends with status 1, as Apache's commands do.
         let status = i32::from(error.use_stderr());

@@ -94,6 +94,17 @@ fn end(server: &str, ended: Ended) -> i32 {
     refuse(server, &format!("failed to restart the process: {why}; start it manually"))
 }
 
+/// The kernel names a process after the executed path, which is `/proc/self/exe` after a restart by [`end`].
+pub(crate) fn restore_process_name() {
+    const NAME_FILE: &str = "/proc/self/comm";
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    if let Some(name) = program.file_name()
+        && std::fs::read(NAME_FILE).is_ok_and(|current| current == b"exe\n")
+    {
+        let _ = std::fs::write(NAME_FILE, name.as_encoded_bytes()); // the server works under either name
+    }
+}
+
 /// What a broker's properties file says of its store; without one, Apache's defaults.
 pub fn store_config(file: Option<&Path>) -> Result<uringmq_store::StoreConfig, String> {
     let (config, warnings) = BrokerConfig::load_offline(file, &Machine::this()).map_err(|error| error.to_string())?;

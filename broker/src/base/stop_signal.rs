@@ -78,8 +78,9 @@ impl StopHandle {
 
 /// SIGTERM and SIGINT as a stop. The first one requests `stop`; a later one ends the process at once with status 128 + signal. Called
 /// by the main thread before any other exists, so that every thread inherits the blocked mask and only the waiting thread takes them.
+/// SIGHUP is ignored: it would end the process, and systemd would count that as a clean exit and not restart it.
 pub fn on_signals(stop: StopHandle) -> io::Result<()> {
-    let set = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
+    let set = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
     set.thread_block()?;
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || wait_for_signals(&set, &stop))?;
     Ok(())
@@ -92,7 +93,9 @@ fn wait_for_signals(set: &SigSet, stop: &StopHandle) {
     let mut first = Instant::now();
     loop {
         let Ok(signal) = set.wait().map(|signal| signal as i32) else { continue };
-        if !stop.requested() || stop.again.swap(false, Ordering::SeqCst) {
+        if signal == libc::SIGHUP {
+            tracing::info!("ignoring SIGHUP; send SIGTERM to shut down");
+        } else if !stop.requested() || stop.again.swap(false, Ordering::SeqCst) {
             // Said before it is asked for: an idle server may be gone at once.
             first = Instant::now();
             tracing::info!(signal, "shutting down gracefully; a second signal exits immediately");

@@ -1,5 +1,5 @@
 //! Topics, groups, committed offsets and pending delayed messages survive both a clean shutdown and kill -9.
-use crate::common::{Client, Pull, Server, props};
+use crate::common::{Client, Pull, Server, eventually, props};
 use std::time::{Duration, Instant};
 use uringmq_proto::body;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
@@ -116,4 +116,13 @@ fn queues_of_unknown_topics_are_cleaned_for_good() {
     client.create_topic("Lost", 1);
     assert_eq!(client.send("Lost", 0, "", b"of the next life").queue_offset, 0);
     server.check_healthy("the cleaning of unknown topics");
+}
+
+#[test]
+fn a_server_keeps_running_after_sighup() {
+    let mut server = Server::start("faults-restart-sighup", "");
+    server.signal("HUP");
+    assert!(eventually(|| server.log().contains("ignoring SIGHUP")));
+    server.check_healthy("SIGHUP");
+    assert!(server.stop().success());
 }

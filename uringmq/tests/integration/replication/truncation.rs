@@ -106,6 +106,7 @@ fn a_slave_that_is_ahead_is_cut_back_to_its_master() {
     assert_eq!((at, records), (kept_to, 800));
     assert!(bytes > 2 << 20, "{bytes} bytes");
     assert_eq!(pair.slave.pid(), pid);
+    assert_eq!(std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap(), "uringmq\n");
     let mut slave = pair.slave.client();
     assert!(slave.query(TOPIC, "lost", &[]).1.is_empty(), "the index knows nothing of what was cut");
     assert_eq!(slave.query(TOPIC, "kept", &[]).1.len(), 30);
