@@ -29,7 +29,7 @@ fn unknown_words_and_numbers_out_of_range_change_nothing() {
     for (code, body, named) in [
         (401, r#"{"topic":"T","consumerGroup":"g","mode":"PUSH"}"#.to_owned(), "PULL, POP"),
         (401, r#"{"topic":"T","consumerGroup":"g","mode":""}"#.to_owned(), "PULL, POP"),
-        (401, r#"{"topic":"T","consumerGroup":"g","mode":null}"#.to_owned(), "PULL, POP"),
+        (401, r#"{"topic":"T","consumerGroup":"g","mode":null}"#.to_owned(), "missing field `mode`"),
         (401, r#"{"topic":"T","consumerGroup":"g","mode":7}"#.to_owned(), "mode"),
         (200, group(r#""groupRetryPolicy":{"type":"LINEAR"}"#), "LINEAR"),
         (200, group(r#""retryQueueNums":-1"#), "retryQueueNums"),
