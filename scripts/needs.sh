@@ -72,7 +72,7 @@ can_run() {
       locked-memory) lack=rights need="ulimit -l $LOCKED_KIB" ;;
       python3) need='Python 3.11' ;;
       venv) need="Python's venv" ;;
-      rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads' ;;
+      rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads, such as that of Rust 1.95' ;;
       jdk) need='JDK 17' ;;
     esac
     missing+=${missing:+, }$need
@@ -92,6 +92,8 @@ install_tools() {
     systemd-analyze:systemd; do
     has "${row%:*}" || [[ " ${missing[*]} " == *" ${row#*:} "* ]] || missing+=("${row#*:}")
   done
+  # promtool is fetched later, which needs the package lists.
+  if ! has promtool && has apt-get && has root; then as_root apt-get update -q || return; fi
   if [ ${#missing[@]} -eq 0 ]; then return; fi
   if has apt-get && has root; then
     echo "installing ${missing[*]}"

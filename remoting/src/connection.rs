@@ -249,7 +249,7 @@ impl Conn {
         if held - bytes <= self.limits.held_bytes_high / 2 {
             self.congested.set(false);
         }
-        self.ring_if_paused();
+        self.wake_if_paused();
     }
 
     /// Whether it is read although it holds too much: see [`Service::refuses_when_congested`]. A `hold` pauses it again.
@@ -293,12 +293,12 @@ impl Conn {
         &self.input
     }
 
-    /// Rung when reading may go on, or must end.
+    /// Set when reading may go on, or must end.
     pub(crate) fn reader_wakeup(&self) -> &Event {
         &self.reader
     }
 
-    /// Rung when there is output, or writing must end.
+    /// Set when there is output, or writing must end.
     pub(crate) fn writer_wakeup(&self) -> &Event {
         &self.writer
     }
@@ -411,7 +411,7 @@ impl Conn {
         self.congested.set(self.held_bytes.get() > self.limits.held_bytes_high / 2);
     }
 
-    pub(crate) fn ring_if_paused(&self) {
+    pub(crate) fn wake_if_paused(&self) {
         if self.paused.get() && !self.must_pause() {
             self.reader.set();
         }

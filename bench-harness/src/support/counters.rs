@@ -55,14 +55,9 @@ fn sum(counters: &mut [Counter]) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[allow(dead_code)]
-#[path = "../../../uringmq/tests/integration/common/skip.rs"]
-mod skip;
-
-#[cfg(test)]
 mod tests {
-    use super::skip::{Lack, skip};
     use super::*;
+    use crate::support::skip::{Lack, skip};
 
     #[test]
     fn system_calls_of_this_process_are_counted() {

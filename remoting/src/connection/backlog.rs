@@ -134,7 +134,7 @@ impl Conn {
     pub(crate) fn backlog_shrank(&self) {
         self.count_backlog();
         self.backlog().line.wake_first();
-        self.ring_if_paused();
+        self.wake_if_paused();
     }
 
     /// Responses without a reservation cannot wait. A peer whose socket is full gets no more of them once the memory is well overdrawn.

@@ -60,7 +60,7 @@ impl Region for Mapped {
     }
 }
 
-/// The parts of a region's name that tie it to a store, so that a copy of the store cannot take the region.
+/// The parts of a region's name that tie it to a store, so that a copy of its files cannot take the region.
 struct StoreIdentity {
     device: String,
     inode: String,

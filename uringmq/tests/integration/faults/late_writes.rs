@@ -24,7 +24,7 @@ impl Slow {
         let device = std::fs::metadata(dir).expect("the directory").dev();
         let group = Path::new("/sys/fs/cgroup/blkio").join(format!("{name}-{}", std::process::id()));
         let skip_test = |error: std::io::Error| {
-            let is_denied = matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem);
+            let is_denied = error.kind() == ErrorKind::PermissionDenied;
             let lack = if is_denied { Lack::Rights } else { Lack::Machine };
             skip(lack, &format!("cannot throttle the disk with a blkio control group of version 1: {error}"));
         };

@@ -1,0 +1,1 @@
+../../../uringmq/tests/integration/common/skip.rs
