@@ -195,7 +195,7 @@ fn the_newest_offsets_count_however_often_light_queues_are_switched() {
         let mut client = server.client();
         client.create_topic("T", 1);
         client.ok(200, &[], br#"{"groupName":"g"}"#);
-        assert_eq!(client.committed("g", "T", 0), (round as i64).checked_sub(1).filter(|before| *before >= 0));
+        assert_eq!(client.stored_offset("g", "T", 0), (round as i64).checked_sub(1).filter(|before| *before >= 0));
         assert_eq!(client.commit("g", "T", 0, round as i64).code, 0);
         assert!(server.stop().success());
     }
