@@ -67,6 +67,8 @@ pub(crate) struct Recovery<'a, I: Io> {
     /// The disk is full: entries wait in memory, for whoever takes the queues over.
     full: bool,
     has_kept_ends: bool,
+    /// What a killed process left unsynced in the log is durable.
+    log_synced: bool,
 }
 
 struct Queue<I: Io> {
@@ -121,6 +123,7 @@ impl<'a, I: Io> Recovery<'a, I> {
             told_ms: 0,
             full: false,
             has_kept_ends: false,
+            log_synced: false,
         }
     }
 

@@ -42,8 +42,7 @@ impl<I: Io> Recovery<'_, I> {
         }
         if d.queue_offset < q.max && q.last_phy.is_none() {
             // Of a queue without a good entry only a file's name told the number, and files before it may be gone.
-            self.restart(i, d.queue_offset).await?;
-            return self.append(i, d.queue_offset, entry).await;
+            return self.restart_with(i, d.queue_offset, entry).await;
         }
         if d.queue_offset < q.max {
             return self.renumber(i, d.queue_offset, entry).await;
@@ -105,8 +104,7 @@ impl<I: Io> Recovery<'_, I> {
         }
         if known_to.is_none() {
             // All before it left with the log's older segments: the queue starts here.
-            self.restart(i, at).await?;
-            return self.append(i, at, entry).await;
+            return self.restart_with(i, at, entry).await;
         }
         let (max, missing) = (q.max, at - q.max);
         if missing > HOLES_MAX {
@@ -124,6 +122,16 @@ impl<I: Io> Recovery<'_, I> {
             self.append(i, hole, Entry { count: count as u16, ..Entry::hole(PhyOffset(reach)) }).await?;
             hole += count;
         }
+        self.append(i, at, entry).await
+    }
+
+    /// Starts a queue again with this entry. Once its old files are gone, only the entry's record tells how far the
+    /// queue has counted, so the log is synced first.
+    async fn restart_with(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
+        if !std::mem::replace(&mut self.log_synced, true) {
+            self.segments.sync(&self.io, self.walk_from, self.segments.limit()).await?;
+        }
+        self.restart(i, at).await?;
         self.append(i, at, entry).await
     }
 

@@ -113,3 +113,9 @@ fn replays_seed_1000113() {
 fn replays_seed_500048() {
     run::run(500_048);
 }
+
+/// A recovery replaced the files of a queue whose only record was not synced, and then the power failed.
+#[test]
+fn replays_seed_500128() {
+    run::run(500_128);
+}
