@@ -2,17 +2,17 @@
 //! receives with a reference model.
 //!
 //! The modules are layers, listed from the lowest.
-mod ops;
+pub(crate) mod ops;
 
 mod generate;
 
 mod shrink;
 
-mod reference;
+pub(crate) mod reference;
 
 pub(crate) mod subject;
 
-mod clients;
+pub(crate) mod clients;
 
 mod run;
 

@@ -31,6 +31,13 @@ impl Login {
     }
 }
 
+/// In place of [`Login::apply`], for a test that has configured its brokers itself.
+pub(crate) fn sign_as(user: Credentials) -> Result<(), BenchError> {
+    let transport = Transport::for_client(Some(user), false).map_err(|error| BenchError::Process(error.to_string()))?;
+    TRANSPORT.get_or_init(|| transport);
+    Ok(())
+}
+
 pub(crate) fn transport() -> &'static Arc<Transport> {
     TRANSPORT.get_or_init(Arc::default)
 }

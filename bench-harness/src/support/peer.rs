@@ -64,6 +64,7 @@ impl Caller {
     /// A caller that waits no longer than `max` for the connection and for each answer. It must not hold pulls for longer.
     pub(crate) async fn impatient(broker: SocketAddr, max: Duration) -> Result<Caller, BenchError> {
         let conns = Rc::new(Conns::default());
+        conns.secure(login::transport());
         let conn = connect(broker, &conns, Rc::new(NoService), limits(), max).await?;
         Ok(Caller { conns, conn, call_max: max, pull_max: max })
     }
@@ -140,18 +141,7 @@ impl Caller {
 
     /// Creates the topic, or gives it so many queues.
     pub(crate) async fn create_topic(&self, topic: &str, queues: u32) -> Result<(), BenchError> {
-        let header = CreateTopic {
-            topic,
-            default_topic: Some("TBW102"),
-            read_queue_nums: queues as i32,
-            write_queue_nums: queues as i32,
-            perm: 6,
-            topic_filter_type: "SINGLE_TAG",
-            topic_sys_flag: 0,
-            order: false,
-            attributes: None,
-            force: false,
-        };
+        let header = topic_header(topic, queues);
         self.succeed("creating the topic", request::UPDATE_AND_CREATE_TOPIC, &header.ext()).await.map(drop)
     }
 
@@ -247,6 +237,22 @@ impl Caller {
     pub(crate) async fn close(self) {
         self.conn.close("measured");
         self.conns.emptied().await;
+    }
+}
+
+/// Creates a readable and writable topic.
+pub(crate) fn topic_header(topic: &str, queues: u32) -> CreateTopic<'_> {
+    CreateTopic {
+        topic,
+        default_topic: Some("TBW102"),
+        read_queue_nums: queues as i32,
+        write_queue_nums: queues as i32,
+        perm: 6,
+        topic_filter_type: "SINGLE_TAG",
+        topic_sys_flag: 0,
+        order: false,
+        attributes: None,
+        force: false,
     }
 }
 

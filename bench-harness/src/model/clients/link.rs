@@ -14,28 +14,33 @@ use uringmq_proto::record::{self, Found, Record};
 
 pub(super) const CALL_MAX: Duration = Duration::from_secs(90);
 
-type Fields<'a> = [(&'a str, Value<'a>)];
+pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
 
-pub(super) struct Link {
+pub(crate) struct Link {
     socket: TcpStream,
     input: Vec<u8>,
     opaque: i32,
-    pub(super) checks: Vec<OwnedCommand>,
+    pub(crate) checks: Vec<OwnedCommand>,
 }
 
 impl Link {
     pub(super) fn connect(broker: SocketAddr) -> Result<Self, BenchError> {
+        Link::connect_within(broker, CALL_MAX)
+    }
+
+    /// `timeout` also limits each read and write.
+    pub(crate) fn connect_within(broker: SocketAddr, timeout: Duration) -> Result<Self, BenchError> {
         let connect = || {
-            let socket = TcpStream::connect_timeout(&broker, CALL_MAX)?;
+            let socket = TcpStream::connect_timeout(&broker, timeout)?;
             socket.set_nodelay(true)?;
-            socket.set_read_timeout(Some(CALL_MAX))?;
-            socket.set_write_timeout(Some(CALL_MAX))?;
+            socket.set_read_timeout(Some(timeout))?;
+            socket.set_write_timeout(Some(timeout))?;
             Ok(Link { socket, input: Vec::new(), opaque: 0, checks: Vec::new() })
         };
         connect().map_err(BenchError::io(format!("connecting to {broker}")))
     }
 
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         code: i32,
         is_oneway: bool,
@@ -48,7 +53,8 @@ impl Link {
         self.socket.write_all(&frame).map_err(BenchError::io(format!("request {code}")))
     }
 
-    fn read_response(&mut self) -> io::Result<OwnedCommand> {
+    /// May be called again after a timeout.
+    pub(crate) fn read_response(&mut self) -> io::Result<OwnedCommand> {
         loop {
             let decoded = Framing::default()
                 .decode(&self.input, |command, _| (command.is_response(), OwnedCommand::from(command)));
@@ -76,7 +82,7 @@ impl Link {
         self.read_response().map_err(BenchError::io(format!("request {code}")))
     }
 
-    pub(super) fn succeed(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Result<OwnedCommand, BenchError> {
+    pub(crate) fn succeed(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Result<OwnedCommand, BenchError> {
         let response = self.call(code, ext, body)?;
         refusal(&response).map_or(Ok(response), |why| Err(BenchError::Process(format!("request {code}: {why}"))))
     }
@@ -97,16 +103,16 @@ impl Link {
     }
 }
 
-pub(super) fn refusal(response: &OwnedCommand) -> Option<String> {
+pub(crate) fn refusal(response: &OwnedCommand) -> Option<String> {
     let remark = response.remark.as_deref().unwrap_or_default();
     (response.code != response::SUCCESS).then(|| format!("code {}, {remark}", response.code))
 }
 
-pub(super) fn field(response: &OwnedCommand, name: &str) -> Result<i64, BenchError> {
+pub(crate) fn field(response: &OwnedCommand, name: &str) -> Result<i64, BenchError> {
     crate::support::peer::number("reading a header", response, name)
 }
 
-pub(super) fn records(mut body: &[u8]) -> Result<Vec<Record<'_>>, BenchError> {
+pub(crate) fn records(mut body: &[u8]) -> Result<Vec<Record<'_>>, BenchError> {
     let mut all = Vec::new();
     while !body.is_empty() {
         let Ok(Found::Record(record)) = record::parse(body, true) else {

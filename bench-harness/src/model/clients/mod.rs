@@ -12,6 +12,8 @@ mod transactions;
 
 pub(super) use admin::{Admin, Queue};
 pub(super) use consumer::{Consumer, Handle, Receive};
+pub(crate) use link::{Fields, Link, field, records, refusal};
+pub(crate) use pop::receipt_of;
 pub(super) use producer::{Outgoing, Producer};
 
 use super::ops::{Group, Mode};
@@ -38,10 +40,10 @@ fn invalid(what: &'static str, why: impl ToString) -> BenchError {
     BenchError::Answer { what, why: why.to_string() }
 }
 
-fn id_in(body: &[u8]) -> Result<Id, BenchError> {
+pub(crate) fn id_in(body: &[u8]) -> Result<Id, BenchError> {
     String::from_utf8_lossy(body).parse().map_err(|_| invalid("reading a message", "its body was never sent"))
 }
 
-fn unique_key(id: Id) -> String {
+pub(crate) fn unique_key(id: Id) -> String {
     format!("01{id:032X}")
 }

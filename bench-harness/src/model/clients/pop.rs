@@ -39,17 +39,30 @@ fn receipt_in(
     })
 }
 
-fn handle_of(popped: &OwnedCommand, record: &Record<'_>, topic: Topic) -> Result<Handle, BenchError> {
-    let receipt = match property(record.properties, prop::POP_CK) {
+/// The receipt of one message of a pop.
+pub(crate) fn receipt_of<'a>(
+    popped: &OwnedCommand,
+    record: &Record<'a>,
+    broker_name: &'a str,
+) -> Result<Receipt<'a>, BenchError> {
+    Ok(match property(record.properties, prop::POP_CK) {
         Some(given) => parse_receipt(given)?,
         None => {
             let prefix = format!("0 {} ", record.queue_id);
             let mut starts = popped.get("startOffsetInfo").unwrap_or_default().split(';');
             let start = starts.find_map(|entry| entry.strip_prefix(&prefix)?.parse().ok());
             let start_offset = start.ok_or_else(|| invalid("a pop", "startOffsetInfo lacks a queue"))?;
-            Receipt { start_offset, ..receipt_in(popped, Source::Topic, record.queue_id, record.queue_offset)? }
+            Receipt {
+                start_offset,
+                broker_name,
+                ..receipt_in(popped, Source::Topic, record.queue_id, record.queue_offset)?
+            }
         }
-    };
+    })
+}
+
+fn handle_of(popped: &OwnedCommand, record: &Record<'_>, topic: Topic) -> Result<Handle, BenchError> {
+    let receipt = receipt_of(popped, record, BROKER_NAME)?;
     let delivery = Delivery { id: id_in(record.body)?, topic, source: source_of(&receipt) };
     Ok(Handle { delivery, receipt: receipt.text(), record: Vec::new() })
 }

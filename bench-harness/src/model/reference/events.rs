@@ -8,7 +8,7 @@ pub(crate) type Id = usize;
 /// A message is a dead letter when it fails after so many retries.
 pub(crate) const RETRIES_MAX: u32 = 2;
 /// The model draws no conclusion from times that are closer than this.
-pub(super) const CLOCK_SLACK_MS: i64 = 250;
+pub(crate) const CLOCK_SLACK_MS: i64 = 250;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {

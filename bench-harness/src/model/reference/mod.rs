@@ -6,20 +6,20 @@ mod log;
 #[cfg(test)]
 mod tests;
 
-pub(super) use events::*;
-pub(super) use log::Promise;
+pub(crate) use events::*;
+pub(crate) use log::Promise;
 
 use super::ops::{Group, Topic};
 use account::Account;
 use log::Log;
 
-pub(super) struct Model {
-    pub(super) log: Log,
+pub(crate) struct Model {
+    pub(crate) log: Log,
     accounts: Vec<Account>,
 }
 
 impl Model {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Model { log: Log::default(), accounts: Group::ALL.iter().copied().map(Account::new).collect() }
     }
 
@@ -32,7 +32,7 @@ impl Model {
     }
 
     /// The next entry of a queue has appeared.
-    pub(super) fn stored(&mut self, topic: Topic, queue: u32, entry: Entry, now_ms: i64) -> Result<(), Fault> {
+    pub(crate) fn stored(&mut self, topic: Topic, queue: u32, entry: Entry, now_ms: i64) -> Result<(), Fault> {
         let delivery = self.log.append(topic, queue, entry, now_ms)?;
         self.accounts.iter_mut().for_each(|account| account.stored(delivery));
         Ok(())
