@@ -1,24 +1,32 @@
 //! `bench cluster`: injects faults into a group of three brokers, three controllers and two NameServers. Each node runs in its own network
 //! namespace on this machine. Nodes are killed, paused, partitioned, slowed down and replaced, and their clocks are stepped. Producers and
-//! consumers record a history, which [`check`] verifies. Requires root and iproute2; some faults also need mkfs.ext4 and loop devices, or a C
-//! compiler.
+//! consumers record a history, which [`check`] verifies. [`workloads`] exercise all other state, which [`judge`] verifies. Requires root and
+//! iproute2; some faults also need mkfs.ext4 and loop devices, or a C compiler.
 //!
-//! The main thread injects the faults one at a time. All clients run on one executor. The seed determines which faults occur, but not the
-//! timing of their effects.
+//! The main thread injects the faults one at a time. The seed determines which faults occur, but not the timing of their effects.
 mod check;
 mod client;
 mod clocks;
+mod damage;
 mod disk;
+mod elect;
 mod history;
+mod judge;
 mod nemesis;
 mod net;
 mod nodes;
+mod operation;
 mod readback;
 mod replace;
 mod report;
+mod restart;
+mod secrets;
+mod wait;
+mod workloads;
 
 use crate::on_executor;
 use crate::support::error::BenchError;
+use crate::support::login;
 use crate::support::peer::{Caller, mix, now_ms};
 use check::{Replica, Rules, check};
 use clap::Args;
@@ -28,21 +36,19 @@ use history::{Event, History, Live};
 use nemesis::{Dice, Fault, Kind};
 use net::Net;
 use nodes::{BROKERS, NodeId, Nodes, Role, Setting, node_dir};
+use operation::{Action, Workload};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+use wait::WHOLE_MAX;
+use workloads::Workloads;
 
-/// Set by SIGINT and SIGTERM: the run ends, and what it started with it.
-static STOPPED: AtomicBool = AtomicBool::new(false);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Longest wait for the group to be whole: at the start, and after a fault.
-const WHOLE_MAX: Duration = Duration::from_secs(90);
 /// Longest wait for a new master after a fault that is to bring one.
 const MASTER_MAX: Duration = Duration::from_secs(60);
-/// Slaves copy topics and groups from the master every 5 s.
+/// Slaves of older releases copy topics and groups from the master every 5 s.
 const TABLES_COPIED: Duration = Duration::from_secs(11);
 /// Producers have ended when nothing was sent for so long, consumers when nothing was consumed.
 const SILENCE_MS: i64 = 4000;
@@ -52,6 +58,9 @@ pub(crate) struct ClusterArgs {
     /// Binary that the nodes run; defaults to this one
     #[arg(long, value_name = "PATH")]
     bin: Option<PathBuf>,
+    /// Start the brokers from this older binary, and upgrade them one at a time under load before the other faults
+    #[arg(long, value_name = "PATH")]
+    upgrade_from: Option<PathBuf>,
     /// Directory for configurations, stores, logs and the history; data from an earlier run is removed
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
@@ -67,9 +76,15 @@ pub(crate) struct ClusterArgs {
     /// Random seed for the faults; printed in the output
     #[arg(long)]
     seed: Option<u64>,
-    /// Set allAckInSyncStateSet=false; lost messages are counted but are not violations
+    /// Set allAckInSyncStateSet=false; lost messages are counted but are not violations. Implies --messages-only
     #[arg(long = "async")]
     asynchronous: bool,
+    /// Check only plain messages and their consumers, without ACL
+    #[arg(long)]
+    messages_only: bool,
+    /// Milliseconds between two steps of each client that exercises other state
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=500))]
+    state_pause_ms: u64,
     /// Extra line for every broker's configuration
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -85,7 +100,7 @@ pub(crate) struct ClusterArgs {
     /// Largest body in bytes
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(12..=65536))]
     size: u32,
-    /// Seconds of commits, before the last one, that a consumer may have to repeat after a failover
+    /// Seconds of commits, before the last one, that a consumer may have to repeat after a failover; also the age of the state that an upgrade may lose
     #[arg(long, default_value_t = 15)]
     window_secs: u32,
     /// Name prefix for namespaces, links and cgroups; concurrent runs need different prefixes and subnets
@@ -97,6 +112,18 @@ pub(crate) struct ClusterArgs {
     /// Size of each broker's disk in MiB, if disk faults are selected
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(256..))]
     disk_mib: u32,
+}
+
+impl ClusterArgs {
+    fn workloads(&self) -> Vec<Workload> {
+        if self.messages_only || self.asynchronous {
+            Vec::new()
+        } else if self.nemesis.contains(&Kind::Clock) {
+            Workload::UNTIMED.to_vec()
+        } else {
+            [&Workload::UNTIMED[..], &Workload::TIMED].concat()
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,23 +141,18 @@ fn prefix(text: &str) -> Result<String, String> {
 }
 
 pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
-    catch_signals();
+    wait::catch_signals();
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     println!("seed {seed}, {} nodes below {}", NodeId::founders().len(), args.dir.display());
     let nodes = prepare(&args)?;
     let history = Arc::new(History::create(&args.dir.join("history.jsonl"))?);
     let mut run = Run::start(args, nodes, history)?;
-    run.begin()?;
-    let fallen = run.faults(Dice(mix(seed)))?;
-    let (replicas, mut wrong) = run.end()?;
-    wrong.extend(fallen);
-    let events = run.history.finish()?;
-    let rules = Rules { nothing_lost: !run.args.asynchronous, window_ms: i64::from(run.args.window_secs) * 1000 };
-    let master = run.history.live().master.unwrap_or_default();
-    let verdict = check(&events, &replicas, master, &rules);
-    report::print(&events, &verdict, run.history.live().failovers, seed);
-    wrong.iter().for_each(|text| println!("VIOLATION: {text}"));
-    let violations = verdict.violations + wrong.len() as u64;
+    let workloads = run.begin()?;
+    run.attempt(|run| run.faults(Dice(mix(seed))))?;
+    run.wrong.extend(workloads.drain()?);
+    let replicas = run.attempt(Run::end)?;
+    let violations = run.judge(replicas, seed)?;
+    println!("{violations} violations");
     if violations == 0 {
         return Ok(());
     }
@@ -151,6 +173,7 @@ fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
         Some(bin) => fs::canonicalize(bin).map_err(io(bin))?,
         None => std::env::current_exe().map_err(BenchError::io("finding this binary"))?,
     };
+    let old_bin = args.upgrade_from.as_ref().map(|bin| fs::canonicalize(bin).map_err(io(bin))).transpose()?;
     let hosts: Vec<u8> = NodeId::everybody().into_iter().map(NodeId::host).collect();
     let net = Net::make(&args.prefix, args.subnet.0, &hosts)?;
     let mut disks = Vec::new();
@@ -175,8 +198,13 @@ fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
         ));
     }
     let mut more = format!("allAckInSyncStateSet={}\n", !args.asynchronous);
+    if !args.workloads().is_empty() {
+        login::sign_as(secrets::operator())?;
+        more.extend([secrets::settings(), workloads::settings()]);
+    }
     args.set.iter().for_each(|line| more += &format!("{line}\n"));
-    Nodes::new(Setting { bin, dir, more, clocks: args.nemesis.contains(&Kind::Clock) }, net, disks)
+    let old_bins = std::array::from_fn(|_| old_bin.clone());
+    Nodes::new(Setting { bin, old_bins, dir, more, clocks: args.nemesis.contains(&Kind::Clock) }, net, disks)
 }
 
 struct Run {
@@ -185,6 +213,8 @@ struct Run {
     history: Arc<History>,
     orders: Arc<Orders>,
     clients: Option<JoinHandle<Result<(), BenchError>>>,
+    /// The violations that the history does not show.
+    wrong: Vec<String>,
 }
 
 impl Run {
@@ -206,30 +236,27 @@ impl Run {
         };
         let (of_clients, to_clients) = (history.clone(), orders.clone());
         let clients = thread::spawn(move || on_executor(None, move || client::run(plan, of_clients, to_clients)));
-        Ok(Run { args, nodes, history, orders, clients: Some(clients) })
+        Ok(Run { args, nodes, history, orders, clients: Some(clients), wrong: Vec::new() })
     }
 
     /// Looks until `good` holds; `Ok(false)` when it does not in time, an error when the run was stopped.
     fn wait(&self, most: Duration, good: impl Fn(&Live) -> bool) -> Result<bool, BenchError> {
-        let deadline = Instant::now() + most;
-        while !good(&self.history.live()) {
-            if STOPPED.load(Ordering::Relaxed) {
-                return Err(BenchError::Process("stopped by a signal".to_owned()));
-            }
-            if Instant::now() > deadline {
-                return Ok(false);
-            }
-            thread::sleep(LOOK_EVERY);
-        }
-        Ok(true)
+        wait::until(most, || good(&self.history.live()))
     }
 
-    fn rest(&self, time: Duration) -> Result<(), BenchError> {
-        self.wait(time, |_| false).map(drop)
+    /// A violation ends the phase but not the run, because the history may explain it.
+    fn attempt<T>(&mut self, phase: impl FnOnce(&mut Run) -> Result<T, BenchError>) -> Result<Option<T>, BenchError> {
+        match phase(self) {
+            Err(error @ (BenchError::Wrong(_) | BenchError::Refused { .. } | BenchError::Call(_))) => {
+                self.wrong.push(format!("{error}; {:?}; exited: {:?}", self.history.live(), self.nodes.fallen()));
+                Ok(None)
+            }
+            outcome => outcome.map(Some),
+        }
     }
 
     /// Waits for the whole group, makes topic and group, and lets the clients begin.
-    fn begin(&mut self) -> Result<(), BenchError> {
+    fn begin(&mut self) -> Result<Workloads, BenchError> {
         if !self.wait(WHOLE_MAX, |live| live.in_sync == BROKERS && live.master.is_some())? {
             return Err(BenchError::Process(format!("brokers did not get in sync: {:?}", self.history.live())));
         }
@@ -242,35 +269,63 @@ impl Run {
             caller.close().await;
             Ok(())
         })?;
-        self.rest(TABLES_COPIED)?;
+        let brokers = NodeId::all(Role::Broker).map(|id| self.nodes.at(id)).collect();
+        let (selected, pause) = (self.args.workloads(), Duration::from_millis(self.args.state_pause_ms));
+        println!("state that is checked besides messages: {selected:?}");
+        let workloads = Workloads::start(&selected, brokers, self.history.clone(), pause);
+        wait::rest(TABLES_COPIED)?;
+        // The judge reports an action that never succeeds.
+        let is_covered = |of: &Workload| of.actions().iter().all(|action| self.history.has_succeeded(*of, *action, 0));
+        wait::until(WHOLE_MAX, || selected.iter().all(is_covered))?;
         self.orders.produce.store(true, Ordering::Relaxed);
         self.orders.consume.store(true, Ordering::Relaxed);
         if !self.wait(WHOLE_MAX, |live| live.acknowledged.is_some())? {
             return Err(BenchError::Process("timed out waiting for the first acknowledged send".to_owned()));
         }
+        Ok(workloads)
+    }
+
+    /// Lets the group serve for `time`, and until every workload has both changed and observed its state.
+    fn serve(&self, time: Duration) -> Result<(), BenchError> {
+        let since_ms = now_ms();
+        wait::rest(time)?;
+        for workload in self.args.workloads() {
+            let has = |observed: bool| {
+                let is_wanted =
+                    |action: &&Action| observed == matches!(action, Action::Read | Action::Receive | Action::Check);
+                workload
+                    .actions()
+                    .iter()
+                    .filter(is_wanted)
+                    .any(|action| self.history.has_succeeded(workload, *action, since_ms))
+            };
+            wait::require(&format!("progress of {workload:?}"), || has(true) && has(false))?;
+        }
         Ok(())
     }
 
-    /// Fault after fault. Gives what is wrong already.
-    fn faults(&mut self, mut dice: Dice) -> Result<Vec<String>, BenchError> {
-        let mut wrong = Vec::new();
+    /// Injects fault after fault, until the time is over or the group does not recover.
+    fn faults(&mut self, mut dice: Dice) -> Result<(), BenchError> {
+        if self.args.upgrade_from.is_some() {
+            self.one(&Fault::choose(&mut dice, Kind::Upgrade, self.history.live().master.unwrap_or_default(), true))?;
+        }
         let end = Instant::now() + Duration::from_secs(self.args.seconds);
         let kinds = self.args.nemesis.clone();
         let mut round = 0;
         while Instant::now() < end && self.args.failovers.is_none_or(|wanted| self.history.live().failovers < wanted) {
-            self.rest(Duration::from_millis(1000 + dice.below(2000)))?;
+            self.serve(Duration::from_millis(1000 + dice.below(2000)))?;
             let Some(master) = self.history.live().master else { continue };
             // A short run has each kind at the master once.
             let masters_only = self.args.failovers.is_some() || round < kinds.len();
             let mut fault = Fault::choose(&mut dice, kinds[round % kinds.len()], master, masters_only);
             fault.target = self.nodes.successor(fault.target);
             round += 1;
-            self.one(&fault, &mut wrong)?;
+            self.one(&fault)?;
         }
-        Ok(wrong)
+        Ok(())
     }
 
-    fn one(&mut self, fault: &Fault, wrong: &mut Vec<String>) -> Result<(), BenchError> {
+    fn one(&mut self, fault: &Fault) -> Result<(), BenchError> {
         let before = self.history.live();
         let (broker, at_ms) = ((fault.target.role == Role::Broker).then_some(fault.target.index), now_ms());
         self.history.add(Event::Fault {
@@ -279,37 +334,31 @@ impl Run {
             what: fault.to_string(),
             broker,
             of_master: fault.of_master,
+            impact: fault.kind.impact(),
         });
-        fault.begin(&mut self.nodes)?;
+        let named = |error| match error {
+            BenchError::Wrong(why) => BenchError::Wrong(format!("{fault}: {why}")),
+            other => other,
+        };
+        fault.begin(&mut self.nodes, &self.history).map_err(named)?;
         let other = |live: &Live| live.acknowledged.is_some_and(|(at, by)| at >= at_ms && Some(by) != before.master);
         let changed = fault.of_master && self.wait(MASTER_MAX, other)?;
         let changed_ms = now_ms() - at_ms;
-        self.rest(fault.hold)?;
+        wait::rest(fault.hold)?;
         fault.heal(&mut self.nodes)?;
         for id in self.nodes.fallen() {
-            wrong.push(format!("{id} exited unexpectedly during or after: {fault}"));
+            self.wrong.push(format!("{id} exited unexpectedly during or after: {fault}"));
             self.nodes.start(id)?;
         }
         let healed_ms = now_ms();
-        self.rest(Duration::from_millis(500))?;
-        let begun = now_ms();
-        let whole = |live: &Live| {
-            live.in_sync == BROKERS && live.master.is_some() && live.acknowledged.is_some_and(|(at, _)| at >= begun)
-        };
-        let whole = self.wait(WHOLE_MAX, whole)?;
+        let whole = wait::whole(&self.history);
         let took_ms = now_ms() - healed_ms;
-        self.history.add(Event::Healed { at_ms: now_ms(), took_ms: whole.then_some(took_ms) });
-        if !whole {
-            let live = self.history.live();
-            wrong.push(format!(
-                "{fault}: the group has not recovered {} s after the fault was healed: {live:?}",
-                WHOLE_MAX.as_secs()
-            ));
-        }
+        self.history.add(Event::Healed { at_ms: now_ms(), took_ms: whole.is_ok().then_some(took_ms) });
+        whole.map_err(named)?;
         let outcome = match (fault.of_master, changed) {
             (true, true) => format!("a new master acknowledged after {changed_ms} ms"),
             (true, false) => "no new master".to_owned(),
-            _ => "no new master expected".to_owned(),
+            _ => "no new master awaited".to_owned(),
         };
         let live = self.history.live();
         println!(
@@ -319,18 +368,47 @@ impl Run {
         Ok(())
     }
 
-    /// Lets the clients come to their end and reads back what there is. Gives the replicas, and what is wrong with the logs.
-    fn end(&mut self) -> Result<(Vec<Replica>, Vec<String>), BenchError> {
-        self.rest(Duration::from_secs(2))?;
+    /// Lets the clients come to their end and reads back what there is.
+    fn end(&mut self) -> Result<Vec<Replica>, BenchError> {
+        self.wrong.extend(self.nodes.fallen().iter().map(|id| format!("{id} exited unexpectedly")));
+        wait::rest(Duration::from_secs(2))?;
         self.orders.produce.store(false, Ordering::Relaxed);
         let silent = |live: &Live| now_ms() - live.active_ms > SILENCE_MS;
         if !self.wait(WHOLE_MAX, silent)? {
             return Err(BenchError::Wrong("the consumers did not reach the end of their queues".to_owned()));
         }
-        let end = readback::settled(&self.nodes)?;
         self.end_clients()?;
-        let replicas = readback::replicas(&self.nodes, self.args.queues)?;
-        Ok((replicas, readback::differing_logs(&self.nodes, end)?))
+        for broker in 0..BROKERS {
+            self.wrong.extend(secrets::leaks(&self.nodes.store(broker))?);
+        }
+        let end = readback::settled(&self.nodes)?;
+        self.wrong.extend(readback::differing_logs(&self.nodes, end)?);
+        readback::replicas(&self.nodes, self.args.queues)
+    }
+
+    /// Prints the report and returns the number of violations. `replicas` are missing if they could not be read.
+    fn judge(&mut self, replicas: Option<Vec<Replica>>, seed: u64) -> Result<u64, BenchError> {
+        self.end_clients()?;
+        let events = self.history.finish()?;
+        let rules = Rules { nothing_lost: !self.args.asynchronous, window_ms: i64::from(self.args.window_secs) * 1000 };
+        report::print_failovers(&events, seed);
+        let mut all = self.wrong.clone();
+        for workload in self.args.workloads() {
+            let findings = judge::judge(&events, workload, rules.window_ms);
+            report::print_state(workload, &findings);
+            all.extend(findings.violations);
+        }
+        let mut count = all.len() as u64;
+        if let Some(replicas) = replicas {
+            let verdict = check(&events, &replicas, self.history.live().master.unwrap_or_default(), &rules);
+            report::print_messages(&events, &verdict);
+            count += verdict.violations;
+            all.extend(verdict.told);
+        }
+        self.wrong.iter().for_each(|text| println!("VIOLATION: {text}"));
+        let path = self.args.dir.join("violations.txt");
+        fs::write(&path, all.join("\n")).map_err(BenchError::io(path.display().to_string()))?;
+        Ok(count)
     }
 
     fn end_clients(&mut self) -> Result<(), BenchError> {
@@ -346,15 +424,5 @@ impl Run {
 impl Drop for Run {
     fn drop(&mut self) {
         let _ = self.end_clients(); // an error of theirs was told, or another one is
-    }
-}
-
-fn catch_signals() {
-    extern "C" fn stop(_: libc::c_int) {
-        STOPPED.store(true, Ordering::Relaxed);
-    }
-    for signal in [libc::SIGINT, libc::SIGTERM] {
-        // SAFETY: the handler stores into an atomic and does nothing else.
-        unsafe { libc::signal(signal, stop as *const () as libc::sighandler_t) };
     }
 }

@@ -1,8 +1,10 @@
 //! The history of a run: every send and its outcome, every pull, every consumer offset commit, every fault and every observed master.
 //! Events are kept in memory for the checker, and written as JSON lines to a file that remains after the run.
+use super::operation::{Action, Operation, Workload};
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -45,6 +47,8 @@ pub(super) enum Event {
         broker: usize,
         offset: i64,
     },
+    /// A request of a workload.
+    State(Operation),
     /// The controllers named a master.
     Master {
         at_ms: i64,
@@ -58,6 +62,7 @@ pub(super) enum Event {
         what: String,
         broker: Option<usize>,
         of_master: bool,
+        impact: Impact,
     },
     /// It is over, and all members are in the SyncStateSet again, after so many ms; `None`: they were not in time.
     Healed {
@@ -77,6 +82,18 @@ pub(super) enum Outcome {
     Unknown { code: Option<i32> },
 }
 
+/// What a fault may cost if it changes the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Impact {
+    /// Nothing.
+    Planned,
+    /// A repeat of what was in flight.
+    Crash,
+    /// What the older release does not replicate before it responds.
+    Upgrade,
+}
+
 /// What the controllers say now, and what was acknowledged last.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Live {
@@ -88,6 +105,8 @@ pub(super) struct Live {
     pub(super) failovers: u32,
     /// When the last acknowledged send was begun, and by whom it was acknowledged.
     pub(super) acknowledged: Option<(i64, usize)>,
+    /// The log offset of that message.
+    pub(super) acknowledged_phy: u64,
     pub(super) sent: u64,
     /// When the last send was answered, or the last record consumed.
     pub(super) active_ms: i64,
@@ -102,6 +121,8 @@ struct Inner {
     events: Vec<Event>,
     /// Epochs and masters as they were seen.
     masters: Vec<(i32, usize)>,
+    /// When the last success of each action began.
+    succeeded_ms: BTreeMap<(Workload, Action), i64>,
     live: Live,
     failed: Option<std::io::Error>,
 }
@@ -113,6 +134,7 @@ impl History {
             file: BufWriter::new(file),
             events: Vec::new(),
             masters: Vec::new(),
+            succeeded_ms: BTreeMap::new(),
             live: Live::default(),
             failed: None,
         };
@@ -128,12 +150,18 @@ impl History {
             if let Event::Send { begun_ms, broker, outcome, .. } = &event {
                 inner.live.sent += 1;
                 inner.live.active_ms = now_ms();
-                if matches!(outcome, Outcome::Acknowledged { .. }) {
+                if let Outcome::Acknowledged { phy, .. } = outcome {
+                    inner.live.acknowledged_phy = *phy;
                     inner.live.acknowledged = Some((*begun_ms, *broker));
                 }
             }
             if matches!(event, Event::Pull { .. }) {
                 inner.live.active_ms = now_ms();
+            }
+            if let Event::State(operation) = &event
+                && operation.is_acknowledged()
+            {
+                inner.succeeded_ms.insert((operation.workload, operation.action), operation.call.begun_ms);
             }
             inner.push(event);
         });
@@ -162,6 +190,10 @@ impl History {
 
     pub(super) fn live(&self) -> Live {
         self.with(|inner| inner.live)
+    }
+
+    pub(super) fn has_succeeded(&self, workload: Workload, action: Action, since_ms: i64) -> bool {
+        self.with(|inner| inner.succeeded_ms.get(&(workload, action)).is_some_and(|at_ms| *at_ms >= since_ms))
     }
 
     /// All events; the file is complete.

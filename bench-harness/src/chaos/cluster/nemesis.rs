@@ -1,13 +1,18 @@
 //! Chooses faults from the seed: the kind, the target node and the duration.
+use super::history::{History, Impact};
 use super::net::{Cut, HOST};
-use super::nodes::{BROKERS, NodeId, Nodes, Role};
-use super::{clocks, replace};
+use super::nodes::{BROKERS, CLIENT_PORTS, NodeId, Nodes, Role};
+use super::restart::{self, Loss};
+use super::{clocks, elect, replace};
 use crate::support::error::BenchError;
 use crate::support::peer::mix;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use std::fmt;
 use std::time::Duration;
+
+/// Before each step of an upgrade, so that some state is older than the default of `--window-secs`.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
@@ -31,6 +36,27 @@ pub(crate) enum Kind {
     ReplaceController,
     /// A broker is killed and loses its store; an empty one takes its place under a new id
     ReplaceBroker,
+    /// electMaster names a slave
+    Elect,
+    /// A slave that is behind or empty is elected the moment it is in sync
+    ElectJoiner,
+    /// SIGTERM, then a restart once a new master is serving
+    Stop,
+    /// The brokers are stopped and started one at a time
+    RollingRestart,
+    /// SIGTERM to all nodes at once
+    StopAll,
+    /// SIGKILL to all nodes at once
+    KillAll,
+    /// One broker or all are killed; one returns first, without the end of its log
+    ShortLog,
+    /// The same, but it returns without its log, or with nothing but its id
+    EmptyLog,
+    /// The master's client ports are blocked while its HA port works; then it is killed
+    BlockPort,
+    /// The rolling restart that `--upgrade-from` begins with
+    #[value(skip)]
+    Upgrade,
 }
 
 impl Kind {
@@ -46,6 +72,24 @@ impl Kind {
             Kind::Clock => "clock",
             Kind::ReplaceController => "replace-controller",
             Kind::ReplaceBroker => "replace-broker",
+            Kind::Elect => "elect",
+            Kind::ElectJoiner => "elect-joiner",
+            Kind::Stop => "stop",
+            Kind::RollingRestart => "rolling-restart",
+            Kind::StopAll => "stop-all",
+            Kind::KillAll => "kill-all",
+            Kind::ShortLog => "short-log",
+            Kind::EmptyLog => "empty-log",
+            Kind::BlockPort => "block-port",
+            Kind::Upgrade => "upgrade",
+        }
+    }
+
+    pub(super) fn impact(self) -> Impact {
+        match self {
+            Kind::Elect | Kind::ElectJoiner | Kind::Stop | Kind::RollingRestart | Kind::StopAll => Impact::Planned,
+            Kind::Upgrade => Impact::Upgrade,
+            _ => Impact::Crash,
         }
     }
 
@@ -75,6 +119,14 @@ enum What {
     Clock { seconds: i64 },
     ReplaceController { killed: bool },
     ReplaceBroker,
+    Elect { slave: NodeId },
+    ElectJoiner { slave: NodeId, is_empty: bool },
+    Stop,
+    Rolling { pause: Duration },
+    StopAll,
+    KillAll,
+    Lose { loss: Loss, kills_all: bool },
+    BlockPort { from: From },
 }
 
 /// A fault that was chosen.
@@ -106,11 +158,17 @@ impl Fault {
     /// Chooses a fault of a kind while broker `master` leads. With `masters_only`, one of the master, and one that costs the group its
     /// master where the kind can.
     pub(super) fn choose(dice: &mut Dice, kind: Kind, master: usize, masters_only: bool) -> Fault {
+        let slave = |dice: &mut Dice| NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS);
         let target = match dice.below(10) {
             _ if kind == Kind::ReplaceController => NodeId::controller(0),
-            _ if masters_only => NodeId::broker(master),
+            any if matches!(kind, Kind::RollingRestart | Kind::Upgrade | Kind::ShortLog | Kind::EmptyLog) => {
+                NodeId::broker((master + any as usize) % BROKERS)
+            }
+            _ if masters_only || matches!(kind, Kind::Elect | Kind::ElectJoiner | Kind::BlockPort) => {
+                NodeId::broker(master)
+            }
             0..=6 => NodeId::broker(master),
-            7 | 8 => NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS),
+            7 | 8 => slave(dice),
             _ if kind.needs_disk() || kind == Kind::ReplaceBroker => NodeId::broker(master),
             _ => {
                 let others: Vec<NodeId> = NodeId::founders().into_iter().filter(|id| id.role != Role::Broker).collect();
@@ -140,10 +198,31 @@ impl Fault {
             Kind::Clock => (What::Clock { seconds: dice.pick(&[30, 3600, 86_400]) * dice.pick(&[1, -1]) }, false),
             Kind::ReplaceController => (What::ReplaceController { killed: dice.below(2) == 0 }, false),
             Kind::ReplaceBroker => (What::ReplaceBroker, true),
+            Kind::Elect => (What::Elect { slave: slave(dice) }, true),
+            Kind::ElectJoiner => (What::ElectJoiner { slave: slave(dice), is_empty: dice.below(2) == 0 }, true),
+            Kind::Stop => (What::Stop, true),
+            Kind::RollingRestart => (What::Rolling { pause: Duration::from_millis(500) }, false),
+            Kind::Upgrade => (What::Rolling { pause: UPGRADE_PAUSE }, false),
+            Kind::StopAll => (What::StopAll, false),
+            Kind::KillAll => (What::KillAll, false),
+            Kind::ShortLog | Kind::EmptyLog => {
+                let loss = if kind == Kind::ShortLog { Loss::Tail } else { dice.pick(&[Loss::Log, Loss::Store]) };
+                (What::Lose { loss, kills_all: target != NodeId::broker(master) || dice.below(2) == 0 }, false)
+            }
+            Kind::BlockPort => {
+                (What::BlockPort { from: dice.pick(&[From::Brokers, From::Brokers, From::Everybody]) }, false)
+            }
         };
         let of_master = costs && target == NodeId::broker(master);
         let hold = match (kind, of_master) {
-            (Kind::Kill | Kind::ReplaceController | Kind::ReplaceBroker, _) | (_, true) => dice.below(3000),
+            (
+                Kind::Elect | Kind::ElectJoiner | Kind::RollingRestart | Kind::Upgrade | Kind::StopAll | Kind::KillAll,
+                _,
+            ) => 0,
+            (Kind::ShortLog | Kind::EmptyLog | Kind::BlockPort, _) => 2000 + dice.below(2000),
+            (Kind::Kill | Kind::Stop | Kind::ReplaceController | Kind::ReplaceBroker, _) | (_, true) => {
+                dice.below(3000)
+            }
             (Kind::Pause, _) => 2000 + dice.below(5000),
             (Kind::Clock, _) => 6000 + dice.below(2000), // controllers and NameServers look for the dead every 5 s
             _ => 6000 + dice.below(14_000),
@@ -151,7 +230,7 @@ impl Fault {
         Fault { kind, what, target, of_master, hold: Duration::from_millis(hold) }
     }
 
-    pub(super) fn begin(&self, nodes: &mut Nodes) -> Result<(), BenchError> {
+    pub(super) fn begin(&self, nodes: &mut Nodes, history: &History) -> Result<(), BenchError> {
         match self.what {
             What::Kill | What::ReplaceBroker | What::ReplaceController { killed: true } => nodes.kill(self.target),
             What::ReplaceController { killed: false } => {}
@@ -161,13 +240,27 @@ impl Fault {
             What::DiskFull => nodes.disks[self.target.index].fill()?,
             What::SlowDisk { bytes } => nodes.disks[self.target.index].slow(Some(bytes))?,
             What::Clock { seconds } => clocks::step(nodes, self.target, seconds)?,
+            What::Elect { slave } => elect::member(nodes, slave)?,
+            What::ElectJoiner { slave, is_empty } => elect::joiner(nodes, slave, is_empty)?,
+            What::Stop => nodes.stop(&[self.target])?,
+            What::Rolling { pause } => restart::rolling(nodes, history, self.target.index, pause)?,
+            What::StopAll => nodes.stop(&nodes.current())?,
+            What::KillAll => nodes.kill_together(&nodes.current()),
+            What::Lose { loss, kills_all } => restart::with_loss(nodes, history, self.target, loss, kills_all)?,
+            What::BlockPort { from } => nodes.net.block(self.target.host(), &CLIENT_PORTS, &self.others(from), true)?,
         }
         Ok(())
     }
 
     pub(super) fn heal(&self, nodes: &mut Nodes) -> Result<(), BenchError> {
         match self.what {
-            What::Kill => nodes.start(self.target)?,
+            What::Kill | What::Stop | What::StopAll | What::KillAll | What::Lose { .. } => nodes.start_stopped()?,
+            What::Elect { .. } | What::ElectJoiner { .. } | What::Rolling { .. } => {}
+            What::BlockPort { from } => {
+                nodes.kill(self.target);
+                nodes.net.block(self.target.host(), &CLIENT_PORTS, &self.others(from), false)?;
+                nodes.start(self.target)?;
+            }
             What::Pause => nodes.signal(self.target, Signal::SIGCONT),
             What::Cut { .. } => nodes.net.cut(&[])?,
             What::Slow { .. } => nodes.net.slow(self.target.host(), None)?,
@@ -180,23 +273,31 @@ impl Fault {
         Ok(())
     }
 
-    fn cuts(&self) -> Vec<Cut> {
-        let What::Cut { from, out, into } = self.what else { return Vec::new() };
+    /// The hosts that the target is cut off from.
+    fn others(&self, from: From) -> Vec<u8> {
         let node = self.target.host();
         let hosts = |ids: Vec<NodeId>| ids.into_iter().map(NodeId::host).filter(|host| *host != node).collect();
-        let others: Vec<u8> = match from {
+        match from {
             From::Everybody => [vec![HOST], hosts(NodeId::everybody())].concat(),
             From::Nodes => hosts(NodeId::everybody()),
             From::Controllers => hosts(NodeId::all(Role::Controller).collect()),
             From::Brokers => hosts(NodeId::all(Role::Broker).collect()),
-        };
-        let both = others.into_iter().flat_map(|other| [(out, (node, other)), (into, (other, node))]);
+        }
+    }
+
+    fn cuts(&self) -> Vec<Cut> {
+        let What::Cut { from, out, into } = self.what else { return Vec::new() };
+        let node = self.target.host();
+        let both = self.others(from).into_iter().flat_map(|other| [(out, (node, other)), (into, (other, node))]);
         both.filter_map(|(cut, pair)| cut.then_some(pair)).collect()
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if matches!(self.what, What::StopAll | What::KillAll) {
+            return f.write_str(self.kind.word());
+        }
         write!(f, "{} of {}", self.kind.word(), self.target)?;
         match self.what {
             What::Cut { from, out, into } => {
@@ -212,6 +313,14 @@ impl fmt::Display for Fault {
             What::SlowDisk { bytes } => write!(f, ", {} KiB/s", bytes >> 10),
             What::Clock { seconds } => write!(f, " and all others, {seconds:+} s"),
             What::ReplaceController { killed: true } => write!(f, ", killed first"),
+            What::Elect { slave } | What::ElectJoiner { slave, is_empty: false } => write!(f, "'s successor, {slave}"),
+            What::ElectJoiner { slave, is_empty: true } => write!(f, "'s successor, an empty {slave}"),
+            What::Rolling { .. } => write!(f, " and then the others"),
+            What::Lose { loss, kills_all } => {
+                let loss = format!("{loss:?}").to_lowercase();
+                write!(f, ", which loses its {loss}{}", if kills_all { ", with all brokers killed" } else { "" })
+            }
+            What::BlockPort { from } => write!(f, " for {}", format!("{from:?}").to_lowercase()),
             _ => Ok(()),
         }
     }

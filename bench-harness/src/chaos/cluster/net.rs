@@ -92,6 +92,15 @@ impl Net {
         Ok(())
     }
 
+    /// Drops what a node sends from these TCP ports to these peers, or stops dropping it. Its other ports still work.
+    pub(super) fn block(&self, node: u8, ports: &[u16], peers: &[u8], is_blocked: bool) -> Result<(), BenchError> {
+        let (verb, mut lines) = (if is_blocked { "add" } else { "del" }, String::new());
+        for peer in peers.iter().map(|peer| self.address(*peer)) {
+            lines.extend(ports.iter().map(|port| format!("rule {verb} to {peer} ipproto 6 sport {port} blackhole\n")));
+        }
+        batch(Some(&self.space(node)), &lines)
+    }
+
     /// What a node sends and gets is held to so many bits a second each way; `None`: as fast as it goes.
     pub(super) fn slow(&self, node: u8, kbit: Option<u32>) -> Result<(), BenchError> {
         let (space, outer) = (self.space(node), self.outer(node));

@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fmt, fs};
 
 pub(super) const GROUP_NAME: &str = "chaos";
@@ -17,9 +18,12 @@ const CONTROLLERS: usize = 3;
 const CONTROLLER_PLACES: usize = 2 * CONTROLLERS;
 const NAMESRVS: usize = 2;
 const BROKER_PORT: u16 = 10911;
+/// A broker's main port and its fast one.
+pub(super) const CLIENT_PORTS: [u16; 2] = [BROKER_PORT, BROKER_PORT - 2];
 const CONTROLLER_PORT: u16 = 9877;
 const NAMESRV_PORT: u16 = 9876;
 pub(super) const SEGMENT_BYTES: u64 = 16 << 20;
+const STOP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
@@ -104,6 +108,8 @@ impl fmt::Display for NodeId {
 /// What is the same for all nodes.
 pub(super) struct Setting {
     pub(super) bin: PathBuf,
+    /// What each broker runs until it is upgraded.
+    pub(super) old_bins: [Option<PathBuf>; BROKERS],
     pub(super) dir: PathBuf,
     /// Lines of every broker's configuration, behind the harness's own.
     pub(super) more: String,
@@ -231,11 +237,12 @@ impl Nodes {
         let log = self.setting.dir.join(format!("{}-{}.log", id.role.word(), id.index));
         let through = self.clocks.iter().filter(|(of, _)| *of == id).flat_map(|(_, clock)| clock.through());
         let through: Vec<String> = through.map(|word| shown(Path::new(&word))).collect();
+        let old_bin = self.setting.old_bins.get(id.index).filter(|_| id.role == Role::Broker).and_then(Option::as_ref);
         let command = format!(
             "ip netns exec {} {} {} {} -c {} >>{} 2>&1",
             self.net.space(id.host()),
             through.join(" "),
-            shown(&self.setting.bin),
+            shown(old_bin.unwrap_or(&self.setting.bin)),
             id.role.word(),
             shown(&self.conf(id)),
             shown(&log)
@@ -266,7 +273,39 @@ impl Nodes {
         self.node(id).server = None;
     }
 
-    /// SIGSTOP or SIGCONT.
+    /// No node has the time to react to the death of another.
+    pub(super) fn kill_together(&mut self, ids: &[NodeId]) {
+        ids.iter().for_each(|id| self.signal(*id, Signal::SIGKILL));
+        ids.iter().for_each(|id| self.kill(*id));
+    }
+
+    /// SIGTERM to all at once; they are gone when this returns.
+    pub(super) fn stop(&mut self, ids: &[NodeId]) -> Result<(), BenchError> {
+        ids.iter().for_each(|id| self.signal(*id, Signal::SIGTERM));
+        for id in ids {
+            if self.node(*id).server.take().is_some_and(|server| !server.wait(STOP_MAX)) {
+                return Err(BenchError::Wrong(format!("{id} did not stop within {STOP_MAX:?} of SIGTERM")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The nodes that run between faults.
+    pub(super) fn current(&self) -> Vec<NodeId> {
+        NodeId::founders().into_iter().map(|id| self.successor(id)).collect()
+    }
+
+    /// Starts those that were stopped or killed, but none that has exited by itself.
+    pub(super) fn start_stopped(&mut self) -> Result<(), BenchError> {
+        let fallen = self.fallen();
+        self.current().into_iter().filter(|id| !fallen.contains(id)).try_for_each(|id| self.start(id))
+    }
+
+    /// Takes effect at the broker's next start.
+    pub(super) fn upgrade(&mut self, broker: NodeId) {
+        self.setting.old_bins[broker.index] = None;
+    }
+
     pub(super) fn signal(&mut self, id: NodeId, signal: Signal) {
         if let Some(server) = &self.node(id).server {
             server.signal(signal);

@@ -64,6 +64,10 @@ pub(super) fn replicas(nodes: &Nodes, queues: u32) -> Result<Vec<Replica>, Bench
             let cache = epochs(broker).await?;
             let epochs = cache.epoch_list.iter().map(|one| (one.epoch, one.start_offset, one.end_offset)).collect();
             let mut replica = Replica { epochs, queues: Vec::new() };
+            // A master also writes records of its own, so the last epoch may grow between two of these reads.
+            if let Some((_, _, end)) = replica.epochs.last_mut() {
+                *end = i64::MAX;
+            }
             for queue in 0..queues {
                 replica.queues.push(read_queue(broker, queue).await?);
             }

@@ -1,7 +1,12 @@
 //! Prints the statistics of a run.
 use super::check::Verdict;
 use super::history::{Event, Outcome};
+use super::judge::Findings;
+use super::operation::Workload;
 use std::collections::BTreeMap;
+
+/// The most violations of one workload that are printed.
+const PRINTED_MAX: usize = 3;
 
 /// A fault that was to cost the group its master: of which kind, when, and how long until another broker acknowledged a send that was
 /// begun after it (ms); `None`: none did before the next fault.
@@ -43,8 +48,41 @@ fn quantile(sorted: &[i64], share: f64) -> i64 {
     sorted.get(at.max(1) - 1).copied().unwrap_or_default()
 }
 
-pub(super) fn print(events: &[Event], verdict: &Verdict, failovers: u32, seed: u64) {
-    println!("seed {seed}: {failovers} failovers");
+/// For each kind of fault, how often it was injected, and how often another broker became master before the next fault.
+fn failovers(events: &[Event]) -> BTreeMap<&'static str, (u32, u32)> {
+    let (mut counts, mut cause, mut master) = (BTreeMap::<_, (u32, u32)>::new(), "no fault", None);
+    for event in events {
+        match event {
+            Event::Fault { kind, .. } => {
+                cause = kind;
+                counts.entry(cause).or_default().0 += 1;
+            }
+            Event::Master { broker, .. } if master.replace(broker).is_some_and(|old| old != broker) => {
+                counts.entry(cause).or_default().1 += 1
+            }
+            _ => {}
+        }
+    }
+    counts
+}
+
+pub(super) fn print_failovers(events: &[Event], seed: u64) {
+    let counts = failovers(events);
+    println!("seed {seed}: {} failovers", counts.values().map(|(_, failovers)| failovers).sum::<u32>());
+    counts.iter().for_each(|(kind, (faults, failovers))| println!("  {kind}: {faults} faults, {failovers} failovers"));
+}
+
+pub(super) fn print_state(workload: Workload, findings: &Findings) {
+    let Findings { acknowledged, indeterminate, excused, violations } = findings;
+    let counts = Vec::from_iter(acknowledged.iter().map(|(action, count)| format!("{count} {action:?}"))).join(", ");
+    println!(
+        "{workload:?}: {counts}; {indeterminate} indeterminate, {excused} excused, {} violations",
+        violations.len()
+    );
+    violations.iter().take(PRINTED_MAX).for_each(|text| println!("VIOLATION: {text}"));
+}
+
+pub(super) fn print_messages(events: &[Event], verdict: &Verdict) {
     println!(
         "sends: {} acknowledged, {} failed ({} stored after all), {} unknown ({} stored)",
         verdict.acknowledged, verdict.failed, verdict.failed_stored, verdict.unknown, verdict.unknown_stored
@@ -80,7 +118,6 @@ pub(super) fn print(events: &[Event], verdict: &Verdict, failovers: u32, seed: u
     }
     losses(verdict, &changes);
     verdict.told.iter().for_each(|text| println!("VIOLATION: {text}"));
-    println!("{} violations", verdict.violations);
 }
 
 /// What was lost by each fault: how many, and the time in which it was acknowledged.
@@ -115,10 +152,18 @@ fn losses(verdict: &Verdict, changes: &[Change]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::cluster::history::Impact;
 
     #[test]
     fn the_time_to_a_new_master_ends_with_another_brokers_acknowledgement() {
-        let fault = |at_ms| Event::Fault { at_ms, kind: "kill", what: String::new(), broker: Some(0), of_master: true };
+        let fault = |at_ms| Event::Fault {
+            at_ms,
+            kind: "kill",
+            what: String::new(),
+            broker: Some(0),
+            of_master: true,
+            impact: Impact::Crash,
+        };
         let send = |begun_ms, broker, outcome| Event::Send {
             id: 1,
             begun_ms,

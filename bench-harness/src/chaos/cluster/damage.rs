@@ -1,0 +1,34 @@
+//! Takes acknowledged records from the store of a killed broker, as a power cut or a lost disk does.
+use super::nodes::SEGMENT_BYTES;
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// Drops the log from offset `end` on. All other files stay, so they describe records that are gone.
+pub(super) fn shorten_log(store: &Path, end: u64) -> io::Result<()> {
+    for entry in fs::read_dir(store.join("commitlog"))? {
+        let entry = entry?;
+        let Ok(start) = entry.file_name().to_string_lossy().parse::<u64>() else { continue };
+        if start >= end {
+            fs::remove_file(entry.path())?;
+        } else if end - start < SEGMENT_BYTES {
+            let segment = File::options().write(true).open(entry.path())?;
+            segment.set_len(end - start)?;
+            segment.set_len(SEGMENT_BYTES)?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes everything but the files that make the broker the same member of its group.
+pub(super) fn empty_store(store: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(store)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            fs::remove_dir_all(path)?;
+        } else if !path.ends_with("brokerIdentity") && !path.ends_with("controllerMembers") {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}

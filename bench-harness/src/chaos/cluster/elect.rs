@@ -1,0 +1,49 @@
+//! An operator's elections. They call the controllers directly, because starting `uringmq admin` would give a joining
+//! replica time to catch up.
+use super::nodes::{GROUP_NAME, NodeId, Nodes};
+use super::{replace, wait};
+use crate::model::clients::Link;
+use crate::support::error::BenchError;
+use std::time::Duration;
+use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
+use uringmq_proto::codes::request;
+
+const CALL_MAX: Duration = Duration::from_secs(3);
+
+/// The leading controller, and what it says of the group.
+fn leader(nodes: &Nodes) -> Option<(Link, ReplicasInfo)> {
+    nodes.members.clone().find_map(|number| {
+        let mut link = Link::connect_within(nodes.at(NodeId::controller(number)), CALL_MAX).ok()?;
+        let groups = format!("[\"{GROUP_NAME}\"]");
+        let response = link.succeed(request::CONTROLLER_GET_SYNC_STATE_DATA, &[], groups.as_bytes()).ok()?;
+        let mut all: BrokerReplicasInfo = uringmq_proto::body::parse(&response.body).ok()?;
+        Some((link, all.replicas_info_table.remove(GROUP_NAME)?))
+    })
+}
+
+/// The broker's id, if it is in the SyncStateSet.
+fn member_id(group: &ReplicasInfo, address: &str) -> Option<i64> {
+    group.in_sync_replicas.iter().find(|member| member.broker_address == address).map(|member| member.broker_id)
+}
+
+/// Elects a broker as soon as it is in the SyncStateSet.
+pub(super) fn member(nodes: &Nodes, broker: NodeId) -> Result<(), BenchError> {
+    let address = nodes.at(broker).to_string();
+    wait::require(&format!("{broker} to be in sync and elected"), || {
+        let Some((mut link, group)) = leader(nodes) else { return false };
+        let Some(id) = member_id(&group, &address) else { return false };
+        let ext = [("brokerName", GROUP_NAME.into()), ("brokerId", id.into()), ("designateElect", "true".into())];
+        group.master_broker_id == Some(id) || link.succeed(request::CONTROLLER_ELECT_MASTER, &ext, b"").is_ok()
+    })
+}
+
+/// Kills a slave, lets it fall behind or replaces it by an empty one, and elects it the moment it is in sync.
+pub(super) fn joiner(nodes: &mut Nodes, slave: NodeId, is_empty: bool) -> Result<(), BenchError> {
+    nodes.kill(slave);
+    let address = nodes.at(slave).to_string();
+    let has_left = || leader(nodes).is_some_and(|(_, group)| member_id(&group, &address).is_none());
+    wait::require(&format!("{slave} to leave the SyncStateSet"), has_left)?;
+    wait::rest(Duration::from_secs(1))?;
+    if is_empty { replace::broker(nodes, slave) } else { nodes.start(slave) }?;
+    member(nodes, slave)
+}

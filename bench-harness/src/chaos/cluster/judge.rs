@@ -1,0 +1,78 @@
+//! Judges what the workloads have recorded. It sends no requests and reads no clock.
+mod deliveries;
+mod keys;
+mod pops;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use super::history::Event;
+use super::operation::{Action, Operation, Workload};
+use std::collections::BTreeMap;
+use timeline::Timeline;
+
+/// The most operations that a violation shows.
+const EVIDENCE_MAX: usize = 12;
+
+/// The outcome of one workload.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    pub(super) acknowledged: BTreeMap<Action, usize>,
+    pub(super) indeterminate: usize,
+    /// Repeats of what was in flight in a crash, and what an older release does not promise.
+    pub(super) excused: usize,
+    pub(super) violations: Vec<String>,
+}
+
+struct Judge<'a> {
+    timeline: &'a Timeline<'a>,
+    findings: Findings,
+}
+
+impl Judge<'_> {
+    /// `evidence` ends with the operation that shows the violation.
+    fn violation(&mut self, what: &str, evidence: &[&Operation]) {
+        let Some(last) = evidence.last() else { return };
+        let evidence = &evidence[evidence.len().saturating_sub(EVIDENCE_MAX)..];
+        let mut lines = self.timeline.context(evidence[0].call.begun_ms, last.call.done_ms);
+        lines.extend(evidence.iter().map(|operation| (operation.call.begun_ms, operation.to_string())));
+        lines.sort_by_key(|(at_ms, _)| *at_ms);
+        let lines = Vec::from_iter(lines.into_iter().map(|(_, line)| line)).join("\n    ");
+        self.findings.violations.push(format!("{:?} {}: {what}\n    {lines}", last.workload, last.key));
+    }
+
+    fn violation_unless(&mut self, is_excused: bool, what: &str, evidence: &[&Operation]) {
+        if is_excused { self.findings.excused += 1 } else { self.violation(what, evidence) }
+    }
+}
+
+/// An older release may lose the state of the last `window_ms` when its master changes.
+pub(super) fn judge(events: &[Event], workload: Workload, window_ms: i64) -> Findings {
+    let mut judge = Judge { timeline: &Timeline::of(events, window_ms), findings: Findings::default() };
+    let all = Vec::from_iter(events.iter().filter_map(|event| match event {
+        Event::State(operation) if operation.workload == workload => Some(operation),
+        _ => None,
+    }));
+    let mut by_key = BTreeMap::<usize, Vec<&Operation>>::new();
+    for operation in &all {
+        by_key.entry(operation.key).or_default().push(operation);
+        match operation.is_acknowledged() {
+            true => *judge.findings.acknowledged.entry(operation.action).or_default() += 1,
+            false => judge.findings.indeterminate += 1,
+        }
+    }
+    use Workload::*;
+    let check = match workload {
+        Topics | Groups | Users | Offsets | Modes | Locks => keys::check,
+        Timers | NewTopicTimers | Delays | Transactions => deliveries::check,
+        Pops | OrderedPops => pops::check,
+    };
+    by_key.values().for_each(|history| check(&mut judge, history));
+    if workload == OrderedPops {
+        pops::check_order(&mut judge, &all);
+    }
+    let mut findings = judge.findings;
+    let missing = workload.actions().iter().filter(|action| !findings.acknowledged.contains_key(action));
+    findings.violations.extend(missing.map(|action| format!("{workload:?}: {action:?} was never exercised")));
+    findings
+}

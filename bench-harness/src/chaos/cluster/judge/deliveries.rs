@@ -1,0 +1,74 @@
+//! A timer, a delayed message or a transaction must reach its topic once, or never, as the delivery model says.
+use super::Judge;
+use super::timeline::Timeline;
+use crate::chaos::cluster::operation::{Action, Operation, Workload};
+use crate::model::ops::Topic;
+use crate::model::reference::{Entry, Fault, Model, Promise, Symptom};
+
+/// The model stops at its first fault, so each message gets a model of its own, with this topic.
+const TOPIC: Topic = Topic::Orders;
+
+/// Judges the history of one message.
+pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
+    let (timeline, sent) = (judge.timeline, history[0]);
+    if !matches!(sent.action, Action::Send | Action::SendBack) {
+        return judge.violation("was never sent", history);
+    }
+    if let Err(fault) = replay(history) {
+        let (what, is_excused) = match fault.symptom {
+            Symptom::NotStored => {
+                ("is lost", sent.workload == Workload::NewTopicTimers && timeline.may_be_uncopied(sent))
+            }
+            Symptom::Early => ("was delivered early", false),
+            _ if sent.workload == Workload::Transactions => ("was delivered without a commit", false),
+            // An older release that becomes master delivers timers before it has replayed their recalls.
+            _ => ("was delivered after its recall", timeline.may_be_uncopied(sent)),
+        };
+        judge.violation_unless(is_excused, what, history);
+    }
+    let is_end = |operation: &&Operation| matches!(operation.action, Action::Commit | Action::Rollback);
+    let ended = history.iter().copied().filter(is_end).find(|end| end.is_acknowledged());
+    let copies = Vec::from_iter(history.iter().filter(|operation| operation.action == Action::Receive));
+    for pair in copies.windows(2) {
+        judge.violation_unless(may_repeat(timeline, sent, ended, pair[0]), "was delivered twice", history);
+    }
+    if let Some(end) = ended
+        && history.iter().any(|check| check.action == Action::Check && check.call.epoch > end.call.epoch)
+    {
+        judge.violation_unless(timeline.may_be_uncopied(end), "was open again after its end", history);
+    }
+    if sent.workload == Workload::Transactions && sent.is_acknowledged() && !history.iter().any(is_end) {
+        judge.violation("was never checked", history);
+    }
+}
+
+fn may_repeat(timeline: &Timeline<'_>, sent: &Operation, ended: Option<&Operation>, copy: &Operation) -> bool {
+    // A commit that its first master has acknowledged is no longer in flight.
+    let is_settled = ended.is_some_and(|end| end.call.epoch == sent.call.epoch);
+    timeline.is_in_crash(copy) && !is_settled || timeline.may_be_uncopied(copy) || timeline.may_be_uncopied(sent)
+}
+
+/// Gives the model the history up to the first delivery.
+fn replay(history: &[&Operation]) -> Result<(), Fault> {
+    let (mut model, sent) = (Model::new(), history[0]);
+    let promise = match sent.workload {
+        Workload::Transactions => Promise::Withheld("it is not committed"),
+        _ => Promise::Due(sent.due_ms),
+    };
+    let (id, mut is_owed) = (model.log.send(TOPIC, None, promise), sent.is_acknowledged());
+    for operation in history {
+        let done_ms = operation.call.done_ms;
+        match operation.action {
+            Action::Recall if operation.is_acknowledged() => model.log.recalled(id, done_ms),
+            Action::Recall => is_owed = false,
+            // If the request is lost, the broker's check gets the same decision.
+            Action::Commit | Action::Rollback => {
+                model.log.decide(id, operation.action == Action::Commit);
+                is_owed |= operation.is_acknowledged();
+            }
+            Action::Receive => return model.stored(TOPIC, 0, Entry { id, log_offset: 0 }, done_ms),
+            _ => {}
+        }
+    }
+    model.log.check_stored(|_, _| is_owed)
+}

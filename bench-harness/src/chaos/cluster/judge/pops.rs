@@ -1,0 +1,69 @@
+//! A popped message comes again until it is acknowledged, but not while it is invisible, and not afterwards. The
+//! delivery model's accounts cannot judge this, because they need the response of every pop.
+use super::Judge;
+use crate::chaos::cluster::operation::{Action, Operation, RETRY, Workload};
+use crate::model::reference::CLOCK_SLACK_MS;
+use std::collections::BTreeMap;
+
+/// Whether `operation` ended within the invisible time of `pop`.
+fn is_within(operation: &Operation, pop: &Operation) -> bool {
+    operation.call.done_ms + CLOCK_SLACK_MS < pop.due_ms
+}
+
+/// Judges the history of one message.
+pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
+    let (timeline, sent) = (judge.timeline, history[0]);
+    if sent.action != Action::Send {
+        return judge.violation("was never sent", history);
+    }
+    let of = |action| history.iter().copied().filter(move |operation| operation.action == action);
+    if sent.is_acknowledged() && of(Action::Ack).next().is_none() {
+        judge.violation("is lost: it is not acknowledged, and no pop returns it", history);
+    }
+    for (pop, again) in of(Action::Receive).zip(of(Action::Receive).skip(1)) {
+        let ack = of(Action::Ack).find(|ack| ack.is_acknowledged() && ack.due_ms == pop.due_ms && is_within(ack, pop));
+        let what = match ack {
+            Some(ack) if ack.call.done_ms <= again.call.begun_ms => "was delivered again after its acknowledgement",
+            _ if is_within(again, pop) => "was delivered again while it was invisible",
+            _ => continue,
+        };
+        // Neither an unordered pop nor a revival waits for the slaves. An acknowledgement confirms all before it.
+        let is_confirmed = ack.is_some_and(|ack| ack.call.epoch == pop.call.epoch);
+        let was_in_flight = match again.call.epoch == pop.call.epoch {
+            true => again.value == RETRY && sent.call.epoch < pop.call.epoch,
+            false => !is_confirmed,
+        };
+        let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop)
+            || history.iter().any(|operation| timeline.may_be_uncopied(operation));
+        // There are two copies from here on, which the history cannot tell apart.
+        return judge.violation_unless(is_excused, what, history);
+    }
+}
+
+/// Judges the history of an ordered queue: a pop returns a message only together with all earlier unacknowledged ones,
+/// and only if no other pop holds them.
+pub(super) fn check_order(judge: &mut Judge<'_>, history: &[&Operation]) {
+    // The send or the last pop of each message whose acknowledgement has not begun.
+    let mut open = BTreeMap::<usize, &Operation>::new();
+    for &operation in history {
+        match operation.action {
+            Action::Ack => drop(open.remove(&operation.key)),
+            Action::Send if operation.is_acknowledged() => drop(open.insert(operation.key, operation)),
+            Action::Receive => {
+                open.retain(|key, earlier| {
+                    let what = match earlier.action {
+                        _ if earlier.call == operation.call => return true,
+                        Action::Receive if is_within(operation, earlier) => "the queue has two holders",
+                        _ if *key < operation.key => "was delivered before an earlier message was acknowledged",
+                        _ => return true,
+                    };
+                    let is_excused = earlier.action == Action::Receive && judge.timeline.may_be_uncopied(earlier);
+                    judge.violation_unless(is_excused, what, &[earlier, operation]);
+                    false
+                });
+                open.insert(operation.key, operation);
+            }
+            _ => {}
+        }
+    }
+}

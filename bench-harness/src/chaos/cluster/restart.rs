@@ -1,0 +1,51 @@
+//! Restarts that involve more than one node or more than one step.
+use super::history::History;
+use super::nodes::{BROKERS, NodeId, Nodes, Role};
+use super::{damage, wait};
+use crate::support::error::BenchError;
+use std::time::Duration;
+
+/// What a killed broker has lost when it returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// The last second of its log.
+    Tail,
+    Log,
+    /// All but its identity.
+    Store,
+}
+
+/// Stops and starts each broker, from `first` on. Before each stop the whole group serves for `pause`. A broker that
+/// ran an older binary is upgraded.
+pub(super) fn rolling(nodes: &mut Nodes, history: &History, first: usize, pause: Duration) -> Result<(), BenchError> {
+    for broker in (first..first + BROKERS).map(|index| NodeId::broker(index % BROKERS)) {
+        wait::whole(history)?;
+        wait::rest(pause)?;
+        nodes.stop(&[broker])?;
+        nodes.upgrade(broker);
+        nodes.start(broker)?;
+    }
+    Ok(())
+}
+
+/// Kills `victim` or all brokers. Then starts only `victim`, without some of what it has confirmed.
+pub(super) fn with_loss(
+    nodes: &mut Nodes,
+    history: &History,
+    victim: NodeId,
+    loss: Loss,
+    kills_all: bool,
+) -> Result<(), BenchError> {
+    let (store, end) = (nodes.store(victim.index), history.live().acknowledged_phy);
+    if loss == Loss::Tail {
+        wait::rest(Duration::from_secs(1))?;
+    }
+    nodes.kill_together(&Vec::from_iter(NodeId::all(Role::Broker).filter(|id| kills_all || *id == victim)));
+    let damaged = match loss {
+        Loss::Tail => damage::shorten_log(&store, end),
+        Loss::Log => damage::shorten_log(&store, 0),
+        Loss::Store => damage::empty_store(&store),
+    };
+    damaged.map_err(BenchError::io(format!("damaging {}", store.display())))?;
+    nodes.start(victim)
+}

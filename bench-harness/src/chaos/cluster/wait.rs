@@ -1,0 +1,60 @@
+//! The main thread's waits. Each has a limit, and SIGINT or SIGTERM ends it with an error.
+use super::history::{History, Live};
+use super::nodes::BROKERS;
+use crate::support::error::BenchError;
+use crate::support::peer::now_ms;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+static STOPPED: AtomicBool = AtomicBool::new(false);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The longest wait for the group to be whole: at the start, and after a fault.
+pub(super) const WHOLE_MAX: Duration = Duration::from_secs(90);
+
+/// Returns whether `holds` became true in time.
+pub(super) fn until(most: Duration, mut holds: impl FnMut() -> bool) -> Result<bool, BenchError> {
+    let deadline = Instant::now() + most;
+    while !holds() {
+        if STOPPED.load(Ordering::Relaxed) {
+            return Err(BenchError::Process("stopped by a signal".to_owned()));
+        }
+        if Instant::now() > deadline {
+            return Ok(false);
+        }
+        thread::sleep(LOOK_EVERY);
+    }
+    Ok(true)
+}
+
+/// It is a violation if `what` does not happen within [`WHOLE_MAX`].
+pub(super) fn require(what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
+    let late = || BenchError::Wrong(format!("timed out after {WHOLE_MAX:?} waiting for {what}"));
+    until(WHOLE_MAX, holds)?.then_some(()).ok_or_else(late)
+}
+
+pub(super) fn rest(time: Duration) -> Result<(), BenchError> {
+    until(time, || false).map(drop)
+}
+
+/// Waits until all brokers are in the SyncStateSet and a new send is acknowledged.
+pub(super) fn whole(history: &History) -> Result<(), BenchError> {
+    let begun = now_ms();
+    let is_whole = |live: Live| {
+        live.in_sync == BROKERS && live.master.is_some() && live.acknowledged.is_some_and(|(at, _)| at >= begun)
+    };
+    require("the group to recover", || is_whole(history.live()))?;
+    // The send may have succeeded because the set has just shrunk, which the clients learn later.
+    rest(Duration::from_millis(300))?;
+    require("the group to recover", || is_whole(history.live()))
+}
+
+pub(super) fn catch_signals() {
+    extern "C" fn stop(_: libc::c_int) {
+        STOPPED.store(true, Ordering::Relaxed);
+    }
+    for signal in [libc::SIGINT, libc::SIGTERM] {
+        // SAFETY: the handler stores into an atomic and does nothing else.
+        unsafe { libc::signal(signal, stop as *const () as libc::sighandler_t) };
+    }
+}

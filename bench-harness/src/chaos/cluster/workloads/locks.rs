@@ -1,0 +1,111 @@
+//! Locks and unlocks queues. No request reads a lock, so a new client tries to take it: a grant shows that it was free.
+use super::Client;
+use super::requests::RETRIES;
+use super::session::Session;
+use crate::chaos::cluster::nodes::GROUP_NAME;
+use crate::chaos::cluster::operation::{ABSENT, Action};
+use serde_json::json;
+use uringmq_proto::body::lock::LockBatchResponse;
+use uringmq_proto::codes::request;
+
+/// Of the topic and the group.
+const NAME: &str = "Locks";
+const HELD: &str = "held";
+/// For each queue, one visit in so many unlocks it.
+const VISITS_PER_UNLOCK: [u32; 4] = [2, 2, 2, 60];
+const QUEUES: usize = VISITS_PER_UNLOCK.len();
+/// A lock lasts 60 s. One that is older than this is not relied on.
+const TRUSTED_MS: i64 = 55_000;
+/// A refusal that takes longer may mean that the slaves did not confirm the grant.
+const PROMPT_MS: i64 = 500;
+
+#[derive(Default)]
+struct Queue {
+    /// The clients that may hold it.
+    clients: Vec<usize>,
+    /// When its holder asked for it, unless that has begun to unlock it.
+    granted_ms: Option<i64>,
+}
+
+#[derive(Default)]
+pub(super) struct Locks {
+    queues: [Queue; QUEUES],
+    key: usize,
+}
+
+fn body(key: usize, client: usize) -> Vec<u8> {
+    let queue = json!({"topic": NAME, "brokerName": GROUP_NAME, "queueId": key});
+    json!({"consumerGroup": NAME, "clientId": format!("client{client}"), "mqSet": [queue]}).to_string().into_bytes()
+}
+
+fn lock(session: &mut Session, key: usize, client: usize) -> Option<bool> {
+    let response = session.succeed(request::LOCK_BATCH_MQ, &[], &body(key, client))?;
+    Some(!uringmq_proto::body::parse::<LockBatchResponse>(&response.body).ok()?.lock_ok_mq_set.is_empty())
+}
+
+/// For a queue that should be free. A refusal counts only if it is prompt, and lies between two confirmed sends.
+fn insist(session: &mut Session, key: usize, client: usize) -> Option<bool> {
+    // The second request is a renewal, which must not succeed before the grant is confirmed.
+    if lock(session, key, client)? || lock(session, key, client)? {
+        return Some(true);
+    }
+    session.confirm()?;
+    match lock(session, key, client)? {
+        true => Some(true),
+        false if session.last.done_ms - session.last.begun_ms > PROMPT_MS => None,
+        false => session.confirm().map(|()| false),
+    }
+}
+
+impl Queue {
+    fn unlock(&mut self, session: &mut Session, key: usize) -> Option<()> {
+        self.granted_ms = None;
+        let unlock = |client: &usize| session.change(request::UNLOCK_BATCH_MQ, &[], &body(key, *client)).is_some();
+        if self.clients.iter().all(unlock) {
+            self.clients.clear();
+        }
+        session.record(Action::Unlock, key, ABSENT, 0)
+    }
+
+    fn contend(&mut self, session: &mut Session, key: usize) -> Option<()> {
+        let (client, begun_ms) = (session.serial(), session.last.done_ms);
+        let outcome = if self.clients.is_empty() { insist(session, key, client) } else { lock(session, key, client) };
+        if self.granted_ms.is_some_and(|granted_ms| session.last.done_ms - granted_ms > TRUSTED_MS) {
+            self.clients.push(client);
+            return self.unlock(session, key);
+        }
+        match outcome {
+            Some(false) => return session.record(Action::Read, key, HELD, 0),
+            Some(true) => {
+                session.record(Action::Read, key, ABSENT, 0);
+                self.granted_ms = Some(begun_ms);
+            }
+            None => session.doubt("not granted"),
+        }
+        self.clients.push(client);
+        session.record(Action::Lock, key, HELD, 0)
+    }
+}
+
+impl Client for Locks {
+    fn prepare(&mut self, session: &mut Session) -> Option<()> {
+        session.put_topic(NAME, QUEUES as u32)?;
+        session.put_group(NAME, RETRIES)
+    }
+
+    fn produce(&mut self, session: &mut Session) -> Option<()> {
+        let queue = &mut self.queues[self.key];
+        // After a failed request the lock stays, so that the next master is asked for it.
+        let is_due = session.last.failure.is_none() && fastrand::u32(..VISITS_PER_UNLOCK[self.key]) == 0;
+        if is_due && queue.granted_ms.is_some() { queue.unlock(session, self.key) } else { Some(()) }
+    }
+
+    fn collect(&mut self, session: &mut Session) -> Option<bool> {
+        self.key = (self.key + 1) % QUEUES;
+        let queue = &mut self.queues[self.key];
+        if queue.granted_ms.is_none() && !queue.clients.is_empty() {
+            queue.unlock(session, self.key)?;
+        }
+        queue.contend(session, self.key).map(|()| true)
+    }
+}

@@ -1,0 +1,158 @@
+//! A workload's connection to the master.
+//!
+//! The judges rely on two properties. A session never returns to an older epoch, so every read goes to a master that
+//! must have all of the session's acknowledged changes. And it waits for a response as long as the epoch lasts, so a
+//! request that it has abandoned cannot overtake a later one.
+use super::Shared;
+use crate::chaos::cluster::history::Event;
+use crate::chaos::cluster::operation::{Action, Call, Operation, Workload, time_of_day};
+use crate::chaos::cluster::secrets;
+use crate::model::clients::{Fields, Link, refusal};
+use crate::support::peer::now_ms;
+use serde_json::Value as Json;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use uringmq_proto::body::controller::EpochCache;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::OwnedCommand;
+use uringmq_security::signature::Credentials;
+
+/// How often a waiting session looks for a new epoch.
+const POLL: Duration = Duration::from_millis(250);
+/// How long it goes on with a deposed master, which must acknowledge nothing that its successor lacks.
+const LINGER: Duration = Duration::from_millis(500);
+
+pub(super) struct Session {
+    workload: Workload,
+    shared: Arc<Shared>,
+    link: Option<Link>,
+    deposed: Option<Instant>,
+    serial: usize,
+    pub(super) user: Credentials,
+    /// The latest request.
+    pub(super) last: Call,
+    pub(super) last_failure: String,
+    /// The master may have records that are not confirmed yet, and so hidden from pulls.
+    pub(super) has_unconfirmed: bool,
+}
+
+impl Session {
+    pub(super) fn new(workload: Workload, shared: Arc<Shared>) -> Self {
+        let (user, last, last_failure) = (secrets::operator(), Call::default(), "none".to_owned());
+        Session {
+            workload,
+            shared,
+            link: None,
+            deposed: None,
+            serial: 0,
+            user,
+            last,
+            last_failure,
+            has_unconfirmed: true,
+        }
+    }
+
+    /// A number that this workload has not used yet.
+    pub(super) fn serial(&mut self) -> usize {
+        self.serial += 1;
+        self.serial
+    }
+
+    fn must_leave(&mut self) -> bool {
+        let is_deposed = self.shared.history.live().epoch > self.last.epoch;
+        self.shared.has_ended.load(Ordering::Relaxed)
+            || is_deposed && self.deposed.get_or_insert_with(Instant::now).elapsed() > LINGER
+    }
+
+    /// Keeps the connection, or opens one to the master that the controllers name, once that has taken its role.
+    pub(super) fn connect(&mut self) -> Option<()> {
+        if self.link.is_some() && !self.must_leave() {
+            return Some(());
+        }
+        (self.link, self.deposed, self.has_unconfirmed) = (None, None, true);
+        let live = self.shared.history.live();
+        (self.last.broker, self.last.epoch) = (live.master?, live.epoch);
+        self.link = Some(Link::connect_within(self.shared.brokers[self.last.broker], POLL).ok()?);
+        let response = self.succeed(request::GET_BROKER_EPOCH_CACHE, &[], b"");
+        let leads =
+            |own: EpochCache| own.broker_id == 0 && own.epoch_list.last().is_some_and(|e| e.epoch == live.epoch);
+        if !response.is_some_and(|response| uringmq_proto::body::parse(&response.body).is_ok_and(leads)) {
+            self.link = None;
+        }
+        self.link.as_ref().map(drop)
+    }
+
+    fn exchange(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Result<OwnedCommand, String> {
+        let mut link = self.link.take().ok_or("not connected")?;
+        link.write(code, false, &self.user.sign(ext, body), body).map_err(|error| error.to_string())?;
+        loop {
+            match link.read_response() {
+                Ok(response) => {
+                    self.link = Some(link);
+                    return Ok(response);
+                }
+                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error.to_string()),
+                Err(_) if self.must_leave() => return Err("no response".to_owned()),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns the response if it is a replicated success, or has one of the `expected` codes.
+    pub(super) fn call(&mut self, code: i32, ext: &Fields<'_>, body: &[u8], expected: &[i32]) -> Option<OwnedCommand> {
+        self.last.begun_ms = now_ms();
+        let outcome = self.exchange(code, ext, body).and_then(|response| match refusal(&response) {
+            Some(why) if !expected.contains(&response.code) => Err(why),
+            None if response.get("replicated") == Some("false") => Err("not replicated".to_owned()),
+            _ => Ok(response),
+        });
+        (self.last.done_ms, self.last.failure) = (now_ms(), outcome.as_ref().err().cloned());
+        if let Err(why) = &outcome {
+            self.has_unconfirmed = true;
+            self.last_failure = format!("{}, request {code}: {why}", time_of_day(self.last.done_ms));
+        }
+        outcome.ok()
+    }
+
+    pub(super) fn succeed(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Option<OwnedCommand> {
+        self.call(code, ext, body, &[])
+    }
+
+    /// Sends an idempotent change, and repeats it once if it is not confirmed. The master then has nothing to change,
+    /// but must still wait for its slaves.
+    pub(super) fn change(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Option<OwnedCommand> {
+        let first = self.call(code, ext, body, &[response::FLUSH_SLAVE_TIMEOUT])?;
+        if first.code == response::SUCCESS {
+            return Some(first);
+        }
+        let begun_ms = self.last.begun_ms;
+        let second = self.succeed(code, ext, body);
+        self.last.begun_ms = begun_ms;
+        second
+    }
+
+    /// The body of the response. It is null if it is empty, or if the code is one of `absent`.
+    pub(super) fn query(&mut self, code: i32, ext: &Fields<'_>, absent: &[i32]) -> Option<Json> {
+        let response = self.call(code, ext, b"", absent)?;
+        if response.body.is_empty() { Some(Json::Null) } else { uringmq_proto::body::parse(&response.body).ok() }
+    }
+
+    /// The transaction checks that have arrived on this connection.
+    pub(super) fn take_checks(&mut self) -> Vec<OwnedCommand> {
+        self.link.as_mut().map(|link| std::mem::take(&mut link.checks)).unwrap_or_default()
+    }
+
+    /// Makes the latest request indeterminate, whatever its code was.
+    pub(super) fn doubt(&mut self, why: &str) {
+        self.last.failure.get_or_insert_with(|| why.to_owned());
+    }
+
+    /// Adds the latest request to the history. Returns `None` if it is indeterminate.
+    pub(super) fn record(&self, action: Action, key: usize, value: &str, due_ms: i64) -> Option<()> {
+        let (workload, value, call) = (self.workload, value.to_owned(), self.last.clone());
+        self.shared.history.add(Event::State(Operation { workload, key, action, value, due_ms, call }));
+        self.last.failure.is_none().then_some(())
+    }
+}

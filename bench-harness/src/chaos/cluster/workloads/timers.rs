@@ -1,0 +1,132 @@
+//! Sends messages that wait in the broker until they are due: timers, delay levels and a consumer's retries.
+use super::Client;
+use super::inbox::Inbox;
+use super::requests::{SCRATCH, log_offset};
+use super::session::Session;
+use crate::chaos::cluster::operation::Action;
+use crate::model::subject::DELAY_LEVEL_MS;
+use crate::support::peer::{GROUP, now_ms};
+use std::collections::VecDeque;
+use uringmq_proto::codes::request;
+use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::headers::pop::RecallMessage;
+use uringmq_proto::headers::send::ConsumerSendMsgBack;
+use uringmq_proto::message::prop;
+use uringmq_proto::names;
+
+const TIMERS: &str = "Timers";
+const DELAYS: &str = "Delays";
+/// The most new topics whose timers are not due yet.
+const NEW_TOPICS_MAX: usize = 4;
+/// A new topic whose timer is so late no longer holds up a drain. The judge reports the loss.
+const OVERDUE_MS: i64 = 30_000;
+
+fn send_timer(session: &mut Session, topic: &str, id: usize, due_ms: i64) -> Option<OwnedCommand> {
+    let sent = session.send(topic, id, &[(prop::TIMER_DELIVER_MS, &due_ms.to_string())]);
+    session.record(Action::Send, id, topic, due_ms).and(sent)
+}
+
+/// Every third timer is recalled in the next step.
+#[derive(Default)]
+pub(super) struct Timers {
+    inbox: Inbox,
+    to_recall: Option<(usize, String)>,
+}
+
+impl Client for Timers {
+    fn prepare(&mut self, session: &mut Session) -> Option<()> {
+        session.put_topic(TIMERS, 1)
+    }
+
+    fn produce(&mut self, session: &mut Session) -> Option<()> {
+        if let Some((id, handle)) = self.to_recall.take() {
+            let header = RecallMessage { producer_group: Some(GROUP), topic: TIMERS, recall_handle: &handle };
+            self.inbox.awaited.remove(&id);
+            session.change(request::RECALL_MESSAGE, &header.ext(), b"");
+            session.record(Action::Recall, id, "", 0)?;
+        }
+        let id = session.serial();
+        let sent = send_timer(session, TIMERS, id, now_ms() + fastrand::i64(1000..8000))?;
+        self.inbox.awaited.insert(id);
+        self.to_recall = sent.get("recallHandle").filter(|_| id % 3 == 1).map(|handle| (id, handle.to_owned()));
+        Some(())
+    }
+
+    fn collect(&mut self, session: &mut Session) -> Option<bool> {
+        self.inbox.read(session, TIMERS)
+    }
+}
+
+/// Each timer has a topic that is created just before it, and deleted after its delivery.
+#[derive(Default)]
+pub(super) struct NewTopicTimers {
+    /// Each with the time at which its timer is due.
+    topics: VecDeque<(String, i64, Inbox)>,
+}
+
+impl Client for NewTopicTimers {
+    fn prepare(&mut self, _: &mut Session) -> Option<()> {
+        Some(())
+    }
+
+    fn produce(&mut self, session: &mut Session) -> Option<()> {
+        if self.topics.iter().filter(|(_, due_ms, _)| *due_ms > now_ms()).count() >= NEW_TOPICS_MAX {
+            return Some(());
+        }
+        let (id, mut inbox) = (session.serial(), Inbox::default());
+        let topic = format!("NewTopicTimers{id}");
+        let created = session.put_topic(&topic, 1);
+        let due_ms = now_ms() + fastrand::i64(500..2500);
+        inbox.awaited.extend(created.and_then(|()| send_timer(session, &topic, id, due_ms)).map(|_| id));
+        self.topics.push_back((topic, due_ms, inbox));
+        created
+    }
+
+    fn collect(&mut self, session: &mut Session) -> Option<bool> {
+        for _ in 0..self.topics.len() {
+            self.topics.rotate_left(1);
+            let (topic, due_ms, inbox) = self.topics.back_mut()?;
+            if *due_ms <= now_ms() && inbox.read(session, topic)? {
+                session.delete_topic(topic)?;
+                self.topics.pop_back();
+            }
+        }
+        Some(self.topics.iter().all(|(_, due_ms, _)| now_ms() - due_ms > OVERDUE_MS))
+    }
+}
+
+/// Every third message is sent back by a consumer, and the others are sent with a delay level.
+#[derive(Default)]
+pub(super) struct Delays {
+    delayed: Inbox,
+    retried: Inbox,
+}
+
+impl Client for Delays {
+    fn prepare(&mut self, session: &mut Session) -> Option<()> {
+        session.put_topic(DELAYS, 1)
+    }
+
+    fn produce(&mut self, session: &mut Session) -> Option<()> {
+        let (id, due_ms) = (session.serial(), now_ms() + DELAY_LEVEL_MS);
+        if id % 3 != 1 {
+            session.send(DELAYS, id, &[(prop::DELAY, "1")]);
+            return session.record(Action::Send, id, DELAYS, due_ms).map(|()| self.delayed.awaited.extend([id]));
+        }
+        let header = ConsumerSendMsgBack {
+            offset: log_offset(&session.send(SCRATCH, id, &[])?)?,
+            group: GROUP,
+            delay_level: 1,
+            origin_msg_id: None,
+            origin_topic: Some(SCRATCH),
+            unit_mode: false,
+            max_reconsume_times: None,
+        };
+        session.succeed(request::CONSUMER_SEND_MSG_BACK, &header.ext(), b"");
+        session.record(Action::SendBack, id, "", due_ms).map(|()| self.retried.awaited.extend([id]))
+    }
+
+    fn collect(&mut self, session: &mut Session) -> Option<bool> {
+        Some(self.delayed.read(session, DELAYS)? & self.retried.read(session, &names::retry_topic(GROUP))?)
+    }
+}
