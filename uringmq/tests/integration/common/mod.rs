@@ -11,6 +11,7 @@ mod pair;
 mod pop;
 mod server;
 mod skip;
+pub mod state;
 mod wait;
 
 pub use client::{Client, binary_frame, frame_of_parts, json_frame};

@@ -4,6 +4,7 @@ pub mod group;
 mod joining;
 mod known_faults;
 mod replacing;
+pub mod state;
 mod unclean;
 
 use crate::common::{Client, Pull, props, stays, until};

@@ -6,6 +6,7 @@ mod lives;
 mod offsets;
 mod promotion;
 mod reaching;
+mod state;
 pub mod truncation;
 
 use crate::common::{Client, Message, Node, Pair, Pull, until};

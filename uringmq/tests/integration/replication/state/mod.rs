@@ -1,0 +1,152 @@
+//! State travels in the log between a master and a slave that have no controller.
+mod cost;
+
+use super::WAITING;
+use crate::common::state::{LOG_ONLY, assert_not_replicated, assert_success, count_in_log, queue_count};
+use crate::common::{Client, Pair, Pop, Pull, test_dir, until};
+use crate::failover::state::deliveries::{self, Deliveries};
+use crate::failover::state::holders::Holders;
+use crate::failover::state::tables::{self, READERS, Stage, as_root};
+use crate::failover::state::unconfirmed::{is_revoked, revoke};
+use crate::faults::full_disk::Disk;
+use crate::security::ACL;
+use std::io::Write;
+use uringmq_proto::codes::request::{CLEAN_UNUSED_TOPIC, GET_ALL_TOPIC_CONFIG, UPDATE_BROKER_CONFIG};
+use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
+
+const STATE_TOPIC: &str = "rmq_sys_STATE_LOG";
+
+fn start_slave(pair: &mut Pair) {
+    pair.slave.start();
+    until("the slave's first state", || pair.slave.log().contains("installed the master's snapshot").then_some(()));
+}
+
+/// A SYNC_MASTER and its slave at [`Stage::Established`], with access control, and a client of the master.
+fn established(name: &str, both: &str, of_master: &str) -> (Pair, Client) {
+    let mut pair = Pair::new(name, &format!("{ACL}{LOG_ONLY}\n{both}"), &format!("{WAITING}\n{of_master}"));
+    pair.master.start();
+    start_slave(&mut pair);
+    let mut client = pair.master.client();
+    tables::establish(&mut client);
+    (pair, client)
+}
+
+fn promote(pair: &mut Pair) -> Client {
+    pair.master.kill();
+    pair.slave.kill();
+    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
+    pair.slave.start();
+    pair.slave.client()
+}
+
+#[test]
+fn a_slave_that_is_promoted_by_hand_has_all_state() {
+    let _root = as_root();
+    let (mut pair, mut client) = established("state-promoted", deliveries::SETTINGS, "");
+    let mut deliveries = Deliveries::new(&mut client);
+    deliveries.run(&mut client);
+    let holders = Holders::take(&mut client, "Held");
+    tables::change(&mut client, assert_success);
+    let mut client = promote(&mut pair);
+    tables::assert_at_master(&pair.slave, Stage::Changed);
+    holders.assert_kept(&mut client);
+    deliveries.assert_each_once(&mut client);
+    [&pair.master, &pair.slave].into_iter().for_each(tables::assert_no_password_in_log);
+}
+
+#[test]
+fn clients_cannot_use_or_remove_the_state_topic() {
+    let _root = as_root();
+    let (mut pair, mut client) = established("state-topic", "validateSystemTopicWhenUpdateTopic=false", "");
+    for broker in [&pair.master, &pair.slave] {
+        let client = &mut broker.client();
+        let codes = [
+            client.send(STATE_TOPIC, 0, "", b"x").code,
+            client.send_batch(STATE_TOPIC, 0, &[(b"x", "")]).code,
+            client.try_create_topic(STATE_TOPIC, 1).code,
+            client.pull(&Pull::at(STATE_TOPIC, 0, 0).now()).code,
+            client.pop(&Pop::of(STATE_TOPIC, "readers")).code,
+            tables::delete_topic(client, STATE_TOPIC).code,
+        ];
+        assert!(!codes.contains(&0), "send, batch, create, pull, pop, delete: {codes:?}");
+        assert!(!String::from_utf8_lossy(&client.ok(GET_ALL_TOPIC_CONFIG, &[], b"").body).contains(STATE_TOPIC));
+        assert!(count_in_log(broker, STATE_TOPIC) > 0);
+    }
+    tables::await_at_slave(&pair.slave, Stage::Established);
+    for broker in [&pair.master, &pair.slave] {
+        broker.client().ok(CLEAN_UNUSED_TOPIC, &[], b"");
+    }
+    tables::change(&mut client, assert_success);
+    tables::await_at_slave(&pair.slave, Stage::Changed);
+    promote(&mut pair);
+    tables::assert_at_master(&pair.slave, Stage::Changed);
+}
+
+#[test]
+fn a_broker_that_never_had_a_replica_writes_no_state_record() {
+    let _root = as_root();
+    let mut pair = Pair::new("state-alone", &format!("{ACL}{}", deliveries::SETTINGS), "");
+    pair.master.start();
+    let mut client = pair.master.client();
+    tables::establish(&mut client);
+    tables::assert_at_master(&pair.master, Stage::Established);
+    tables::change(&mut client, assert_success);
+    Holders::take(&mut client, "Held").assert_kept(&mut client);
+    let mut deliveries = Deliveries::new(&mut client);
+    deliveries.run(&mut client);
+    assert!(pair.master.stop().success());
+    pair.master.start();
+    tables::assert_at_master(&pair.master, Stage::Changed);
+    deliveries.assert_each_once(&mut pair.master.client());
+    assert_eq!(count_in_log(&pair.master, STATE_TOPIC), 0);
+}
+
+/// `free` gives the master space again.
+fn revoke_on_a_full_disk(pair: &Pair, free: impl FnOnce()) {
+    let mut client = pair.master.client();
+    client.ok(UPDATE_BROKER_CONFIG, &[], b"slaveTimeout=1000");
+    // A record may still fit where a message is refused. A success must then be true.
+    let mut is_replicated = true;
+    revoke(&pair.master, |what, response| {
+        if response.code != 0 {
+            is_replicated = false;
+            assert_not_replicated(what, response);
+        }
+    });
+    let await_slave = || until("the deletions at the slave", || is_revoked(&pair.slave).then_some(()));
+    if is_replicated {
+        await_slave();
+    }
+    free();
+    await_slave();
+    until("a replicated change", || (client.try_create_topic("Created", 1).code == 0).then_some(()));
+    until("the topic at the slave", || queue_count(&mut pair.slave.client(), "Created"));
+}
+
+#[test]
+fn above_the_disk_limit_operators_and_consumers_go_on() {
+    let _root = as_root();
+    let (pair, mut client) =
+        established("state-disk-limit", "", "cleanResourceInterval=100\ncleanFileForciblyEnable=false");
+    assert!(READERS.lock(&mut client, "first"));
+    client.ok(UPDATE_BROKER_CONFIG, &[], b"diskFullFreeBytes=1000000000000000000");
+    until("a refusal", || (client.send("Resized", 0, "", b"x").code == SERVICE_NOT_AVAILABLE).then_some(()));
+    revoke_on_a_full_disk(&pair, || _ = client.ok(UPDATE_BROKER_CONFIG, &[], b"diskFullFreeBytes=0"));
+}
+
+#[test]
+fn without_a_free_block_operators_and_consumers_go_on() {
+    let Some(disk) = Disk::mount(&test_dir("state-no-space-disk")) else { return };
+    let _root = as_root();
+    let of_master = format!("storePathRootDir={}\ncleanResourceInterval=600000", disk.0.join("store").display());
+    let (pair, mut client) = established("state-no-space", "", &of_master);
+    assert!(READERS.lock(&mut client, "first"));
+    let mut ballast = std::fs::File::create(disk.0.join("ballast")).expect("the ballast");
+    for bytes in [1 << 18, 1 << 14, 1 << 10, 1] {
+        let filler = vec![7; bytes];
+        assert!((0..100_000).any(|_| ballast.write_all(&filler).is_err()));
+        ballast.sync_all().expect("a sync");
+        assert!((0..1000).any(|_| client.send("Recreated", 0, "", &filler).code == SERVICE_NOT_AVAILABLE));
+    }
+    revoke_on_a_full_disk(&pair, || ballast.set_len(0).and_then(|()| ballast.sync_all()).expect("free space"));
+}
