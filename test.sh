@@ -216,12 +216,14 @@ kill_loop() (
   fi
 )
 
-# cluster SECONDS FAULTS: three brokers, three controllers and two NameServers in network namespaces, with faults by a seed that is told;
-# a checker judges what clients saw and what the replicas have. On a violation the history stays. docs/reliability.md has more.
+# cluster LETTER SECONDS FAULTS [FLAG...]: three brokers, three controllers and two NameServers in network namespaces, with faults by a seed
+# that is printed; a checker judges what clients saw and what the replicas have. On a violation the history stays. docs/reliability.md has more.
+# Each stage has its own LETTER, which names its namespaces, subnet and directory.
 cluster() (
   bin=$(server_binary)
-  dir=${TMPDIR:-/tmp}/uringmq-cluster
-  if as_root timeout $(($1 + 600)) "$bin" bench cluster --dir "$dir" --seconds "$1" --nemesis "$2" ${SEED:+--seed "$SEED"}; then
+  dir=${TMPDIR:-/tmp}/uringmq-cluster-$1
+  if as_root timeout $(($2 + 900)) "$bin" bench cluster --dir "$dir" --prefix "uq$1" --subnet "$(printf '10.231.%d' "'$1")" \
+    --seconds "$2" --nemesis "$3" ${SEED:+--seed "$SEED"} "${@:4}"; then
     as_root rm -rf "$dir"
     echo "1 passed, 0 failed"
   else
@@ -230,6 +232,27 @@ cluster() (
     return 1
   fi
 )
+
+# The faults that replace the master without a heartbeat timeout.
+FAILOVERS=kill,elect,stop,elect-joiner,short-log,rolling-restart,block-port,stop-all,empty-log,kill-all,replace-broker
+
+# With shorter timeouts than the defaults. It fails if the time limit comes first.
+cluster_100() {
+  cluster d 1800 "$FAILOVERS,elect,pause,kill,elect,partition,stop,kill" --failovers 100 \
+    --set checkSyncStateSetPeriod=1000 --set slaveTimeout=1500 --set controllerHeartBeatTimeoutMills=5000 \
+    | awk '{ print; fflush() } /^seed .* failovers$/ { n = $3 } END { if (n < 100) { print "FAILED: fewer than 100 failovers"; exit 1 } }'
+}
+
+# cluster_upgrade COMMIT: builds that release once, and upgrades a group of its brokers under load.
+cluster_upgrade() {
+  local old=$CACHE/uringmq-$1 tree=$LOGS/$1
+  if [ ! -x "$old" ]; then
+    mkdir -p "$tree" "$CACHE" && git archive "$1" | tar -x -C "$tree" \
+      && (cd "$tree" && nice -n 5 cargo build --release --locked --quiet --target-dir target) \
+      && cp "$tree/target/release/uringmq" "$old.part" && mv "$old.part" "$old" || return
+  fi
+  cluster e 60 "$FAILOVERS" --upgrade-from "$old"
+}
 
 # fuzz SECONDS: each target of fuzz/ for so long, under libFuzzer. It needs a nightly compiler, and a C++ one.
 fuzz() (
@@ -305,15 +328,18 @@ run_stage() {
     kill-memory-200) stage kill-memory-200 kill_loop ASYNC_FLUSH 200 memory ;;
     chaos) stage chaos kill_loop ASYNC_FLUSH 8 chaos ;;
     chaos-200) stage chaos-200 kill_loop ASYNC_FLUSH 200 chaos ;;
-    cluster) stage cluster cluster 85 clock,replace-controller,kill,pause,replace-broker,partition,kill ;;
-    cluster-30) stage cluster-30 cluster 1800 kill,kill,pause,partition,one-way,slow,disk-full,slow-disk,clock,replace-controller,replace-broker ;;
+    cluster) stage cluster cluster a 240 "$FAILOVERS,replace-controller,pause,partition" ;;
+    cluster-clock) stage cluster-clock cluster b 85 clock,replace-controller,kill,pause,clock,replace-broker,partition ;;
+    cluster-30) stage cluster-30 cluster c 1800 "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller" ;;
+    cluster-100) stage cluster-100 cluster_100 ;;
+    cluster-upgrade) stage cluster-upgrade cluster_upgrade 42f71ec ;;
     differential) stage differential bench-harness/interop/run-differential ;;
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     million-timers) stage million-timers cargo test --test integration --quiet -- --ignored --nocapture carrying::a_million ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -325,9 +351,11 @@ FIRST=(tools format tree clients lint build clippy api readme)
 # Each list has its longest stages first.
 QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model campaign-short)
 # In place of QUICK, with the whole of each short stage.
-FULL=(unit interop stores controller campaign grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters dledger chaos kill kill-sync)
-# After FULL: the two cluster stages use the same network namespaces.
+FULL=(unit interop stores controller campaign grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger chaos kill kill-sync)
+# After FULL, with a release build.
 SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big million-timers deb kill-20 kill-sync-20 deny)
+# One by one after SOAKS: a second cluster on the same cores would cause elections that no fault explains.
+CLUSTERS=(cluster-100 cluster-upgrade)
 
 case ${1:-} in
   --captured) captured "$2" "$3"; exit ;;
@@ -340,6 +368,7 @@ case ${1:-} in
     side_by_side 3 "${FULL[@]}"
     # A debug build would take a fraction of the load.
     URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 5 "${SOAKS[@]}"
+    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 1 "${CLUSTERS[@]}"
     # Alone: Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
     run_stage differential
     ;;

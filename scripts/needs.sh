@@ -18,6 +18,7 @@ needs_of() {
     clients) echo "$clients" ;;
     unit | model* | million-timers) echo locked-memory ;;
     kill* | chaos*) echo locked-memory python3 ;;
+    cluster-upgrade) echo root ip tc git ;;
     cluster*) echo root ip tc ;;
     deb) echo root ip dpkg-shlibdeps systemd-analyze /usr/bin/python3 ;;
     readme) echo "locked-memory $clients ip namespaces" ;;
