@@ -11,8 +11,8 @@ use nix::sys::signal::Signal;
 use std::fmt;
 use std::time::Duration;
 
-/// Before each step of an upgrade, so that some state is older than the default of `--window-secs`.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(20);
+/// Before each step of an upgrade, so that some state is older than what the upgrade may lose.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
