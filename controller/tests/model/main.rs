@@ -1,15 +1,22 @@
-//! Model checking of election, epochs and truncation. The search covers every interleaving of writes, replication, kills, power failures,
-//! and lost or delayed requests within the bounds below. With all rules intact, no acknowledged write is lost. With any one rule broken,
-//! the search finds a way to lose one.
+//! Model checking of elections, epochs, truncation and the lease. The search covers every interleaving of writes,
+//! replication, kills, power failures, and lost or delayed requests within the bounds below. With all rules intact, no
+//! acknowledged write is lost. With any one rule broken, the search finds a violation of the property that it protects.
+
+// `withheld` is private to the controller, so its file is compiled here too.
+#[path = "../../src/elect.rs"]
+mod elect;
+mod lease;
 mod rules;
+mod standing;
 mod world;
 
-use rules::{Rule, Rules};
+use rules::{Rule, Rules, Scope};
 use stateright::{Checker, HasDiscoveries, Model, Path, Property};
+use uringmq_controller::state as group; // as `elect` names it
 use world::{Action, Role, World};
 
 /// A group and how much may happen to it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Search {
     rules: Rules,
     brokers: usize,
@@ -23,7 +30,14 @@ struct Search {
 impl Search {
     fn of_master(&self, world: &World, id: i64, actions: &mut Vec<Action>) {
         let (broker, Some(master)) = (world.broker(id), world.master(id)) else { return };
-        if world.written < self.records {
+        if master.lease.is_requested() {
+            actions.push(Action::RenewLease(id));
+        } else if self.rules.scope == Scope::Lease
+            && (world.is_current_master(id) || !self.rules.has(Rule::NamedMaster))
+        {
+            actions.push(Action::RequestLease(id));
+        }
+        if world.written < self.records && world.holds_lease(id, &self.rules) {
             actions.push(Action::Write(id));
         }
         for other in world.ids().filter(|other| *other != id) {
@@ -40,9 +54,10 @@ impl Search {
                 let end = if self.rules.has(Rule::HasAll) { broker.log.len() as u64 } else { 0 };
                 let begun = broker.epochs.last().map_or(0, |last| last.start);
                 let has_all = master.confirmed.get(&other).is_some_and(|confirmed| *confirmed >= end.max(begun));
+                let is_learner = world.broker(other).standing.learns_until.is_some() && self.rules.has(Rule::Learner);
                 match master.set.contains(&other) {
                     true => actions.push(Action::Leave(id, other)),
-                    false if has_all => actions.push(Action::Join(id, other)),
+                    false if has_all && !is_learner => actions.push(Action::Join(id, other)),
                     false => {}
                 }
             }
@@ -59,6 +74,32 @@ impl Search {
         }
     }
 
+    fn elections(&self, world: &World, actions: &mut Vec<Action>) {
+        let master = world.group().master;
+        // Unless logs are compared, any member can win, and one live broker at a time gives every outcome.
+        let most = if self.rules.scope == Scope::Standing { self.brokers as u32 } else { 1 };
+        for bits in (0..1_u32 << self.brokers).filter(|bits| bits.count_ones() <= most) {
+            let living = Vec::from_iter(world.ids().filter(|id| bits >> (id - 1) & 1 == 1));
+            match master {
+                Some(id) if !living.contains(&id) => actions.push(Action::MasterLost(living)),
+                None if !living.is_empty() => actions.push(Action::Elect(living)),
+                _ => {}
+            }
+        }
+    }
+
+    fn of_standing(&self, world: &World, id: i64, actions: &mut Vec<Action>) {
+        let broker = world.broker(id);
+        let copied = if self.rules.has(Rule::SyncedCopy) { broker.synced } else { broker.log.len() };
+        if broker.standing.learns_until.is_some_and(|end| copied >= end) {
+            actions.push(Action::Qualify(id));
+        }
+        let is_spared = world.may_be_only_member(id) && self.rules.has(Rule::SecondCopy);
+        if world.crashes < self.crashes && !world.damaged && !is_spared {
+            actions.extend((0..broker.synced).map(|kept| Action::LoseEnd(id, kept)));
+        }
+    }
+
     fn is_behind(&self, world: &World, id: i64) -> bool {
         let (group, master) = (world.group(), world.master(id).expect("leads"));
         (group.master_epoch, group.sync_state_set_epoch) != (master.stamp.epoch, master.stamp.set_epoch)
@@ -70,14 +111,17 @@ impl Model for Search {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        vec![World::new(self.brokers, self.members)]
+        vec![World::new(self.brokers, self.members, &self.rules)]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
-        let may_elect = world.group().master_epoch < self.epochs;
-        if let Some(master) = world.group().master.filter(|_| may_elect) {
-            actions.push(Action::MasterLost(None));
-            actions.extend(world.ids().filter(|id| *id != master).map(|id| Action::MasterLost(Some(id))));
+        if world.group().master_epoch < self.epochs {
+            self.elections(world, actions);
+        }
+        match self.rules.scope {
+            Scope::Logs => {}
+            Scope::Standing => world.ids().for_each(|id| self.of_standing(world, id, actions)),
+            Scope::Lease => actions.push(Action::Tick),
         }
         for id in world.ids() {
             let broker = world.broker(id);
@@ -93,9 +137,6 @@ impl Model for Search {
                 if unsynced {
                     actions.push(Action::PowerCut(id));
                 }
-            }
-            if may_elect && world.group().master.is_none() {
-                actions.push(Action::Elect(id));
             }
             if world.has_other_role(id, &self.rules) {
                 actions.push(Action::TakeRole(id));
@@ -117,10 +158,7 @@ impl Model for Search {
     fn properties(&self) -> Vec<Property<Self>> {
         let mut all = vec![
             Property::always(KEPT, |_, world: &World| {
-                let leads = |id: &i64| {
-                    let group = world.group();
-                    group.master == Some(*id) && world.master(*id).is_some_and(|m| m.epoch == group.master_epoch)
-                };
+                let leads = |id: &i64| world.is_current_master(*id);
                 !world.differs && world.ids().filter(leads).all(|id| world.broker(id).log.starts_with(&world.acked))
             }),
             Property::always(ONE_MASTER, |_, world: &World| {
@@ -146,20 +184,54 @@ impl Model for Search {
                 world.acked.len() > 1 && world.ids().any(|id| id != 1 && world.master(id).is_some())
             }),
         ];
-        if self.rules.without.is_some() {
-            all.truncate(1); // the search ends with the first discovery
+        match self.rules.scope {
+            Scope::Logs => {}
+            Scope::Standing => all.extend(standing_properties()),
+            Scope::Lease => all.extend(lease_properties()),
         }
         all
     }
 }
 
+fn standing_properties() -> [Property<Search>; 2] {
+    [
+        // A member that returns empty stays in the set, and can win among unverified members before it has qualified.
+        Property::always(MEMBERS_COMPLETE, |_, world: &World| {
+            world.damaged || world.group().sync_state_set.iter().all(|id| !world.broker(*id).standing.lacks_history)
+        }),
+        Property::sometimes("a broker takes over after a disk has lost records", |_, world: &World| {
+            world.damaged && world.is_current_master(2)
+        }),
+    ]
+}
+
+fn lease_properties() -> [Property<Search>; 4] {
+    fn holders<'a>(search: &'a Search, world: &'a World) -> impl Iterator<Item = &'a world::Master> {
+        world.ids().filter(|id| world.holds_lease(*id, &search.rules)).filter_map(|id| world.master(id))
+    }
+    [
+        Property::always(LEASE_ENDS, |search, world| holders(search, world).all(|master| !master.lease.is_overdue())),
+        Property::always(STEPS_DOWN, |search, world| {
+            holders(search, world).all(|master| master.stamp.epoch == master.epoch)
+        }),
+        Property::sometimes("members keep the lease without the controller", |search, world| {
+            holders(search, world).any(|master| master.set.len() > 1 && !master.lease.is_from_controller())
+        }),
+        // So the lease alone cannot keep acknowledged records safe.
+        Property::sometimes("two masters hold a lease", |search, world| holders(search, world).count() > 1),
+    ]
+}
+
 const KEPT: &str = "nothing acknowledged is lost";
 const ONE_MASTER: &str = "an epoch has one master";
 const SAME_LOGS: &str = "who follows a master has its log";
+const MEMBERS_COMPLETE: &str = "a replica joins the set with what is kept outside the log";
+const LEASE_ENDS: &str = "a lease ends within one period after a successor starts to serve";
+const STEPS_DOWN: &str = "a master that knows of a newer epoch has no lease";
 
 /// Two brokers, and much happens to them.
 const TWO: Search = Search {
-    rules: Rules { without: None },
+    rules: Rules::all(Scope::Logs),
     brokers: 2,
     members: &[1, 2],
     records: 2,
@@ -172,6 +244,28 @@ const THREE: [Search; 2] = [
     Search { brokers: 3, records: 1, crashes: 0, epochs: 3, ..TWO },
     Search { brokers: 3, members: &[1, 2, 3], records: 1, crashes: 1, changes: 1, epochs: 3, ..TWO },
 ];
+/// Two members that may both crash; three members; and a master with a new replica.
+const STANDING: [Search; 3] = {
+    let two = Search { rules: Rules::all(Scope::Standing), records: 1, changes: 1, epochs: 3, ..TWO };
+    [
+        two,
+        Search { brokers: 3, members: &[1, 2, 3], changes: 0, epochs: 2, ..two },
+        Search { members: &[1], crashes: 1, ..two },
+    ]
+};
+/// A master and a replica that may join; and three members.
+const LEASE: [Search; 2] = {
+    let two = Search { rules: Rules::all(Scope::Lease), members: &[1], records: 1, crashes: 0, epochs: 2, ..TWO };
+    [two, Search { brokers: 3, members: &[1, 2, 3], changes: 0, ..two }]
+};
+
+fn violates(property: &'static str, without: Rule, of: &Search) {
+    let broken = Search { rules: Rules { without: Some(without), ..of.rules }, ..*of };
+    let checker = broken.checker().threads(1).finish_when(HasDiscoveries::AnyOf([property].into())).spawn_bfs().join();
+    let (found, states) = (checker.discovery(property), checker.unique_state_count());
+    println!("{without:?}, {states} states: {:?}", found.clone().map(Path::into_actions));
+    assert!(found.is_some(), "{without:?} makes no difference in {states} states");
+}
 
 fn holds(what: Search) {
     let checker = what.checker().threads(1).spawn_bfs().join();
@@ -200,7 +294,7 @@ fn three_brokers_in_step_lose_nothing() {
 #[test]
 fn without_any_one_rule_something_acknowledged_is_lost() {
     let two = Search { crashes: 1, epochs: 3, ..TWO };
-    let three = Search { epochs: 2, ..THREE[0].clone() };
+    let three = Search { epochs: 2, ..THREE[0] };
     let rows = [
         (Rule::CertainOutcome, &two),
         (Rule::EpochsOfTheSet, &three),
@@ -213,11 +307,44 @@ fn without_any_one_rule_something_acknowledged_is_lost() {
         (Rule::HasAll, &two),
     ];
     for (rule, of) in rows {
-        let broken = Search { rules: Rules { without: Some(rule) }, ..of.clone() };
-        let checker = broken.checker().threads(1).finish_when(HasDiscoveries::Any).spawn_bfs().join();
-        let found = checker.discovery(KEPT);
-        let states = checker.unique_state_count();
-        println!("{rule:?}, {states} states: {:?}", found.clone().map(Path::into_actions));
-        assert!(found.is_some(), "{rule:?} makes no difference in {states} states");
+        violates(KEPT, rule, of);
     }
+}
+
+#[test]
+fn a_member_with_a_shortened_or_empty_log_loses_nothing() {
+    STANDING.into_iter().for_each(holds);
+}
+
+#[test]
+fn each_rule_on_who_may_be_elected_is_needed() {
+    let [two, _, joining] = &STANDING;
+    for rule in [Rule::Unverified, Rule::Majority, Rule::LongestLog, Rule::CaughtUp, Rule::SyncedCopy, Rule::SecondCopy]
+    {
+        violates(KEPT, rule, two);
+    }
+    violates(MEMBERS_COMPLETE, Rule::Learner, joining);
+}
+
+#[test]
+fn the_lease_of_a_replaced_master_ends() {
+    LEASE.into_iter().for_each(holds);
+}
+
+#[test]
+fn each_rule_of_the_lease_is_needed() {
+    let [two, three] = &LEASE;
+    for rule in [
+        Rule::Lease,
+        Rule::LeaseFromSending,
+        Rule::NamedMaster,
+        Rule::JoiningReport,
+        Rule::RecentReports,
+        Rule::CleanElection,
+    ] {
+        violates(LEASE_ENDS, rule, two);
+    }
+    violates(LEASE_ENDS, Rule::AllReport, three);
+    violates(STEPS_DOWN, Rule::LeaseOfEpoch, two);
+    violates(KEPT, Rule::Confirmations, two);
 }

@@ -22,15 +22,60 @@ pub enum Rule {
     Truncation,
     /// A replica is proposed once it has all that was acknowledged before it counted.
     HasAll,
+    /// A member is not elected on its own after an unclean stop.
+    Unverified,
+    /// Unverified members compete only if they are a majority of the set. Broken: whenever no other is alive.
+    Majority,
+    /// The newest and longest log wins. Broken: the smallest id.
+    LongestLog,
+    /// A log is verified when it has caught up with a master's. Broken: when the slave connects.
+    CaughtUp,
+    /// That copy is synced by then. Broken: it is only written.
+    SyncedCopy,
+    /// A learner is not proposed for the set.
+    Learner,
+    /// An assumption: the only member of the set does not lose records that it has synced.
+    SecondCopy,
+    /// A master needs a lease.
+    Lease,
+    /// A lease counts from the sending of the request. Broken: from the response.
+    LeaseFromSending,
+    /// Only a response that names this master in its epoch renews the lease. Broken: any response.
+    NamedMaster,
+    /// Without the controller, all other members must report. Broken: any one.
+    AllReport,
+    /// Joining replicas must report too.
+    JoiningReport,
+    /// A report counts for one period. Broken: while the connection seems open.
+    RecentReports,
+    /// The lease ends when the master learns of a newer epoch.
+    LeaseOfEpoch,
+    /// Acknowledgements wait for the members. Broken: the lease is enough, as without `allAckInSyncStateSet`.
+    Confirmations,
+}
+
+/// What a search models beside logs, epochs and the SyncStateSet. All at once would be too many states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Any member may be elected, as by Apache's controller, and a master's lease never ends.
+    Logs,
+    /// Unverified logs, learners, and one disk that loses synced records.
+    Standing,
+    Lease,
 }
 
 /// All of them, or all but one.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Rules {
+    pub scope: Scope,
     pub without: Option<Rule>,
 }
 
 impl Rules {
+    pub const fn all(scope: Scope) -> Self {
+        Rules { scope, without: None }
+    }
+
     pub fn has(&self, rule: Rule) -> bool {
         self.without != Some(rule)
     }

@@ -1,7 +1,9 @@
-//! The model of a broker group: the brokers with their logs, the controller, and SyncStateSet changes in flight to it. All decisions are
-//! made by production code: the controller's `State`, its election, `Epochs` and the rules in `in_sync`. Only data transfer and time are
-//! modelled.
-use crate::rules::{Rule, Rules};
+//! The model of a broker group: the brokers with their logs, the controller, and SyncStateSet changes in flight to it. Decisions are
+//! made by production code: the controller's `State`, its election, `Epochs` and the rules in `in_sync`. Data transfer, time, the lease
+//! and a replica's standing are modelled.
+use crate::lease::Lease;
+use crate::rules::{Rule, Rules, Scope};
+use crate::standing::{self, Standing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uringmq_controller::elect::Alive;
@@ -23,6 +25,7 @@ pub struct Broker {
     pub synced: usize,
     /// The file; durable with each change.
     pub epochs: Epochs,
+    pub standing: Standing,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -35,7 +38,7 @@ pub enum Role {
     Slave {
         seen: i32,
     },
-    Master(Master),
+    Master(Box<Master>),
 }
 
 /// What a master has in memory.
@@ -56,6 +59,7 @@ pub struct Master {
     pub shown: u64,
     /// Where its log ended when it became master: it answers only what is written from there on.
     pub began: u64,
+    pub lease: Lease,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,6 +72,8 @@ pub struct World {
     pub acked: Vec<Record>,
     /// Something acknowledged was not the same as what was acknowledged at its place before.
     pub differs: bool,
+    /// A disk has lost synced records.
+    pub damaged: bool,
     pub written: u8,
     pub crashes: u8,
     pub changes: u8,
@@ -85,10 +91,15 @@ pub enum Action {
     /// The process ends; the machine does not.
     Kill(i64),
     PowerCut(i64),
-    /// The controller has no sign of the master any more, be that dead or cut off, and of the others only one or none.
-    MasterLost(Option<i64>),
-    /// There is no master, and this one asks to be it.
-    Elect(i64),
+    /// It crashes and keeps only so many records, although it had synced more.
+    LoseEnd(i64, usize),
+    /// A learner has caught up, copies what is outside the log, and becomes a candidate for the set.
+    Qualify(i64),
+    /// The controller has no sign of the master any more, be that dead or cut off, and of the others only these.
+    /// It does not wait for the master's lease to end.
+    MasterLost(Vec<i64>),
+    /// There is no master, these are alive, and the first asks for an election.
+    Elect(Vec<i64>),
     /// It takes up what the controller says of its role, by an orderly stop and a start where it has another one.
     TakeRole(i64),
     Join(i64, i64),
@@ -100,11 +111,15 @@ pub enum Action {
     /// The agent asks the controller; the master takes up what it was told.
     Ask(i64),
     Take(i64),
+    /// The controller handles a request that renews the lease; the response arrives.
+    RequestLease(i64),
+    RenewLease(i64),
+    Tick,
 }
 
 impl World {
     /// `count` brokers of which the first is master in epoch 1; `members` are connected and in the SyncStateSet. All have one record.
-    pub fn new(count: usize, members: &[i64]) -> Self {
+    pub fn new(count: usize, members: &[i64], rules: &Rules) -> Self {
         let mut state = State::default();
         for id in 1..=count as i64 {
             let (cluster, check_code) = (String::new(), String::new());
@@ -122,13 +137,18 @@ impl World {
         }
         let mut epochs = Epochs::default();
         epochs.lead(1, 0);
-        let slave = |_| Broker { role: Role::Slave { seen: 1 }, log: vec![0], synced: 1, epochs: epochs.clone() };
+        let slave = |id| {
+            let is_new = rules.scope == Scope::Standing && !set.contains(&id);
+            let standing = Standing { unverified: is_new, lacks_history: is_new, learns_until: None };
+            Broker { role: Role::Slave { seen: 1 }, log: vec![0], synced: 1, epochs: epochs.clone(), standing }
+        };
         let mut world = World {
-            brokers: (0..count).map(slave).collect(),
+            brokers: (1..=count as i64).map(slave).collect(),
             controller: Arc::new(state),
             requests: BTreeSet::new(),
             acked: vec![0],
             differs: false,
+            damaged: false,
             written: 0,
             crashes: 0,
             changes: 0,
@@ -136,6 +156,7 @@ impl World {
         world.lead(1);
         let connected = set.into_iter().filter(|id| *id != 1).map(|id| (id, 1));
         world.master_mut(1).expect("leads").confirmed = connected.collect();
+        world.update_leases(rules);
         world
     }
 
@@ -169,11 +190,21 @@ impl World {
         }
     }
 
+    fn masters_mut(&mut self) -> impl Iterator<Item = &mut Master> {
+        self.brokers.iter_mut().filter_map(|broker| match &mut broker.role {
+            Role::Master(master) => Some(&mut **master),
+            _ => None,
+        })
+    }
+
     /// What the controller says of the set.
     fn view(&self) -> (Stamp, BTreeSet<i64>) {
+        (self.stamp(), self.group().sync_state_set.clone())
+    }
+
+    fn stamp(&self) -> Stamp {
         let group = self.group();
-        let stamp = Stamp { epoch: group.master_epoch, set_epoch: group.sync_state_set_epoch };
-        (stamp, group.sync_state_set.clone())
+        Stamp { epoch: group.master_epoch, set_epoch: group.sync_state_set_epoch }
     }
 
     /// By the controller's word.
@@ -197,6 +228,30 @@ impl World {
         }
     }
 
+    /// Whether it runs as master in the controller's current epoch.
+    pub fn is_current_master(&self, id: i64) -> bool {
+        self.leads(id) && self.master(id).is_some_and(|master| master.epoch == self.group().master_epoch)
+    }
+
+    /// Whether it is the only member of the set, or a change on its way can make it that.
+    pub fn may_be_only_member(&self, id: i64) -> bool {
+        let proposed = self.requests.iter().map(|(_, change)| &change.set);
+        proposed.chain([&self.group().sync_state_set]).any(|set| set.iter().eq([&id]))
+    }
+
+    /// Whether it is a master that accepts sends and changes.
+    pub fn holds_lease(&self, id: i64, rules: &Rules) -> bool {
+        let Some(master) = self.master(id) else { return false };
+        if rules.scope != Scope::Lease || !rules.has(Rule::Lease) {
+            return true;
+        }
+        if master.stamp.epoch > master.epoch && rules.has(Rule::LeaseOfEpoch) {
+            return false;
+        }
+        let joining = if rules.has(Rule::JoiningReport) { &master.joining } else { &Joining::default() };
+        master.lease.is_from_controller() || master.lease.is_from_members(&joining.counted(&master.set, id), rules)
+    }
+
     // -- what happens
 
     /// `action` done, by these rules; it was possible.
@@ -209,21 +264,17 @@ impl World {
             }
             Action::Sync(id) => self.sync(*id),
             Action::Connect(slave, master) => self.connect(*slave, *master, rules),
-            Action::Disconnect(slave, master) => {
-                self.master_mut(*master).expect("leads").confirmed.remove(slave);
-            }
+            Action::Disconnect(slave, _) => self.disconnect_all(*slave),
             Action::Copy(slave, master) => self.copy(*slave, *master),
-            Action::Kill(id) | Action::PowerCut(id) => {
-                self.crashes += 1;
-                self.disconnect_all(*id);
-                let broker = self.broker_mut(*id);
-                broker.role = Role::Starting { own: broker.epochs.last().map(|last| last.epoch) };
-                if matches!(action, Action::PowerCut(_)) {
-                    broker.log.truncate(broker.synced);
-                }
+            Action::Kill(id) => self.crash(*id, self.broker(*id).log.len(), rules),
+            Action::PowerCut(id) => self.crash(*id, self.broker(*id).synced, rules),
+            Action::LoseEnd(id, kept) => {
+                self.damaged = true;
+                self.crash(*id, *kept, rules);
             }
-            Action::MasterLost(living) => self.elect(None, *living, rules),
-            Action::Elect(id) => self.elect(Some(*id), Some(*id), rules),
+            Action::Qualify(id) => self.broker_mut(*id).standing = Standing::default(),
+            Action::MasterLost(living) => self.elect(None, living, rules),
+            Action::Elect(living) => self.elect(living.first().copied(), living, rules),
             Action::TakeRole(id) => self.take_role(*id, rules),
             Action::Join(master, id) => self.propose(*master, Some(*id), None, rules),
             Action::Leave(master, id) => self.propose(*master, None, Some(*id), rules),
@@ -238,7 +289,11 @@ impl World {
                 let (stamp, set) = master.told.take().expect("told");
                 master.renew(stamp, set, rules);
             }
+            Action::RequestLease(id) => self.master_mut(*id).expect("leads").lease.request(),
+            Action::RenewLease(id) => self.master_mut(*id).expect("leads").lease.renew(rules),
+            Action::Tick => self.masters_mut().for_each(|master| master.lease.tick(rules)),
         }
+        self.update_leases(rules);
         for id in self.ids() {
             self.settle(id, rules);
         }
@@ -247,10 +302,14 @@ impl World {
 
     /// What makes no difference any more: states that differ in nothing else are one.
     fn forget(&mut self, rules: &Rules) {
-        let (now, _) = self.view();
+        let now = self.stamp();
         // The controller's epochs never go back, so they are refused for ever.
         self.requests.retain(|(_, change)| change.of >= now);
         for id in self.ids() {
+            let is_learner = self.broker(id).standing.learns_until.is_some();
+            if is_learner && !self.masters_mut().any(|master| master.confirmed.contains_key(&id)) {
+                self.broker_mut(id).standing.learns_until = None;
+            }
             let Some(master) = self.master_mut(id) else { continue };
             if in_sync::is_settled(master.unanswered, master.stamp) {
                 master.unanswered = None;
@@ -259,6 +318,31 @@ impl World {
                 master.told = None;
             }
         }
+    }
+
+    /// A connected slave reports all the time, which gives its master the longest possible lease.
+    fn update_leases(&mut self, rules: &Rules) {
+        if rules.scope != Scope::Lease {
+            return;
+        }
+        let newest = self.masters_mut().map(|master| master.epoch).max();
+        for master in self.masters_mut() {
+            master.confirmed.keys().for_each(|slave| master.lease.record_report(*slave));
+            if Some(master.epoch) < newest {
+                master.lease.record_successor();
+            }
+        }
+    }
+
+    fn crash(&mut self, id: i64, kept: usize, rules: &Rules) {
+        self.crashes += 1;
+        self.disconnect_all(id);
+        let broker = self.broker_mut(id);
+        broker.role = Role::Starting { own: broker.epochs.last().map(|last| last.epoch) };
+        broker.log.truncate(kept);
+        broker.synced = broker.synced.min(kept);
+        broker.standing.unverified = rules.scope == Scope::Standing;
+        broker.standing.lacks_history |= kept == 0;
     }
 
     fn sync(&mut self, id: i64) {
@@ -287,6 +371,10 @@ impl World {
             broker.epochs.cut(point);
             broker.synced = broker.synced.min(point as usize);
         }
+        // A verified slave also begins as a learner, but that only delays it.
+        if broker.standing.unverified {
+            broker.standing.learns_until = Some(if rules.has(Rule::CaughtUp) { end as usize } else { 0 });
+        }
         let confirmed = (broker.synced as u64).min(end);
         self.disconnect_all(slave);
         self.master_mut(master).expect("leads").confirmed.insert(slave, confirmed);
@@ -311,21 +399,30 @@ impl World {
         }
     }
 
-    fn elect(&mut self, by: Option<i64>, living: Option<i64>, rules: &Rules) {
-        let alive = living.map(|id| {
-            let broker = self.broker(id);
-            let epoch = broker.epochs.last().map_or(0, |last| last.epoch);
-            Alive { id, epoch, max_offset: broker.log.len() as i64, priority: 0 }
-        });
-        let alive = alive.into_iter().collect();
+    fn elect(&mut self, by: Option<i64>, living: &[i64], rules: &Rules) {
+        let withheld = match rules.scope {
+            Scope::Standing => {
+                standing::withheld(self.group(), living, |id| self.broker(id).standing.unverified, rules)
+            }
+            Scope::Logs | Scope::Lease => Vec::new(),
+        };
+        let heartbeat = |&id: &i64| {
+            let (mut epochs, end) = (self.broker(id).epochs.clone(), self.broker(id).log.len());
+            epochs.cut(end as u64);
+            let newest = epochs.last().map_or(0, |last| last.epoch);
+            let (epoch, max_offset) = if rules.has(Rule::LongestLog) { (newest, end as i64) } else { (-1, -1) };
+            Alive { id, epoch, max_offset, priority: 0 }
+        };
+        let alive = living.iter().filter(|id| !withheld.contains(id)).map(heartbeat).collect();
         let unclean = !rules.has(Rule::CleanElection);
-        Arc::make_mut(&mut self.controller).apply(&Ask::Elect {
-            group: NAME.into(),
-            by,
-            designate: false,
-            unclean,
-            alive,
-        });
+        self.apply(&Ask::Elect { group: NAME.into(), by, designate: false, unclean, alive });
+    }
+
+    /// Copies the controller's state only if the request changes it.
+    fn apply(&mut self, ask: &Ask) {
+        if self.controller.judge(ask).changes() {
+            Arc::make_mut(&mut self.controller).apply(ask);
+        }
     }
 
     fn take_role(&mut self, id: i64, rules: &Rules) {
@@ -347,6 +444,7 @@ impl World {
             broker.epochs = Epochs::new(older.collect::<Vec<_>>()).expect("as they were");
         }
         broker.epochs.lead(epoch, end);
+        broker.standing.unverified = false;
         self.lead(id);
     }
 
@@ -354,7 +452,7 @@ impl World {
     fn lead(&mut self, id: i64) {
         let (stamp, set) = self.view();
         let end = self.broker(id).log.len() as u64;
-        self.broker_mut(id).role = Role::Master(Master {
+        self.broker_mut(id).role = Role::Master(Box::new(Master {
             epoch: stamp.epoch,
             stamp,
             set,
@@ -366,7 +464,8 @@ impl World {
             mark: end,
             shown: end,
             began: end,
-        });
+            lease: Lease::granted(),
+        }));
     }
 
     fn propose(&mut self, id: i64, joins: Option<i64>, leaves: Option<i64>, rules: &Rules) {
@@ -397,9 +496,7 @@ impl World {
             set_epoch: change.of.set_epoch,
             alive: self.ids().collect(), // it may have come when they were
         };
-        if self.controller.judge(&ask).changes() {
-            Arc::make_mut(&mut self.controller).apply(&ask);
-        }
+        self.apply(&ask);
         let (stamp, set) = self.view();
         let Some(master) = self.master_mut(sender).filter(|master| answered && master.pending.as_ref() == Some(change))
         else {
@@ -430,6 +527,7 @@ impl World {
         let counted = master.joining.counted(&master.set, id);
         let confirmed = counted.iter().map(|one| master.confirmed.get(one).copied());
         let lowest = match master.stamp.epoch == master.epoch {
+            true if !rules.has(Rule::Confirmations) => Some(ALONE),
             true if rules.has(Rule::AbsentCount) => in_sync::lowest(confirmed),
             true => in_sync::lowest(confirmed.filter(Option::is_some)),
             false => None,
@@ -439,8 +537,8 @@ impl World {
         master.shown = master.shown.max(end);
         // A mark beyond the beginning is what all others have, so all before it is promised, too.
         let end = if master.mark > master.began { end } else { 0 };
-        let promised = self.broker(id).log[..end as usize].to_vec();
-        for (at, record) in promised.into_iter().enumerate() {
+        let promised = &self.brokers[id as usize - 1].log[..end as usize];
+        for (at, record) in promised.iter().copied().enumerate() {
             match self.acked.get(at) {
                 None => self.acked.push(record),
                 Some(before) => self.differs |= *before != record,

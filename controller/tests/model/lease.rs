@@ -1,0 +1,68 @@
+//! A master's lease. Time passes in ticks, at the same rate for all brokers. A response of the controller may arrive
+//! arbitrarily late, and a master never notices that a connection has ended; a slave's report takes no time.
+use crate::rules::{Rule, Rules};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// `controllerHeartBeatTimeoutMills`, in ticks.
+const PERIOD: u8 = 2;
+
+/// Each number is the ticks that remain of a period.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Lease {
+    from_controller: u8,
+    /// A renewal whose response is on its way.
+    requested: Option<u8>,
+    reports: BTreeMap<i64, u8>,
+    /// Begins when a successor starts to serve. Only the properties read this; the master does not know it.
+    replaced: Option<u8>,
+}
+
+impl Lease {
+    /// The lease that comes with the role.
+    pub fn granted() -> Self {
+        Lease { from_controller: PERIOD, ..Lease::default() }
+    }
+
+    pub fn is_requested(&self) -> bool {
+        self.requested.is_some()
+    }
+
+    pub fn request(&mut self) {
+        self.requested = Some(PERIOD);
+    }
+
+    pub fn renew(&mut self, rules: &Rules) {
+        let left = self.requested.take().expect("requested");
+        self.from_controller = if rules.has(Rule::LeaseFromSending) { left } else { PERIOD };
+    }
+
+    pub fn record_report(&mut self, slave: i64) {
+        self.reports.insert(slave, PERIOD);
+    }
+
+    pub fn record_successor(&mut self) {
+        self.replaced.get_or_insert(PERIOD);
+    }
+
+    pub fn tick(&mut self, rules: &Rules) {
+        let reports = self.reports.values_mut().filter(|_| rules.has(Rule::RecentReports));
+        for left in reports.chain([&mut self.from_controller]).chain(&mut self.requested).chain(&mut self.replaced) {
+            *left = left.saturating_sub(1);
+        }
+        self.reports.retain(|_, left| *left > 0);
+    }
+
+    pub fn is_from_controller(&self) -> bool {
+        self.from_controller > 0
+    }
+
+    pub fn is_from_members(&self, others: &BTreeSet<i64>, rules: &Rules) -> bool {
+        let has_reported = |id| self.reports.contains_key(id);
+        if rules.has(Rule::AllReport) { others.iter().all(has_reported) } else { others.iter().any(has_reported) }
+    }
+
+    /// Whether a successor has served for a whole period.
+    pub fn is_overdue(&self) -> bool {
+        self.replaced == Some(0)
+    }
+}
