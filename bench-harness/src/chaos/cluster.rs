@@ -198,13 +198,15 @@ fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
         ));
     }
     let mut more = format!("allAckInSyncStateSet={}\n", !args.asynchronous);
+    let mut common = String::new();
     if !args.workloads().is_empty() {
+        common = secrets::node_setting();
         login::sign_as(secrets::operator())?;
         more.extend([secrets::settings(), workloads::settings()]);
     }
     args.set.iter().for_each(|line| more += &format!("{line}\n"));
     let old_bins = std::array::from_fn(|_| old_bin.clone());
-    Nodes::new(Setting { bin, old_bins, dir, more, clocks: args.nemesis.contains(&Kind::Clock) }, net, disks)
+    Nodes::new(Setting { bin, old_bins, dir, more, common, clocks: args.nemesis.contains(&Kind::Clock) }, net, disks)
 }
 
 struct Run {

@@ -113,6 +113,8 @@ pub(super) struct Setting {
     pub(super) dir: PathBuf,
     /// Lines of every broker's configuration, behind the harness's own.
     pub(super) more: String,
+    /// Lines of every node's configuration.
+    pub(super) common: String,
     /// Each node has a clock of its own.
     pub(super) clocks: bool,
 }
@@ -157,7 +159,8 @@ impl Nodes {
     /// Writes a node's configuration. It lists the present controllers, and is not updated when they change.
     pub(super) fn configure(&self, id: NodeId) -> Result<(), BenchError> {
         let path = self.conf(id);
-        fs::write(&path, self.configuration(id)).map_err(BenchError::io(path.display().to_string()))
+        fs::write(&path, format!("{}{}", self.setting.common, self.configuration(id)))
+            .map_err(BenchError::io(path.display().to_string()))
     }
 
     /// As in `controllerDLegerPeers`.

@@ -20,14 +20,15 @@ pub(super) fn operator() -> Credentials {
     Credentials::new(OPERATOR, &password(OPERATOR))
 }
 
+/// The line with which a server signs its own requests. Brokers refuse the notices of a controller that lacks it.
+pub(super) fn node_setting() -> String {
+    format!("innerClientAuthenticationCredentials={}\n", json!({"accessKey": NODE, "secretKey": password(NODE)}))
+}
+
 /// The lines of a broker's configuration that turn ACL on.
 pub(super) fn settings() -> String {
-    format!(
-        "authenticationEnabled=true\nauthorizationEnabled=true\ninitAuthenticationUser={}\n\
-         innerClientAuthenticationCredentials={}\n",
-        json!({"username": OPERATOR, "password": password(OPERATOR)}),
-        json!({"accessKey": NODE, "secretKey": password(NODE)})
-    )
+    let operator = json!({"username": OPERATOR, "password": password(OPERATOR)});
+    format!("authenticationEnabled=true\nauthorizationEnabled=true\ninitAuthenticationUser={operator}\n")
 }
 
 /// A violation for each segment of a store, and each truncated part of its log, that contains a password.
