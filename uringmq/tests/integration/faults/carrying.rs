@@ -13,10 +13,11 @@ const MIB: u64 = 1 << 20;
 const CEILING: u64 = 256 * MIB;
 const HOUR_MS: i64 = 3_600_000;
 /// Retention runs often, and deletes nothing until a test gives it a reason. Every delay level but the first is 1 h.
+/// No step of the clock expires a client.
 const SETTINGS: &str = "mappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0\n\
                         deleteWhen=;\ndiskMaxUsedSpaceRatio=95\ncleanFileForciblyEnable=false\n\
                         recallMessageEnable=true\nmessageDelayLevel=1s 1h 1h\ntransactionTimeOut=360000000\n\
-                        transactionCheckInterval=100";
+                        transactionCheckInterval=100\nchannelExpiredTimeout=36000000000";
 const CARRIED: &str = "uringmq_waiting_messages_carried_total";
 const DROPPED: &str = "uringmq_waiting_messages_dropped_total";
 
