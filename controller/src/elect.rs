@@ -50,8 +50,28 @@ pub(crate) fn withheld(group: &Group, alive: &[Alive], is_unverified: impl Fn(i6
     let members = alive.iter().map(|one| one.id).filter(|id| group.sync_state_set.contains(id));
     let (unverified, others): (Vec<i64>, Vec<i64>) =
         members.partition(|id| is_unverified(*id) && group.master != Some(*id));
-    let may_compete = others.is_empty() && 2 * unverified.len() > group.sync_state_set.len();
+    let awaits_replicas = doubted(group, alive, &is_unverified).is_some() && !is_majority(group, alive);
+    let may_compete = others.is_empty() && 2 * unverified.len() > group.sync_state_set.len() && !awaits_replicas;
     if may_compete { Vec::new() } else { unverified }
+}
+
+/// The replica outside the SyncStateSet that is elected in place of a [`doubted`] member, because its log is newer.
+pub(crate) fn substitute(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Option<i64> {
+    let member = doubted(group, alive, is_unverified).filter(|_| is_majority(group, alive))?;
+    let newer = alive.iter().filter(|one| (one.epoch, one.max_offset) > (member.epoch, member.max_offset));
+    first_of(&Vec::from_iter(newer.cloned()), |id| group.brokers.contains_key(&id))
+}
+
+/// The only member of a group without a master, if its unverified log lacks the epoch for which it was elected. It may
+/// have been elected as it died, which removed replicas with complete logs from the set.
+fn doubted<'a>(group: &Group, alive: &'a [Alive], is_unverified: impl Fn(i64) -> bool) -> Option<&'a Alive> {
+    let member = alive.iter().find(|one| group.sync_state_set.iter().eq([&one.id]))?;
+    // The loss of a master begins an epoch too.
+    (group.master.is_none() && is_unverified(member.id) && member.epoch < group.master_epoch - 1).then_some(member)
+}
+
+fn is_majority(group: &Group, alive: &[Alive]) -> bool {
+    2 * alive.iter().filter(|one| group.brokers.contains_key(&one.id)).count() > group.brokers.len()
 }
 
 /// One pass over the living that are `eligible`.
@@ -97,6 +117,16 @@ mod tests {
 
     fn plain(ids: &[i64]) -> Vec<Alive> {
         alive(&ids.iter().map(|id| (*id, 3, 100, i32::MAX)).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_sole_member_without_its_epoch_is_compared_with_the_other_replicas() {
+        let group = Group { sync_state_set: [3].into(), ..group(None) };
+        let judge = |logs: &[_]| (withheld(&group, &alive(logs), |_| true), substitute(&group, &alive(logs), |_| true));
+        assert_eq!(judge(&[(3, 2, 50, 0)]), (vec![], None), "it has led");
+        assert_eq!(judge(&[(3, 1, 50, 0), (1, 1, 90, 0)]), (vec![3], None), "two of four");
+        assert_eq!(judge(&[(3, 1, 50, 0), (1, 1, 90, 0), (2, 1, 99, 0)]).1, Some(2));
+        assert_eq!(judge(&[(3, 1, 99, 0), (1, 1, 90, 0), (2, 1, 99, 0)]), (vec![], None));
     }
 
     #[test]

@@ -175,14 +175,8 @@ impl Controller {
         let group = self.group(name);
         let config = self.config();
         let is_forced = config.unclean || (designate && by.is_some());
-        let alive = group.as_ref().map(|group| self.candidates(name, group, is_forced));
-        let ask = Ask::Elect {
-            group: name.to_owned(),
-            by,
-            designate,
-            unclean: config.unclean,
-            alive: alive.unwrap_or_default(),
-        };
+        let (alive, is_substitute) = group.map(|group| self.candidates(name, &group, is_forced)).unwrap_or_default();
+        let ask = Ask::Elect { group: name.to_owned(), by, designate, unclean: config.unclean || is_substitute, alive };
         let outcome = self.node.decide(ask).await?;
         if let (true, Some(group)) = (outcome.role_changed, &outcome.group) {
             match group.master {
@@ -196,22 +190,27 @@ impl Controller {
         Ok(outcome)
     }
 
-    /// The live brokers that an election considers. The choice is made before the Raft log, so controllers of all
-    /// versions apply the entry alike.
-    fn candidates(&self, name: &str, group: &Group, is_forced: bool) -> Vec<elect::Alive> {
+    /// The live brokers that an election considers, and whether that is a substitute from outside the SyncStateSet. The
+    /// choice is made before the Raft log, so controllers of all versions apply the entry alike.
+    fn candidates(&self, name: &str, group: &Group, is_forced: bool) -> (Vec<elect::Alive>, bool) {
         let live = self.live();
         let mut alive = live.alive(&group.cluster, name, self.now_ms());
-        let withheld = elect::withheld(group, &alive, |id| !is_forced && live.is_unverified(&group.cluster, name, id));
+        let is_unverified = |id| !is_forced && live.is_unverified(&group.cluster, name, id);
+        if let Some(id) = elect::substitute(group, &alive, is_unverified) {
+            warn!(group = name, id, "electing a replica whose log is newer than that of the only member");
+            alive.retain(|one| one.id == id);
+            return (alive, true);
+        }
+        let withheld = elect::withheld(group, &alive, is_unverified);
         drop(live);
         alive.retain(|one| !withheld.contains(&one.id));
         if !withheld.is_empty() && alive.iter().all(|one| !group.sync_state_set.contains(&one.id)) {
             warn!(
                 group = name,
                 ids = ?withheld,
-                "the live members may have lost messages in an unclean stop; start more members, or use electMaster"
-            );
+                "the live members may have lost messages in an unclean stop; start more replicas, or use electMaster");
         }
-        alive
+        (alive, false)
     }
 
     /// A group's first epoch must be above those in its master's log, which only a heartbeat reports. A broker sends one just before it asks

@@ -195,7 +195,7 @@ impl Model for Search {
 
 fn standing_properties() -> [Property<Search>; 2] {
     [
-        // A member that returns empty stays in the set, and can win among unverified members before it has qualified.
+        // A member that returns empty stays in the set.
         Property::always(MEMBERS_COMPLETE, |_, world: &World| {
             world.damaged || world.group().sync_state_set.iter().all(|id| !world.broker(*id).standing.lacks_history)
         }),

@@ -2,6 +2,7 @@
 //! The broker's side follows `standing.rs` and `qualify.rs` in `broker/src/replication`.
 use crate::elect;
 use crate::rules::{Rule, Rules};
+use uringmq_controller::elect::Alive;
 use uringmq_controller::state::Group;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -14,12 +15,21 @@ pub struct Standing {
     pub learns_until: Option<usize>,
 }
 
-/// The brokers among `living` that an election leaves out.
-pub fn withheld(group: &Group, living: &[i64], is_unverified: impl Fn(i64) -> bool, rules: &Rules) -> Vec<i64> {
-    let are_all_unverified = living.iter().all(|id| is_unverified(*id));
+/// Keeps the brokers that an election considers. Returns whether that is a substitute from outside the set.
+pub fn keep_candidates(
+    group: &Group,
+    alive: &mut Vec<Alive>,
+    is_unverified: impl Fn(i64) -> bool,
+    rules: &Rules,
+) -> bool {
+    let are_all_unverified = alive.iter().all(|one| is_unverified(one.id));
     if !rules.has(Rule::Unverified) || (!rules.has(Rule::Majority) && are_all_unverified) {
-        return Vec::new();
+        return false;
     }
-    let alive = living.iter().map(|&id| elect::Alive { id, epoch: -1, max_offset: -1, priority: 0 });
-    elect::withheld(group, &Vec::from_iter(alive), is_unverified)
+    let copy = |&Alive { id, epoch, max_offset, priority }: &Alive| elect::Alive { id, epoch, max_offset, priority };
+    let heard = Vec::from_iter(alive.iter().map(copy));
+    let withheld = elect::withheld(group, &heard, &is_unverified);
+    let substitute = elect::substitute(group, &heard, &is_unverified);
+    alive.retain(|one| substitute.map_or(!withheld.contains(&one.id), |id| id == one.id));
+    substitute.is_some()
 }

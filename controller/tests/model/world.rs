@@ -400,21 +400,19 @@ impl World {
     }
 
     fn elect(&mut self, by: Option<i64>, living: &[i64], rules: &Rules) {
-        let withheld = match rules.scope {
-            Scope::Standing => {
-                standing::withheld(self.group(), living, |id| self.broker(id).standing.unverified, rules)
-            }
-            Scope::Logs | Scope::Lease => Vec::new(),
-        };
         let heartbeat = |&id: &i64| {
             let (mut epochs, end) = (self.broker(id).epochs.clone(), self.broker(id).log.len());
             epochs.cut(end as u64);
             let newest = epochs.last().map_or(0, |last| last.epoch);
+            let end = if self.broker(id).standing.lacks_history { 0 } else { end };
             let (epoch, max_offset) = if rules.has(Rule::LongestLog) { (newest, end as i64) } else { (-1, -1) };
             Alive { id, epoch, max_offset, priority: 0 }
         };
-        let alive = living.iter().filter(|id| !withheld.contains(id)).map(heartbeat).collect();
-        let unclean = !rules.has(Rule::CleanElection);
+        let (mut alive, is_unverified) =
+            (living.iter().map(heartbeat).collect(), |id| self.broker(id).standing.unverified);
+        let is_substitute =
+            rules.scope == Scope::Standing && standing::keep_candidates(self.group(), &mut alive, is_unverified, rules);
+        let unclean = is_substitute || !rules.has(Rule::CleanElection);
         self.apply(&Ask::Elect { group: NAME.into(), by, designate: false, unclean, alive });
     }
 
