@@ -1,5 +1,7 @@
 //! Writes files that hold secrets, and explains faults in them without repeating their text.
-use std::path::Path;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 use uringmq_base::atomic_file::AtomicFile;
 
@@ -10,6 +12,40 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     AtomicFile::new(path, path.with_extension("new")).private().create_dir()?.write(bytes)?;
     Ok(())
+}
+
+/// As [`write_private`], but also on a full disk, where it uses the blocks from [`reserve_for`].
+#[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
+pub(crate) fn write_reserved(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    match write_private(path, bytes) {
+        Err(full) if matches!(full.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+            let opened = open_reserve(path).and_then(|(file, reserve)| Ok((file, reserve, fs::canonicalize(path)?)));
+            let (mut file, reserve, path) = opened.map_err(|_| full)?;
+            file.write_all(bytes)?;
+            file.set_len(bytes.len() as u64)?;
+            file.sync_all()?;
+            fs::rename(reserve, &path)?;
+            fs::File::open(path.with_file_name(""))?.sync_all()
+        }
+        written => written,
+    }
+}
+
+/// Keeps a file beside this one that is at least as large.
+#[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
+pub(crate) fn reserve_for(path: &Path) -> io::Result<()> {
+    const BLOCK_BYTES: u64 = 4096;
+    let ((mut file, _), bytes) = (open_reserve(path)?, fs::metadata(path)?.len());
+    if file.metadata()?.len() < bytes {
+        file.write_all(&vec![0; bytes.next_multiple_of(BLOCK_BYTES) as usize])?;
+    }
+    Ok(())
+}
+
+#[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
+fn open_reserve(path: &Path) -> io::Result<(fs::File, PathBuf)> {
+    let reserve = fs::canonicalize(path)?.with_extension("reserve");
+    Ok((fs::File::options().write(true).create(true).truncate(false).mode(0o600).open(&reserve)?, reserve))
 }
 
 /// A character that looks like YAML's space or colon and is not, as in text copied from a web page.

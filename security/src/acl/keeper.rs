@@ -9,7 +9,7 @@ use super::plain::{Files, Place, Texts};
 use super::table::{Table, User};
 use super::wire::{AclInfo, UserInfo};
 use crate::config::{AclConfig, SecurityConfig, is_set};
-use crate::files::write_private;
+use crate::files::{reserve_for, write_reserved};
 use crate::signature::Credentials;
 use arc_swap::{ArcSwap, Guard};
 use serde::{Deserialize, Serialize};
@@ -131,6 +131,7 @@ impl Keeper {
             return Err(AclError::NoFirstUser);
         }
         keeper.commit(&mut keeper.state(), table)?;
+        keeper.reserve_space();
         Ok(keeper)
     }
 
@@ -196,10 +197,17 @@ impl Keeper {
         if bytes.len() > FILE_BYTES_MAX {
             return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
         }
-        write_private(&self.path, &bytes).map_err(|source| AclError::Save { path: self.path.clone(), source })?;
+        write_reserved(&self.path, &bytes).map_err(|source| AclError::Save { path: self.path.clone(), source })?;
         self.table.store(Arc::new(table));
         state.version += 1;
+        self.reserve_space();
         Ok(())
+    }
+
+    fn reserve_space(&self) {
+        if let Err(error) = reserve_for(&self.path) {
+            warn!(%error, "failed to reserve disk space; users cannot be changed while the disk is full");
+        }
     }
 
     /// Carries out one of the requests 3001 to 3010.
