@@ -178,6 +178,7 @@ pub mod request {
         AUTH_LIST_ACL = 3010,
         SWITCH_TIMER_ENGINE = 5001,
         GET_BROKER_REPORT = 31000, // UringMQ only
+        FOLLOW_STATE_LOG = 31001, // UringMQ only
         CONTROLLER_GET_MEMBERS = 31010, // UringMQ only
         CONTROLLER_CHANGE_MEMBERS = 31011, // UringMQ only
         POP_MESSAGE = 200050,

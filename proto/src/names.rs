@@ -28,6 +28,8 @@ pub const ROCKSDB_TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOP
 pub const TRANS_CHECK_MAX_TIME_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const WHEEL_TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
+/// UringMQ only: carries state from a master to its slaves. It is in no table, so clients cannot use it.
+pub const STATE_LOG_TOPIC: &str = "rmq_sys_STATE_LOG";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 pub const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
@@ -62,6 +64,7 @@ pub const SYSTEM_TOPICS: &[&str] = &[
 ];
 
 const SEND_FORBIDDEN: &[&str] = &[
+    STATE_LOG_TOPIC,
     SCHEDULE_TOPIC,
     TRANS_HALF_TOPIC,
     TRANS_OP_HALF_TOPIC,

@@ -41,7 +41,7 @@ pub enum StoreError {
     #[error("the broker is a slave: it only stores data replicated from its master")]
     Slave,
     /// Controller mode: too few copies would be there.
-    #[error("too few replicas are in sync (minInSyncReplicas, inSyncReplicas)")]
+    #[error("too few replicas are in sync (minInSyncReplicas, inSyncReplicas), or the master's lease has ended")]
     TooFewReplicas,
     #[error("writes stopped after a failed {op} at {at}")]
     Poisoned { op: &'static str, at: PhyOffset },

@@ -140,11 +140,7 @@ pub async fn cut<I: Io>(
     log_end: PhyOffset,
     queue_end: u64,
 ) -> Result<(), StoreError> {
-    let wheel = files.root.join("timerwheel");
-    match io.remove(&wheel).await {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-        removed => removed.map_err(|e| file_failed("remove", &wheel, e))?,
-    }
+    remove_wheel(io, files).await?;
     let Some(check) = timer_check::read(io, check_path).await? else { return Ok(()) };
     let whole = TimerCheck { log_at: 0, ..check };
     let store = open(io.clone(), files, &whole, log_end).await?;
@@ -158,6 +154,31 @@ pub async fn cut<I: Io>(
         ..check
     };
     timer_check::write(io, check_path, &next).await
+}
+
+async fn remove_wheel<I: Io>(io: &I, files: &TimerFiles) -> Result<(), StoreError> {
+    let wheel = files.root.join("timerwheel");
+    match io.remove(&wheel).await {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(|e| file_failed("remove", &wheel, e)),
+    }
+}
+
+/// Durably removes the wheel and the timer log, for a broker that will enqueue its timers again.
+pub async fn discard<I: Io>(io: &I, files: &TimerFiles) -> Result<(), StoreError> {
+    remove_wheel(io, files).await?;
+    let dir = files.root.join("timerlog");
+    let removed = async {
+        for name in io.list(&dir).await? {
+            io.remove(&dir.join(name)).await?;
+        }
+        io.sync_dir(&dir).await?;
+        io.sync_dir(&files.root).await
+    };
+    match removed.await {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(|e| file_failed("empty", &dir, e)),
+    }
 }
 
 fn hang<I: Io>(wheel: &Wheel<I>, at: u64, unit: &Unit, read_ms: i64) {

@@ -44,12 +44,15 @@ public final class Stores {
     }
 
     private static final int PLAIN_LEG = 4;
+    /** The chain in which our broker logs its state, as it does for a slave. */
+    private static final String REPLICATED = "replicated";
 
     private static final List<Chain> CHAINS = List.of(
         new Chain("apache-clean", List.of(Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), false, false, true),
         new Chain("apache-kill", List.of(Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), true, true, false),
         new Chain("ours-kill", List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), true, false, false),
         new Chain("ours-clean", List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), false, true, false),
+        new Chain(REPLICATED, List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE), false, false, false),
         new Chain("extended", List.of(Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.OURS), false, false, false, true),
         new Chain("extended-kill", List.of(Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), true, false, false, true),
         new Chain("directories", List.of(Broker.Make.APACHE, Broker.Make.OURS, Broker.Make.APACHE, Broker.Make.OURS), false, false, true, false, true),
@@ -184,6 +187,9 @@ public final class Stores {
         // The broker ends before its clients, which take up to ten seconds for it: the delays for the next leg would come due meanwhile, and
         // those delivered in the half second before a kill come again.
         try (Clients clients = new Clients(nameServer, address, leg); AutoCloseable end = chain.kill ? broker::kill : broker::stop) {
+            if (chain.name.equals(REPLICATED) && make == Broker.Make.OURS) {
+                checks.check(where, "the state log is on", clients.wire::followStateLog);
+            }
             if (leg > 1) {
                 new Checking(ledger, clients, address, leg, chain.kill, chain.extended).all(checks, where);
                 if (chain.extended && !chain.kill && make == Broker.Make.OURS) {

@@ -262,4 +262,11 @@ final class Wire implements AutoCloseable {
         succeed(RequestCode.CONSUMER_SEND_MSG_BACK, "offset", message.getCommitLogOffset(), "group", group, "delayLevel", level,
             "originMsgId", message.getMsgId(), "originTopic", message.getTopic(), "unitMode", false, "maxReconsumeTimes", 7);
     }
+
+    /** Sends FOLLOW_STATE_LOG, as a UringMQ slave does. */
+    String followStateLog() throws Exception {
+        RemotingCommand answer = client.invokeSync(broker, RemotingCommand.createRequestCommand(31001, null), MILLIS);
+        Checks.that(answer.getCode() == 0, answer::getRemark);
+        return answer.getExtFields().get("nextOffset") + " records";
+    }
 }

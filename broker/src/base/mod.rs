@@ -2,6 +2,7 @@
 pub(crate) mod aside;
 pub mod descriptors;
 pub mod error;
+pub(crate) mod lease;
 pub mod machine;
 pub(crate) mod pace;
 pub mod placement;
@@ -10,6 +11,7 @@ pub mod responses;
 pub mod stop_signal;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod unlogged;
 
 #[doc(hidden)]
 pub use crate::compat::in_base::*;

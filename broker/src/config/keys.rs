@@ -401,8 +401,10 @@ listed_config! {
     "haMaxGapNotInSync" => ha_gap_bytes_max: u64 = 256 << 20, AtOnce;
     /// UringMQ only. A master's reads for a lagging slave give way to its producers.
     "haProducersFirst" => ha_producers_first: bool = false, AtOnce;
-    /// UringMQ only. How often a slave copies offsets and progress. Topics and groups are copied when they change.
+    /// UringMQ only. How often a slave forwards the offsets committed at it, and polls those of a master without the state log.
     "slaveTablesPeriodMs" => slave_tables_period_ms: u64 = 5_000, AtOnce;
+    /// UringMQ only. Replicates topics, groups, users, offsets, locks and delivery progress through the commit log. If off, slaves poll for them.
+    "replicateState" => replicate_state: bool = true, Restart;
     /// UringMQ only. The most bytes that a slave truncates when its log diverges from its master's. 0: none.
     /// In controller mode it applies only if some of them were confirmed.
     "slaveTruncateBytesMax" => slave_truncate_bytes_max: u64 = 0, AtOnce;

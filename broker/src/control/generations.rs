@@ -1,5 +1,6 @@
 //! Changes the [`Generations`], shows them to every shard and keeps them in `config/generations.json`. On shard 0.
 use super::Control;
+use super::confirm::StateEvent;
 use super::table_file::{self, TableFile};
 use crate::base::aside::aside;
 use crate::metadata::generations::{Generation, Generations};
@@ -52,15 +53,32 @@ pub(crate) async fn change(shard: &Rc<Shard>, edit: impl FnOnce(&mut Generations
     let file = &shard.get::<Control>().generations_file;
     let _turn = file.changing.take().await;
     let (current, log_min, now_ms) = (shard.generations.borrow().clone(), shard.marks.min(), shard.now_ms());
-    let keep_ms = shard.config().timer_max_delay_sec * 1000 + MARGIN_MS;
+    let keep_ms = keep_ms(shard);
     let changed = aside(current.count(), move || {
         let mut table = Generations::clone(&current);
         edit(&mut table);
         table.seal(log_min, now_ms, keep_ms);
+        (table.patch_from(&current), table)
+    });
+    let (patch, table) = changed.await;
+    publish(shard, table).await;
+    file.table.mark_changed();
+    shard.get::<Control>().log_queue.push(StateEvent::Generations(patch));
+}
+
+fn keep_ms(shard: &Shard) -> i64 {
+    shard.config().timer_max_delay_sec * 1000 + MARGIN_MS
+}
+
+/// Applies a change from the state log.
+pub(crate) async fn merge(shard: &Rc<Shard>, patch: Generations) {
+    let (current, log_min, keep_ms) = (shard.generations.borrow().clone(), shard.marks.min(), keep_ms(shard));
+    let merged = aside(current.count(), move || {
+        let mut table = Generations::clone(&current);
+        table.merge(patch, log_min, keep_ms);
         table
     });
-    publish(shard, changed.await).await;
-    file.table.mark_changed();
+    copy(shard, merged.await).await;
 }
 
 /// A slave takes its master's table.
@@ -83,7 +101,7 @@ async fn publish(shard: &Rc<Shard>, table: Generations) {
 }
 
 /// Brings the table's times back to a clock that was set back, or that is behind the former master's.
-pub(super) async fn follow_clock(shard: &Rc<Shard>) {
+pub(crate) async fn follow_clock(shard: &Rc<Shard>) {
     let is_ahead = shard.generations.borrow().version() > shard.now_ms() + 1;
     if is_ahead && !shard.follows() {
         change(shard, |_| {}).await;

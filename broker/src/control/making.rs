@@ -4,6 +4,7 @@
 //! while they wait for that. The files of a deleted topic must be removed before a new topic with the same name creates its own (known
 //! fault F05).
 use crate::base::error::BrokerError;
+use crate::control::confirm::StateEvent;
 use crate::control::{Change, Control, generations, persist};
 use crate::metadata::generations::{Generation, Generations};
 use crate::shard::Shard;
@@ -117,7 +118,9 @@ pub(crate) async fn purge(
         Some(change) => shard.get::<Control>().settle(change).await,
         None => Ok(()),
     };
-    end_generations(shard, gone, &next_life, heirs).await;
+    let now = generations::next(shard);
+    end_generations(shard, gone, now, &next_life, heirs).await;
+    log_deletion(shard.get::<Control>(), gone, now.phy).await;
     settled?;
     if let Err(e) = persist::save_offsets(shard).await {
         warn!(error = %e, "failed to save consumer offsets; the file still has offsets of deleted topics");
@@ -132,13 +135,20 @@ pub(crate) async fn purge(
     Ok(())
 }
 
+async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
+    control.log_queue.push(StateEvent::TopicsDeleted(topics.to_vec(), begins));
+    // A heartbeat may already have created a retry topic again.
+    topics.iter().for_each(|name| control.topics.borrow_mut().unlogged.add(|| name.clone()));
+    control.log_queue.flush().await;
+}
+
 async fn end_generations(
     shard: &Rc<Shard>,
     topics: &[Arc<str>],
+    now: Generation,
     next_life: impl Fn(&str) -> Option<PhyOffset>,
     heirs: Heirs,
 ) {
-    let now = generations::next(shard);
     // A slave does not know when its master deleted a topic.
     let next = |topic: &str| next_life(topic).map_or(now, |phy| Generation { phy: phy.0, ms: 0 });
     let tracked = topics.iter().filter(|topic| generations::is_tracked(topic));

@@ -1,6 +1,7 @@
 //! The control role, which runs on shard 0. It is the only code that modifies topics, groups and client membership. It applies a change
 //! to its own tables, then publishes it to every shard, persists the tables and registers the change with the
 //! NameServers.
+pub(crate) mod confirm;
 pub(crate) mod generations;
 mod journaled;
 pub(crate) mod listing;
@@ -98,6 +99,7 @@ pub struct Control {
     /// Of whoever makes a response that lists a large table.
     pub(crate) listing_turn: Turn,
     pub(crate) resets: resets::Resets,
+    pub(crate) log_queue: confirm::LogQueue,
     commits_file: slave_commits::CommitsFile,
     generations_file: generations::GenerationsFile,
     pending_resets_file: pending_resets::PendingResetsFile,
@@ -175,6 +177,7 @@ impl Control {
             deleted_turn: Turn::default(),
             listing_turn: Turn::default(),
             resets: Default::default(),
+            log_queue: Default::default(),
             commits_file: Default::default(),
             generations_file: Default::default(),
             pending_resets_file: Default::default(),
@@ -251,6 +254,7 @@ impl Control {
     /// Topics were made or altered: publishes, saves, and tells the NameServers about these.
     pub fn topics_changed(&self, shard: &Shard, names: &[Arc<str>]) -> Change {
         self.publish_topics(shard);
+        self.log_queue.wake();
         Change { saved: self.topics_file.want(), told: self.registration.announce(names) }
     }
 
@@ -265,7 +269,9 @@ impl Control {
         self.topics_file.want()
     }
 
+    /// Also waits for the state log, so that a topic's record precedes its messages.
     pub async fn topics_saved(&self, ticket: u64) -> Result<(), BrokerError> {
+        self.log_queue.flush().await;
         self.topics_file.saved(ticket).await
     }
 
@@ -282,6 +288,7 @@ impl Control {
     /// Groups were made, altered or deleted: publishes and saves; the ticket is for [`Control::groups_saved`].
     pub fn groups_changed(&self, shard: &Shard, names: &[Arc<str>]) -> u64 {
         self.publish_groups(shard, names);
+        self.log_queue.wake();
         self.groups_file.want()
     }
 
@@ -337,9 +344,24 @@ impl Control {
 
     /// Mappings of static topics changed: every shard is shown them, and they are saved when this returns.
     pub async fn mappings_changed(&self, shard: &Shard) -> Result<(), BrokerError> {
+        self.mappings_file.saved(self.mappings_copied(shard)).await
+    }
+
+    /// As [`Control::mappings_changed`], without waiting.
+    pub(crate) fn mappings_copied(&self, shard: &Shard) -> u64 {
         self.publish_mappings(shard);
-        let ticket = self.mappings_file.want();
-        self.mappings_file.saved(ticket).await
+        self.mappings_file.want()
+    }
+
+    /// Waits until topics, groups, request modes and mappings are saved as they are now.
+    pub(crate) async fn tables_saved(&self) -> Result<(), BrokerError> {
+        for file in [&self.topics_file, &self.groups_file] {
+            file.saved(file.want()).await?;
+        }
+        for file in [&self.modes_file, &self.mappings_file] {
+            file.saved(file.ticket()).await?;
+        }
+        Ok(())
     }
 
     /// The request modes are its master's now: they will be saved.
@@ -645,6 +667,9 @@ async fn scan_periodically(shard: Rc<Shard>) {
 
 fn scan(shard: &Rc<Shard>, now_ms: i64) {
     let control = shard.get::<Control>();
+    if shard.master_is_there() {
+        control.locks.borrow_mut().renew_copies(now_ms);
+    }
     control.locks.borrow_mut().drop_dead(now_ms);
     let expiry_ms = i64::try_from(shard.config.borrow().client_expiry_ms).unwrap_or(i64::MAX);
     let (left, conns) = control.clients.borrow_mut().expire(expiry_ms, now_ms);

@@ -12,6 +12,8 @@ pub struct OffsetsFile {
     pub(super) version: Cell<DataVersion>,
     /// The version that the file had at startup.
     pub(super) stored_version: Cell<DataVersion>,
+    /// At startup, the file was marked as following the state log.
+    pub(super) was_marked: Cell<bool>,
     /// Changes counted into the version so far.
     counted: Cell<u64>,
 }

@@ -48,6 +48,14 @@ const OFFSETS_FILE: &str = "consumerOffset.json";
 /// Instead of it where light queues are on; then with the offsets of their groups.
 const LIGHT_OFFSETS_FILE: &str = "lmqConsumerOffset.json";
 
+/// The start of the offsets' file on a broker that uses the state log. Other brokers drop this field when they save.
+const STATE_LOG_MARK: &[u8] = b"{\n\t\"stateLog\":true,";
+
+/// Whether no broker without the state log has saved the offsets since this one did.
+pub(crate) fn offsets_follow_state_log(shard: &Shard) -> bool {
+    shard.get::<Control>().offsets_file.was_marked.get()
+}
+
 fn offsets_file(config: &BrokerConfig) -> &'static str {
     if config.light_queues() { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE }
 }
@@ -141,14 +149,18 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
 pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
     let (config, name) = (shard.config(), offsets_file(&shard.config()));
-    let own = table_file::load(&shard.io, &config, name, parse).await?;
+    let file = &shard.get::<Control>().offsets_file;
+    let parse_own = |text: &[u8]| {
+        file.was_marked.set(text.starts_with(STATE_LOG_MARK));
+        parse(text)
+    };
+    let own = table_file::load(&shard.io, &config, name, parse_own).await?;
     // Light queues may have been switched on or off since it was written.
     let other_name = if name == OFFSETS_FILE { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE };
     let stored = match own {
         None => table_file::load(&shard.io, &config, other_name, parse).await?.unwrap_or_default(),
         Some(own) => newer(own, table_file::load_if_readable(&shard.io, &config, other_name, parse).await?),
     };
-    let file = &shard.get::<Control>().offsets_file;
     file.table.note(shard, name).await;
     file.stored_version.set(stored.data_version);
     file.version.set(stored.data_version);
@@ -232,7 +244,12 @@ async fn offsets_text(
     let mut parts: Vec<Rows> = parts.into_iter().map(|(rows, _)| rows).collect();
     pending_resets::save(shard, parts.iter_mut().flat_map(|rows| std::mem::take(&mut rows.resets)).collect()).await?;
     *counts = (parts.iter().map(Rows::count).sum(), commits);
-    Ok(with_table(parts, file.version.get(), name == LIGHT_OFFSETS_FILE, |table| fastjson::to_vec_pretty(&table)).await)
+    let is_marked = shard.has_state_log.get();
+    let encode = move |table| {
+        let text = fastjson::to_vec_pretty(&table);
+        if is_marked { [STATE_LOG_MARK, &text[1..]].concat() } else { text }
+    };
+    Ok(with_table(parts, file.version.get(), name == LIGHT_OFFSETS_FILE, encode).await)
 }
 
 /// Makes the stored form of the shards' rows and gives it to `then`, off the shard if they are many.
@@ -291,6 +308,11 @@ pub(crate) async fn with_offsets_table<T: Send + 'static>(
 /// Saves a group's first offset on a queue of this shard. Losing a later offset repeats messages, but losing the first
 /// lets the group start again at the queue's end. A large table is saved early, without waiting for it.
 pub(crate) async fn save_start(shard: &Rc<Shard>) {
+    if shard.logs_state() {
+        // The record then precedes every later message.
+        shard.run_on(0, |first| async move { first.get::<Control>().log_queue.flush().await }).await;
+        return;
+    }
     let is_small = shard.offsets.count() <= START_ROWS_MAX;
     let save = move |first: Rc<Shard>| async move {
         if !is_small || is_stopping(&first) {

@@ -16,6 +16,7 @@ use crate::base::quiet::Quiet;
 use crate::control::is_stopping;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::append::{self, live_destination, real_topic};
+use crate::delivery::delivered::{self, Delivered, Delivery};
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
@@ -73,6 +74,8 @@ pub struct Delay {
     delivering: RefCell<BTreeSet<usize>>,
     /// The level whose messages are being carried forward. It starts no delivery.
     carrying: Cell<Option<usize>>,
+    /// The state log's offsets, which replace those of the file at the start.
+    logged: RefCell<Option<DelayOffsetTable>>,
 }
 
 impl Component for Delay {
@@ -135,8 +138,18 @@ impl Delay {
         self.version.set(table.data_version);
     }
 
+    /// Takes the offsets by level from the state log, also before the start.
+    pub(crate) fn copy_levels(&self, levels: &[(u32, u64)]) {
+        let table = self.table_of(levels);
+        if self.is_loaded() { self.copy(&table) } else { *self.logged.borrow_mut() = Some(table) }
+    }
+
     fn table(&self) -> DelayOffsetTable {
-        let offset_table = self.progress().into_iter().map(|(level, offset)| (level as i32, offset as i64)).collect();
+        self.table_of(&self.progress())
+    }
+
+    fn table_of(&self, levels: &[(u32, u64)]) -> DelayOffsetTable {
+        let offset_table = levels.iter().map(|&(level, offset)| (level as i32, offset as i64)).collect();
         DelayOffsetTable { data_version: self.version.get(), offset_table }
     }
 }
@@ -165,7 +178,11 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
     shard.assert_shard_zero();
     let config = shard.config();
     let parse = |text: &[u8]| fastjson::from_slice::<DelayOffsetTable>(text);
-    let stored = table_file::load(&shard.io, &config, FILE, parse).await?.unwrap_or_default();
+    let mut stored = table_file::load(&shard.io, &config, FILE, parse).await?.unwrap_or_default();
+    if let Some(logged) = shard.get::<Delay>().logged.take() {
+        stored.offset_table = logged.offset_table;
+        shard.get::<Delay>().file.mark_changed();
+    }
     shard.get::<Delay>().file.note(shard, FILE).await;
     let mut delays_ms = config.delay_levels.ms.clone();
     delays_ms.resize(delays_ms.len().max(last_stored_level(shard).await), REMOVED_LEVEL_MS);
@@ -381,7 +398,8 @@ impl Level {
     /// False: the doors close, or a slave has no duties any more, before all are done.
     async fn deliver(&self, batch: &[Entry]) -> bool {
         let first = self.shard.get::<Delay>().offset(self.number);
-        let mut done = vec![false; batch.len()];
+        let mut done: Vec<bool> =
+            batch.iter().map(|entry| Delivered::of(&self.shard).was_finished(entry.phy)).collect();
         let mut retry_ms = *RETRY_MS.start();
         loop {
             let failed = match self.shard.follows() {
@@ -407,6 +425,7 @@ impl Level {
     async fn deliver_open(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<Unstored> {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let reads = join_all(open.iter().map(|index| self.read(batch[*index]))).await;
+        let _delivery = Delivery::begin(&self.shard);
         let (mut failed, mut gathered) = (None, Vec::with_capacity(open.len()));
         for (index, read) in open.into_iter().zip(reads) {
             let copied = read.and_then(|read| match read {
@@ -435,6 +454,7 @@ impl Level {
                     continue;
                 }
             }
+            delivered::record_finished(&self.shard, batch[index].phy);
             done[index] = true;
         }
         failed.map(Unstored::Store)
@@ -490,7 +510,7 @@ impl Level {
         let without_crc =
             record.properties.contains(prop::CRC32).then(|| message::without(record.properties, &[prop::CRC32]));
         let properties = without_crc.as_deref().unwrap_or(record.properties);
-        let copy = NewMessage::copy_of(&record, &topic, queue, properties);
+        let copy = delivered::naming(&self.shard, &record, NewMessage::copy_of(&record, &topic, queue, properties));
         match append::gather(&self.shard, &copy) {
             Ok(gathered) => Ok(Ok(gathered)),
             Err(StoreError::TooLarge { .. }) => Ok(Err("message exceeds this broker's size limit")),

@@ -11,6 +11,8 @@ pub(crate) mod carry;
 
 pub(crate) mod system_queue;
 
+pub(crate) mod delivered;
+
 pub mod transaction;
 
 pub mod timer;

@@ -25,6 +25,7 @@ use crate::base::error::{BrokerError, stopping};
 use crate::base::placement::ShardId;
 use crate::control;
 use crate::delivery::append;
+use crate::delivery::delivered::Delivered;
 use crate::delivery::escape::{self, Item};
 use crate::delivery::system_queue::{self, Step};
 use crate::metadata::snapshot::Topic;
@@ -76,6 +77,8 @@ pub struct HalfMessages {
     passing: Turn,
     /// Retention may be deleting the log before this offset.
     carried_to: Cell<u64>,
+    /// Ends that no op message names are listed in the state log from this queue offset on.
+    lists_from: Cell<u64>,
     /// The topic of discarded half messages, once it is known to be on stable storage.
     saved_discard_topic: Cell<Option<TopicId>>,
     checks: Cell<u64>,
@@ -146,6 +149,12 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
         let (service, halves) = (shard.get::<HalfMessages>(), read_halves(shard).await?);
         service.passed.replace(Passed::new(halves.next(), halves.copies().map(|(older, _)| older)));
         service.halves.replace(halves);
+        for first in Delivered::of(shard).take_inherited_halves() {
+            match service.claim(first) {
+                Claim::Open => service.end(first, 0),
+                Claim::Ended | Claim::Past => service.passed.borrow_mut().inherit(first),
+            }
+        }
         glommio::spawn_local(write_ops(shard.clone())).detach();
     }
     Ok(())
@@ -237,10 +246,11 @@ async fn write_ops(shard: Rc<Shard>) {
 /// Notes in the op topic what was ended so far. Also the last thing before the writer stops, so that a clean stop forgets nothing.
 pub async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
-    let bytes = shard.config.borrow().transaction_op_bytes;
+    let (bytes, next_list) = (shard.config.borrow().transaction_op_bytes, Delivered::of(shard).next_list.get());
     loop {
         let offsets = shard.get::<HalfMessages>().halves.borrow_mut().take_unwritten(bytes);
         if offsets.is_empty() {
+            set_lists_from(shard, next_list);
             return Ok(());
         }
         match store_op(shard, &op_body(&offsets)).await {
@@ -251,6 +261,14 @@ pub async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
             }
         }
     }
+}
+
+pub(crate) fn lists_from(shard: &Shard) -> u64 {
+    shard.get::<HalfMessages>().lists_from.get()
+}
+
+pub(crate) fn set_lists_from(shard: &Shard, offset: u64) {
+    shard.get::<HalfMessages>().lists_from.set(offset);
 }
 
 async fn store_op(shard: &Rc<Shard>, body: &str) -> Result<u64, StoreError> {
@@ -308,7 +326,7 @@ async fn save_progress(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn first_offset(half: &Record<'_>) -> u64 {
+pub(crate) fn first_offset(half: &Record<'_>) -> u64 {
     number_of(half, prop::TRAN_PREPARED_QUEUE_OFFSET).unwrap_or(half.queue_offset as u64)
 }
 

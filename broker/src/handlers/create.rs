@@ -259,7 +259,11 @@ impl DeadLetter {
         .await?;
         let mut id = String::new();
         message::write_offset_id(&mut id, shard.store_host, receipt.phy.0);
-        let answer = Response::ok().with("msgId", id).with("queueId", 0).with("queueOffset", receipt.queue_offset.0);
+        let code = if receipt.replicated { code::SUCCESS } else { code::FLUSH_SLAVE_TIMEOUT };
+        let answer = Response { code, ..Response::ok() }
+            .with("msgId", id)
+            .with("queueId", 0)
+            .with("queueOffset", receipt.queue_offset.0);
         Ok(match message::property(&self.properties, prop::UNIQ_KEY) {
             Some(key) => answer.with("transactionId", key.to_owned()),
             None => answer,

@@ -3,8 +3,8 @@
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
 use crate::handlers::client::{body, json_answer};
-use crate::handlers::lifecycle;
 use crate::handlers::request::{Answer, Request};
+use crate::handlers::{lifecycle, replicated};
 use crate::metadata::groups::GroupError;
 use crate::metadata::ranges;
 use crate::shard::Shard;
@@ -71,7 +71,8 @@ async fn create_all(
 /// 207. An unknown group is success.
 pub async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DeleteSubscriptionGroup::decode(req.cmd)?;
-    if lifecycle::delete_group(shard, h.group_name, h.clean_offset).await? {
+    let existed = lifecycle::delete_group(shard, h.group_name, h.clean_offset).await;
+    if existed.map_err(|e| control::confirm::unsaved(shard, e))? {
         info!(group = h.group_name, by = %req.origin.peer, "group deleted");
     }
     Ok(Response::ok())
@@ -91,6 +92,7 @@ pub async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
     let h = GroupForbidden::decode(req.cmd)?;
     let control = shard.get::<Control>();
     if let Some(readable) = h.readable {
+        replicated::refuse_on_slave(shard)?;
         control.groups.borrow().check_name(h.group).map_err(|e| refused(e.into()))?;
         let is_light = shard.config().light_queues() && names::is_light_queue(h.topic);
         if shard.topic(h.topic).is_none() && !readable && !is_light {
@@ -105,5 +107,6 @@ pub async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
     }
     let readable = control.groups.borrow().may_read(h.group, h.topic);
     let answer = GroupForbiddenBody { group: h.group.to_owned(), readable, topic: h.topic.to_owned() };
-    Ok(Response::ok().body(fastjson::to_vec(&answer)))
+    let response = Response::ok().body(fastjson::to_vec(&answer));
+    if h.readable.is_some() { replicated::settle(shard, response).await } else { Ok(response) }
 }

@@ -10,6 +10,7 @@ use crate::delivery::pop;
 use crate::handlers::time_search::time_target;
 use crate::metadata::generations::{Ended, Generations};
 use crate::metadata::snapshot::Topic;
+use crate::replication::state_log;
 use crate::shard::Shard;
 use crate::shard::queue_info::groups_of_topic;
 use std::rc::Rc;
@@ -113,16 +114,19 @@ async fn remove_topics(
     heirs: making::Heirs,
 ) -> Result<Vec<Arc<str>>, BrokerError> {
     let control = shard.get::<Control>();
-    let gone = control.topics.borrow_mut().delete(names.iter().map(|name| &**name), shard.now_ms());
-    let gone: Vec<Arc<str>> = gone.iter().map(|topic| topic.name.clone()).collect();
-    if gone.is_empty() {
-        return Ok(gone);
-    }
-    let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
-    let change = control.topics_deleted(shard);
-    let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
-    making::purge(shard, deleting, &gone, Some(change), |_| None, heirs).await?;
-    unmapped.map(|()| gone)
+    let deletion = async {
+        let gone = control.topics.borrow_mut().delete(names.iter().map(|name| &**name), shard.now_ms());
+        let gone: Vec<Arc<str>> = gone.iter().map(|topic| topic.name.clone()).collect();
+        if gone.is_empty() {
+            return Ok(gone);
+        }
+        let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
+        let change = control.topics_deleted(shard);
+        let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
+        making::purge(shard, deleting, &gone, Some(change), |_| None, heirs).await?;
+        unmapped.map(|()| gone)
+    };
+    state_log::with_intent(shard, names, deletion).await
 }
 
 /// A group's POP retry topics for a topic, in both namings.

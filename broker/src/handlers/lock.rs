@@ -1,7 +1,8 @@
 //! Queue locks for orderly consumers: LOCK_BATCH_MQ (41), UNLOCK_BATCH_MQ (42).
 use crate::base::error::BrokerError;
-use crate::control::Control;
+use crate::control::{Control, confirm};
 use crate::handlers::client::{body, not_blank};
+use crate::handlers::replicated;
 use crate::handlers::request::Request;
 use crate::metadata::ranges;
 use crate::shard::Shard;
@@ -22,7 +23,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 /// 41, on control. What could not be locked is just missing from the answer. In strict mode a queue is locked when more than half of
 /// `totalReplicas` say so; where they do not, this broker's lock stays until it expires, as with Apache's.
 pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let ask = asked(req)?;
+    let ask = asked(shard, req)?;
     let LockBatchRequest { client_id, consumer_group, mq_set, .. } = &ask;
     let names = mq_set.iter().flat_map(|queue| [("topic", &queue.topic), ("brokerName", &queue.broker_name)]);
     for (field, name) in names.chain([("clientId", client_id), ("consumerGroup", consumer_group)]) {
@@ -30,6 +31,9 @@ pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
     }
     ranges::check_lock_count(shard.get::<Control>().locks.borrow().count_with(consumer_group, mq_set))?;
     let mut locked = shard.get::<Control>().locks.borrow_mut().lock(consumer_group, client_id, mq_set, shard.now_ms());
+    if confirm::is_needed(shard) {
+        keep_confirmed(shard, &ask, &mut locked).await;
+    }
     let quorum = shard.config().total_replicas / 2 + 1;
     if is_strict(shard, &ask) && quorum > 1 {
         let answers = of_replicas(shard, request::LOCK_BATCH_MQ, ask).await;
@@ -39,20 +43,33 @@ pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
     Ok(Response::ok().body(fastjson::to_vec(&LockBatchResponse { lock_ok_mq_set: locked })))
 }
 
+/// Keeps the locks that the next master will know. A renewal needs only this master's lease.
+async fn keep_confirmed(shard: &Rc<Shard>, ask: &LockBatchRequest, locked: &mut Vec<MessageQueue>) {
+    let is_confirmed = |queue: &MessageQueue, is_replicated| {
+        shard.get::<Control>().locks.borrow_mut().confirm(&ask.consumer_group, &ask.client_id, queue, is_replicated)
+    };
+    let has_grants = locked.iter().any(|queue| !is_confirmed(queue, false));
+    let is_replicated = has_grants && confirm::confirm(shard).await.is_ok();
+    locked.retain(|queue| is_confirmed(queue, is_replicated) && shard.holds_lease());
+}
+
 /// 42, on control; in strict mode at the other brokers of this name, too.
 pub async fn unlock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let ask = asked(req)?;
+    let ask = asked(shard, req)?;
     shard.get::<Control>().locks.borrow_mut().unlock(&ask.consumer_group, &ask.client_id, &ask.mq_set);
     if is_strict(shard, &ask) {
         of_replicas(shard, request::UNLOCK_BATCH_MQ, ask).await;
     }
-    Ok(Response::ok())
+    confirm::confirm(shard).await.map(|()| Response::ok())
 }
 
-fn asked(req: &Request<'_>) -> Result<LockBatchRequest, BrokerError> {
+fn asked(shard: &Shard, req: &Request<'_>) -> Result<LockBatchRequest, BrokerError> {
     let request: LockBatchRequest = body(req)?;
     not_blank("clientId", &request.client_id)?;
     not_blank("consumerGroup", &request.consumer_group)?;
+    if !request.only_this_broker {
+        replicated::refuse_on_slave(shard)?;
+    }
     Ok(request)
 }
 

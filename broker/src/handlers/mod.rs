@@ -16,6 +16,7 @@ pub mod pull;
 pub mod query;
 pub mod relay;
 pub mod replicas;
+pub(crate) mod replicated;
 pub mod reply;
 pub mod request;
 mod resize;

@@ -6,12 +6,12 @@ use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::base::error::stopping;
 use crate::base::responses;
-use crate::control::{self, Control, persist, resets};
+use crate::control::{self, Control, confirm, persist, resets};
 #[doc(hidden)]
 pub use crate::handlers::relay::reset_body;
 use crate::handlers::request::{Answer, Request};
 pub use crate::handlers::time_search::{Boundary, offset_by_time, search, time_target};
-use crate::handlers::{lifecycle, relay};
+use crate::handlers::{lifecycle, relay, replicated};
 use crate::metadata::ranges;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -96,6 +96,7 @@ fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
 /// 15, on the owner.
 pub fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = UpdateConsumerOffset::decode(req.cmd).map_err(bad_update)?;
+    replicated::refuse_on_slave(shard)?;
     let light = shard.config.borrow().light_queues();
     if light && names::is_light_queue(h.topic) && h.queue_id == 0 && shard.topics.borrow().get(h.topic).is_none() {
         if !names::is_light_queue(h.consumer_group) {
@@ -132,8 +133,9 @@ pub fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
     if !shard.offsets.commit(key, h.consumer_group, h.commit_offset) {
         response.remark = Some("Offset has been previously reset".into());
     }
-    if is_start && !shard.follows() && !names::is_light_queue(h.topic) {
-        return Ok(respond_after_save(shard, req, response));
+    let is_start = is_start && !shard.follows() && !names::is_light_queue(h.topic);
+    if is_start || (!req.origin.oneway && !req.retried && confirm::is_needed(shard)) {
+        return Ok(respond_when_safe(shard, req, response, is_start));
     }
     Ok(response.into())
 }
@@ -143,19 +145,26 @@ fn check_commit(offset: i64) -> Result<(), BrokerError> {
     ranges::check("commitOffset", offset.max(0), 0..=ranges::OFFSET_MAX)
 }
 
-/// Saves a group's start. A request that was translated for a static topic cannot wait for that.
-fn respond_after_save(shard: &Rc<Shard>, req: &Request<'_>, response: Response) -> Answer {
+/// Waits for the replicas, and for the save of a group's start. A request that was translated for a static topic
+/// cannot wait here.
+fn respond_when_safe(shard: &Rc<Shard>, req: &Request<'_>, response: Response, is_start: bool) -> Answer {
     let (answer, later) = if req.retried { (response.into(), None) } else { (Answer::Later, Some(response)) };
     let (shard, origin, task) = (shard.clone(), req.origin, shard.memory.task(req.frame.len()));
     glommio::spawn_local(async move {
         let _task = task;
-        persist::save_start(&shard).await;
+        if is_start {
+            persist::save_start(&shard).await;
+        }
         if let Some(response) = later {
-            shard.respond(origin, response);
+            shard.respond(origin, confirmed(&shard, response).await);
         }
     })
     .detach();
     answer
+}
+
+async fn confirmed(shard: &Rc<Shard>, response: Response) -> Response {
+    confirm::confirm(shard).await.map_or_else(|error| responses::of_error(&error), |()| response)
 }
 
 /// Refuses a queue that its topic does not have. One that a shrunk topic has left behind counts while it has messages. On the owner.
@@ -183,7 +192,7 @@ fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>)
         let response = match made.await.unwrap_or_else(|| Err(stopping().into())) {
             Ok(Some(key)) => {
                 shard.run_on(shard.owner(key), move |s| async move { s.offsets.commit(key, &group, offset) }).await;
-                Response::ok()
+                confirmed(&shard, Response::ok()).await
             }
             Ok(None) => responses::of_error(&BrokerError::NoTopic(topic)),
             Err(e) => responses::of_error(&e),

@@ -6,7 +6,7 @@ use crate::delivery::escape::{self, Escape};
 use crate::handlers::request::{Answer, Request};
 use crate::replication::acting::hand_over;
 use crate::replication::controller::Replicas;
-use crate::replication::{Replication, forward};
+use crate::replication::{Replication, forward, state_log};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -115,6 +115,11 @@ pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
     let flushed = shard.marks.durable.load(Ordering::Acquire) as i64;
     let response = Response::ok().with("masterHaAddress", config.ha_addr()).with("masterFlushOffset", flushed);
     Ok(response.with("masterAddress", shard.store_host.to_string()).into())
+}
+
+/// 31001, on control.
+pub(crate) async fn follow_state_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    state_log::join::serve(shard, req.cmd).await
 }
 
 #[cfg(test)]

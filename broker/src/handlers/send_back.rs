@@ -3,6 +3,7 @@
 use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::base::responses;
+use crate::control::confirm::check_receipt;
 use crate::delivery::pop::{retry, source};
 use crate::delivery::{append, delay};
 use crate::handlers::request::{Answer, Request};
@@ -196,9 +197,13 @@ async fn put(
     properties: &str,
 ) -> Result<(), BrokerError> {
     let reconsume_times = record.reconsume_times.saturating_add(1);
-    let copy = NewMessage { reconsume_times, ..NewMessage::copy_of(record, topic, queue, properties) };
+    let copy = NewMessage {
+        reconsume_times,
+        wait_durable: shard.logs_state(),
+        ..NewMessage::copy_of(record, topic, queue, properties)
+    };
     match append::store(shard, copy).await {
-        Ok(_) => Ok(()),
+        Ok(receipt) => check_receipt(shard, receipt),
         Err(e) => Err(BrokerError::refused(code::SYSTEM_ERROR, put_status(&e))),
     }
 }

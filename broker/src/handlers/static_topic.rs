@@ -5,7 +5,7 @@
 //! leader responds with code 501. Checked against Apache's broker 5.5.0.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
-use crate::control::Control;
+use crate::control::{Control, confirm};
 use crate::handlers::client::body;
 use crate::handlers::request::{Answer, Handler, Home, Request, Row};
 use crate::handlers::{relay, topic, with_command};
@@ -47,6 +47,7 @@ pub async fn create(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     control.mappings.borrow().check(h.topic, &detail, h.force).map_err(refused)?;
     info!(topic = h.topic, epoch = detail.epoch, queues = detail.total_queues, by = %req.origin.peer, "static topic mapping updated");
     control.mappings.borrow_mut().put(detail, shard.now_ms());
+    control.topics.borrow_mut().unlogged.add(|| h.topic.into());
     control.mappings_changed(shard).await?;
     // NameServers take a mapping with a newer table only.
     control.topics.borrow_mut().step_version(shard.now_ms());
@@ -324,7 +325,11 @@ async fn ask(
             }
         }
     });
-    handled.await.unwrap_or_else(|| Err(stopping().into()))
+    let response = handled.await.ok_or_else(stopping)??;
+    if asked.code == request::UPDATE_CONSUMER_OFFSET && !origin.oneway {
+        confirm::confirm(shard).await?;
+    }
+    Ok(response)
 }
 
 fn translated(mut response: Response, place: Place) -> Response {

@@ -2,6 +2,7 @@
 use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
+use crate::control::confirm::check_receipt;
 use crate::delivery::append;
 use crate::delivery::timer::Timers;
 use crate::delivery::timer::put::{self, Fate, Wish};
@@ -83,6 +84,7 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     }
     match store_deletion(shard, req, &h, &recall).await {
         Ok(()) => Ok(Response::ok().with("msgId", recall.uniq_key)),
+        Err(unconfirmed @ BrokerError::Refused { code: code::FLUSH_SLAVE_TIMEOUT, .. }) => Err(unconfirmed),
         Err(e) => {
             debug!(topic = h.topic, error = %e, "failed to store recall message");
             refused(code::SYSTEM_ERROR, "execute error")
@@ -141,6 +143,6 @@ async fn store_deletion(
         properties: &text,
         wait_durable: true,
     };
-    append::store(shard, deletion).await?;
+    check_receipt(shard, append::store(shard, deletion).await?)?;
     Ok(())
 }

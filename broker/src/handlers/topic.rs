@@ -90,7 +90,7 @@ pub async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     let control = shard.get::<Control>();
     let config = shard.config();
     control.topics.borrow().check_delete(h.topic, control::policy(&config)).map_err(refused)?;
-    let gone = lifecycle::delete_topic(shard, h.topic).await?;
+    let gone = lifecycle::delete_topic(shard, h.topic).await.map_err(|e| control::confirm::unsaved(shard, e))?;
     if !gone.is_empty() {
         info!(topics = ?gone, by = %req.origin.peer, "topics deleted");
     }

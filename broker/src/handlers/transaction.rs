@@ -2,6 +2,8 @@
 use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::base::responses;
+use crate::control::confirm::confirm;
+use crate::delivery::delivered::{self, Delivery};
 use crate::delivery::timer::put::{self, Fate, Wish};
 use crate::delivery::transaction::halves::Claim;
 use crate::delivery::transaction::{self, HalfMessages};
@@ -61,7 +63,11 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
     glommio::spawn_local(async move {
         let _task = task;
         shard.await_append_room().await;
-        let response = end(&shard, &sender, &group, named, commit).await.unwrap_or_else(|e| {
+        let confirmed = async {
+            let response = end(&shard, &sender, &group, named, commit).await?;
+            if origin.oneway { Ok(response) } else { confirm(&shard).await.map(|()| response) }
+        };
+        let response = confirmed.await.unwrap_or_else(|e| {
             debug!(group, ?named, commit, error = %e, "failed to end transaction");
             responses::of_error(&e)
         });
@@ -98,6 +104,7 @@ async fn end(
     if claim == Claim::Past && !shard.get::<HalfMessages>().reclaim(&half) {
         return refuse_orphan(shard, &half).map(|()| Response::ok());
     }
+    let _delivery = Delivery::begin(shard);
     if commit && let Err(e) = store_committed(shard, &half).await {
         if claim == Claim::Past {
             shard.get::<HalfMessages>().record_discard(&half);
@@ -106,6 +113,7 @@ async fn end(
         warn!(group, ?named, error = %e, "failed to store committed message; its half message stays open");
         return Err(e);
     }
+    delivered::half_finished(shard, transaction::first_offset(&half));
     if claim == Claim::Open {
         shard.get::<HalfMessages>().reclaim(&half); // it may have been discarded meanwhile
         shard.get::<HalfMessages>().end(offset, shard.config.borrow().transaction_op_bytes);

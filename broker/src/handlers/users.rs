@@ -1,6 +1,8 @@
 //! Users and policies (3001 to 3010), and the accounts of ACL 1.0 (50 to 53). Runs on the control shard.
 use crate::access::upkeep::with_keeper;
 use crate::base::error::BrokerError;
+use crate::control::Control;
+use crate::handlers::replicated;
 use crate::handlers::request::Request;
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -16,9 +18,14 @@ pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
     Ok(with_keeper(shard, move |keeper| keeper.manage(&cmd, by_super, is_slave)).await)
 }
 
-/// 3001 to 3003, and 3006 to 3008.
+/// 3001 to 3003, and 3006 to 3008. A slave accepts them too, because mqadmin sends them to every broker.
 pub async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    read(shard, req).await.inspect(|response| log_change(req, response))
+    let response = read(shard, req).await?;
+    log_change(req, &response);
+    if response.code == response::SUCCESS {
+        shard.get::<Control>().log_queue.users_changed.set(true);
+    }
+    replicated::settle(shard, response).await
 }
 
 /// 50, 51, 53.

@@ -1,5 +1,7 @@
 //! Generations tell a topic or group from a deleted one of the same name. What waits in the log, such as a timer or a
 //! checkpoint, names its owners only by name and cannot be removed. It is checked against this table when it comes up.
+mod patch;
+
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +23,7 @@ pub(crate) struct Generation {
 }
 
 /// The last resets of a group on a topic.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Reset {
     moved_before: i64,
@@ -66,6 +68,11 @@ impl Generations {
 
     pub fn topic(&self, name: &str) -> Generation {
         self.topics.get(name).copied().unwrap_or_default()
+    }
+
+    /// The log offset before which records belong to no queue of this name. A lite topic ends with its parent.
+    pub fn queue_begins(&self, name: &str) -> u64 {
+        self.topic(names::lite_parts(name).map_or(name, |(parent, _)| parent)).phy
     }
 
     pub fn group(&self, name: &str) -> Generation {

@@ -2,6 +2,7 @@
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_groups::*;
 
+use crate::base::unlogged::Unlogged;
 use crate::metadata::attributes;
 use crate::metadata::error::DecodeError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,7 @@ pub struct Groups {
     light: bool,
     /// What changed since the table was saved.
     unsaved: BTreeSet<Arc<str>>,
+    pub(crate) unlogged: Unlogged<Arc<str>>,
 }
 
 /// Decodes `subscriptionGroup.json`.
@@ -99,7 +101,17 @@ impl Groups {
         if made && version != fresh {
             version = version.next(version.state_version, now_ms);
         }
-        (Groups { configs, forbidden, version, light: false, unsaved: BTreeSet::new() }, made)
+        (
+            Groups {
+                configs,
+                forbidden,
+                version,
+                light: false,
+                unsaved: BTreeSet::new(),
+                unlogged: Unlogged::default(),
+            },
+            made,
+        )
     }
 
     /// From now on a group with a light queue's name is known as soon as it is asked for, and in no table (`enableLmq`).
@@ -277,8 +289,34 @@ impl Groups {
         changed
     }
 
+    pub(crate) fn track_all(&mut self) {
+        let listed = self.after(None).map(|(name, _)| name.clone());
+        let names: Vec<_> = listed.chain(self.forbidden.keys().map(|name| name.as_str().into())).collect();
+        self.unlogged.track(names);
+    }
+
+    /// Sets or deletes a group as the state log says. Returns whether it changed.
+    pub(crate) fn apply(
+        &mut self,
+        name: &Arc<str>,
+        config: Option<SubscriptionGroupConfig>,
+        unreadable: &[String],
+        now_ms: i64,
+    ) -> bool {
+        let differs = self.get(name) != config.as_ref() || self.unreadable(name) != unreadable;
+        if differs {
+            self.delete(name, now_ms);
+            self.configs.extend(config.map(|config| (name.clone(), config)));
+            unreadable.iter().for_each(|topic| _ = self.set_readable(name, topic, false, now_ms));
+            self.changed(name, now_ms);
+        }
+        self.unlogged.remove(name);
+        differs
+    }
+
     fn changed(&mut self, name: &str, now_ms: i64) {
         self.unsaved.insert(name.into());
+        self.unlogged.add(|| name.into());
         self.version = self.version.next(self.version.state_version, now_ms);
     }
 }

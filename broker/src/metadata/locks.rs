@@ -1,6 +1,7 @@
 //! Queue locks for orderly consumers (`LOCK_BATCH_MQ`, `UNLOCK_BATCH_MQ`), stored as group -> queue -> holder and lock time. The
 //! control role owns this state and passes in the current time. A lock expires unless it is renewed; a client crash does not release
 //! it.
+use crate::base::unlogged::Unlogged;
 use hashbrown::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
@@ -13,11 +14,13 @@ pub const LOCK_LIVE_MS: i64 = 60_000;
 pub struct Locks<Q> {
     groups: HashMap<Arc<str>, HashMap<Q, Lock>>,
     count: usize,
+    /// By group and queue. A renewal is not a change.
+    pub(crate) unlogged: Unlogged<(Arc<str>, Q)>,
 }
 
 impl<Q> Default for Locks<Q> {
     fn default() -> Self {
-        Locks { groups: HashMap::new(), count: 0 }
+        Locks { groups: HashMap::new(), count: 0, unlogged: Unlogged::default() }
     }
 }
 
@@ -25,6 +28,16 @@ impl<Q> Default for Locks<Q> {
 struct Lock {
     client_id: String,
     renewed_ms: i64,
+    state: LockState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LockState {
+    /// Granted here. The replicas may not have the grant yet.
+    Granted,
+    Confirmed,
+    /// Granted by the master. A slave keeps it until the master releases it.
+    Copied,
 }
 
 impl Lock {
@@ -44,7 +57,8 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         for queue in queues.iter().filter(|queue| seen.insert(*queue)) {
             let free = || {
                 self.count += 1;
-                Lock { client_id: client_id.to_owned(), renewed_ms: now_ms }
+                self.unlogged.add(|| (group.into(), queue.clone()));
+                Lock { client_id: client_id.to_owned(), renewed_ms: now_ms, state: LockState::Granted }
             };
             let lock = held.entry(queue.clone()).or_insert_with(free);
             if lock.client_id != client_id && lock.is_live(now_ms) {
@@ -52,6 +66,8 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
             }
             if lock.client_id != client_id {
                 client_id.clone_into(&mut lock.client_id);
+                lock.state = LockState::Granted;
+                self.unlogged.add(|| (group.into(), queue.clone()));
             }
             lock.renewed_ms = now_ms;
             mine.push(queue.clone());
@@ -73,6 +89,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
             if held.get(queue).is_some_and(|lock| lock.client_id == client_id) {
                 held.remove(queue);
                 self.count -= 1;
+                self.unlogged.add(|| (group.into(), queue.clone()));
             }
         }
         if held.is_empty() {
@@ -93,7 +110,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
 
     /// Forgets dead locks; called now and then so that groups that are gone take no memory.
     pub fn drop_dead(&mut self, now_ms: i64) {
-        self.retain(|_, _, lock| lock.is_live(now_ms));
+        self.retain(|_, _, lock| lock.is_live(now_ms) || lock.state == LockState::Copied);
     }
 
     /// Releases the locks that `is_gone` selects by queue and group.
@@ -103,10 +120,65 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
 
     fn retain(&mut self, keep: impl Fn(&Q, &str, &Lock) -> bool) {
         self.groups.retain(|group, held| {
-            held.retain(|queue, lock| keep(queue, group, lock));
+            for (queue, _) in held.extract_if(|queue, lock| !keep(queue, group, lock)) {
+                self.unlogged.add(|| (group.clone(), queue));
+            }
             !held.is_empty()
         });
         self.count = self.groups.values().map(HashMap::len).sum();
+    }
+}
+
+/// For the state log.
+impl<Q: Clone + Eq + Hash> Locks<Q> {
+    pub(crate) fn keys(&self) -> Vec<(Arc<str>, Q)> {
+        self.groups.iter().flat_map(|(group, held)| held.keys().map(|queue| (group.clone(), queue.clone()))).collect()
+    }
+
+    pub(crate) fn track_all(&mut self) {
+        self.unlogged.track(self.keys());
+    }
+
+    pub(crate) fn logged(&self, (group, queue): &(Arc<str>, Q)) -> Option<String> {
+        Some(self.groups.get(group)?.get(queue)?.client_id.clone())
+    }
+
+    pub(crate) fn apply(&mut self, key: (Arc<str>, Q), holder: Option<String>, now_ms: i64) {
+        self.unlogged.remove(&key);
+        let held = self.groups.entry(key.0).or_default();
+        self.count = self.count + usize::from(holder.is_some()) - usize::from(held.remove(&key.1).is_some());
+        held.extend(holder.map(|client_id| (key.1, Lock { client_id, renewed_ms: now_ms, state: LockState::Copied })));
+    }
+
+    /// The holder of a live lock that this broker has granted itself.
+    pub(crate) fn own_holder(&self, (group, queue): &(Arc<str>, Q), now_ms: i64) -> Option<&String> {
+        let lock = self.groups.get(group)?.get(queue)?;
+        (lock.state != LockState::Copied && lock.is_live(now_ms)).then_some(&lock.client_id)
+    }
+
+    fn copies(&mut self) -> impl Iterator<Item = &mut Lock> {
+        self.groups.values_mut().flat_map(HashMap::values_mut).filter(|lock| lock.state == LockState::Copied)
+    }
+
+    /// On a slave whose master is alive, and takes the renewals.
+    pub(crate) fn renew_copies(&mut self, now_ms: i64) {
+        self.copies().for_each(|lock| lock.renewed_ms = now_ms);
+    }
+
+    /// Renews the master's locks, and lets them expire here from now on.
+    pub(crate) fn own_copies(&mut self, now_ms: i64) {
+        self.copies().for_each(|lock| (lock.renewed_ms, lock.state) = (now_ms, LockState::Granted));
+    }
+
+    /// Whether the client holds a lock that the replicas know. `is_replicated`: they have just confirmed all grants.
+    pub(crate) fn confirm(&mut self, group: &str, client_id: &str, queue: &Q, is_replicated: bool) -> bool {
+        let lock = self.groups.get_mut(group).and_then(|held| held.get_mut(queue));
+        lock.filter(|lock| lock.client_id == client_id).is_some_and(|lock| {
+            if is_replicated {
+                lock.state = LockState::Confirmed;
+            }
+            lock.state == LockState::Confirmed
+        })
     }
 }
 

@@ -188,6 +188,16 @@ impl Mappings {
         removed
     }
 
+    /// Sets or removes a mapping as the state log says. Returns whether it changed.
+    pub(crate) fn apply(&mut self, topic: &str, detail: Option<TopicQueueMappingDetail>, now_ms: i64) -> bool {
+        let Some(detail) = detail else { return self.remove(std::iter::once(topic), now_ms) };
+        let differs = self.get(topic) != Some(&detail);
+        if differs {
+            self.put(detail, now_ms);
+        }
+        differs
+    }
+
     fn step(&mut self, now_ms: i64) {
         let version = &mut self.file.data_version;
         *version = version.next(version.state_version, now_ms);

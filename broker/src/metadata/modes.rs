@@ -3,6 +3,7 @@
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_modes::*;
 
+use crate::base::unlogged::Unlogged;
 use uringmq_proto::body::BodyError;
 use uringmq_proto::body::pop::{MessageRequestMode, MessageRequestModeTable, SetMessageRequestMode};
 use uringmq_proto::fastjson;
@@ -11,6 +12,8 @@ use uringmq_proto::names::RETRY_PREFIX;
 #[derive(Debug, Default)]
 pub struct Modes {
     table: MessageRequestModeTable,
+    /// By topic and group.
+    pub(crate) unlogged: Unlogged<(String, String)>,
 }
 
 /// Decodes `messageRequestMode.json`.
@@ -20,7 +23,7 @@ pub fn decode_file(text: &[u8]) -> Result<MessageRequestModeTable, BodyError> {
 
 impl Modes {
     pub fn load(file: Option<MessageRequestModeTable>) -> Self {
-        Modes { table: file.unwrap_or_default() }
+        Modes { table: file.unwrap_or_default(), unlogged: Unlogged::default() }
     }
 
     pub fn table(&self) -> &MessageRequestModeTable {
@@ -39,6 +42,7 @@ impl Modes {
     }
 
     pub fn set(&mut self, mode: SetMessageRequestMode) {
+        self.unlogged.add(|| (mode.topic.clone(), mode.consumer_group.clone()));
         let groups = self.table.message_request_mode_map.entry(mode.topic.clone()).or_default();
         groups.insert(mode.consumer_group.clone(), mode);
     }
@@ -48,11 +52,40 @@ impl Modes {
         let mut removed = false;
         self.table.message_request_mode_map.retain(|topic, groups| {
             let before = groups.len();
-            groups.retain(|group, _| !is_gone(topic, group));
+            groups.retain(|group, _| {
+                let is_gone = is_gone(topic, group);
+                if is_gone {
+                    self.unlogged.add(|| (topic.clone(), group.clone()));
+                }
+                !is_gone
+            });
             removed |= groups.len() < before;
             !groups.is_empty()
         });
         removed
+    }
+
+    pub(crate) fn track_all(&mut self) {
+        let topics = self.table.message_request_mode_map.iter();
+        self.unlogged
+            .track(topics.flat_map(|(topic, groups)| groups.keys().map(|group| (topic.clone(), group.clone()))));
+    }
+
+    pub(crate) fn logged(&self, (topic, group): &(String, String)) -> Option<SetMessageRequestMode> {
+        self.table.message_request_mode_map.get(topic)?.get(group).cloned()
+    }
+
+    /// Sets or removes a mode as the state log says. Returns whether it changed.
+    pub(crate) fn apply(&mut self, key: &(String, String), mode: Option<SetMessageRequestMode>) -> bool {
+        let (differs, (topic, group)) = (self.logged(key) != mode, key);
+        let groups = self.table.message_request_mode_map.entry(topic.clone()).or_default();
+        groups.remove(group);
+        groups.extend(mode.map(|mode| (group.clone(), mode)));
+        if groups.is_empty() {
+            self.table.message_request_mode_map.remove(topic);
+        }
+        self.unlogged.remove(key);
+        differs
     }
 
     /// The mode of a group on a topic and its popShareQueueNum. Retry topics are always pulled.

@@ -7,6 +7,7 @@
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_topics::*;
 
+use crate::base::unlogged::Unlogged;
 use crate::metadata::attributes::{self, Attributes};
 use crate::metadata::error::DecodeError;
 use crate::metadata::snapshot::{Topic, TopicChange, TopicTable};
@@ -103,6 +104,7 @@ pub struct Topics {
     /// What changed since the shards were told, and since the table was saved.
     unpublished: BTreeSet<TopicId>,
     unsaved: BTreeSet<Arc<str>>,
+    pub(crate) unlogged: Unlogged<Arc<str>>,
 }
 
 /// How many queues count against `maxQueues` for a topic.
@@ -144,6 +146,7 @@ impl Topics {
             lights: 0,
             unpublished: BTreeSet::new(),
             unsaved: BTreeSet::new(),
+            unlogged: Unlogged::default(),
         };
         let file = file.map(|file| (file.data_version, file.topic_config_table));
         let (version, stored) = file.map_or((None, BTreeMap::new()), |(version, stored)| (Some(version), stored));
@@ -236,6 +239,10 @@ impl Topics {
         names::is_system_topic(name) || self.boot.contains(name)
     }
 
+    fn is_guarded(&self, name: &str, policy: Policy) -> bool {
+        (policy.guard_system_topics && self.is_system(name)) || name == names::STATE_LOG_TOPIC
+    }
+
     /// The system topics, sorted (code 305).
     pub fn system_names(&self) -> Vec<String> {
         let mut names: Vec<String> = self.boot.iter().cloned().collect();
@@ -294,7 +301,7 @@ impl Topics {
         if !(self.light && names::is_light_queue(name)) {
             names::check_topic(name)?;
         }
-        if policy.guard_system_topics && self.is_system(name) {
+        if self.is_guarded(name, policy) {
             return Err(TopicError::System(name.clone()));
         }
         for (what, value) in [("readQueueNums", wanted.read_queue_nums), ("writeQueueNums", wanted.write_queue_nums)] {
@@ -379,7 +386,7 @@ impl Topics {
         if name.trim().is_empty() {
             return Err(names::NameError::Blank("topic").into());
         }
-        if policy.guard_system_topics && self.is_system(name) {
+        if self.is_guarded(name, policy) {
             return Err(TopicError::System(name.to_owned()));
         }
         Ok(())
@@ -403,10 +410,27 @@ impl Topics {
         gone
     }
 
-    /// Gives up the unlisted topics (code 316) but light queues: their queue files go with their ids. Which there were.
+    /// Takes a topic out of the table, but keeps its id. Returns whether it was listed.
+    pub(crate) fn unlist(&mut self, name: &str, now_ms: i64) -> bool {
+        let Some((name, listed)) = self.listed.remove_entry(name) else { return false };
+        let config = unlisted_config(&name, 0, listed.form());
+        let topic = Arc::new(Topic { id: listed.id, name: name.clone(), config });
+        self.set(topic.id, Some(topic.clone()));
+        self.unsaved.insert(name.clone());
+        self.unlisted.insert(name, topic);
+        self.step_version(now_ms);
+        true
+    }
+
+    pub(crate) fn track_all(&mut self) {
+        self.unlogged.track(self.listed.keys().cloned());
+    }
+
+    /// Gives up the unlisted topics (code 316) but light queues and the state log: their queue files go with their ids. Which there were.
     pub fn delete_unlisted(&mut self) -> Vec<Arc<str>> {
-        let (kept, gone): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            std::mem::take(&mut self.unlisted).into_iter().partition(|(name, _)| names::is_light_queue(name));
+        let (kept, gone): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.unlisted)
+            .into_iter()
+            .partition(|(name, _)| names::is_light_queue(name) || &**name == names::STATE_LOG_TOPIC);
         self.unlisted = kept;
         gone.values().for_each(|topic| self.set(topic.id, None));
         gone.into_keys().collect()
@@ -477,6 +501,7 @@ impl Topics {
         let topic = Arc::new(Topic { id, name: name.clone(), config });
         self.set(id, Some(topic.clone()));
         self.unsaved.insert(name.clone());
+        self.unlogged.add(|| name.clone());
         self.listed.insert(name, topic);
     }
 
@@ -552,15 +577,19 @@ impl Topics {
             return;
         }
         let id = self.next_id();
-        let mut config = TopicConfig::new(name, i32::try_from(queues).unwrap_or(i32::MAX));
-        if form == Form::Batch {
-            config.attributes.insert(QUEUE_TYPE.to_owned(), QUEUE_TYPE_BATCH.to_owned());
-        }
-        let topic = Arc::new(Topic { id, name: name.into(), config });
+        let topic = Arc::new(Topic { id, name: name.into(), config: unlisted_config(name, queues, form) });
         self.by_id.push(None);
         self.set(id, Some(topic.clone()));
         self.unlisted.insert(topic.name.clone(), topic);
     }
+}
+
+fn unlisted_config(name: &str, queues: u32, form: Form) -> TopicConfig {
+    let mut config = TopicConfig::new(name, i32::try_from(queues).unwrap_or(i32::MAX));
+    if form == Form::Batch {
+        config.attributes.insert(QUEUE_TYPE.to_owned(), QUEUE_TYPE_BATCH.to_owned());
+    }
+    config
 }
 
 /// One page of a table in the order of names, as callers of codes 21 and 201 ask for it: how many entries to skip and to take.

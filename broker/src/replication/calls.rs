@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::body::large::{self, COMPRESSED};
 use uringmq_proto::body::offset::ConsumerOffsetTable;
+use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
@@ -143,4 +144,12 @@ pub(super) async fn offsets(conn: &Conn, timeout: Duration) -> Result<(ConsumerO
 pub(super) fn offset_field(answer: &OwnedCommand, code: i32, field: &str) -> Result<u64, SyncError> {
     let value = answer.get(field).and_then(|text| text.parse().ok());
     value.ok_or_else(|| SyncError::Body { code, why: format!("{field} is missing or no offset") })
+}
+
+/// The waiting timers by topic, or `None` if the broker has no timers.
+pub(super) async fn timer_counts(conn: &Conn) -> Result<Option<TimerMetrics>, SyncError> {
+    match ask(conn, request::GET_TIMER_METRICS, &[]).await {
+        Err(SyncError::Refused { .. }) => Ok(None),
+        waiting => waiting.map(Some),
+    }
 }

@@ -8,19 +8,21 @@ mod calls;
 mod compacted;
 mod connected_slave;
 pub mod controller;
-mod deletions;
 pub mod epoch_file;
 pub(crate) mod forward;
 mod history;
 pub mod link;
 pub mod master;
+mod outdated;
 mod pace;
 pub mod piece;
+mod polling;
 pub mod pre_online;
 mod qualify;
 mod queue_ends;
 pub mod slave;
 pub(crate) mod standing;
+pub(crate) mod state_log;
 pub mod sync_set;
 pub mod tables;
 pub mod truncate;
@@ -125,6 +127,7 @@ impl Replication {
             && !self.slaves.borrow().iter().any(|other| other.replica.get() == Some(id))
         {
             switch.note_gone(id);
+            switch.renew_lease(shard);
         }
         self.count_in_step(shard);
         shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);

@@ -1,5 +1,6 @@
 //! Splits the log bytes that a slave receives into pieces of whole records. Each record is read once, on arrival, while it is still in the
 //! CPU cache; that pass validates it and produces its entries. Used by [`super::slave`]; does no socket or disk I/O.
+use crate::replication::state_log;
 use crate::shard::committed::Entry;
 use crate::shard::dispatch::{Lives, entry_of, is_former};
 #[doc(hidden)]
@@ -65,6 +66,8 @@ pub struct Received {
     whole: usize,
     entries: Vec<Entry>,
     hashes: Vec<u32>,
+    /// A checked record says that users or policies have changed.
+    pub(super) names_users: bool,
 }
 
 impl Received {
@@ -88,6 +91,7 @@ impl Received {
                 misfit.get_or_insert(records_to);
             }
             records_to = d.phy.0 + u64::from(d.bytes);
+            self.names_users |= state_log::names_users(&d);
             let hash_from = hashes.len();
             record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| hashes.push(hash));
             let mut enter = |d: Dispatch<'_>, hash_count: usize| {

@@ -3,7 +3,7 @@
 use super::acting::hand_over::FIELD;
 use super::agree::{Asked, Bounds};
 use super::calls::{self, SyncError};
-use super::tables;
+use super::polling;
 use crate::base::aside::aside;
 use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::control::offsets_file::stored_offsets_version;
@@ -147,7 +147,7 @@ async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>)
     let is_known =
         |row: &Accepted| shard.groups.borrow().get(&row.group).is_some() || names::is_light_queue(&row.group);
     if !accepted.iter().all(is_known) {
-        let theirs = tables::groups(&conn).await?.subscription_group_table;
+        let theirs = polling::groups(&conn).await?.subscription_group_table;
         accepted.retain(|row| is_known(row) || theirs.contains_key(&*row.group));
     }
     let (count, accepted) = (accepted.len(), Arc::new(accepted));

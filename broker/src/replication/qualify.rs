@@ -4,6 +4,7 @@
 use crate::control::Control;
 use crate::replication::sync_set::switch;
 use crate::shard::Shard;
+use crate::writer::sync_log;
 use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -22,6 +23,12 @@ pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     switch.copies_wanted.set(ticket);
     shard.run_on(0, |s| async move { s.get::<Control>().new_topic.set() }).await;
     switch.copies_saved.reached(ticket).await;
+    // A snapshot may have brought a topic back. The sync keeps a power cut from shortening a log that counts as verified.
+    while switch.standing.get().lacks_history
+        || (shard.marks.durable().0 < master_end && sync_log(shard).await.is_err())
+    {
+        sleep(POLL).await;
+    }
     switch.standing.change(|standing| standing.unverified = false);
     switch.observe_log(shard);
     info!("this replica has the master's log and tables, and may join the SyncStateSet");
@@ -53,4 +60,12 @@ pub(super) async fn awaits_history(shard: &Rc<Shard>) -> bool {
 pub(super) async fn history_copied(shard: &Rc<Shard>) {
     let clear = |s: Rc<Shard>| async move { switch(&s).standing.change(|standing| standing.lacks_history = false) };
     shard.run_on(shard.ha_shard, clear).await;
+}
+
+/// Queues were rebuilt from the log, and lack what is older.
+pub(super) async fn history_lost(shard: &Rc<Shard>) {
+    if shard.config().controller_mode && shard.follows() {
+        let set = |s: Rc<Shard>| async move { switch(&s).standing.change(|standing| standing.lacks_history = true) };
+        shard.run_on(shard.ha_shard, set).await;
+    }
 }

@@ -15,7 +15,7 @@ use crate::replication::link::Link;
 use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
 use crate::replication::sync_set::Switch;
-use crate::replication::{Replication, calls, epoch_file, qualify, truncate};
+use crate::replication::{Replication, calls, epoch_file, qualify, truncate, users};
 use crate::shard::Shard;
 use crate::writer::{Writer, copy};
 use futures_lite::future;
@@ -80,6 +80,8 @@ enum Ended {
     Disagreement(#[from] Disagreement),
     #[error("{0}")]
     Store(#[from] StoreError),
+    #[error("failed to fetch the users and policies that the next records need: {0}")]
+    Users(calls::SyncError),
     #[error("the broker is stopping")]
     Stopping,
 }
@@ -437,7 +439,14 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
         }
         let next = intake.next.get().expect("bytes came with an offset");
         let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
-        let appended = copy::submit(shard, intake.received.borrow_mut().take(next, spare));
+        let piece = intake.received.borrow_mut().take(next, spare);
+        let names_users = std::mem::take(&mut intake.received.borrow_mut().names_users);
+        if names_users && shard.config().security.authentication {
+            // A task of its own, because this one ends with its connection.
+            let fetched = shard.run_on(0, |s| glommio::spawn_local(users::fetch(s)).detach());
+            fetched.await.flatten().ok_or(Ended::Stopping)?.map_err(Ended::Users)?;
+        }
+        let appended = copy::submit(shard, piece);
         intake.emptied.set();
         let end = appended.recv_async().await.map_err(|_| Ended::Stopping)??;
         intake.end.set(end.0);

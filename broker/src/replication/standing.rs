@@ -39,6 +39,7 @@ impl Standing {
                 Standing { unverified: true, ..Standing::default() }
             }
         };
+        standing.unverified |= end < standing.confirmed;
         let is_same_log = epoch_before(epochs, standing.confirmed) == standing.confirmed_epoch;
         standing.set_confirmed(epochs, if is_same_log { standing.confirmed.min(end) } else { 0 });
         standing.lacks_history |= end == 0;

@@ -49,6 +49,8 @@ pub struct Switch {
     /// When each replica had everything last; those of the set that never came count from the start.
     caught_up: RefCell<HashMap<i64, Instant>>,
     started: Instant,
+    /// When each connected replica last reported.
+    heard: RefCell<HashMap<i64, Instant>>,
     /// Replicas whose connection ended since.
     left: RefCell<BTreeSet<i64>>,
     /// A slave's: it is to follow another master.
@@ -74,6 +76,7 @@ impl Switch {
             altering: Cell::default(),
             caught_up: RefCell::default(),
             started: Instant::now(),
+            heard: RefCell::default(),
             left: RefCell::default(),
             master_changed: Event::default(),
             reported: Event::default(),
@@ -121,11 +124,21 @@ impl Switch {
             self.caught_up.borrow_mut().insert(id, at);
         }
         self.left.borrow_mut().remove(&id);
+        self.heard.borrow_mut().insert(id, Instant::now());
         self.reported.set();
     }
 
     pub fn note_gone(&self, id: i64) {
         self.left.borrow_mut().insert(id);
+        self.heard.borrow_mut().remove(&id);
+    }
+
+    /// A member that still reports to this master has not been elected.
+    pub(super) fn renew_lease(&self, shard: &Shard) {
+        let (config, heard) = (shard.config.borrow(), self.heard.borrow());
+        let term = Duration::from_millis(config.controller_heartbeat_timeout_ms.max(2 * config.ha_heartbeat_ms));
+        let others = self.joining.borrow().counted(&self.view.borrow().set, self.replicas.id);
+        self.replicas.lease.renew_by_members(others.into_iter().map(|id| heard.get(&id).map(|at| *at + term)));
     }
 
     /// Members that are disconnected, or have lagged for too long.
@@ -170,8 +183,15 @@ impl Switch {
 /// Keeps true what heartbeats say of the log, until the broker stops.
 pub async fn tell(shard: Rc<Shard>) {
     glommio::spawn_local(save_standing(shard.clone())).detach();
+    let mut held_lease = true;
     while !shard.gate.is_closed() {
         switch(&shard).observe_log(&shard);
+        switch(&shard).renew_lease(&shard);
+        match (std::mem::replace(&mut held_lease, shard.holds_lease()), held_lease) {
+            (true, false) => warn!("this master's lease has ended; it acknowledges nothing"),
+            (false, true) => info!("this master's lease was renewed"),
+            _ => {}
+        }
         sleep(TELL).await;
     }
 }
@@ -269,6 +289,7 @@ pub fn consider(shard: &Rc<Shard>, slave: &Slave) {
 async fn join(shard: &Rc<Shard>, id: i64) {
     let switch = switch(shard);
     switch.joining.borrow_mut().begin(id);
+    switch.renew_lease(shard);
     replication(shard).settle(shard);
     // What the writer acknowledges from here on, it acknowledges by the mark that the new member is in.
     let floor = shard.run_on(shard.writer_shard, |s| async move { s.marks.written.load(Ordering::Acquire) });

@@ -1,36 +1,47 @@
 //! Copies the master's users and policies to a slave, by the requests that mqadmin uses. Runs on shard 0.
-use super::calls::{SyncError, call};
+use super::calls::{self, SyncError, call};
 use crate::access::upkeep::with_keeper;
 use crate::shard::Shard;
 use std::rc::Rc;
 use tracing::warn;
-use uringmq_proto::codes::request;
-use uringmq_remoting::connection::Conn;
-use uringmq_security::acl::VERSION_FIELD;
+use uringmq_proto::codes::{request, response};
+use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_security::acl::{AclError, VERSION_FIELD};
 
-#[derive(Default)]
-pub(super) struct Copied {
-    /// Apache's broker names none, and is asked only when all tables are.
-    version: Option<String>,
-    is_failing: bool,
-}
+/// How often a copy is tried while the master's table keeps changing.
+const TRIES: usize = 20;
 
-impl Copied {
-    /// A failure is logged once, and holds up no other table. `is_due` copies even an unchanged table, over this broker's own changes.
-    pub(super) async fn renew(&mut self, shard: &Rc<Shard>, conn: &Conn, is_due: bool) {
-        if !shard.config.borrow().security.authentication || !(is_due || self.version.is_some()) {
-            return;
+/// Copies and saves them for a record of the state log, which the slave must not store before. A slave that its master
+/// refuses goes on without them.
+pub(super) async fn fetch(shard: Rc<Shard>) -> Result<(), SyncError> {
+    let Some(master) = calls::followed_master(&shard) else { return Ok(()) };
+    let conns = Rc::new(Conns::default());
+    let copied = async {
+        let conn = calls::connect(&shard, &conns, &master.broker).await?;
+        for _ in 0..TRIES {
+            if copy(&shard, &conn, "").await?.as_deref() != Some("") {
+                return Ok(());
+            }
         }
-        let known = self.version.take().filter(|_| !is_due).unwrap_or_default();
-        let copied = copy(shard, conn, &known).await;
-        if let (Err(error), false) = (&copied, self.is_failing) {
-            warn!(%error, "failed to copy users and policies from the master; this broker keeps its own");
+        Err(SyncError::Unsteady(request::AUTH_LIST_USER))
+    };
+    let outcome = calls::while_followed(&shard, &master, &conns, copied).await;
+    conns.close_all("asked");
+    match outcome {
+        Err(error @ SyncError::Refused { answered, .. }) if answered != response::SYSTEM_BUSY => {
+            warn_of_failure(&error);
+            Ok(())
         }
-        (self.is_failing, self.version) = (copied.is_err(), copied.ok().flatten());
+        outcome => outcome,
     }
 }
 
-async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<Option<String>, SyncError> {
+pub(super) fn warn_of_failure(error: &SyncError) {
+    warn!(%error, "failed to copy users and policies from the master; this broker keeps its own");
+}
+
+/// Copies them unless the master's version is `known`. Returns that version, or an empty one if it changed meanwhile.
+pub(super) async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<Option<String>, SyncError> {
     let code = request::AUTH_LIST_USER;
     let users = call(conn, code, &[(VERSION_FIELD, known.into())]).await?;
     let version = users.get(VERSION_FIELD).map(str::to_owned);
@@ -42,5 +53,10 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<Option<Stri
         return Ok(Some(String::new())); // it changed in between: next time
     }
     let copied = with_keeper(shard, move |keeper| keeper.copy_from_master(&users.body, &acls.body)).await;
-    copied.map(|()| version).map_err(SyncError::body(code))
+    copied.map(|()| version).map_err(|error| match error {
+        AclError::MasterHidesPasswords => {
+            SyncError::Refused { code, answered: response::NO_PERMISSION, remark: error.to_string() }
+        }
+        error => SyncError::body(code)(error),
+    })
 }

@@ -6,6 +6,7 @@ use crate::delivery::carry::{Expiring, Kind, Mode, Tally, wait_until};
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::handlers::stats;
 use crate::replication::agree::Asked;
+use crate::replication::state_log;
 use crate::shard::Shard;
 use crate::writer::removal::{self, Notice, Vacated};
 use crate::writer::sync_log;
@@ -56,6 +57,7 @@ async fn vacate(shard: Rc<Shard>, notice: Notice) -> Vacated {
         }
         drop_all(&shard, notice.end, &why.to_string()).await;
     }
+    state_log::save(&shard).await;
     let unconsumed = stats::unconsumed_below(&shard, notice.end).await;
     let report = move |shard: &Shard| match unconsumed {
         Ok(unconsumed) => stats::report_expired(shard, unconsumed),

@@ -3,7 +3,8 @@
 //! - `home`: `Local` is the connection's shard and `Control` is shard 0. `Owner` is the shard that owns the queue named by the header
 //!   fields `topic` and `queueId`; for an unknown topic it is the connection's shard, where the handler reports the error.
 //! - `form`: a `sync` handler responds before it returns, or keeps the [`Origin`](crate::shard::clients::Origin) and responds later. A
-//!   `task` handler is async and gets its own copy of the frame.
+//!   `task` handler is async and gets its own copy of the frame. An `edit` handler is a task on shard 0 that changes
+//!   replicated state; its response waits for the replicas.
 //! - `rule`: the rights that the request needs, from [`rules`].
 use crate::access::rules::{self, Rule};
 use crate::handlers as h;
@@ -26,11 +27,13 @@ macro_rules! requests {
         pub const RULES: &[Rule] = &[$(rules::$rule),*];
     };
     (@ sync $handler:path) => { Handler::Sync($handler) };
-    (@ task $handler:path) => {
+    (@ task $handler:path) => { requests!(@spawn |shard, req| $handler(shard, req)) };
+    (@ edit $handler:path) => { requests!(@spawn |shard, req| h::replicated::change(shard, $handler(shard, req))) };
+    (@spawn |$shard:ident, $req:ident| $call:expr) => {
         Handler::Task(|shard, frame, origin| Box::pin(async move {
             h::with_command(&frame, async |cmd| {
-                let req = Request { cmd, frame: &frame, origin, retried: false };
-                $handler(&shard, &req).await
+                let ($shard, $req) = (&shard, &Request { cmd, frame: &frame, origin, retried: false });
+                $call.await
             }).await
         }))
     };
@@ -55,20 +58,20 @@ requests! {
     GET_PRODUCER_CONNECTION_LIST => Control, Light, sync, INSPECT, h::client::producer_connections;
     GET_ALL_PRODUCER_INFO    => Control, Light, sync, INSPECT, h::client::all_producers;
     QUERY_ASSIGNMENT         => Control, Light, task, ASSIGN, h::balance::query_assignment;
-    SET_MESSAGE_REQUEST_MODE => Control, Light, task, SET_MODE, h::balance::set_request_mode;
+    SET_MESSAGE_REQUEST_MODE => Control, Light, edit, SET_MODE, h::balance::set_request_mode;
     GET_ALL_MESSAGE_REQUEST_MODE => Control, Light, sync, INSPECT, h::balance::all_request_modes;
     LOCK_BATCH_MQ            => Control, Light, task, LOCK, h::lock::lock_batch;
     UNLOCK_BATCH_MQ          => Control, Light, task, LOCK, h::lock::unlock_batch;
-    UPDATE_AND_CREATE_TOPIC  => Control, Light, task, CREATE_TOPIC, h::topic::create_topic;
-    UPDATE_AND_CREATE_TOPIC_LIST => Control, Light, task, CREATE_TOPICS, h::topic::create_topics;
-    UPDATE_AND_CREATE_STATIC_TOPIC => Control, Light, task, OPERATE, h::static_topic::create;
-    DELETE_TOPIC_IN_BROKER   => Control, Light, task, DELETE_TOPIC, h::topic::delete_topic;
+    UPDATE_AND_CREATE_TOPIC  => Control, Light, edit, CREATE_TOPIC, h::topic::create_topic;
+    UPDATE_AND_CREATE_TOPIC_LIST => Control, Light, edit, CREATE_TOPICS, h::topic::create_topics;
+    UPDATE_AND_CREATE_STATIC_TOPIC => Control, Light, edit, OPERATE, h::static_topic::create;
+    DELETE_TOPIC_IN_BROKER   => Control, Light, edit, DELETE_TOPIC, h::topic::delete_topic;
     GET_TOPIC_CONFIG         => Control, Light, sync, GET_TOPIC, h::topic::topic_config;
     GET_ALL_TOPIC_CONFIG     => Control, Light, sync, INSPECT, h::topic::all_topic_configs;
     GET_SYSTEM_TOPIC_LIST_FROM_BROKER => Control, Light, sync, INSPECT, h::topic::system_topics;
-    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => Control, Light, task, CREATE_GROUP, h::group::create_group;
-    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => Control, Light, task, CREATE_GROUPS, h::group::create_groups;
-    DELETE_SUBSCRIPTIONGROUP => Control, Light, task, DELETE_GROUP, h::group::delete_group;
+    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => Control, Light, edit, CREATE_GROUP, h::group::create_group;
+    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => Control, Light, edit, CREATE_GROUPS, h::group::create_groups;
+    DELETE_SUBSCRIPTIONGROUP => Control, Light, edit, DELETE_GROUP, h::group::delete_group;
     GET_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, GET_GROUP, h::group::group_config;
     GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, INSPECT, h::group::all_group_configs;
     UPDATE_AND_GET_GROUP_FORBIDDEN => Control, Light, task, UPDATE_BOTH, h::group::group_forbidden;
@@ -92,7 +95,7 @@ requests! {
     TRIGGER_LITE_DISPATCH    => Control, Light, sync, UPDATE_GROUP, info::trigger_dispatch;
 
     END_TRANSACTION          => Control, Light, sync, END, h::transaction::end_transaction;
-    RESUME_CHECK_HALF_MESSAGE => Control, Light, task, RESUME, h::transaction::resume_check;
+    RESUME_CHECK_HALF_MESSAGE => Control, Light, edit, RESUME, h::transaction::resume_check;
 
     QUERY_CONSUMER_OFFSET    => Owner,   Light, sync, READ_OFFSET, h::offset::query_consumer_offset;
     UPDATE_CONSUMER_OFFSET   => Owner,   Light, sync, COMMIT, h::offset::update_consumer_offset;
@@ -101,9 +104,9 @@ requests! {
     GET_MIN_OFFSET           => Owner,   Light, sync, QUEUE_BOUNDS, h::offset::min_offset;
     GET_EARLIEST_MSG_STORETIME => Owner, Read,  task, QUEUE_BOUNDS, h::offset::earliest_store_time;
     GET_ALL_CONSUMER_OFFSET  => Control, Read,  task, INSPECT, h::offset::all_consumer_offsets;
-    INVOKE_BROKER_TO_RESET_OFFSET => Control, Light, task, UPDATE_BOTH, h::offset::reset_offset;
+    INVOKE_BROKER_TO_RESET_OFFSET => Control, Light, edit, UPDATE_BOTH, h::offset::reset_offset;
     QUERY_CORRECTION_OFFSET  => Control, Light, task, COMPARE, h::offset::query_correction_offset;
-    CLONE_GROUP_OFFSET       => Control, Light, task, CLONE, h::offset::clone_group_offset;
+    CLONE_GROUP_OFFSET       => Control, Light, edit, CLONE, h::offset::clone_group_offset;
 
     QUERY_MESSAGE            => Control, Read,  task, QUERY, h::query::query_message;
     VIEW_MESSAGE_BY_ID       => Local,   Read,  task, VIEW, h::query::view_message;
@@ -131,6 +134,7 @@ requests! {
     NOTIFY_BROKER_ROLE_CHANGED => Local, Light, sync, NODE, h::replicas::role_changed;
     NOTIFY_MIN_BROKER_ID_CHANGE => Control, Light, sync, NODE, h::replicas::smallest_id_changed;
     EXCHANGE_BROKER_HA_INFO  => Control, Light, sync, NODE, h::replicas::exchange_ha_info;
+    FOLLOW_STATE_LOG         => Control, Light, task, NODE, h::replicas::follow_state_log;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::update_thresholds;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::remove_threshold;
     GET_COLD_DATA_FLOW_CTR_INFO => Control, Light, sync, INSPECT, h::cold::thresholds;

@@ -4,6 +4,7 @@ use crate::base::stop_signal;
 use crate::control;
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::replication::acting::hand_over;
+use crate::replication::state_log;
 use crate::shard::Shard;
 use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
@@ -14,6 +15,7 @@ use uringmq_store::{StoreError, checkpoint, queue_ends};
 
 /// Listeners and requests, then the writer, then what is derived from the log, then the tables, then the clean mark.
 pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
+    state_log::hand_over(shard).await;
     shard
         .run_on_all(|s| async move {
             s.doors.close();
@@ -29,6 +31,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
     if let Err(e) = transaction::flush_ops(shard).await {
         warn!(error = %e, "failed to write op messages; some transactions will be checked again");
     }
+    state_log::close(shard).await;
     shard
         .run_on(shard.writer_shard, |s| async move {
             let writer = s.get::<Writer>();
@@ -49,6 +52,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
     transaction::log_totals(shard);
     timer::log_totals(shard);
     shard.run_on_all(|s| async move { pop::log_totals(&s) }).await;
+    state_log::save(shard).await;
     let mut clean = true;
     if let Err(e) = write_checkpoint(shard).await {
         error!(error = %e, "failed to flush derived files; the next start will rebuild them");

@@ -3,6 +3,7 @@
 use crate::access::Access;
 use crate::control::Control;
 use crate::delivery::delay::Delay;
+use crate::delivery::delivered::Delivered;
 use crate::delivery::escape::Escape;
 use crate::delivery::lite::Lite;
 use crate::delivery::pop::Pop;
@@ -11,14 +12,17 @@ use crate::delivery::transaction::HalfMessages;
 use crate::handlers::stats::Figures;
 use crate::replication::Replication;
 use crate::replication::controller::Replicas;
+use crate::replication::state_log::StateLog;
 use crate::shard::components::{ComponentSet, Components, Slot};
 use crate::writer::Writer;
-use std::any::Any;
+use std::any::{Any, TypeId};
 
 /// A shard's components. The public ones were fields of `Shard` in release 05535dc, and `compat` still offers them as
 /// such. They are deprecated so that no lower layer reaches them that way.
 pub struct ShardState {
     access: Access,
+    delivered: Delivered,
+    state_log: StateLog,
     #[deprecated(note = "use `shard.try_get::<Writer>()`")]
     pub writer: Option<Writer>,
     #[deprecated(note = "use `shard.try_get::<Control>()`")]
@@ -54,6 +58,8 @@ pub(super) struct Roles {
 pub(super) fn components(roles: Roles, access: Access) -> Components {
     Components(Box::new(ShardState {
         access,
+        delivered: Delivered::default(),
+        state_log: StateLog::default(),
         writer: roles.writer,
         control: roles.control,
         escape: Escape::default(),
@@ -69,6 +75,11 @@ pub(super) fn components(roles: Roles, access: Access) -> Components {
 }
 
 impl ComponentSet for ShardState {
+    fn private(&self, wanted: TypeId) -> Option<&dyn Any> {
+        let all: [&dyn Any; 2] = [&self.delivered, &self.state_log];
+        all.into_iter().find(|component| Any::type_id(*component) == wanted)
+    }
+
     fn slot(&self, slot: Slot) -> Option<&dyn Any> {
         Some(match slot {
             Slot::Access => &self.access,

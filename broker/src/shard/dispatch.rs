@@ -364,7 +364,8 @@ impl Shard {
             let mut last = self.dispatch.last.get();
             let walked = dispatch::walk(&bytes, at, self.appends.delay_levels_ms(), false, |d| {
                 let topics = self.topics.borrow().clone();
-                let Some(topic) = topics.stored(d.topic) else { return };
+                let is_deleted = self.has_state_log.get() && d.phy.0 < self.generations.borrow().topic(d.topic).phy;
+                let Some(topic) = topics.stored(d.topic).filter(|_| !is_deleted) else { return };
                 hashes.clear();
                 if self.index.is_some() {
                     record::index_key_hashes(d.topic, d.properties, d.sys_flag, |h| hashes.push(h));

@@ -32,6 +32,7 @@ mod visibility;
 pub use crate::compat::in_shard::*;
 pub use traffic::Counters;
 
+use crate::base::lease::MasterLease;
 use crate::base::placement::{self, ShardId};
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::metadata::generations::Generations;
@@ -43,13 +44,13 @@ use crate::shard::stages::Stages;
 use crate::{Index, Io, LogReader};
 use futures_lite::future;
 use glommio::timer::Timer;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use uringmq_proto::command::Response;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_remoting::connection::Conns;
@@ -126,6 +127,10 @@ pub struct Shard {
     pub groups: RefCell<Arc<GroupTable>>,
     pub(crate) generations: RefCell<Arc<Generations>>,
     pub marks: Arc<Marks>,
+    /// A master in controller mode has one.
+    pub(crate) lease: Option<Arc<MasterLease>>,
+    /// The tables are replicated through the commit log.
+    pub(crate) has_state_log: Cell<bool>,
     pub(crate) on_disk: Arc<records::OnDisk>,
     /// Set when something happened that the shard's timer has to follow closely.
     pub(crate) stirred: uringmq_base::wake::Event,
@@ -181,6 +186,16 @@ impl Shard {
     pub fn follows(&self) -> bool {
         self.config.borrow().role == BrokerRole::Slave
     }
+    /// Whether this is a master that writes the state log.
+    pub(crate) fn logs_state(&self) -> bool {
+        self.has_state_log.get() && !self.follows()
+    }
+
+    /// False on a master that may have been replaced.
+    pub(crate) fn holds_lease(&self) -> bool {
+        self.lease.as_ref().is_none_or(|lease| lease.is_held(Instant::now()))
+    }
+
     /// A slave's master feeds it just now.
     pub fn master_is_there(&self) -> bool {
         self.marks.following.load(Ordering::Relaxed) != 0

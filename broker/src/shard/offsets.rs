@@ -3,7 +3,10 @@
 //! range.
 //!
 //! Many pulls carry a commit, so committing for a known group costs two lookups and no allocation.
+pub(crate) mod logged;
+
 use crate::base::placement::{self, ShardId};
+use crate::base::unlogged::Unlogged;
 use crate::metadata::snapshot::TopicTable;
 use hashbrown::{DefaultHashBuilder, HashMap};
 use indexmap::IndexMap;
@@ -11,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_base::wake::Event;
 use uringmq_monitor::survey::Offset;
 use uringmq_proto::names::split_topic_group;
 use uringmq_proto::types::{QueueKey, TopicId};
@@ -51,11 +55,17 @@ struct Tables {
     ghosts: BTreeMap<String, BTreeMap<u32, i64>>,
     /// On a slave: the rows that were committed here and that the master may lack, each with the master's offset before that.
     own: Option<IndexMap<(QueueKey, GroupNo), i64, DefaultHashBuilder>>,
+    unlogged: Unlogged<(QueueKey, GroupNo)>,
 }
 
 impl Tables {
+    fn note_unlogged(&mut self, key: QueueKey, group: &str) {
+        self.unlogged.add(|| (key, self.numbers[group]));
+    }
+
     /// A client has changed a row whose offset was `before`.
     fn note_own(&mut self, key: QueueKey, group: &str, before: i64) {
+        self.note_unlogged(key, group);
         if let Some(own) = &mut self.own {
             own.entry((key, self.numbers[group])).or_insert(before);
         }
@@ -100,6 +110,7 @@ impl Tables {
             let keep = !gone(*key, *no);
             if !keep && let Some(count) = rows.get_mut(&key.topic) {
                 *count -= 1;
+                self.unlogged.add(|| (*key, *no));
             }
             keep
         });
@@ -151,6 +162,7 @@ pub struct Offsets {
     tables: RefCell<Tables>,
     dirty: Cell<bool>,
     commits: Cell<u64>,
+    pub(crate) changed: Event,
 }
 
 impl Offsets {
@@ -197,6 +209,7 @@ impl Offsets {
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
         (row.committed, row.reset) = (offset.max(0), NONE);
+        tables.note_unlogged(key, group);
         self.note();
     }
 
@@ -246,7 +259,12 @@ impl Offsets {
         let mut tables = self.tables.borrow_mut();
         let row = tables.find_mut(key, group)?;
         let target = std::mem::replace(&mut row.reset, NONE);
-        (target != NONE).then_some(target).inspect(|_| self.mark_dirty())
+        (target != NONE).then(|| {
+            tables.note_unlogged(key, group);
+            self.changed.set();
+            self.mark_dirty();
+            target
+        })
     }
 
     /// Whether a reset waits for a pull.
@@ -293,6 +311,7 @@ impl Offsets {
     }
 
     fn note(&self) {
+        self.changed.set();
         self.dirty.set(true);
         self.commits.set(self.commits.get() + 1);
     }

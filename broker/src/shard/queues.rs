@@ -229,6 +229,18 @@ impl Queues {
         queue
     }
 
+    /// Removes a queue of a deleted topic whose id lives on. Its next generation begins at `begins`.
+    pub(crate) async fn discard(&self, former: Rc<Queue>, begins: PhyOffset) -> Result<(), StoreError> {
+        // Takes the entries that come while the files are removed.
+        let next = self.begin_anew(former.clone());
+        next.known_to.set(begins);
+        former.cq.destroy().await?;
+        if next.cq.max().0 == 0 && next.held.borrow().is_empty() && !self.has_replaced(&next) {
+            self.table.borrow_mut().remove(&next.key);
+        }
+        Ok(())
+    }
+
     pub fn all(&self) -> Vec<Rc<Queue>> {
         self.table.borrow().values().cloned().collect()
     }

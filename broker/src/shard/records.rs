@@ -10,12 +10,16 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tracing::error;
+use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
+use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
 /// Between two looks at [`OnDisk`]. The ring is written about twice as rarely.
 const WRITE_POLL: Duration = Duration::from_millis(1);
+/// Read at a time by a scan.
+const SCAN_BYTES: usize = 1 << 20;
 
 /// How far the log's files reach, readable on every core. Written by the writer core alone.
 #[derive(Debug)]
@@ -121,6 +125,36 @@ impl Shard {
         match cached.is_empty() {
             true => self.reader.read_records(at, bytes, self.await_on_disk(at, limit).await?).await,
             false => Ok(cached),
+        }
+    }
+
+    /// Calls `each` for the readable records from the one at `at` on.
+    pub(crate) async fn scan_log(
+        &self,
+        mut at: PhyOffset,
+        mut each: impl FnMut(&Record<'_>),
+    ) -> Result<(), StoreError> {
+        let end = self.marks.readable();
+        loop {
+            at = at.max(self.marks.min());
+            if at >= end {
+                return Ok(());
+            }
+            let (bytes, mut done) = (self.read_records(at, SCAN_BYTES, end).await?, 0);
+            while let Some(Ok(found)) = bytes.get(done..).map(|rest| record::parse(rest, false)) {
+                done += match found {
+                    Found::Record(record) => {
+                        each(&record);
+                        record.bytes
+                    }
+                    Found::Blank { bytes } => bytes,
+                };
+            }
+            if done == 0 {
+                return Err(StoreError::Corrupt { at, what: "no record starts here" });
+            }
+            at = at + done as u64;
+            yield_to_io().await;
         }
     }
 

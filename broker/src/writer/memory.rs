@@ -191,7 +191,7 @@ fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
     }
     let (mut waiting, refused) = (Waiting::new(), refused_now(shard));
     let mut inbox = writer.inbox.borrow_mut();
-    while inbox.front().is_some_and(|group| refused.is_some() || log.ring_takes(group.bytes.len())) {
+    while inbox.front().is_some_and(|group| log.ring_takes(group.bytes.len())) {
         waiting.place(shard, log, *inbox.pop_front().expect("front was there"), refused);
     }
     drop(inbox);

@@ -10,6 +10,7 @@ mod marks;
 pub(crate) mod memory;
 mod pipeline;
 pub(crate) mod removal;
+pub(crate) mod replicated;
 pub mod unconfirmed;
 pub mod upkeep;
 
@@ -37,8 +38,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tracing::error;
 use unconfirmed::Unconfirmed;
-use uringmq_base::wake::Event;
+use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
@@ -77,6 +79,8 @@ pub struct Writer {
     /// Where acknowledgements are noted beside the log's operations, when they are recorded.
     pub ops: Option<OpLog>,
     pub held: HeldAcks,
+    /// Counts the calls of [`Writer::release`].
+    releases: Progress,
     /// Controller mode: batches that consumers may not see yet.
     pub unconfirmed: Unconfirmed,
     /// A slave's: the log, which only its master adds to.
@@ -99,6 +103,7 @@ impl Writer {
             removal: removal::Removal::default(),
             behind: OnceCell::new(),
             held: HeldAcks::default(),
+            releases: Progress::default(),
             unconfirmed: Unconfirmed::default(),
             inbox: RefCell::default(),
             ready: Event::default(),
@@ -144,6 +149,7 @@ impl Writer {
     pub fn release(&self, shard: &Shard) {
         self.unconfirmed.release(shard, unconfirmed::bound(shard));
         self.held.release(shard);
+        self.releases.increment();
     }
     pub fn checkpoint_tried(&self, ok: bool) {
         self.checkpoint_failed.set(!ok);
@@ -234,7 +240,7 @@ impl Waiting {
                 (true, 0) => record_count as u64,
                 (true, messages) => messages as u64,
             };
-            let outcome = match refused {
+            let outcome = match refused.filter(|_| !is_state_log(shard, run.key)) {
                 Some(refusal) => Err(refusal),
                 None => log.place_stamped((run.key, count), records, lens).map_err(|e| Refusal::of(&e)),
             };
@@ -400,12 +406,17 @@ pub async fn run(shard: Rc<Shard>, log: Log, sync_flush: bool) {
     Pipeline::new(shard, log, sync_flush).run().await;
 }
 
+/// Its records are stored even when messages are refused, since the changes that they describe are already made.
+fn is_state_log(shard: &Shard, key: QueueKey) -> bool {
+    shard.topics.borrow().by_id(key.topic).is_some_and(|topic| &*topic.name == names::STATE_LOG_TOPIC)
+}
+
 /// Why nothing is stored just now.
 fn refused_now(shard: &Shard) -> Option<Refusal> {
     if shard.marks.disk_full.load(Ordering::Relaxed) != 0 {
         return Some(Refusal::DiskFull);
     }
-    shard.config.borrow().too_few(shard.marks.in_sync()).then_some(Refusal::TooFewReplicas)
+    (shard.config.borrow().too_few(shard.marks.in_sync()) || !shard.holds_lease()).then_some(Refusal::TooFewReplicas)
 }
 
 /// The loop of a slave's writer, whose log only [`Copier`] adds to: what else comes is refused. Ends when stopped.

@@ -153,6 +153,11 @@ impl<I: Io> Wheel<I> {
         slots.range(self.key(time_ms)..).next().map(|(key, slot)| (key * self.precision_ms, *slot))
     }
 
+    /// The time of the last slot that has units.
+    pub fn last_ms(&self) -> Option<i64> {
+        self.slots.borrow().keys().next_back().map(|key| key * self.precision_ms)
+    }
+
     /// The oldest unit that hangs on it.
     pub fn first(&self) -> Option<u64> {
         self.slots.borrow().values().map(|slot| slot.first).min()

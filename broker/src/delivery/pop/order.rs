@@ -3,6 +3,7 @@
 //! attempt. In-memory state that does not access the queue; persisted as `consumerOrderInfo.json`. Checked against Apache's broker 5.5.0;
 //! see known fault O06.
 use crate::base::placement::{self, ShardId};
+use crate::base::unlogged::Unlogged;
 use crate::metadata::snapshot::TopicTable;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
@@ -39,6 +40,36 @@ struct Given {
 }
 
 impl Given {
+    fn of(info: &OrderInfo) -> Self {
+        let first = info.offsets.first().copied().unwrap_or(0);
+        let rest = info.offsets.iter().skip(1).map(|offset| first.saturating_add(*offset));
+        Given {
+            attempt: info.attempt.clone(),
+            pop_ms: info.pop_ms,
+            invisible_ms: info.invisible_ms,
+            offsets: info.offsets.first().copied().into_iter().chain(rest).collect(),
+            acked: info.acked as u64,
+            counts: info.counts.0.clone(),
+            visible_ms: info.visible_ms.0.clone(),
+            ..Given::default()
+        }
+    }
+
+    fn stored(&self) -> OrderInfo {
+        let first = self.offsets.first().copied().unwrap_or(0);
+        let rest = self.offsets.iter().skip(1).map(|offset| offset - first);
+        OrderInfo {
+            attempt: self.attempt.clone(),
+            acked: self.acked as i64,
+            invisible_ms: self.invisible_ms,
+            last_ms: self.pop_ms,
+            offsets: self.offsets.first().copied().into_iter().chain(rest).collect(),
+            counts: self.counts.iter().map(|(offset, count)| (*offset, *count)).collect(),
+            visible_ms: self.visible_ms.iter().map(|(offset, ms)| (*offset, *ms)).collect(),
+            pop_ms: self.pop_ms,
+        }
+    }
+
     fn is_acked(&self, index: usize) -> bool {
         index < OFFSETS_MAX && self.acked >> index & 1 != 0
     }
@@ -108,6 +139,7 @@ pub enum Acked {
 pub struct Orders {
     given: RefCell<HashMap<(QueueKey, Arc<str>), Given>>,
     dirty: Cell<bool>,
+    pub(crate) unlogged: RefCell<Unlogged<(QueueKey, Arc<str>)>>,
 }
 
 impl Orders {
@@ -145,7 +177,7 @@ impl Orders {
         let mut next = Given { attempt, pop_ms, invisible_ms, offsets, counts: counts.clone(), ..Given::default() };
         next.inherit(last);
         *last = next;
-        self.dirty.set(true);
+        self.changed(key, group);
         (counts, least)
     }
 
@@ -162,7 +194,7 @@ impl Orders {
             return Acked::Unknown;
         };
         last.acked |= 1 << index;
-        self.dirty.set(true);
+        self.changed(key, group);
         Acked::Next { offset: last.next(), all: last.blocked_to_ms().is_none() }
     }
 
@@ -174,7 +206,7 @@ impl Orders {
             return false;
         };
         last.visible_ms.insert(offset, visible_ms);
-        self.dirty.set(true);
+        self.changed(key, group);
         true
     }
 
@@ -213,9 +245,11 @@ impl Orders {
     }
 
     /// Keeps the last pops that `keeps` selects by queue, group and pop time.
-    pub(super) fn retain(&self, keeps: impl Fn(QueueKey, &str, i64) -> bool) {
-        if self.given.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.pop_ms)).count() > 0 {
-            self.dirty.set(true);
+    pub(crate) fn retain(&self, keeps: impl Fn(QueueKey, &str, i64) -> bool) {
+        for ((key, group), _) in
+            self.given.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.pop_ms))
+        {
+            self.changed(key, &group);
         }
     }
 
@@ -227,6 +261,7 @@ impl Orders {
             last.unrenewable.extend(&last.offsets);
             last.visible_ms.clear();
             last.invisible_ms = visible_ms.saturating_sub(pop_ms);
+            self.changed(key, group);
         }
     }
 
@@ -243,8 +278,30 @@ impl Orders {
     /// The group goes on elsewhere: nothing is held back any more.
     pub fn forget(&self, key: QueueKey, group: &Arc<str>) {
         if self.given.borrow_mut().remove(&(key, group.clone())).is_some() {
-            self.dirty.set(true);
+            self.changed(key, group);
         }
+    }
+
+    fn changed(&self, key: QueueKey, group: &Arc<str>) {
+        self.dirty.set(true);
+        self.unlogged.borrow_mut().add(|| (key, group.clone()));
+    }
+
+    pub(crate) fn track_all(&self) {
+        self.unlogged.borrow_mut().track(self.given.borrow().keys().cloned());
+    }
+
+    pub(crate) fn logged(&self, key: QueueKey, group: &Arc<str>) -> Option<OrderInfo> {
+        self.given.borrow().get(&(key, group.clone())).map(Given::stored)
+    }
+
+    /// Sets or removes a last pop as the state log says.
+    pub(crate) fn apply(&self, key: QueueKey, group: &Arc<str>, info: Option<OrderInfo>) {
+        let (mut given, row) = (self.given.borrow_mut(), (key, group.clone()));
+        self.unlogged.borrow_mut().remove(&row);
+        given.remove(&row);
+        given.extend(info.map(|info| (row, Given::of(&info))));
+        self.dirty.set(true);
     }
 
     pub fn dirty(&self) -> bool {
@@ -260,25 +317,11 @@ impl Orders {
         let mut given = self.given.borrow_mut();
         let is_needed = |last: &Given| now_ms - last.pop_ms < KEPT_MS || last.has_acked_ahead();
         given.retain(|(key, _), last| topics.by_id(key.topic).is_some() && is_needed(last));
-        let stored = |last: &Given| {
-            let first = last.offsets.first().copied().unwrap_or(0);
-            let rest = last.offsets.iter().skip(1).map(|offset| offset - first);
-            OrderInfo {
-                attempt: last.attempt.clone(),
-                acked: last.acked as i64,
-                invisible_ms: last.invisible_ms,
-                last_ms: last.pop_ms,
-                offsets: last.offsets.first().copied().into_iter().chain(rest).collect(),
-                counts: last.counts.iter().map(|(offset, count)| (*offset, *count)).collect(),
-                visible_ms: last.visible_ms.iter().map(|(offset, ms)| (*offset, *ms)).collect(),
-                pop_ms: last.pop_ms,
-            }
-        };
         let row = |((key, group), last): (&(QueueKey, Arc<str>), &Given)| {
             let name = &topics.by_id(key.topic)?.name;
             // There may be very many lite topics.
             let is_saved = names::lite_parts(name).is_none() || last.blocked_to_ms().is_some();
-            is_saved.then(|| (format!("{name}@{group}"), key.queue, stored(last)))
+            is_saved.then(|| (format!("{name}@{group}"), key.queue, last.stored()))
         };
         given.iter().filter_map(row).collect()
     }
@@ -295,19 +338,7 @@ impl Orders {
                 if placement::owner(key, shards) != me {
                     continue;
                 }
-                let first = info.offsets.first().copied().unwrap_or(0);
-                let rest = info.offsets.iter().skip(1).map(|offset| first.saturating_add(*offset));
-                let last = Given {
-                    attempt: info.attempt.clone(),
-                    pop_ms: info.pop_ms,
-                    invisible_ms: info.invisible_ms,
-                    offsets: info.offsets.first().copied().into_iter().chain(rest).collect(),
-                    acked: info.acked as u64,
-                    counts: info.counts.0.clone(),
-                    visible_ms: info.visible_ms.0.clone(),
-                    ..Given::default()
-                };
-                given.insert((key, group.into()), last);
+                given.insert((key, group.into()), Given::of(info));
             }
         }
     }

@@ -24,12 +24,16 @@ type Popped = HashMap<(String, String, u32), i64>;
 
 /// Moves offsets behind what was popped since they were saved. On shard 0, once every shard has its queues and offsets.
 pub async fn restore(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let config = shard.config();
-    if config.broker_id != 0 || !crate::delivery::timer::is_in_use(shard) {
+    let saved = shard.io.metadata(&persist::path(&shard.config().store_root, "consumerOffset.json")).await;
+    restore_since(shard, saved.map_or(0, |meta| meta.modified_ms)).await
+}
+
+/// As [`restore`], for offsets that were saved or logged at this time.
+pub(crate) async fn restore_since(shard: &Rc<Shard>, saved_ms: i64) -> Result<(), StoreError> {
+    if shard.config().broker_id != 0 || !crate::delivery::timer::is_in_use(shard) {
         return Ok(());
     }
-    let saved = shard.io.metadata(&persist::path(&config.store_root, "consumerOffset.json")).await;
-    let since_ms = saved.map_or(0, |meta| meta.modified_ms - MARGIN_MS);
+    let since_ms = saved_ms - MARGIN_MS;
     let mut popped = Popped::new();
     scan(shard, names::WHEEL_TIMER_TOPIC, 0, since_ms, &mut popped).await?;
     for (revive, queue) in super::revive::queues(shard) {

@@ -9,6 +9,7 @@ pub mod acting;
 mod copy;
 
 use crate::base::error::{BrokerError, stopping};
+use crate::delivery::carry::wait_until;
 use crate::delivery::escape::Item;
 use crate::delivery::pop::log::{self, Entry, Key};
 use crate::delivery::pop::{Pop, progress};
@@ -22,6 +23,7 @@ use hashbrown::{HashMap, HashSet};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{error, info, warn};
 use uringmq_proto::body::pop::{AckBody, CheckPoint};
@@ -226,9 +228,14 @@ async fn round(shard: &Rc<Shard>, followers: &mut [Follower]) -> Result<(), Brok
     }
     let delivered = shard.run_on(0, |s| async move { timer::delivered_to(&s).await }).await;
     let Some(delivered_to) = delivered.ok_or_else(stopping)?? else { return Ok(()) };
-    shard.take_quiet_hints();
-    if shard.dispatch.at() < shard.marks.readable() {
-        return Ok(()); // an acknowledgement may be among what is not dispatched yet
+    // An acknowledgement that the timers have delivered may still wait for the replicas, or for this shard.
+    let written = shard.marks.written.load(Ordering::Acquire);
+    let is_dispatched = || {
+        shard.take_quiet_hints();
+        shard.dispatch.at().0 >= written
+    };
+    if !wait_until(shard, is_dispatched).await {
+        return Ok(());
     }
     for follower in followers {
         follower.read().await?;

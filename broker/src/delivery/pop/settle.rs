@@ -1,11 +1,13 @@
 //! Applies acknowledgements and changes of the invisible time. Runs on the queue's owner, which decides each without
 //! an await, so an acknowledgement, a renewal and a revival of one message never overlap.
 use crate::base::error::BrokerError;
+use crate::control::confirm::{check_receipt, confirm};
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::order::Acked;
 use crate::delivery::pop::{Pop, ended, log, park, take, was_moved};
 use crate::shard::Shard;
 use crate::shard::appends::Gathered;
+use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::codes::response as code;
@@ -58,7 +60,7 @@ struct Pending {
 }
 
 /// Acknowledges the messages at these offsets of each handle. Returns when that is stored.
-pub(crate) async fn acknowledge(owner: &Shard, acks: &[(Handle, Vec<i64>)]) -> Result<(), BrokerError> {
+pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) -> Result<(), BrokerError> {
     let (pop, mut pending) = (owner.get::<Pop>(), Vec::with_capacity(acks.len()));
     let mut outcome = acks.iter().try_for_each(|(handle, offsets)| match handle.is_ordered() {
         true => offsets.iter().try_for_each(|offset| ack_ordered(owner, handle, *offset)),
@@ -66,10 +68,13 @@ pub(crate) async fn acknowledge(owner: &Shard, acks: &[(Handle, Vec<i64>)]) -> R
     });
     owner.push_appends();
     for (gathered, Pending { key, grant, offsets, leases }) in pending {
-        if let Err(e) = gathered.stored().await {
-            leases.into_iter().for_each(|lease| pop.leases.put(key, lease));
-            outcome = outcome.and(Err(e.into()));
-            continue;
+        match gathered.stored().await {
+            Ok(receipt) => outcome = outcome.and(check_receipt(owner, receipt)),
+            Err(e) => {
+                leases.into_iter().for_each(|lease| pop.leases.put(key, lease));
+                outcome = outcome.and(Err(e.into()));
+                continue;
+            }
         }
         pop.note_acked(offsets.len());
         let was_full = take::pop_full_to_ms(owner, key, &grant.group).is_some();
@@ -77,6 +82,9 @@ pub(crate) async fn acknowledge(owner: &Shard, acks: &[(Handle, Vec<i64>)]) -> R
         if was_full && take::pop_full_to_ms(owner, key, &grant.group).is_none() {
             park::ring_pollers(owner, key);
         }
+    }
+    if acks.iter().any(|(handle, _)| handle.is_ordered()) {
+        outcome = outcome.and(confirm(owner).await);
     }
     outcome
 }
@@ -166,9 +174,10 @@ fn not_in_flight(offset: i64) -> BrokerError {
 }
 
 /// Stores a new checkpoint for the message, then the acknowledgement of its current one.
-pub(crate) async fn change(owner: &Shard, handle: &Handle, change: Change) -> Result<Changed, BrokerError> {
+pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -> Result<Changed, BrokerError> {
     if handle.is_ordered() {
-        return change_ordered(owner, handle, change);
+        let changed = change_ordered(owner, handle, change)?;
+        return confirm(owner).await.map(|()| changed);
     }
     let (key, pop, Change { offset, invisible_ms, renews_ms, .. }) = (handle.key, owner.get::<Pop>(), change);
     let unknown = || {
@@ -198,8 +207,9 @@ pub(crate) async fn change(owner: &Shard, handle: &Handle, change: Change) -> Re
         pop.leases.put(key, old);
         return Err(e.into());
     }
-    ack.map_err(system_error)?.stored().await?;
+    let receipt = ack.map_err(system_error)?.stored().await?;
     pop.in_flight.prolong(key, &grant.group, grant.visible_ms(), offset);
+    check_receipt(owner, receipt)?;
     Ok(Changed { pop_ms, invisible_ms, revive_queue: grant.revive_queue })
 }
 

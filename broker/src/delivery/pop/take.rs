@@ -1,7 +1,7 @@
 //! The part of a pop that runs on the shard that owns the queues. Each queue serves one pop per group at a time. The pop reads from the
 //! group's offset, stores a checkpoint for the messages it found, and only then advances the offset.
 use crate::base::error::BrokerError;
-use crate::control::persist;
+use crate::control::{confirm, persist};
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::{Busy, Pop, count, log, retry};
 use crate::metadata::snapshot::{Group, Subscription, Topic};
@@ -123,14 +123,15 @@ pub(crate) async fn take_more(
         is_plain && shard.offsets.get(target.key(), &ask.group.name).is_none()
     };
     let fixes_start = ask.mode != Mode::Peek && targets.iter().any(is_new);
-    let mut taken = Taken::default();
+    let (mut taken, mut given) = (Taken::default(), Vec::new());
     for target in targets {
         shard.assert_owns(target.key());
-        let left = want - taken.count().min(want);
+        let (left, parts) = (want - taken.count().min(want), taken.parts.len());
         let outcome = match left {
             0 => pop_rest(&shard, &ask, &target).await,
             left => take_one(&shard, &ask, &target, (left, bytes + taken.bytes()), &mut taken.parts).await,
         };
+        given.extend((ask.mode == Mode::Ordered && taken.parts.len() > parts).then(|| target.key()));
         match outcome {
             Ok(rest) => taken.rest += rest,
             Err(e) => {
@@ -138,6 +139,15 @@ pub(crate) async fn take_more(
                 break;
             }
         }
+    }
+    // The next master would give an unconfirmed batch to a second consumer.
+    if !given.is_empty()
+        && let Err(error) = confirm::confirm(&shard).await
+    {
+        for key in given {
+            shard.get::<Pop>().orders.suspend(key, &ask.group.name, ask.pop_ms, ask.pop_ms);
+        }
+        (taken.parts, taken.failed) = (Vec::new(), Some(error));
     }
     if fixes_start {
         persist::save_start(&shard).await;

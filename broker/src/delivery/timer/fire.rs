@@ -4,6 +4,7 @@ use super::near::Waiting;
 use super::{count, follow, note_failure, note_skip, sleep, sleep_or, stops, sweep};
 use crate::base::error::stopping;
 use crate::delivery::append::{self, live_destination};
+use crate::delivery::delivered::{self, Delivery};
 use crate::delivery::timer::Timers;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -77,6 +78,7 @@ async fn deliver(shard: &Shard, mut open: Vec<(PhyOffset, Waiting)>) -> bool {
 /// taken off. The first error, if any.
 async fn deliver_open(shard: &Shard, open: &mut Vec<(PhyOffset, Waiting)>, tries: u32) -> Option<StoreError> {
     let reads = join_all(open.iter_mut().map(|(phy, waiting)| record_of(shard, *phy, waiting))).await;
+    let _delivery = Delivery::begin(shard);
     let (mut failed, mut gathered, mut left) = (None, Vec::with_capacity(open.len()), Vec::new());
     for ((phy, waiting), read) in std::mem::take(open).into_iter().zip(reads) {
         let bytes = match read {
@@ -93,7 +95,7 @@ async fn deliver_open(shard: &Shard, open: &mut Vec<(PhyOffset, Waiting)>, tries
         };
         match gather(shard, phy, &bytes, &waiting) {
             Ok(Some(copy)) => gathered.push((phy, waiting, bytes, copy)),
-            Ok(None) => {}
+            Ok(None) => delivered::record_finished(shard, phy),
             Err(e) => {
                 failed = failed.or(Some(e));
                 left.push((phy, Waiting { record: Some(bytes), ..waiting }));
@@ -104,6 +106,7 @@ async fn deliver_open(shard: &Shard, open: &mut Vec<(PhyOffset, Waiting)>, tries
     for (phy, waiting, bytes, copy) in gathered {
         match copy.stored().await {
             Ok(receipt) => {
+                delivered::record_finished(shard, phy);
                 let timers = shard.get::<Timers>();
                 timers.copied_to.set(timers.copied_to.get().max(receipt.phy.0 + 1));
                 count(if waiting.rolls { &timers.rolled } else { &timers.delivered });
@@ -195,11 +198,11 @@ fn copy(
     queue: u32,
 ) -> Result<Gathered, StoreError> {
     let text = delivered_text(record.properties, waiting.write_ms, shard.now_ms());
-    match append::gather(shard, &NewMessage::copy_of(record, topic, queue, &text)) {
+    match append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, topic, queue, &text))) {
         // It had no room for the two stamps.
         Err(StoreError::TooLarge { .. }) => {
             let text = message::without(record.properties, &[prop::CRC32]);
-            append::gather(shard, &NewMessage::copy_of(record, topic, queue, &text))
+            append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, topic, queue, &text)))
         }
         gathered => gathered,
     }
@@ -223,7 +226,7 @@ fn delivered_text(properties: &str, enqueued_ms: i64, now_ms: i64) -> String {
 fn roll(shard: &Shard, record: &Record<'_>) -> Result<Gathered, StoreError> {
     let topic = shard.topic(names::WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
     let text = rolled_text(record, shard.get::<Timers>().store().wheel.precision_ms());
-    append::gather(shard, &NewMessage::copy_of(record, &topic, 0, &text))
+    append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, &topic, 0, &text)))
 }
 
 /// The properties of a message that is enqueued anew; its very time in TIMER_DELIVER_MS, since the copy's store time tells it no more.

@@ -23,7 +23,7 @@ use uringmq_store::timer_log::{DELETE, PLAIN, ROLL, Unit};
 /// Records read at a time.
 const READS: usize = 64;
 /// A master's timers are taken to be at most so far behind its sends.
-const LATE_MS: i64 = 10_000;
+pub(super) const LATE_MS: i64 = 10_000;
 /// How often the queue is looked at without a ring.
 const IDLE_MS: i64 = 500;
 
@@ -134,6 +134,12 @@ fn slot_for(out_ms: i64, write_ms: i64, read_ms: i64, window_ms: i64) -> (i64, b
     (write_ms + step_ms, true)
 }
 
+/// The slot of a record that is enqueued when it is stored, and whether it rolls there. All replicas agree on it.
+pub(super) fn own_slot(record: &Record<'_>, times: &Times, precision_ms: i64, window_ms: i64) -> (i64, bool) {
+    let slot = |ms| floor_ms(ms, precision_ms);
+    slot_for(slot(times.out_ms), slot(record.store_timestamp_ms), i64::MIN, window_ms)
+}
+
 /// On which slot a master hung a message that it stored then, or a later one: what was due about when it was stored may have come late.
 fn slot_then(out_ms: i64, stored_ms: i64, window_ms: i64) -> i64 {
     slot_for(out_ms, stored_ms, stored_ms.saturating_add(LATE_MS), window_ms).0
@@ -195,10 +201,19 @@ impl<'s> Batch<'s> {
         };
         let window_ms = self.shard.config.borrow().timer_roll_window_slots.saturating_mul(precision_ms);
         let out_ms = floor_ms(times.out_ms, precision_ms);
-        if master_delivered(&self.shard.config.borrow(), timers.inherited.get(), &record, &times) {
+        let was_delivered = match timers.sampler.inherited.get() {
+            Some(_) => timers.was_finished(self.shard, &record, &times),
+            None => master_delivered(&self.shard.config.borrow(), timers.inherited.get(), &record, &times),
+        };
+        if was_delivered {
             return; // delivered by the master whose slave this was
         }
-        let (slot_ms, rolls) = slot_for(out_ms, self.write_ms, earliest_slot(self.shard), window_ms);
+        let earliest_ms = earliest_slot(self.shard);
+        let (slot_ms, rolls) = match own_slot(&record, &times, precision_ms, window_ms) {
+            // A timer never waits beyond its own slot, where the replicated progress counts it as done.
+            (own_ms, true) if out_ms > self.write_ms => (own_ms.min(self.write_ms + window_ms).max(earliest_ms), true),
+            _ => slot_for(out_ms, self.write_ms, earliest_ms, window_ms),
+        };
         let Ok(delay_ms) = i32::try_from(slot_ms - self.write_ms) else {
             return note_skip(self.shard, entry.phy, "delivery time is too far away");
         };

@@ -21,6 +21,7 @@ mod fire;
 mod follow;
 mod load;
 pub mod near;
+pub(crate) mod progress;
 pub mod put;
 mod recount;
 mod stops;
@@ -75,6 +76,7 @@ pub struct Timers {
     recounted: Cell<bool>,
     carried: carried::Carried,
     stops: stops::Stops,
+    sampler: progress::Sampler,
     /// The queue's end at the start, until it is enqueued. Nothing is delivered before, since a later record may recall
     /// or replace an earlier one.
     replay_to: Cell<Option<u64>>,
@@ -123,6 +125,8 @@ pub struct Timers {
     skips: Quiet,
     /// On a slave: its master's progress is in `saved`.
     copied: Cell<bool>,
+    /// That progress is not in the file yet.
+    has_unsaved_copy: Cell<bool>,
     /// Of a store that was a slave's: its master had enqueued the messages before this queue offset, and all slots before this time (ms) were done.
     inherited: Cell<(i64, i64)>,
 }
@@ -270,6 +274,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     find_queue_offset(shard, &check, last).await?;
     carried::load(shard).await?;
     stops::load(shard, &check).await?;
+    progress::start(shard, &check);
     look_back(shard, last).await?;
     let walked = timers.walked.get();
     info!(
@@ -329,6 +334,24 @@ pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetri
     if timers.store.get().is_some() {
         return Ok(());
     }
+    copy_unsaved(shard, theirs).await?;
+    save_copied(shard).await?;
+    copy_counts(shard, waiting).await
+}
+
+/// Takes a master's numbers of waiting timers.
+pub(crate) async fn copy_counts(shard: &Shard, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
+    let timers = shard.get::<Timers>();
+    if let Some(waiting) = waiting.filter(|waiting| *waiting != timers.counts.table()) {
+        save_metrics(shard, &waiting).await?;
+        timers.counts.load(waiting);
+    }
+    Ok(())
+}
+
+/// Takes a master's progress into memory.
+pub(crate) async fn copy_unsaved(shard: &Shard, theirs: &TimerCheck) -> Result<(), StoreError> {
+    let timers = shard.get::<Timers>();
     let before = copied_check(shard).await?;
     let next = TimerCheck {
         read_ms: theirs.read_ms,
@@ -336,16 +359,19 @@ pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetri
         version: theirs.version,
         ..before
     };
-    if next != before {
-        timer_check::write(&shard.io, &path(shard, CHECK_FILE), &next).await?;
-    }
+    timers.has_unsaved_copy.set(timers.has_unsaved_copy.get() || next != before);
     timers.saved.set(next);
     timers.copied.set(true);
-    if let Some(waiting) = waiting.filter(|waiting| *waiting != timers.counts.table()) {
-        save_metrics(shard, &waiting).await?;
-        timers.counts.load(waiting);
-    }
     Ok(())
+}
+
+pub(crate) async fn save_copied(shard: &Shard) -> Result<(), StoreError> {
+    let timers = shard.get::<Timers>();
+    if !timers.has_unsaved_copy.take() {
+        return Ok(());
+    }
+    let saved = timer_check::write(&shard.io, &path(shard, CHECK_FILE), &timers.saved.get()).await;
+    saved.inspect_err(|_| timers.has_unsaved_copy.set(true))
 }
 
 async fn save_metrics(shard: &Shard, metrics: &TimerMetrics) -> Result<(), StoreError> {
@@ -449,6 +475,7 @@ async fn save_periodically(shard: Rc<Shard>) {
         let period_ms = shard.config.borrow().timer_flush_ms.max(1) as i64;
         sleep(&shard, period_ms).await;
         sweep(&shard, true);
+        progress::advance(&shard);
         shard.get::<Timers>().sample(shard.now_ms());
         if let Err(e) = save(&shard, false).await {
             note_failure(&shard, &e, "failed to save timer progress");

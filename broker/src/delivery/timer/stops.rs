@@ -1,5 +1,6 @@
 //! Records how far into its open slots a clean stop had come, so that the next start repeats no delivery.
 //! `timercheck` counts only whole slots.
+use super::follow::times_of;
 use super::{Timers, carried};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::escape::{self, Item};
@@ -51,7 +52,10 @@ pub(super) fn was_done(shard: &Shard, record: &Record<'_>, slot_ms: i64, due_ms:
             && record.queue_offset < stop.queue_offset
             && (due_ms, carried::order_of(record)) < stop.next
     };
-    shard.get::<Timers>().stops.earlier.borrow().iter().any(covers)
+    let timers = shard.get::<Timers>();
+    let times = || times_of(record, timers.store().wheel.precision_ms());
+    timers.stops.earlier.borrow().iter().any(covers)
+        || (shard.logs_state() && times().is_ok_and(|times| timers.was_finished(shard, record, &times)))
         || escape::was_done(shard, &Item::Timer(record.queue_offset as u64))
 }
 

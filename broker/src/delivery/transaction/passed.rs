@@ -18,6 +18,11 @@ impl Passed {
         Passed { known_from, inherited: inherited.collect(), discarded: HashSet::new() }
     }
 
+    /// This one was ended before the start.
+    pub fn inherit(&mut self, first: u64) {
+        self.inherited.insert(first);
+    }
+
     pub fn discard(&mut self, first: u64) {
         if self.discarded.len() >= DISCARDED_MAX {
             self.known_from = self.discarded.drain().map(|old| old.saturating_add(1)).fold(self.known_from, u64::max);

@@ -6,6 +6,7 @@ use super::call::Line;
 use super::identity::{self, Files, Identity, IdentityError};
 use super::roster::Roster;
 use super::{AlterError, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, Who};
+use crate::base::lease::MasterLease;
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, HostPort};
 use flume::RecvTimeoutError;
@@ -27,6 +28,8 @@ use uringmq_proto::in_sync::{self, Change, Stamp};
 const LOOK_SOON: Duration = Duration::from_secs(1);
 /// Numbers that others were faster to take are given up on after so many tries, until the next look.
 const ID_TRIES: usize = 5;
+/// How often a master asks the controller within the term of its lease.
+const RENEWALS: u32 = 3;
 
 #[derive(Debug, Error)]
 enum AskError {
@@ -71,6 +74,7 @@ pub enum AgentError {
 struct Times {
     look: Duration,
     leader: Duration,
+    lease: Duration,
 }
 
 pub struct Agent {
@@ -79,6 +83,7 @@ pub struct Agent {
     transport: Arc<uringmq_security::Transport>,
     files: Files,
     times: Times,
+    lease: Arc<MasterLease>,
     id: Option<i64>,
     registered: bool,
     leader: Option<Line>,
@@ -129,7 +134,15 @@ impl Agent {
         agent.own = None;
         let id = agent.id.expect("who has a role has a number");
         info!(id, ?role, view = ?agent.view, "controller assigned a role");
-        let replicas = Replicas { id, told, orders, views, first: agent.view.clone(), standing: Default::default() };
+        let replicas = Replicas {
+            id,
+            told,
+            orders,
+            views,
+            first: agent.view.clone(),
+            standing: Default::default(),
+            lease: agent.lease.clone(),
+        };
         let (running, stop) = (role.clone(), stop.clone());
         let thread = std::thread::Builder::new().name("replicas".to_owned());
         thread.spawn(move || agent.run(running, &stop)).map_err(AgentError::AgentThread)?;
@@ -151,7 +164,12 @@ impl Agent {
             controllers,
             transport: config.transport.clone(),
             files: Files::of(&config.store_root),
-            times: Times { look: ms(config.sync_broker_metadata_ms), leader: ms(config.sync_controller_metadata_ms) },
+            times: Times {
+                look: ms(config.sync_broker_metadata_ms),
+                leader: ms(config.sync_controller_metadata_ms),
+                lease: ms(config.controller_heartbeat_timeout_ms),
+            },
+            lease: Arc::new(MasterLease::new(Instant::now())),
             id: None,
             registered: false,
             leader: None,
@@ -178,6 +196,9 @@ impl Agent {
     fn run(mut self, running: Role, stop: &StopHandle) {
         self.beats.keep_on(self.id.expect("who runs has a number"));
         let now = Instant::now();
+        if running != Role::Slave {
+            self.times.look = self.times.look.min(self.times.lease / RENEWALS);
+        }
         let (mut look, mut leader) = (now + self.times.look, now + self.times.leader);
         loop {
             let now = Instant::now();
@@ -231,6 +252,7 @@ impl Agent {
         match self.view.role_of(id) {
             Some(role) if role != *running => {
                 info!(?running, ?role, "controller assigned a new role; restarting the broker");
+                self.lease.revoke();
                 stop.request_again();
             }
             _ => {}
@@ -242,6 +264,7 @@ impl Agent {
 
     /// Brings the view up to date; registers first where that is not done yet, and asks for an election where there is no master.
     fn look(&mut self) -> Result<(), AskError> {
+        let asked = Instant::now();
         self.controllers.take_lookup();
         self.beats.send_to(&self.controllers.all());
         let id = match self.id {
@@ -268,6 +291,9 @@ impl Agent {
         }
         if self.view.master.is_none() {
             self.elect(id)?;
+        }
+        if self.view.master.as_ref().is_some_and(|master| master.id == id) {
+            self.lease.renew_by_controller(asked + self.times.lease);
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ mod roster;
 pub use agent::{Agent, AgentError};
 pub use kept::Kept;
 
+use crate::base::lease::MasterLease;
 use crate::replication::standing::Standing;
 use crate::shard::components::{Component, Slot};
 use std::collections::BTreeSet;
@@ -112,8 +113,9 @@ impl Told {
         self.confirm_offset.store(confirm as i64, Ordering::Relaxed);
     }
 
-    /// As `set_log`, but an unverified log has no confirm offset.
+    /// As `set_log`, but an unverified log has no confirm offset, and one without its history ranks last in an election.
     pub(crate) fn set_log_of(&self, standing: Standing, end: u64, confirm: u64) {
+        let end = if standing.lacks_history { 0 } else { end };
         self.set_log(end, if standing.unverified { UNVERIFIED_LOG as u64 } else { confirm });
     }
 }
@@ -131,6 +133,7 @@ pub struct Replicas {
     pub first: View,
     /// As of the start.
     pub(crate) standing: Standing,
+    pub(crate) lease: Arc<MasterLease>,
 }
 
 impl Component for Replicas {

@@ -8,8 +8,8 @@ use crate::delivery::pop;
 use crate::delivery::timer;
 use crate::delivery::transaction;
 use crate::handlers::stats;
-use crate::replication;
 use crate::replication::acting::{follow, hand_over};
+use crate::replication::{self, state_log};
 use crate::server::error::RunError;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -46,22 +46,26 @@ pub(super) async fn start_services(
         })
         .await;
     compaction::load(shard).await?;
-    set_next_offsets(shard).await;
     control::load_offsets(shard).await?;
     pop::load_orders(shard).await?;
+    let logged_ms = state_log::recover(shard, &parts.opened).await?;
+    set_next_offsets(shard).await;
     pop::lease_file::load(shard).await?;
     if let Some(cut) = &parts.opened.report.ordered_cut {
         settle_cut(shard, &parts.store.root).await?;
         info!(at = cut.at, bytes = cut.end - cut.at, records = cut.records, kept = ?cut.kept, "commit log truncated");
     }
-    if !parts.opened.clean {
-        pop::recover::restore(shard).await?;
+    match logged_ms {
+        Some(logged_ms) => pop::recover::restore_since(shard, logged_ms).await?,
+        None if !parts.opened.clean => pop::recover::restore(shard).await?,
+        None => {}
     }
     transaction::load(shard).await?;
     if let Some(beside) = beside {
         beside(shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
     }
     replication::pre_online::take_offsets(shard).await;
+    state_log::begin(shard).await?;
     let addr = bound.addr;
     spawn_local(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
     if let Some(fast) = fast {
@@ -83,6 +87,7 @@ pub(super) async fn start_services(
     }
     timer::start(shard, parts.opened.end).await?;
     pop::revive::start(shard).await;
+    state_log::start(shard);
     crate::delivery::lite::expiry::start(shard);
     crate::server::expiry::start(shard).await;
     spawn_local(pop::save_orders_periodically(shard.clone())).detach();

@@ -123,6 +123,8 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError>
         groups: RefCell::default(),
         generations: RefCell::default(),
         marks: parts.marks.clone(),
+        lease: parts.replicas.as_ref().filter(|_| config.role != BrokerRole::Slave).map(|(of, _)| of.lease.clone()),
+        has_state_log: false.into(),
         on_disk: parts.on_disk.clone(),
         stirred: Default::default(),
         reader: LogReader::new(io.clone(), &parts.store),

@@ -183,10 +183,8 @@ impl Group {
     /// All brokers' logs become the same, to the byte, and nothing is sent meanwhile.
     pub fn same_logs(&self) {
         let (master, _) = self.master();
-        let end = self.written(master);
-        for index in 0..self.brokers.len() {
-            until("the same end of the log", || (self.written(index) == end).then_some(()));
-        }
+        let is_everywhere = |end: &u64| (0..self.brokers.len()).all(|index| self.written(index) == *end);
+        let end = until("the same end of the log", || Some(self.written(master)).filter(is_everywhere));
         for start in (0..end).step_by(SEGMENT_BYTES as usize) {
             let name = format!("commitlog/{start:020}");
             let read = |index: usize| std::fs::read(self.brokers[index].store().join(&name)).expect(&name);

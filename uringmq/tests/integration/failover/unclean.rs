@@ -1,6 +1,7 @@
 //! A member that has lost the end of its log does not make the others lose theirs.
 use super::group::Group;
 use super::{ALL_ACK, TOPIC, served};
+use crate::common::state::count_in_log;
 use crate::common::{stays, until};
 
 /// All servers are killed, and the second broker loses an acknowledged message. It and the controller start again.
@@ -51,14 +52,16 @@ fn confirmed_messages_are_truncated_only_when_an_operator_allows_it() {
     for index in [0, 2] {
         group.brokers[index].start();
         until("the refusal", || group.brokers[index].log().contains("lacks confirmed messages").then_some(()));
-        assert!(group.written(index) > group.written(1));
+        assert_eq!([index, 1].map(|of| count_in_log(&group.brokers[of], "lost")), [1, 0]);
     }
     // The broker may restart before it responds.
     let mut operator = group.brokers[2].client();
-    operator.ask(25, 0, &[], b"slaveTruncateBytesMax=10000");
+    operator.ask(25, 0, &[], b"slaveTruncateBytesMax=1000000");
     group.in_sync(&[2, 3]);
     assert_eq!(group.written(2), group.written(1));
 
+    // The new master's snapshot is confirmed too.
+    group.brokers[1].client().ok(25, &[], b"slaveTruncateBytesMax=1000000");
     group.controller().ok(1009, &[], b"enableElectUncleanMaster=true");
     group.elect(0);
     group.in_sync(&[1, 2, 3]);

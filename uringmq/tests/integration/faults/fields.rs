@@ -388,6 +388,7 @@ pub const BROKER: &[Request] = &[
     head(329, &[]),
     head(905, &[]),
     head(906, &[]),
+    head(31001, &[]),
     head(907, &[]),
     head(908, &[must("masterFlushOffset", Long, "0")]),
     head(45, &[]),

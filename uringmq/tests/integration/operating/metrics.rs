@@ -109,7 +109,7 @@ fn the_limit_keeps_the_busiest_topics() {
 
 #[test]
 fn a_slave_is_ready_only_with_its_master_and_alive_without() {
-    let mut pair = Pair::new("metrics-pair", PROM, "");
+    let mut pair = Pair::new("metrics-pair", PROM, "replicateState=false");
     pair.slave.start();
     let slave = Http::of(&pair.slave);
     assert_eq!([slave.get("/healthz").0, slave.get("/readyz").0], [200, 503]);

@@ -7,6 +7,7 @@ mod carried;
 mod controller;
 mod features;
 mod names;
+mod replicated;
 mod store;
 
 use crate::common::{Process, Server, binary, now_ms, uringmq};
@@ -62,18 +63,18 @@ fn fixtures(first_format: u32, file: &str) -> Vec<PathBuf> {
     (first_format..=NEWEST_FORMAT).map(|format| format!("{FIXTURES}/format-{format}/{file}").into()).collect()
 }
 
-fn write_notes(server: &Server, mut notes: Value) {
+fn write_notes(server: &Process, mut notes: Value) {
     notes["writtenMs"] = now_ms().into();
     std::fs::write(server.dir.join(NOTES), notes.to_string()).expect("the notes");
 }
 
-fn read_notes(server: &Server) -> Value {
+fn read_notes(server: &Process) -> Value {
     serde_json::from_slice(&std::fs::read(server.dir.join(NOTES)).expect("the notes")).expect("JSON")
 }
 
 /// Sets the server's clock to the moment after the writer's end, so that no result depends on the age of the fixture.
 /// Returns the clock and its shift in seconds.
-fn rewind_clock(server: &mut Server) -> (Clock, i64) {
+fn rewind_clock(server: &mut Process) -> (Clock, i64) {
     let shift_s = (read_notes(server)["writtenMs"].as_i64().expect("a time") - now_ms()) / 1000 + 1;
     let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
     clock.set(shift_s).expect("set");

@@ -1,5 +1,5 @@
 //! A slave deletes what its master has deleted, and nothing else.
-use super::{TOPIC, pulled};
+use super::{POLLING, TOPIC, pulled};
 use crate::common::{Client, Pair, until};
 
 fn lists(client: &mut Client, name: &str) -> [bool; 2] {
@@ -13,8 +13,8 @@ fn create(client: &mut Client, name: &str) {
 }
 
 /// Both brokers have [`TOPIC`], with a consumed message in each queue.
-fn in_sync(name: &str) -> Pair {
-    let mut pair = Pair::new(name, "slaveTablesPeriodMs=100", "");
+fn in_sync(name: &str, mode: &str) -> Pair {
+    let mut pair = Pair::new(name, &format!("slaveTablesPeriodMs=100\n{mode}"), "");
     pair.master.start();
     let mut client = pair.master.client();
     ["gone", TOPIC].into_iter().for_each(|name| create(&mut client, name));
@@ -29,9 +29,8 @@ fn in_sync(name: &str) -> Pair {
     pair
 }
 
-#[test]
-fn a_master_without_its_tables_deletes_nothing_at_its_slave() {
-    let mut pair = in_sync("replication-no-tables");
+fn keeps_what_its_master_lost(name: &str, mode: &str) {
+    let mut pair = in_sync(name, mode);
     assert!(pair.master.stop().success());
     std::fs::remove_dir_all(pair.master.store().join("config")).unwrap();
     pair.master.start();
@@ -49,8 +48,17 @@ fn a_master_without_its_tables_deletes_nothing_at_its_slave() {
 }
 
 #[test]
-fn what_was_deleted_or_recreated_while_a_slave_was_away_goes_there_too() {
-    let mut pair = in_sync("replication-tombstones");
+fn a_master_without_its_tables_deletes_nothing_at_its_slave() {
+    keeps_what_its_master_lost("replication-no-tables", "");
+}
+
+#[test]
+fn a_polling_slave_keeps_what_its_master_lost() {
+    keeps_what_its_master_lost("replication-no-tables-polling", POLLING);
+}
+
+fn applies_missed_deletions(name: &str, mode: &str) {
+    let mut pair = in_sync(name, mode);
     assert!(pair.slave.stop().success());
     let mut client = pair.master.client();
     client.delete_topic("gone");
@@ -71,4 +79,14 @@ fn what_was_deleted_or_recreated_while_a_slave_was_away_goes_there_too() {
     std::fs::remove_dir_all(pair.slave.store().join("consumequeue")).unwrap();
     pair.slave.start();
     assert_eq!(queues(&mut pair.slave.client()), [(0, 2), (0, 0)]);
+}
+
+#[test]
+fn what_was_deleted_or_recreated_while_a_slave_was_away_goes_there_too() {
+    applies_missed_deletions("replication-tombstones", "");
+}
+
+#[test]
+fn a_polling_slave_applies_missed_deletions() {
+    applies_missed_deletions("replication-tombstones-polling", POLLING);
 }

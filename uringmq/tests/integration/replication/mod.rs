@@ -6,10 +6,10 @@ mod lives;
 mod offsets;
 mod promotion;
 mod reaching;
-mod state;
+pub mod state;
 pub mod truncation;
 
-use crate::common::{Client, Message, Node, Pair, Pull, until};
+use crate::common::{Client, Message, Node, Pair, Pull, eventually, until};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,6 +18,8 @@ use std::time::{Duration, UNIX_EPOCH};
 pub const TOPIC: &str = "copied";
 /// Each send waits for the slave, however long that takes to be in step.
 pub const WAITING: &str = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
+/// Makes a slave copy tables as it does from Apache's broker.
+const POLLING: &str = "replicateState=false";
 const FLUSH_SLAVE_TIMEOUT: i32 = 12;
 const SYSTEM_BUSY: i32 = 2;
 const TOPIC_NOT_EXIST: i32 = 17;
@@ -270,9 +272,8 @@ fn number_of(client: &mut Client) -> i64 {
     number(client, 907, "masterCommitLogMaxOffset")
 }
 
-#[test]
-fn a_slave_copies_the_tables_and_serves_reads_without_its_master() {
-    let mut pair = Pair::new("replication-tables", "", WAITING);
+fn copies_the_tables(name: &str, mode: &str) {
+    let mut pair = Pair::new(name, mode, WAITING);
     pair.master.start();
     pair.slave.start();
     let mut client = pair.master.client();
@@ -311,6 +312,16 @@ fn a_slave_copies_the_tables_and_serves_reads_without_its_master() {
     pair.slave.start();
     assert_eq!(pulled(&pair.slave, 2, 0, 1)[0].body, b"one");
     assert!(!pair.slave.store().join("consumequeue/gone").exists());
+}
+
+#[test]
+fn a_slave_copies_the_tables_and_serves_reads_without_its_master() {
+    copies_the_tables("replication-tables", "");
+}
+
+#[test]
+fn a_polling_slave_copies_the_tables() {
+    copies_the_tables("replication-tables-polling", POLLING);
 }
 
 /// What has a version is copied when that changes, not when offsets are.
@@ -378,16 +389,16 @@ pub fn lock(client: &mut Client, code: i32, who: &str, queues: &[i32], only_here
 fn in_strict_mode_replicas_lock_together() {
     const LOCK: i32 = 41;
     const UNLOCK: i32 = 42;
-    let mut pair = Pair::new("replication-strict-locks", "lockInStrictMode=true\ntotalReplicas=2", WAITING);
+    let mut pair = Pair::new("replication-strict-locks", "lockInStrictMode=true\ntotalReplicas=2", "");
     pair.master.start();
-    pair.slave.start();
+    state::start_slave(&mut pair);
     let (mut master, mut slave) = (pair.master.client(), pair.slave.client());
     assert_eq!(lock(&mut slave, LOCK, "a", &[0], true), [0]);
     // As soon as the NameServer knows both.
     until("a lock of both", || (lock(&mut master, LOCK, "b", &[0, 1], false) == [1]).then_some(()));
     assert_eq!(lock(&mut slave, LOCK, "a", &[1], true), [0; 0], "it is b's there, too");
     lock(&mut master, UNLOCK, "b", &[0, 1], false);
-    assert_eq!(lock(&mut slave, LOCK, "a", &[1], true), [1], "b has given it up there, too");
+    assert!(eventually(|| lock(&mut slave, LOCK, "a", &[1], true) == [1]), "b has given it up there, too");
     // Half is not more than half.
     pair.slave.kill();
     assert_eq!(lock(&mut master, LOCK, "b", &[2], false), [0; 0]);
@@ -404,9 +415,8 @@ fn timers_at(client: &mut Client) -> Option<(i64, i64)> {
 }
 
 /// A slave copies how far its master's timers are, and goes on there when it leads.
-#[test]
-fn what_the_masters_timers_delivered_is_not_delivered_again_by_the_slave_that_follows_it() {
-    let mut pair = Pair::new("replication-timers", "", WAITING);
+fn repeats_no_old_timer(name: &str, mode: &str) {
+    let mut pair = Pair::new(name, mode, WAITING);
     pair.master.start();
     pair.slave.start();
     let mut client = pair.master.client();
@@ -449,6 +459,16 @@ fn what_the_masters_timers_delivered_is_not_delivered_again_by_the_slave_that_fo
 }
 
 #[test]
+fn what_the_masters_timers_delivered_is_not_delivered_again_by_the_slave_that_follows_it() {
+    repeats_no_old_timer("replication-timers", "");
+}
+
+#[test]
+fn a_polling_slave_repeats_no_old_timer() {
+    repeats_no_old_timer("replication-timers-polling", POLLING);
+}
+
+#[test]
 fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
     let mut pair = Pair::new("replication-diverged", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
     pair.master.start();
@@ -474,9 +494,7 @@ fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
     // The new log grows past the slave's end; sends are stored, but no slave has them.
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
-    for _ in 0..sent + 2 {
-        assert_eq!(client.send(TOPIC, 0, "", b"of the second, and longer than that").code, FLUSH_SLAVE_TIMEOUT);
-    }
+    assert_eq!(client.send(TOPIC, 0, "", &[b'x'; 200_000]).code, FLUSH_SLAVE_TIMEOUT);
     let word = "differs from the master's; no record in this log matches the master's";
     until("the slave's second word", || pair.slave.log().contains(word).then_some(()));
     let still = pulled(&pair.slave, 0, 0, sent);

@@ -84,7 +84,8 @@ fn resets_and_deletions_at_the_master_outlast_what_the_slave_had_not_copied() {
     reset(&pair.master, "reset", 2);
     reset(&pair.master, "reset-and-read", 3);
     pair.master.kill();
-    pair.slave.signal("CONT");
+    pair.slave.kill();
+    pair.slave.start();
     assert_eq!(committed(&pair.slave, "reset"), Some(10));
     ["reset-and-read", "deleted", "ahead", "new"].iter().for_each(|group| commit(&pair.slave, group, 40));
     reset(&pair.slave, "rewound", 4);

@@ -2,7 +2,7 @@
 use super::TOPIC;
 use crate::common::{Client, Pair, Pull, now_ms, props, send_ext, until};
 
-fn promote(pair: &mut Pair) -> Client {
+pub(super) fn promote(pair: &mut Pair) -> Client {
     pair.master.kill();
     pair.slave.kill();
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");

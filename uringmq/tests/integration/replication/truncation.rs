@@ -1,9 +1,11 @@
 //! A slave whose log has diverged from its master's reports this, or truncates to the last common offset if slaveTruncateBytesMax allows.
-use super::{PULL_OFFSET_MOVED, TOPIC, WAITING, number_of, pulled, same_logs, until};
+use super::state::start_slave;
+use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, WAITING, number_of, pulled, same_logs, until};
 use crate::common::{Client, Pair, Pull, props};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
+use uringmq_proto::names::STATE_LOG_TOPIC;
 
 /// Allows everything that these tests store.
 const CUT: &str = "slaveTruncateBytesMax=100000000";
@@ -34,16 +36,16 @@ fn report(pair: &Pair) -> BTreeMap<String, serde_json::Value> {
     serde_json::from_slice(&text).expect("JSON")
 }
 
-/// Where the slave's cut was, of how many bytes and records, as its report says; what was cut is kept.
+/// Where the slave's cut was, of how many bytes and messages, as its report says; what was cut is kept.
 pub fn reported_cut(pair: &Pair) -> (u64, u64, u64) {
     let report = report(pair);
     let cut = &report["ordered_cut"];
     let number = |name: &str| cut[name].as_u64().unwrap_or_else(|| panic!("no {name} in {cut}"));
     let (at, bytes) = (number("at"), number("end") - number("at"));
     assert_eq!(report["cut_at"].as_u64(), Some(at));
-    let kept = std::fs::metadata(cut["kept"].as_str().expect("a file")).expect("it is there");
-    assert_eq!(kept.len(), bytes);
-    (at, bytes, number("records"))
+    let kept = std::fs::read(cut["kept"].as_str().expect("a file")).expect("it is there");
+    assert_eq!(kept.len() as u64, bytes);
+    (at, bytes, number("records") - String::from_utf8_lossy(&kept).matches(STATE_LOG_TOPIC).count() as u64)
 }
 
 /// The slave follows, to the byte, and serves what the master has and nothing else.
@@ -72,7 +74,7 @@ pub fn in_step(pair: &Pair, from: u64) {
 pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     let mut pair = Pair::new(name, both, WAITING);
     pair.master.start();
-    pair.slave.start();
+    start_slave(&mut pair);
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 2);
     send(&mut client, 30, "kept", 1000);
@@ -98,7 +100,18 @@ pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
 
 #[test]
 fn a_slave_that_is_ahead_is_cut_back_to_its_master() {
-    let (mut pair, kept_to) = ahead("truncation-ahead", &format!("{CUT}\noffsetCheckInSlave=true"), 800);
+    cut_back("truncation-ahead", "", None);
+}
+
+#[test]
+fn a_polling_slave_lowers_its_offsets_to_the_cut() {
+    // 15 and the one before the cut; the one that was sent since is not passed over.
+    cut_back("truncation-ahead-polling", POLLING, Some(16));
+}
+
+/// `offset` is what remains of a commit behind the cut.
+fn cut_back(name: &str, mode: &str, offset: Option<i64>) {
+    let (mut pair, kept_to) = ahead(name, &format!("{CUT}\n{mode}\noffsetCheckInSlave=true"), 800);
     let pid = pair.slave.pid();
     pair.master.start();
     in_step(&pair, 0);
@@ -110,8 +123,7 @@ fn a_slave_that_is_ahead_is_cut_back_to_its_master() {
     let mut slave = pair.slave.client();
     assert!(slave.query(TOPIC, "lost", &[]).1.is_empty(), "the index knows nothing of what was cut");
     assert_eq!(slave.query(TOPIC, "kept", &[]).1.len(), 30);
-    // 15 and the one before the cut; the one that was sent since is not passed over.
-    assert_eq!(slave.committed("readers", TOPIC, 0), Some(16));
+    until("the offset", || (slave.stored_offset("readers", TOPIC, 0) == offset).then_some(()));
     let beyond = slave.pull(&Pull::at(TOPIC, 0, 10_000).now());
     assert_eq!((beyond.code, beyond.next), (PULL_OFFSET_MOVED, slave.bounds(TOPIC, 0).1));
     assert!(pair.slave.stop().success());
@@ -124,7 +136,7 @@ fn a_slave_that_is_ahead_is_cut_back_to_its_master() {
 fn a_slave_that_took_writes_as_a_master_is_cut_back_to_what_both_have() {
     let mut pair = Pair::new("truncation-diverged", CUT, WAITING);
     pair.master.start();
-    pair.slave.start();
+    start_slave(&mut pair);
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 2);
     send(&mut client, 700, "of both", 2000);

@@ -139,7 +139,7 @@ fn max_gap(key: &Key) {
 }
 
 fn tables_period(key: &Key) {
-    let (mut pair, mut master) = master_alone(key, "slaveTablesPeriodMs=86400000", "");
+    let (mut pair, mut master) = master_alone(key, "slaveTablesPeriodMs=86400000\nreplicateState=false", "");
     master.ok(200, &[], br#"{"groupName":"readers"}"#);
     master.send_many(TOPIC, 0, "", 10);
     let mut commit = |offset| assert_eq!(master.commit("readers", TOPIC, 0, offset).code, 0);

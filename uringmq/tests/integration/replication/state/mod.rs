@@ -2,6 +2,7 @@
 mod cost;
 
 use super::WAITING;
+use super::promotion::promote;
 use crate::common::state::{LOG_ONLY, assert_not_replicated, assert_success, count_in_log, queue_count};
 use crate::common::{Client, Pair, Pop, Pull, test_dir, until};
 use crate::failover::state::deliveries::{self, Deliveries};
@@ -16,9 +17,10 @@ use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 
 const STATE_TOPIC: &str = "rmq_sys_STATE_LOG";
 
-fn start_slave(pair: &mut Pair) {
+pub fn start_slave(pair: &mut Pair) {
     pair.slave.start();
-    until("the slave's first state", || pair.slave.log().contains("installed the master's snapshot").then_some(()));
+    let lines = ["installed the master's snapshot", "polling the master's tables"];
+    until("the slave's first state", || lines.into_iter().find(|line| pair.slave.log().contains(line)));
 }
 
 /// A SYNC_MASTER and its slave at [`Stage::Established`], with access control, and a client of the master.
@@ -29,14 +31,6 @@ fn established(name: &str, both: &str, of_master: &str) -> (Pair, Client) {
     let mut client = pair.master.client();
     tables::establish(&mut client);
     (pair, client)
-}
-
-fn promote(pair: &mut Pair) -> Client {
-    pair.master.kill();
-    pair.slave.kill();
-    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
-    pair.slave.start();
-    pair.slave.client()
 }
 
 #[test]

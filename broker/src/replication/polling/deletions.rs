@@ -7,22 +7,17 @@ use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::control::{Control, generations};
 use crate::metadata::generations::Generation;
 use crate::replication::calls::{CopyError, SyncError, call_within, decompressed_body};
+use crate::replication::outdated;
 use crate::shard::Shard;
-use crate::shard::queue_info::entry_at;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::{info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::codes::request;
-use uringmq_proto::types::{PhyOffset, TopicId};
+use uringmq_proto::types::TopicId;
 use uringmq_remoting::connection::Conn;
-use uringmq_store::{StoreError, deleted_topics};
-
-/// Names in a log line.
-const EXAMPLES_MAX: usize = 10;
 
 /// The state of one connection to a master.
 #[derive(Default)]
@@ -61,15 +56,14 @@ impl Deletions {
         table.forbidden_table.extend(rows.forbidden_table.into_iter().filter(|(name, _)| kept.contains(name.as_str())));
     }
 
-    fn kept(&self) -> impl Iterator<Item = &Arc<str>> {
+    fn kept(&self) -> impl Iterator<Item = &Arc<str>> + Clone {
         self.topics.iter().chain(&self.groups).flatten()
     }
 
     /// Once for each connection.
     pub(super) fn warn_of_kept(&mut self) {
-        if !std::mem::replace(&mut self.has_warned, true) && self.kept().next().is_some() {
-            let (count, examples) = (self.kept().count(), Vec::from_iter(self.kept().take(EXAMPLES_MAX)));
-            warn!(count, ?examples, "keeping topics and groups that the master lacks but is not known to have deleted");
+        if !std::mem::replace(&mut self.has_warned, true) {
+            outdated::warn_of_kept(self.kept());
         }
     }
 
@@ -94,7 +88,8 @@ impl Deletions {
         let table = shard.generations.borrow().clone();
         if table.count() > 0 && !self.are_queues_current {
             let is_final = has_passed_deletions(shard).await;
-            empty_outdated_queues(shard).await?;
+            let shared = table.clone();
+            outdated::empty_queues(shard, move |topic| shared.topic(topic).phy).await?;
             self.are_queues_current = is_final;
         }
         let before = self.kept().count();
@@ -114,44 +109,4 @@ async fn has_passed_deletions(shard: &Rc<Shard>) -> bool {
         }
     }
     !shard.run_on_all(move |s| async move { s.dispatch.at().0 >= last }).await.contains(&false)
-}
-
-/// Empties the queues that hold only messages of a deleted topic, which the master may have recreated between two
-/// copies of its table.
-async fn empty_outdated_queues(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let mut topics = BTreeSet::new();
-    for emptied in shard.run_on_all(empty_own_queues).await {
-        topics.extend(emptied?);
-    }
-    if !topics.is_empty() {
-        let _turn = shard.get::<Control>().deleted_turn.take().await;
-        let table = shard.generations.borrow().clone();
-        let ends = topics.iter().map(|topic| (&**topic, PhyOffset(table.topic(topic).phy)));
-        deleted_topics::note(&shard.io, &shard.config().store_root, ends, shard.marks.min()).await?;
-        info!(topics = topics.len(), "emptied queues of topics that the master has deleted");
-    }
-    Ok(())
-}
-
-/// One shard's part of [`empty_outdated_queues`]. Returns the topics concerned.
-async fn empty_own_queues(owner: Rc<Shard>) -> Result<Vec<Arc<str>>, StoreError> {
-    let (table, mut topics) = (owner.generations.borrow().clone(), Vec::new());
-    for (index, queue) in owner.queues.all().into_iter().enumerate() {
-        pace(index, OFFSET_ROWS).await;
-        let (begins, end) = (PhyOffset(table.topic(&queue.topic.name).phy), queue.cq.max());
-        // Otherwise expired messages may be of the current generation, or old ones are still to come.
-        let is_in_log = || owner.marks.min() < begins && begins <= owner.dispatch.at();
-        if end.0 == 0 || !is_in_log() {
-            continue;
-        }
-        let is_outdated = queue.cq.min() == end
-            || entry_at(&queue, end.0 - 1).await?.is_some_and(|last| !last.is_hole() && last.phy < begins);
-        let is_current = owner.queues.get(queue.key).is_some_and(|now| Rc::ptr_eq(&now, &queue));
-        if is_outdated && is_current && queue.cq.max() == end && is_in_log() {
-            topics.push(queue.topic.name.clone());
-            owner.offsets.remove_queue(queue.key);
-            owner.queues.begin_anew(queue).known_to.set(begins);
-        }
-    }
-    Ok(topics)
 }

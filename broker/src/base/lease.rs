@@ -1,0 +1,67 @@
+//! Controller mode: a master's right to acknowledge. It bounds how long a master that was replaced without its knowledge
+//! goes on. Times are on the monotonic clock.
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+/// Held while the controller vouches for the master, or all other members of the SyncStateSet do.
+#[derive(Debug)]
+pub(crate) struct MasterLease {
+    origin: Instant,
+    /// Deadlines, in ms from `origin`.
+    by_controller: AtomicU64,
+    by_members: AtomicU64,
+    is_revoked: AtomicBool,
+}
+
+impl MasterLease {
+    pub fn new(origin: Instant) -> Self {
+        MasterLease { origin, by_controller: 0.into(), by_members: 0.into(), is_revoked: false.into() }
+    }
+
+    fn ms(&self, time: Instant) -> u64 {
+        time.saturating_duration_since(self.origin).as_millis() as u64
+    }
+
+    pub fn renew_by_controller(&self, until: Instant) {
+        self.by_controller.store(self.ms(until), Ordering::Relaxed);
+    }
+
+    /// Takes the time until which each other member vouches; `None` for one that is not connected. A master that is the
+    /// only member needs nobody, since no other replica can be elected.
+    pub fn renew_by_members(&self, members: impl Iterator<Item = Option<Instant>>) {
+        let until = members.map(|until| until.map_or(0, |until| self.ms(until))).min();
+        self.by_members.store(until.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Ends it for good, because a newer epoch has begun.
+    pub fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_held(&self, now: Instant) -> bool {
+        let until = self.by_controller.load(Ordering::Relaxed).max(self.by_members.load(Ordering::Relaxed));
+        self.ms(now) < until && !self.is_revoked.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn the_controller_or_all_members_renew_it() {
+        let origin = Instant::now();
+        let (lease, at) = (MasterLease::new(origin), |s| origin + Duration::from_secs(s));
+        assert!(!lease.is_held(at(0)));
+        lease.renew_by_controller(at(10));
+        lease.renew_by_members([Some(at(30)), None].into_iter());
+        assert!(lease.is_held(at(9)) && !lease.is_held(at(10)));
+        lease.renew_by_members([Some(at(30)), Some(at(20))].into_iter());
+        assert!(lease.is_held(at(19)) && !lease.is_held(at(20)));
+        lease.renew_by_members([].into_iter());
+        assert!(lease.is_held(at(1000)));
+        lease.revoke();
+        assert!(!lease.is_held(at(0)));
+    }
+}

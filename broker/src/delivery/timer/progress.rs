@@ -1,0 +1,142 @@
+//! How far the timers are, in terms that hold on every replica, whatever slot its own wheel would choose.
+use super::follow::{LATE_MS, Times, own_slot};
+use super::{CHECK_FILE, Timers, files_of, is_in_use, path};
+use crate::delivery::delivered::Delivered;
+use crate::shard::Shard;
+use serde::{Deserialize, Serialize};
+use std::cell::Cell;
+use uringmq_proto::record::Record;
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::StoreError;
+use uringmq_store::timer::{self as files, floor_ms};
+use uringmq_store::timer_check::{self, TimerCheck};
+
+/// How long the progress advances after the last work. Readers of `timercheck` need more than [`LATE_MS`].
+const SETTLE_MS: i64 = LATE_MS + 5000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TimerProgress {
+    /// All records before this offset of the timer queue are done.
+    first_waiting: u64,
+    /// So are those before this one whose own slot is before `done_ms`.
+    enqueued: u64,
+    done_ms: i64,
+    /// The master's `timerPrecisionMs`, and its roll window, which together decide a record's own slot.
+    precision_ms: i64,
+    window_ms: i64,
+    /// All other finished timers are listed in the state log from this queue offset on.
+    pub lists_from: u64,
+}
+
+impl TimerProgress {
+    fn covers(&self, record: &Record<'_>, times: &Times) -> bool {
+        (record.queue_offset as u64) < self.enqueued
+            && own_slot(record, times, self.precision_ms.max(1), self.window_ms).0 < self.done_ms
+    }
+
+    /// In the form of Apache's `timercheck`, for a broker that has enqueued nothing itself.
+    pub fn check(&self) -> TimerCheck {
+        let (queue_offset, master_queue_offset) = (self.first_waiting as i64, self.enqueued as i64);
+        TimerCheck { read_ms: self.done_ms, queue_offset, master_queue_offset, ..TimerCheck::default() }
+    }
+}
+
+/// The state of the queue at one moment. It becomes progress once the slot `until_ms` is done.
+#[derive(Clone, Copy)]
+struct Sample {
+    enqueued: u64,
+    until_ms: i64,
+    lists_from: u64,
+    work: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Sampler {
+    /// That of the previous master, or of this broker's last run.
+    pub inherited: Cell<Option<TimerProgress>>,
+    current: Cell<Option<TimerProgress>>,
+    /// `Timers::work` as of `current`.
+    covered_work: Cell<Option<u64>>,
+    /// The read time at which that last changed.
+    worked_ms: Cell<i64>,
+    /// Waits for the present slot, on which overdue records were put.
+    overdue: Cell<Option<Sample>>,
+    /// Waits for the last slot of the wheel.
+    all: Cell<Option<Sample>>,
+}
+
+/// `None` if the broker has no timers.
+pub(crate) fn current(shard: &Shard) -> Option<TimerProgress> {
+    shard.get::<Timers>().sampler.current.get()
+}
+
+fn with_layout(shard: &Shard, progress: TimerProgress) -> TimerProgress {
+    let config = shard.config();
+    let window_ms = config.timer_roll_window_slots.saturating_mul(config.timer_precision_ms);
+    TimerProgress { precision_ms: config.timer_precision_ms, window_ms, ..progress }
+}
+
+/// Sets the progress that holds until the first sample is done.
+pub(super) fn start(shard: &Shard, check: &TimerCheck) {
+    let sampler = &shard.get::<Timers>().sampler;
+    let saved = TimerProgress {
+        enqueued: check.master_queue_offset.max(0) as u64,
+        done_ms: check.read_ms.saturating_sub(LATE_MS).max(0),
+        lists_from: Delivered::of(shard).next_list.get(),
+        ..TimerProgress::default()
+    };
+    sampler.current.set(sampler.inherited.get().or(Some(with_layout(shard, saved))));
+}
+
+/// Called periodically, after a sweep. The progress of idle timers does not change.
+pub(super) fn advance(shard: &Shard) {
+    let timers = shard.get::<Timers>();
+    let (sampler, wheel, read_ms) = (&timers.sampler, &timers.store().wheel, timers.read_ms.get());
+    let Some(mut progress) = sampler.current.get().filter(|_| timers.replay_to.get().is_none()) else { return };
+    let now = Sample {
+        enqueued: timers.queue_offset.get(),
+        until_ms: read_ms.max(floor_ms(shard.now_ms(), wheel.precision_ms())),
+        lists_from: Delivered::of(shard).next_list.get(),
+        work: timers.work(),
+    };
+    let renew = |sample: &Cell<Option<Sample>>, next: Sample| match sample.get() {
+        Some(waiting) if read_ms <= waiting.until_ms => None,
+        _ => sample.replace(Some(next)),
+    };
+    if let Some(done) = renew(&sampler.all, Sample { until_ms: wheel.last_ms().unwrap_or(i64::MIN), ..now }) {
+        progress.first_waiting = done.enqueued;
+    }
+    if let Some(done) = renew(&sampler.overdue, now) {
+        if sampler.covered_work.replace(Some(done.work)) != Some(done.work) {
+            sampler.worked_ms.set(read_ms);
+        }
+        if done.enqueued > 0
+            && (sampler.worked_ms.get() == read_ms || progress.done_ms < sampler.worked_ms.get() + SETTLE_MS)
+        {
+            progress = with_layout(shard, TimerProgress { enqueued: done.enqueued, done_ms: read_ms, ..progress });
+        }
+        progress.lists_from = done.lists_from;
+    }
+    sampler.current.set(Some(progress));
+}
+
+/// Before the timers of a master start. A promoted slave discards the wheel of any earlier term, which may count
+/// deliveries that were truncated.
+pub(crate) async fn inherit(shard: &Shard, progress: TimerProgress, is_promoted: bool) -> Result<(), StoreError> {
+    shard.get::<Timers>().sampler.inherited.set(Some(progress));
+    if is_promoted && is_in_use(shard) {
+        files::discard(&shard.io, &files_of(&shard.config())).await?;
+        timer_check::write(&shard.io, &path(shard, CHECK_FILE), &progress.check()).await?;
+    }
+    Ok(())
+}
+
+impl Timers {
+    /// Whether the state log says that this timer was done before the start.
+    pub(super) fn was_finished(&self, shard: &Shard, record: &Record<'_>, times: &Times) -> bool {
+        self.sampler.inherited.get().is_some_and(|progress| {
+            progress.covers(record, times) || Delivered::of(shard).was_finished(PhyOffset(record.phy_offset as u64))
+        })
+    }
+}

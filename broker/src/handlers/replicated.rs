@@ -1,0 +1,39 @@
+//! Runs the requests that change replicated state, so that a success means what SEND_OK means.
+use crate::base::error::BrokerError;
+use crate::control::{Control, confirm};
+use crate::replication::state_log::StateLog;
+use crate::shard::Shard;
+use std::rc::Rc;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::command::Response;
+
+/// In controller mode clients reach a slave by an old route, and take it for the master.
+pub(super) fn refuse_on_slave(shard: &Shard) -> Result<(), BrokerError> {
+    if shard.has_state_log.get() && shard.follows() && shard.config.borrow().controller_mode {
+        let remark = "this broker is a slave, and only its master can make this change";
+        return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, remark));
+    }
+    Ok(())
+}
+
+/// Runs an operator's change on shard 0.
+pub(crate) async fn change(
+    shard: &Rc<Shard>,
+    handler: impl Future<Output = Result<Response, BrokerError>>,
+) -> Result<Response, BrokerError> {
+    refuse_on_slave(shard)?;
+    settle(shard, handler.await?).await
+}
+
+/// Completes the response to a change that was made on this broker.
+pub(super) async fn settle(shard: &Rc<Shard>, response: Response) -> Result<Response, BrokerError> {
+    if response.code != code::SUCCESS {
+        return Ok(response);
+    }
+    if shard.follows() {
+        StateLog::of(shard).note_local_change();
+        return Ok(response.with("replicated", false));
+    }
+    shard.get::<Control>().log_queue.wants_record.set(true);
+    confirm::confirm(shard).await.map(|()| response)
+}

@@ -1,0 +1,86 @@
+//! Empties the queues of a replica that hold only messages of a deleted topic. Runs on shard 0.
+use crate::base::error::stopping;
+use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::control::Control;
+use crate::metadata::snapshot::Topic;
+use crate::shard::Shard;
+use crate::shard::queue_info::entry_at;
+use glommio::timer::sleep;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{info, warn};
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::{StoreError, deleted_topics};
+
+/// Names in a log line.
+const EXAMPLES_MAX: usize = 10;
+const POLL: Duration = Duration::from_millis(2);
+
+/// `begins` gives the log offset of a topic's current generation. Returns the topic of each emptied queue.
+pub(super) async fn empty_queues(
+    shard: &Rc<Shard>,
+    begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
+) -> Result<Vec<Arc<Topic>>, StoreError> {
+    let (mut topics, shared) = (Vec::new(), begins.clone());
+    for emptied in shard.run_on_all(move |owner| empty_own_queues(owner, shared.clone())).await {
+        topics.extend(emptied?);
+    }
+    if !topics.is_empty() {
+        note(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
+        info!(queues = topics.len(), "emptied queues of topics that the master has deleted");
+    }
+    Ok(topics)
+}
+
+/// Tells recovery where the current generations of these topics begin.
+pub(super) async fn note<'a>(
+    shard: &Shard,
+    topics: impl Iterator<Item = &'a str>,
+    begins: impl Fn(&str) -> u64,
+) -> Result<(), StoreError> {
+    let _turn = shard.get::<Control>().deleted_turn.take().await;
+    let ends = topics.map(|topic| (topic, PhyOffset(begins(topic))));
+    deleted_topics::note(&shard.io, &shard.config().store_root, ends, shard.marks.min()).await
+}
+
+async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Result<Vec<Arc<Topic>>, StoreError> {
+    let mut topics = Vec::new();
+    for (index, queue) in owner.queues.all().into_iter().enumerate() {
+        pace(index, OFFSET_ROWS).await;
+        let (begins, end) = (PhyOffset(begins(&queue.topic.name)), queue.cq.max());
+        // Otherwise expired messages may be of the current generation, or old ones are still to come.
+        let is_in_log = || owner.marks.min() < begins && begins <= owner.dispatch.at();
+        if end.0 == 0 || !is_in_log() {
+            continue;
+        }
+        let is_outdated = queue.cq.min() == end
+            || entry_at(&queue, end.0 - 1).await?.is_some_and(|last| !last.is_hole() && last.phy < begins);
+        let is_current = owner.queues.get(queue.key).is_some_and(|now| Rc::ptr_eq(&now, &queue));
+        if is_outdated && is_current && queue.cq.max() == end && is_in_log() {
+            topics.push(queue.topic.clone());
+            owner.offsets.remove_queue(queue.key);
+            owner.queues.discard(queue, begins).await?;
+        }
+    }
+    Ok(topics)
+}
+
+/// Waits until every shard has dispatched what is readable now, also one that reads the log again.
+pub(super) async fn await_dispatch(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let end = shard.marks.readable();
+    while shard.run_on_all(move |each| async move { each.dispatch.at() < end }).await.contains(&true) {
+        if shard.doors.is_closed() {
+            return Err(stopping());
+        }
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+pub(super) fn warn_of_kept<'a>(names: impl Iterator<Item = &'a Arc<str>> + Clone) {
+    let (count, examples) = (names.clone().count(), Vec::from_iter(names.take(EXAMPLES_MAX)));
+    if count > 0 {
+        warn!(count, ?examples, "keeping topics and groups that the master lacks but is not known to have deleted");
+    }
+}

@@ -1,0 +1,27 @@
+//! Polls the master's users and policies.
+use crate::replication::users::{copy, warn_of_failure};
+use crate::shard::Shard;
+use std::rc::Rc;
+use uringmq_remoting::connection::Conn;
+
+#[derive(Default)]
+pub(super) struct Copied {
+    /// Apache's broker names none, and is asked only when all tables are.
+    version: Option<String>,
+    is_failing: bool,
+}
+
+impl Copied {
+    /// A failure is logged once, and holds up no other table. `is_due` copies even an unchanged table, over this broker's own changes.
+    pub(super) async fn renew(&mut self, shard: &Rc<Shard>, conn: &Conn, is_due: bool) {
+        if !shard.config.borrow().security.authentication || !(is_due || self.version.is_some()) {
+            return;
+        }
+        let known = self.version.take().filter(|_| !is_due).unwrap_or_default();
+        let copied = copy(shard, conn, &known).await;
+        if let (Err(error), false) = (&copied, self.is_failing) {
+            warn_of_failure(error);
+        }
+        (self.is_failing, self.version) = (copied.is_err(), copied.ok().flatten());
+    }
+}

@@ -1,0 +1,80 @@
+//! Logs and applies the tables of the control role: topics, groups, request modes and queue locks.
+use super::entry::{Entry, GroupRow, Lines, LockRow, ModeRow, TopicRow};
+use crate::control::Control;
+use crate::shard::Shard;
+use std::sync::Arc;
+
+pub(super) fn track_all(control: &Control) {
+    control.topics.borrow_mut().track_all();
+    control.groups.borrow_mut().track_all();
+    control.modes.borrow_mut().track_all();
+    control.locks.borrow_mut().track_all();
+}
+
+/// Adds the changed rows. The deletion of a topic is an event of its own.
+pub(super) async fn collect(control: &Control, lines: &mut Lines) {
+    let topics = control.topics.borrow_mut().unlogged.take().into_iter().filter_map(|name| {
+        Some((control.topics.borrow().get(&name)?.config.clone(), control.mappings.borrow().get(&name).cloned()))
+    });
+    lines.push_rows(topics, Entry::Topics).await;
+    let groups = control.groups.borrow_mut().unlogged.take().into_iter().map(|name| {
+        let groups = control.groups.borrow();
+        (name.clone(), groups.get(&name).cloned(), groups.unreadable(&name))
+    });
+    lines.push_rows(groups, Entry::Groups).await;
+    let modes = control.modes.borrow_mut().unlogged.take().into_iter();
+    lines.push_rows(modes.map(|key| (key.clone(), control.modes.borrow().logged(&key))), Entry::Modes).await;
+    let locks = control.locks.borrow_mut().unlogged.take().into_iter();
+    lines.push_rows(locks.map(|key| (key.clone(), control.locks.borrow().logged(&key))), Entry::Locks).await;
+}
+
+pub(super) fn apply_topics(shard: &Shard, rows: Vec<TopicRow>) {
+    let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
+    let (mut changed, mut has_remapped) = (Vec::new(), false);
+    for (config, mapping) in rows {
+        let (name, mut topics) = (Arc::<str>::from(config.topic_name.as_str()), control.topics.borrow_mut());
+        let is_remapped = control.mappings.borrow_mut().apply(&name, mapping, now_ms);
+        if is_remapped || topics.get(&name).is_none_or(|topic| topic.config != config) {
+            changed.push(topics.store(config, now_ms).name.clone());
+        }
+        topics.unlogged.remove(&name);
+        has_remapped |= is_remapped;
+    }
+    if has_remapped {
+        control.mappings_copied(shard);
+    }
+    if !changed.is_empty() {
+        let _ = control.topics_changed(shard, &changed);
+    }
+}
+
+pub(super) fn apply_groups(shard: &Shard, rows: impl IntoIterator<Item = GroupRow>) {
+    let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
+    let apply = |(name, config, unreadable): GroupRow| {
+        control.groups.borrow_mut().apply(&name, config, &unreadable, now_ms).then_some(name)
+    };
+    let changed: Vec<_> = rows.into_iter().filter_map(apply).collect();
+    if !changed.is_empty() {
+        control.groups_changed(shard, &changed);
+    }
+}
+
+pub(super) fn apply_modes(shard: &Shard, rows: impl IntoIterator<Item = ModeRow>) {
+    let control = shard.get::<Control>();
+    for (key, mode) in rows {
+        if control.modes.borrow_mut().apply(&key, mode) {
+            control.modes_copied();
+        }
+    }
+}
+
+pub(super) fn apply_locks(shard: &Shard, rows: impl IntoIterator<Item = LockRow>) {
+    let (mut locks, now_ms) = (shard.get::<Control>().locks.borrow_mut(), shard.now_ms());
+    // In strict mode a majority of slaves can grant a lock while their master is away.
+    let votes = shard.config().lock_in_strict_mode && !shard.config().controller_mode;
+    for (key, holder) in rows {
+        if !votes || locks.own_holder(&key, now_ms).is_none_or(|own| Some(own) == holder.as_ref()) {
+            locks.apply(key, holder, now_ms);
+        }
+    }
+}

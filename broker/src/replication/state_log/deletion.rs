@@ -1,0 +1,121 @@
+//! Applies the deletion of topics, and undoes one whose record was truncated.
+use super::{StateLog, position};
+use crate::control::{self, Control};
+use crate::delivery::lite::expiry;
+use crate::delivery::pop::Pop;
+use crate::metadata::attributes;
+use crate::replication::{outdated, qualify};
+use crate::shard::Shard;
+use crate::writer::checkpoint::write_checkpoint;
+use hashbrown::HashSet;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use tracing::{info, warn};
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
+use uringmq_proto::types::{PhyOffset, TopicId};
+use uringmq_store::StoreError;
+use uringmq_store::consume_queue::Form;
+
+/// Runs a master's deletion of topics. Their files go before the record is written, so the intent is saved first.
+pub(crate) async fn with_intent<T>(shard: &Shard, topics: &[Arc<str>], deletion: impl Future<Output = T>) -> T {
+    let listed = topics.iter().filter(|name| shard.logs_state() && shard.topic(name).is_some());
+    let listed: Vec<_> = listed.filter(|name| names::lite_parts(name).is_none()).cloned().collect();
+    if listed.is_empty() {
+        return deletion.await;
+    }
+    // A full disk must not prevent the deletion.
+    let begun = position::amend(shard, |position| position.deleting.extend(listed.iter().cloned())).await;
+    let outcome = deletion.await;
+    let ended = position::amend(shard, |position| position.deleting.retain(|name| !listed.contains(name))).await;
+    if let Err(error) = begun.and(ended) {
+        warn!(%error, "failed to save the intent to delete topics");
+    }
+    outcome
+}
+
+/// Deletes topics whose next generation begins at `begins`.
+pub(super) async fn apply(shard: &Rc<Shard>, topics: Vec<Arc<str>>, begins: u64) -> Result<(), StoreError> {
+    unlist(shard, &topics).await;
+    let topics: Arc<HashSet<_>> = Arc::new(topics.into_iter().collect());
+    empty_queues(shard, move |topic| if topics.contains(topic) { begins } else { 0 }).await
+}
+
+/// Hides topics from clients, and removes the rows of their queues. They keep their ids, under which messages of their
+/// next generation may already be on their way to the queues.
+pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
+    let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
+    if control.mappings.borrow_mut().remove(topics.iter().map(|name| &**name), now_ms) {
+        control.mappings_copied(shard);
+    }
+    let unlisted: Vec<_> = topics.iter().filter(|name| control.topics.borrow_mut().unlist(name, now_ms)).collect();
+    if !unlisted.is_empty() {
+        info!(topics = ?unlisted, "applied the deletion of topics");
+        let _ = control.topics_deleted(shard);
+    }
+    // At a start, the saved topics may be newer than the saved offsets.
+    topics.iter().for_each(|name| shard.offsets.drop_unknown(name));
+    let ids = ids_of(shard, topics.iter().map(|name| &**name));
+    let remove_rows = move |owner: Rc<Shard>| {
+        owner.offsets.remove_topics(&ids);
+        owner.get::<Pop>().orders.retain(|key, _, _| !ids.contains(&key.topic));
+        let holding = owner.queues.all_holding();
+        holding.iter().filter(|queue| ids.contains(&queue.key.topic)).for_each(|queue| owner.release_held(queue));
+        async {}
+    };
+    shard.run_on_all(remove_rows).await;
+}
+
+pub(super) fn ids_of<'a>(shard: &Shard, topics: impl Iterator<Item = &'a str>) -> Arc<HashSet<TopicId>> {
+    Arc::new(topics.filter_map(|name| Some(shard.topics.borrow().stored(name)?.id)).collect())
+}
+
+/// As [`outdated::empty_queues`], and ends the emptied lite topics. Those get a new id with their next first message.
+pub(super) async fn empty_queues(
+    shard: &Rc<Shard>,
+    begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
+) -> Result<(), StoreError> {
+    outdated::await_dispatch(shard).await?;
+    let mut emptied = outdated::empty_queues(shard, begins.clone()).await?;
+    emptied.retain(|topic| names::lite_parts(&topic.name).is_some() && shard.topics.borrow().by_id(topic.id).is_some());
+    if !emptied.is_empty() {
+        let lites: Vec<_> = emptied.iter().map(|topic| topic.name.clone()).collect();
+        expiry::end_at_slave(shard, &lites, |name| Some(PhyOffset(begins(name)))).await;
+    }
+    Ok(())
+}
+
+/// Rebuilds from the log the queues that this broker removed, and that its master still has.
+pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let mut topics = StateLog::of(shard).position.borrow().deleting.clone();
+    topics.retain(|name| shard.topic(name).is_some() || names::is_light_queue(name));
+    if topics.is_empty() {
+        return Ok(());
+    }
+    warn!(?topics, "the deletion of these topics was not replicated; rebuilding their queues");
+    let mut restored: BTreeMap<_, _> = topics.iter().map(|name| (name.to_string(), (1, Form::Plain))).collect();
+    if topics.iter().filter_map(|name| shard.topic(name)).any(|topic| attributes::is_lite(&topic.config)) {
+        let find_lites = shard.scan_log(PhyOffset(0), |record| {
+            let queue = message::property(record.properties, prop::INNER_MULTI_DISPATCH);
+            let lite = queue.filter(|queue| topics.contains(record.topic) && names::lite_parts(queue).is_some());
+            restored.extend(lite.map(|lite| (lite.to_owned(), (1, Form::Plain))));
+        });
+        find_lites.await?;
+    }
+    control::adopt_topics(shard, restored.clone()).await;
+    let (generations, names) = (shard.generations.borrow().clone(), restored.keys().map(String::as_str));
+    outdated::note(shard, names.clone(), |name| generations.queue_begins(name)).await?;
+    let ids = ids_of(shard, names);
+    let rebuild = move |owner: Rc<Shard>| {
+        for queue in owner.queues.all().into_iter().filter(|queue| ids.contains(&queue.key.topic)) {
+            owner.queues.begin_anew(queue);
+        }
+        owner.dispatch_again();
+        async {}
+    };
+    shard.run_on_all(rebuild).await;
+    outdated::await_dispatch(shard).await?;
+    qualify::history_lost(shard).await;
+    write_checkpoint(shard).await
+}

@@ -1,0 +1,249 @@
+//! The format of the state log. The bodies of its records form a stream of lines, each an [`Entry`] in JSON.
+use crate::base::aside::aside;
+use crate::delivery::delivered::Finished;
+use crate::delivery::timer::progress::TimerProgress;
+use crate::metadata::generations::Generations;
+use crate::metadata::snapshot::Topic;
+use crate::shard::Shard;
+use crate::shard::appends::NewMessage;
+use crate::shard::offsets::logged::LoggedOffset;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tracing::error;
+use uringmq_proto::body::MessageQueue;
+use uringmq_proto::body::group::SubscriptionGroupConfig;
+use uringmq_proto::body::mapping::TopicQueueMappingDetail;
+use uringmq_proto::body::pop::{OrderInfo, SetMessageRequestMode};
+use uringmq_proto::body::topic::TopicConfig;
+use uringmq_proto::record::Record;
+use uringmq_proto::types::QueueKey;
+use uringmq_proto::{fastjson, names};
+use uringmq_remoting::turn::yield_to_io;
+use uringmq_store::dispatch::Dispatch;
+
+/// The prepared transaction offset of every record. A client of an Apache master could send to the topic, but cannot
+/// set this field.
+const SEAL: i64 = i64::MIN;
+/// The flag of a record that continues a line.
+const CONTINUES: i32 = 1;
+/// The properties of a record that a slave stores only after it has fetched the users. Their secrets are not logged.
+const USERS_CHANGED: &str = "USERS_CHANGED\u{1}true\u{2}";
+const BODY_BYTES_MAX: usize = 48 << 10;
+/// Rows in an entry, which a shard handles without a pause.
+pub(super) const PAGE_ROWS: usize = 128;
+/// About the size of a row.
+const ROW_BYTES: usize = 200;
+
+/// A topic, a queue id, a group, and its value there. In every kind of row, `None` deletes.
+pub(super) type QueueRow<V> = (Arc<str>, u32, Arc<str>, Option<V>);
+pub(super) type TopicRow = (TopicConfig, Option<TopicQueueMappingDetail>);
+/// A group, its configuration, and the topics that it may not read.
+pub(super) type GroupRow = (Arc<str>, Option<SubscriptionGroupConfig>, Vec<String>);
+/// By topic and group.
+pub(super) type ModeRow = ((String, String), Option<SetMessageRequestMode>);
+/// By group and queue, the holder's client id.
+pub(super) type LockRow = ((Arc<str>, MessageQueue), Option<String>);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Entry {
+    /// With the whole table of generations.
+    SnapshotBegins(Generations),
+    SnapshotEnds,
+    /// The changed generations.
+    Generations(Generations),
+    /// Also deletes their messages before a log offset, and the rows of their queues.
+    TopicsDeleted(Vec<Arc<str>>, u64),
+    Topics(Vec<TopicRow>),
+    Groups(Vec<GroupRow>),
+    Modes(Vec<ModeRow>),
+    Locks(Vec<LockRow>),
+    Offsets(Vec<QueueRow<LoggedOffset>>),
+    OrderedPops(Vec<QueueRow<OrderInfo>>),
+    Finished(Finished),
+    Progress(Progress),
+    /// Changes nothing.
+    Barrier,
+}
+
+/// How far the delivery services are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Progress {
+    /// The next offset of each delay level.
+    pub delays: Vec<(u32, u64)>,
+    pub timers: Option<TimerProgress>,
+    /// What else was finished is in the [`Entry::Finished`] from this queue offset on.
+    pub lists_from: u64,
+    /// Deliveries from this log offset on may be in no list.
+    pub listed_to: u64,
+}
+
+pub(super) fn queue(shard: &Shard) -> Option<QueueKey> {
+    shard.topics.borrow().stored(names::STATE_LOG_TOPIC).map(|topic| QueueKey { topic: topic.id, queue: 0 })
+}
+
+pub(crate) fn names_users(record: &Dispatch<'_>) -> bool {
+    record.topic == names::STATE_LOG_TOPIC && record.properties == USERS_CHANGED
+}
+
+/// Encoded entries that wait to be written.
+#[derive(Default)]
+pub(super) struct Lines {
+    lines: VecDeque<Vec<u8>>,
+    /// The part of the first line that is written.
+    written: usize,
+    pub names_users: bool,
+}
+
+impl Lines {
+    pub fn push(&mut self, entry: &Entry) {
+        let mut line = fastjson::to_vec_strict(entry);
+        line.push(b'\n');
+        self.lines.push_back(line);
+    }
+
+    /// Adds rows in pages, and lets the shard serve in between.
+    pub async fn push_rows<R>(&mut self, mut rows: impl Iterator<Item = R>, entry: impl Fn(Vec<R>) -> Entry) {
+        loop {
+            let page: Vec<R> = rows.by_ref().take(PAGE_ROWS).collect();
+            let count = page.len();
+            if count > 0 {
+                self.push(&entry(page));
+            }
+            if count < PAGE_ROWS {
+                return;
+            }
+            yield_to_io().await;
+        }
+    }
+
+    pub fn append(&mut self, mut other: Lines) {
+        self.lines.append(&mut other.lines);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    /// The body of the next record: whole lines, or a part of one that is too long.
+    pub fn next_body(&self, segment_bytes: u64) -> Vec<u8> {
+        let (limit, first) = (BODY_BYTES_MAX.min(segment_bytes as usize / 2), &self.lines[0][self.written..]);
+        let mut body = first[..first.len().min(limit)].to_vec();
+        for line in self.lines.iter().skip(1).take_while(|_| self.written == 0) {
+            if body.len() + line.len() > limit {
+                break;
+            }
+            body.extend_from_slice(line);
+        }
+        body
+    }
+
+    pub fn message<'a>(&self, shard: &Shard, topic: &'a Arc<Topic>, body: &'a [u8]) -> NewMessage<'a> {
+        NewMessage {
+            topic,
+            queue: 0,
+            flag: if self.written > 0 { CONTINUES } else { 0 },
+            sys_flag: 0,
+            born_timestamp_ms: shard.now_ms(),
+            born_host: shard.store_host,
+            reconsume_times: 0,
+            prepared_transaction_offset: SEAL,
+            body,
+            properties: if self.names_users { USERS_CHANGED } else { "" },
+            wait_durable: false,
+        }
+    }
+
+    /// A body of this length is written.
+    pub fn advance(&mut self, bytes: usize) {
+        (self.written, self.names_users) = (self.written + bytes, false);
+        while let Some(length) = self.lines.front().map(Vec::len).filter(|length| *length <= self.written) {
+            self.written -= length;
+            self.lines.pop_front();
+        }
+    }
+}
+
+/// Puts the lines of consecutive records together.
+#[derive(Default)]
+pub(super) struct Decoder {
+    partial: Vec<u8>,
+}
+
+impl Decoder {
+    pub fn is_inside_line(&self) -> bool {
+        !self.partial.is_empty()
+    }
+
+    /// The entries that end in this record.
+    pub async fn decode(&mut self, record: &Record<'_>) -> Vec<Entry> {
+        if record.prepared_transaction_offset != SEAL {
+            return Vec::new();
+        }
+        let text = self.whole_lines(record.flag == CONTINUES, record.body);
+        aside(text.len() / ROW_BYTES, move || parse(&text)).await
+    }
+
+    /// A line whose start or end is missing is dropped: its master stopped while writing it.
+    fn whole_lines(&mut self, continues: bool, body: &[u8]) -> Vec<u8> {
+        if !continues {
+            self.partial.clear();
+        } else if self.partial.is_empty() {
+            return Vec::new();
+        }
+        self.partial.extend_from_slice(body);
+        if body.ends_with(b"\n") { std::mem::take(&mut self.partial) } else { Vec::new() }
+    }
+}
+
+fn parse(text: &[u8]) -> Vec<Entry> {
+    let entry = |line| {
+        serde_json::from_slice(line)
+            .inspect_err(|error| error!(%error, "skipped an unknown entry of the state log"))
+            .ok()
+    };
+    text.split_inclusive(|byte| *byte == b'\n').filter_map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn records(names: &[&str]) -> Vec<(bool, Vec<u8>)> {
+        let (mut lines, mut records) = (Lines::default(), Vec::new());
+        names.iter().for_each(|name| lines.push(&Entry::TopicsDeleted(vec![(*name).into()], 7)));
+        while !lines.is_empty() {
+            let body = lines.next_body(200);
+            assert!((1..=100).contains(&body.len()));
+            records.push((lines.written > 0, body.clone()));
+            lines.advance(body.len());
+        }
+        records
+    }
+
+    fn names(records: &[(bool, Vec<u8>)]) -> Vec<String> {
+        let mut decoder = Decoder::default();
+        let entries = records.iter().flat_map(|(continues, body)| parse(&decoder.whole_lines(*continues, body)));
+        let name = |entry| match entry {
+            Entry::TopicsDeleted(names, 7) => names[0].to_string(),
+            other => panic!("{other:?}"),
+        };
+        entries.map(name).collect()
+    }
+
+    #[test]
+    fn short_entries_share_a_record_and_a_long_one_spans_several() {
+        let all = ["a", "b\nc", &"x".repeat(250), "d"];
+        assert_eq!(records(&all).len(), 5);
+        assert_eq!(names(&records(&all)), all);
+    }
+
+    #[test]
+    fn a_line_without_its_start_or_end_hides_no_other() {
+        let all = records(&["a", &"x".repeat(250), "b"]);
+        assert_eq!(names(&all[2..]), ["b"]);
+        assert_eq!(names(&[&all[..3], &records(&["c"])].concat()), ["a", "c"]);
+    }
+}

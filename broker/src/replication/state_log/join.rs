@@ -1,0 +1,166 @@
+//! Both sides of `FOLLOW_STATE_LOG`, by which a slave learns that its master logs state, and asks for a snapshot.
+use super::position::{self, Position};
+use super::{StateLog, logger, reader};
+use crate::base::error::{BrokerError, stopping};
+use crate::control::{Control, slave_commits};
+use crate::delivery::timer::{self, Timers};
+use crate::replication::calls::{self, CopyError, SyncError};
+use crate::replication::{forward, qualify};
+use crate::shard::Shard;
+use crate::writer::Writer;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use uringmq_proto::codes::request::FOLLOW_STATE_LOG;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::command::{Command, Response};
+use uringmq_remoting::connection::{CallError, Conn};
+use uringmq_store::timer_check::TimerCheck;
+
+/// Request field: the slave needs a snapshot.
+const WANTS_SNAPSHOT: &str = "wantsSnapshot";
+/// Response fields: the queue offset of the newest snapshot, the queue's end, and the log offset behind that.
+const SNAPSHOT: &str = "snapshotOffset";
+const NEXT: &str = "nextOffset";
+const LOG_END: &str = "commitLogOffset";
+
+const POLL: Duration = Duration::from_millis(5);
+/// How long a slave waits for its master to confirm records that it already has.
+const CONFIRM_WAIT: Duration = Duration::from_secs(1);
+
+/// On the master. The first request turns the state log on.
+pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Response, BrokerError> {
+    let (state, queue) = (StateLog::of(shard), &shard.get::<Control>().log_queue);
+    if !shard.config().replicate_state {
+        return Err(BrokerError::refused(code::REQUEST_CODE_NOT_SUPPORTED, "replicateState is off on this broker"));
+    }
+    if shard.follows() {
+        return Err(BrokerError::Busy("[REJECTREQUEST]this broker is not the master".into()));
+    }
+    while !state.has_services.get() && !shard.doors.is_closed() {
+        shard.sleep(POLL).await;
+    }
+    let is_first = !queue.is_running.get();
+    if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
+        logger::write_snapshot(shard).await;
+    } else {
+        queue.flush().await;
+    }
+    // Once a slave relies on the log, a restart must continue it.
+    let is_saved = position::is_saved(shard) || position::save(shard).await.is_ok();
+    let next = state.position.borrow().next.filter(|_| is_saved && queue.is_running.get() && !queue.is_failing.get());
+    let next = next.ok_or(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into()))?;
+    Ok(Response::ok().with(SNAPSHOT, state.last_snapshot.get()).with(NEXT, next).with(LOG_END, queue.logged_to.get()))
+}
+
+/// A slave's state for one connection to its master's broker port.
+#[derive(Default)]
+pub(in crate::replication) struct Session {
+    /// When local changes were last looked for. `None` until the slave has joined.
+    checked: Option<Instant>,
+    /// The progress at which the waiting timers were last counted.
+    counted: Option<TimerCheck>,
+}
+
+impl Session {
+    /// Gets a snapshot if the slave needs one. For a `ticket`, it also catches up and saves. Returns false if the master
+    /// has no state log.
+    pub async fn round(&mut self, shard: &Rc<Shard>, conn: &Conn, ticket: Option<u64>) -> Result<bool, CopyError> {
+        let (state, config) = (StateLog::of(shard), shard.config());
+        let is_joining = self.checked.is_none() || ticket.is_some();
+        let is_new = state.position.borrow().next.is_none();
+        if is_joining && !(config.replicate_state && synchronize(shard, conn, is_new).await?) {
+            return leave(shard).await.map(|()| false);
+        }
+        let is_due = self.checked.is_none_or(|at| at.elapsed() >= Duration::from_millis(config.slave_tables_period_ms));
+        if is_due {
+            forward_commits(shard, conn).await?;
+            state.position.borrow_mut().needs_snapshot |= state.has_local_change.take();
+        }
+        let needs_snapshot = || state.position.borrow().needs_snapshot;
+        if needs_snapshot() && (!synchronize(shard, conn, true).await? || needs_snapshot()) {
+            return Err(SyncError::body(FOLLOW_STATE_LOG)("the snapshot did not arrive whole").into());
+        }
+        if is_joining {
+            position::save(shard).await?;
+        }
+        if is_due {
+            self.copy_timer_counts(shard, conn).await?;
+            self.checked = Some(Instant::now());
+        }
+        if let Some(ticket) = ticket {
+            qualify::copy_saved(shard, ticket).await;
+        }
+        Ok(true)
+    }
+
+    /// These are only shown to operators, and a new master counts again, so they are not logged.
+    async fn copy_timer_counts(&mut self, shard: &Shard, conn: &Conn) -> Result<(), CopyError> {
+        let progress = shard.get::<Timers>().check();
+        if progress != self.counted {
+            timer::copy_counts(shard, calls::timer_counts(conn).await?).await?;
+            self.counted = progress;
+        }
+        Ok(())
+    }
+}
+
+/// Applies all that the master has logged by now. Returns false if it refuses the request.
+async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<bool, CopyError> {
+    let own = StateLog::of(shard).position.borrow().next;
+    let response = match calls::call(conn, FOLLOW_STATE_LOG, &[(WANTS_SNAPSHOT, wants_snapshot.into())]).await {
+        Err(SyncError::Refused { answered, .. }) if answered != code::SYSTEM_BUSY => return Ok(false),
+        response => response?,
+    };
+    let [snapshot, next, log_end] =
+        [SNAPSHOT, NEXT, LOG_END].map(|name| calls::offset_field(&response, FOLLOW_STATE_LOG, name));
+    let (state, snapshot, next, log_end) = (StateLog::of(shard), snapshot?, next?, log_end?);
+    // A slave is ahead if its master has lost the queue's files, and numbers the records anew.
+    if own.is_none_or(|own| own > next) {
+        let _turn = state.reader.turn.take().await;
+        state.reader.seek(Some(snapshot));
+        position::set_in_use(shard, true).await;
+        let mut position = state.position.borrow_mut();
+        (position.next, position.needs_snapshot) = (Some(snapshot), true);
+    }
+    let mut received = None;
+    loop {
+        reader::catch_up(shard).await?;
+        if state.reader.next.get() >= Some(next) {
+            return Ok(true);
+        }
+        if !conn.is_open() || shard.doors.is_closed() {
+            return Err(SyncError::Call(CallError::Closed(conn.peer())).into());
+        }
+        // The master's confirm offset may be waiting for this replica to join.
+        if shard.marks.written.load(Ordering::Acquire) >= log_end
+            && received.get_or_insert_with(Instant::now).elapsed() > CONFIRM_WAIT
+        {
+            let release = |s: Rc<Shard>| async move { s.get::<Writer>().unconfirmed.release(&s, u64::MAX) };
+            shard.run_on(shard.writer_shard, release).await.ok_or_else(stopping)?;
+        }
+        shard.sleep(POLL).await;
+    }
+}
+
+/// Gives the master the offsets that were committed at this slave. A snapshot then brings those that it has overruled.
+async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
+    if slave_commits::are_recorded(shard) && !slave_commits::gather(shard).await.is_empty() {
+        StateLog::of(shard).note_local_change();
+        let (offsets, header) = calls::offsets(conn, calls::TIMEOUT).await?;
+        let taken = forward::commit_at_master(shard, conn, &offsets, header.get(forward::HAS_RESETS).is_some()).await?;
+        forward::settle(shard, taken).await;
+    }
+    Ok(())
+}
+
+/// From now on the tables are polled, and the records in the log are older than they are.
+async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
+    let reader = &StateLog::of(shard).reader;
+    reader::catch_up(shard).await?;
+    let _turn = reader.turn.take().await;
+    reader.seek(None);
+    position::set_in_use(shard, false).await;
+    shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());
+    Ok(position::amend(shard, |position| *position = Position::default()).await?)
+}

@@ -1,0 +1,152 @@
+//! The state log's steps in a broker's start and shutdown.
+use super::position::{self, Position};
+use super::{StateLog, control_rows, deletion, entry, logger, progress, reader};
+use crate::base::error::stopping;
+use crate::control::{Control, confirm, generations};
+use crate::delivery::delay::Delay;
+use crate::delivery::delivered::Delivered;
+use crate::replication::outdated;
+use crate::shard::Shard;
+use crate::shard::queue_info::bounds;
+use futures_lite::future;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::warn;
+use uringmq_store::StoreError;
+use uringmq_store::open::Opened;
+
+/// How long a stopping master waits for its slaves to get the last changes.
+const HAND_OVER_MAX: Duration = Duration::from_millis(500);
+
+/// Brings the loaded tables up to the end of the log. If a master's predecessor, or its own last run, may have made
+/// changes without logging them, this returns the time of the last record.
+pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
+    let (state, (stored, locks)) = (StateLog::of(shard), position::load(shard).await?);
+    let end = match entry::queue(shard) {
+        Some(key) => shard
+            .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 })
+            .await
+            .ok_or_else(stopping)?,
+        None => 0,
+    };
+    state.opened_end.set(opened.end.0);
+    Delivered::of(shard).next_list.set(end);
+    let Some(next) = stored.next else {
+        return position::amend(shard, |position| *position = Position::default()).await.map(|()| None);
+    };
+    let (is_ahead, was_master) = (next > end, stored.is_master);
+    let has_own_changes = stored.has_own_changes || was_master || is_ahead || opened.report.ordered_cut.is_some();
+    let resumed = Position {
+        next: Some(next.min(end)),
+        is_master: was_master && !shard.follows(),
+        needs_snapshot: stored.needs_snapshot || has_own_changes,
+        has_own_changes,
+        progress: stored.progress.filter(|progress| progress.listed_to <= opened.end.0),
+        ..stored
+    };
+    amend_unless_full(shard, |position| position.clone_from(&resumed)).await?;
+    position::set_in_use(shard, true).await;
+    control_rows::apply_locks(shard, locks);
+    state.reader.seek(resumed.next);
+    let replayed = reader::catch_up(shard).await;
+    if shard.follows() {
+        return Ok(None); // its task retries after a failure
+    }
+    replayed?;
+    state.reader.seek(None);
+    take_over(shard, !was_master).await?;
+    Ok((!was_master || !opened.clean).then(|| state.position.borrow().logged_ms))
+}
+
+/// A full disk does not stop the start. The next save makes up for it.
+async fn amend_unless_full(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
+    position::amend(shard, edit).await.or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
+}
+
+/// Makes this broker's state the reference for all replicas.
+async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreError> {
+    let Position { deleting, progress, .. } = StateLog::of(shard).position.borrow().clone();
+    if is_promoted {
+        deletion::undo(shard).await?;
+    } else if !deleting.is_empty() {
+        let (topics, next) = (Vec::from_iter(deleting), generations::next(shard));
+        deletion::apply(shard, topics.clone(), next.phy).await?;
+        generations::change(shard, move |table| topics.into_iter().for_each(|name| table.end_topic(name, next))).await;
+    }
+    // The queues of a topic that was unknown until now may be of the other type.
+    let reform = |owner: Rc<Shard>| async move {
+        if owner.queues.drop_changed(&owner.topics.borrow()) {
+            owner.dispatch_again();
+        }
+    };
+    shard.run_on_all(reform).await;
+    outdated::await_dispatch(shard).await?;
+    generations::follow_clock(shard).await;
+    if let Some(progress) = progress {
+        shard.get::<Delay>().copy_levels(&progress.delays);
+        progress::inherit(shard, &progress, is_promoted).await?;
+    }
+    Ok(())
+}
+
+/// On a master, once the writer knows the queues' ends and before any client is served.
+pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    if !shard.logs_state() {
+        return Ok(());
+    }
+    // Renewals are not logged, so every known holder starts with a whole term.
+    shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());
+    logger::write_snapshot(shard).await;
+    let lead = |position: &mut Position| {
+        position.is_master = true;
+        position.deleting.clear();
+    };
+    amend_unless_full(shard, lead).await
+}
+
+/// Once the delivery services have started.
+pub(crate) fn start(shard: &Rc<Shard>) {
+    StateLog::of(shard).has_services.set(true);
+    shard.get::<Control>().log_queue.wake();
+    if shard.follows() {
+        glommio::spawn_local(reader::follow(shard.clone())).detach();
+    }
+    glommio::spawn_local(save_periodically(shard.clone())).detach();
+}
+
+async fn save_periodically(shard: Rc<Shard>) {
+    loop {
+        shard.sleep(Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1))).await;
+        if shard.doors.is_closed() {
+            return;
+        }
+        save(&shard).await;
+    }
+}
+
+/// Saves the tables with all records that are readable now, so that a start does not need those records.
+pub(crate) async fn save(shard: &Rc<Shard>) {
+    let saved = async {
+        reader::catch_up(shard).await?;
+        position::save(shard).await
+    };
+    if let Err(error) = saved.await {
+        warn!(%error, "failed to save the position in the state log");
+    }
+}
+
+/// Before a stopping master disconnects its slaves.
+pub(crate) async fn hand_over(shard: &Rc<Shard>) {
+    if shard.marks.slaves.load(Ordering::Relaxed) > 0 {
+        future::or(async { drop(confirm::confirm(shard).await) }, shard.sleep(HAND_OVER_MAX)).await;
+    }
+}
+
+/// Before the writer stops.
+pub(crate) async fn close(shard: &Shard) {
+    let queue = &shard.get::<Control>().log_queue;
+    queue.flush().await;
+    queue.is_running.set(false);
+    queue.served.raise(u64::MAX);
+}

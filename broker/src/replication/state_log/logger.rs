@@ -1,0 +1,146 @@
+//! The one task of a master that writes the state log. Each round logs all rows that have changed since the last.
+use super::entry::{Entry, Lines, Progress};
+use super::{StateLog, control_rows, position, progress, queue_rows};
+use crate::base::aside::aside;
+use crate::base::error::stopping;
+use crate::base::quiet::Quiet;
+use crate::control::confirm::StateEvent;
+use crate::control::{self, Control};
+use crate::delivery::append;
+use crate::delivery::delivered::Delivered;
+use crate::metadata::generations::Generations;
+use crate::shard::Shard;
+use futures_lite::future;
+use glommio::timer::sleep;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::error;
+use uringmq_proto::names;
+use uringmq_store::StoreError;
+use uringmq_store::consume_queue::Form;
+
+/// How long commits for which nobody waits are coalesced.
+const COALESCE: Duration = Duration::from_millis(80);
+/// How often the progress of deliveries is looked at.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Writes a snapshot, and logs all changes from then on.
+pub(super) async fn write_snapshot(shard: &Rc<Shard>) {
+    let queue = &shard.get::<Control>().log_queue;
+    let turn = StateLog::of(shard).enabling.take().await;
+    if !queue.is_running.get() && !shard.doors.is_closed() {
+        control::adopt_topics(shard, [(names::STATE_LOG_TOPIC.to_owned(), (1, Form::Plain))].into()).await;
+        queue.is_running.set(true);
+        position::set_in_use(shard, true).await;
+        shard.run_on_all(|owner| async move { drop(glommio::spawn_local(watch_offsets(owner)).detach()) }).await;
+        glommio::spawn_local(run(shard.clone())).detach();
+    } else {
+        queue.wants_snapshot.set(true);
+    }
+    drop(turn);
+    queue.flush().await;
+}
+
+async fn watch_offsets(owner: Rc<Shard>) {
+    while !owner.doors.is_closed() {
+        owner.offsets.changed.wait().await;
+        sleep(COALESCE).await;
+        owner.run_on(0, |first| async move { first.get::<Control>().log_queue.wake() }).await;
+    }
+}
+
+/// What a round has collected.
+#[derive(Default)]
+struct Round {
+    lines: Lines,
+    progress: Option<Progress>,
+    /// The next record begins a snapshot.
+    begins_snapshot: bool,
+}
+
+async fn run(shard: Rc<Shard>) {
+    let (queue, failures) = (&shard.get::<Control>().log_queue, Quiet::default());
+    let (mut round, mut last_progress) = (Round::default(), None);
+    queue.wants_snapshot.set(true);
+    while queue.is_running.get() {
+        let ticket = queue.wanted.get();
+        let written = async {
+            // What failed before keeps its place in the order.
+            write(&shard, &mut round).await?;
+            round = collect(&shard, ticket > queue.served.at() || queue.is_failing.get(), &mut last_progress).await;
+            write(&shard, &mut round).await
+        };
+        let written = written.await;
+        if let Err(error) = &written
+            && let Some(times) = failures.note(shard.now_ms())
+        {
+            error!(%error, times, "failed to write the state log; retrying");
+        }
+        queue.is_failing.set(written.is_err());
+        queue.served.raise(ticket);
+        future::or(queue.bell.wait(), sleep(TICK)).await;
+    }
+}
+
+/// Events are taken first and topics last, so an offset follows both the deletion and the creation of its topic.
+async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<Progress>) -> Round {
+    let (control, mut lines) = (shard.get::<Control>(), Lines::default());
+    let queue = &control.log_queue;
+    let (events, is_snapshot) = (queue.events.take(), queue.wants_snapshot.take());
+    let (names_users, wants_record) = (queue.users_changed.take() || is_snapshot, queue.wants_record.take());
+    let generations = shard.generations.borrow().clone();
+    for event in events {
+        match event {
+            StateEvent::Generations(patch) => lines.push(&Entry::Generations(patch)),
+            StateEvent::TopicsDeleted(topics, begins) => lines.push(&Entry::TopicsDeleted(topics, begins)),
+        }
+    }
+    if is_snapshot {
+        let encode = aside(generations.count(), move || {
+            lines.push(&Entry::SnapshotBegins(Generations::clone(&generations)));
+            lines
+        });
+        lines = encode.await;
+        control_rows::track_all(control);
+        queue_rows::track_all(shard).await;
+        *last_progress = None;
+    }
+    let of_owners = if was_woken || is_snapshot { queue_rows::collect(shard).await } else { Vec::new() };
+    control_rows::collect(control, &mut lines).await;
+    of_owners.into_iter().for_each(|part| lines.append(part));
+    let mut progress = None;
+    if StateLog::of(shard).has_services.get() {
+        progress = progress::collect(shard, last_progress.as_ref(), &mut lines).await;
+        *last_progress = progress.clone().or(last_progress.take());
+    }
+    if is_snapshot {
+        lines.push(&Entry::SnapshotEnds);
+    } else if lines.is_empty() && (wants_record || names_users) {
+        lines.push(&Entry::Barrier);
+    }
+    lines.names_users = names_users;
+    Round { lines, progress, begins_snapshot: is_snapshot }
+}
+
+/// One record at a time, so that none is stored behind one that failed.
+async fn write(shard: &Shard, round: &mut Round) -> Result<(), StoreError> {
+    let (state, lines) = (StateLog::of(shard), &mut round.lines);
+    while !lines.is_empty() {
+        let topic = shard.topics.borrow().stored(names::STATE_LOG_TOPIC).cloned().ok_or_else(stopping)?;
+        let body = lines.next_body(shard.config().segment_bytes);
+        let receipt = append::store(shard, lines.message(shard, &topic, &body)).await?;
+        lines.advance(body.len());
+        if std::mem::take(&mut round.begins_snapshot) {
+            state.last_snapshot.set(receipt.queue_offset.0);
+        }
+        if lines.is_empty() {
+            let (mut position, next) = (state.position.borrow_mut(), receipt.queue_offset.0 + 1);
+            (position.next, position.logged_ms, position.is_master) = (Some(next), receipt.store_timestamp_ms, true);
+            position.progress = round.progress.take().or(position.progress.take());
+            Delivered::of(shard).next_list.set(next);
+            shard.get::<Control>().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));
+        }
+    }
+    Ok(())
+}

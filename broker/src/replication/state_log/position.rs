@@ -1,0 +1,115 @@
+//! `config/stateLog.json`: how much of the state log the saved tables cover, and the state that has no other file.
+use super::StateLog;
+use super::entry::{LockRow, PAGE_ROWS, Progress};
+use crate::base::aside::aside;
+use crate::base::pace::pace;
+use crate::control::table_file::{self, TableFile};
+use crate::control::{Control, persist};
+use crate::delivery::{delay, pop, timer};
+use crate::replication::calls::CopyError;
+use crate::shard::Shard;
+use crate::writer::sync_log;
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use uringmq_store::StoreError;
+use uringmq_store::turn::Turn;
+
+const FILE: &str = "stateLog.json";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Position {
+    /// The tables have all records before this queue offset. `None` if they do not follow the state log.
+    pub next: Option<u64>,
+    /// The store time of the last of those records.
+    pub logged_ms: i64,
+    pub is_master: bool,
+    /// The tables may lack changes, or have too many.
+    pub needs_snapshot: bool,
+    /// They may have changes that are not in the log, because this broker was the master or its log was truncated.
+    pub has_own_changes: bool,
+    /// Topics whose queues this broker may have removed without a record in the log.
+    pub deleting: BTreeSet<Arc<str>>,
+    pub progress: Option<Progress>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    position: Position,
+    locks: Arc<Vec<LockRow>>,
+}
+
+#[derive(Default)]
+pub(super) struct PositionFile {
+    table: TableFile,
+    saved: RefCell<Stored>,
+    saving: Turn,
+}
+
+/// The file does not count once Apache's broker or an earlier release has changed the tables.
+pub(super) async fn load(shard: &Shard) -> Result<(Position, Vec<LockRow>), StoreError> {
+    let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
+    let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
+    StateLog::of(shard).file.saved.replace(stored.clone());
+    let counts = shard.config().replicate_state && persist::offsets_follow_state_log(shard);
+    Ok(if counts { (stored.position, stored.locks.to_vec()) } else { Default::default() })
+}
+
+/// Saves all tables, and then the position that they had reached before.
+pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
+    let (state, control) = (StateLog::of(shard), shard.get::<Control>());
+    let _turn = state.file.saving.take().await;
+    let position = state.position.borrow().clone();
+    if position == state.file.saved.borrow().position {
+        return Ok(());
+    }
+    sync_log(shard).await?;
+    control.tables_saved().await?;
+    persist::save_offsets(shard).await?;
+    pop::save_orders(shard).await?;
+    delay::save(shard).await?;
+    timer::save_copied(shard).await?;
+    let (keys, mut locks) = (control.locks.borrow().keys(), Vec::new());
+    for (index, key) in keys.into_iter().enumerate() {
+        pace(index, PAGE_ROWS).await;
+        locks.push((key.clone(), control.locks.borrow().logged(&key)));
+    }
+    Ok(write(shard, Stored { position, locks: Arc::new(locks) }).await?)
+}
+
+/// Changes the position in memory and in the file, without saving the tables. `edit` must not advance it.
+pub(super) async fn amend(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
+    let state = StateLog::of(shard);
+    let _turn = state.file.saving.take().await;
+    edit(&mut state.position.borrow_mut());
+    let mut stored = state.file.saved.borrow().clone();
+    edit(&mut stored.position);
+    let is_saved = stored.position == state.file.saved.borrow().position;
+    if is_saved { Ok(()) } else { write(shard, stored).await }
+}
+
+async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
+    let (file, copy) = (&StateLog::of(shard).file, stored.clone());
+    let text = aside(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("numbers and texts")));
+    file.table.mark_changed();
+    file.table.save(shard, FILE, text).await?;
+    file.saved.replace(stored);
+    Ok(())
+}
+
+/// Tells every shard whether the tables follow the state log.
+pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
+    if shard.has_state_log.get() != is_used {
+        shard.run_on_all(move |each| async move { each.has_state_log.set(is_used) }).await;
+        shard.offsets.mark_dirty(); // their file says so
+    }
+}
+
+/// Whether the next start will follow the state log.
+pub(super) fn is_saved(shard: &Shard) -> bool {
+    StateLog::of(shard).file.saved.borrow().position.next.is_some()
+}

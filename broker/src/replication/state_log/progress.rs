@@ -1,0 +1,90 @@
+//! Logs the progress of timers, delay levels and transactions, and gives it to a starting master.
+use super::entry::{self, Decoder, Entry, Lines, Progress};
+use crate::delivery::delay::Delay;
+use crate::delivery::delivered::{self, Delivered, Finished};
+use crate::delivery::timer::progress::{self as timers, TimerProgress};
+use crate::delivery::{system_queue, transaction};
+use crate::shard::Shard;
+use std::rc::Rc;
+use tracing::warn;
+use uringmq_proto::message::sys_flag;
+use uringmq_proto::record::{self, Found};
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::StoreError;
+
+/// A new master scans the log behind the last progress, so that is renewed whenever the log has grown by this much.
+const SCAN_BYTES: u64 = 4 << 20;
+
+/// Adds what was finished, and returns the progress that it has added. It adds none that says no more than `last`.
+pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut Lines) -> Option<Progress> {
+    let (Finished { records, halves }, listed_to) = Delivered::of(shard).take_unlogged(shard);
+    let (delays, timers) = (shard.get::<Delay>().progress(), timers::current(shard));
+    let lists_from = transaction::lists_from(shard).min(timers.map_or(u64::MAX, |timers| timers.lists_from));
+    let is_known = |last: &Progress| {
+        let check = |timers: Option<TimerProgress>| timers.map(|timers| timers.check());
+        last.delays == delays && check(last.timers) == check(timers) && listed_to < last.listed_to + SCAN_BYTES
+    };
+    if records.is_empty() && halves.is_empty() && last.is_some_and(is_known) {
+        return None;
+    }
+    lines.push_rows(records.into_iter(), |records| Entry::Finished(Finished { records, halves: Vec::new() })).await;
+    lines.push_rows(halves.into_iter(), |halves| Entry::Finished(Finished { halves, records: Vec::new() })).await;
+    let progress = Progress { delays, timers, lists_from, listed_to };
+    lines.push(&Entry::Progress(progress.clone()));
+    Some(progress)
+}
+
+/// Before a master's services start.
+pub(super) async fn inherit(shard: &Rc<Shard>, progress: &Progress, is_promoted: bool) -> Result<(), StoreError> {
+    if let Some(of_timers) = progress.timers {
+        timers::inherit(shard, of_timers, is_promoted).await?;
+    }
+    transaction::set_lists_from(shard, progress.lists_from);
+    inherit_lists(shard, progress.lists_from).await?;
+    Delivered::of(shard).inherit_unlisted(find_unlisted(shard, PhyOffset(progress.listed_to)).await?);
+    Ok(())
+}
+
+async fn inherit_lists(shard: &Rc<Shard>, mut from: u64) -> Result<(), StoreError> {
+    let (Some(key), mut decoder) = (entry::queue(shard), Decoder::default()) else { return Ok(()) };
+    loop {
+        let (first, places) = system_queue::step_below(shard, key, from, shard.marks.readable()).await?;
+        if places.is_empty() {
+            return Ok(());
+        }
+        from = first + places.len() as u64;
+        for place in places {
+            let bytes = shard.stored_record(place.phy, place.bytes).await?.unwrap_or_default();
+            let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
+            for entry in decoder.decode(&record).await {
+                if let Entry::Finished(finished) = entry {
+                    Delivered::of(shard).inherit(&finished);
+                }
+            }
+        }
+    }
+}
+
+/// The sources of the copies and commits at the end of the log.
+async fn find_unlisted(shard: &Shard, from: PhyOffset) -> Result<Finished, StoreError> {
+    let (mut finished, mut committed) = (Finished::default(), Vec::new());
+    let scan = shard.scan_log(from, |record| {
+        let is_commit = record.sys_flag & sys_flag::TRANSACTION_MASK == sys_flag::TRANSACTION_COMMIT;
+        match delivered::source_of(record) {
+            Some(source) => finished.records.push(source),
+            // Other copies of a committed message keep its flag, and have 0 here.
+            None if is_commit && record.prepared_transaction_offset > 0 => {
+                committed.push(PhyOffset(record.prepared_transaction_offset as u64));
+            }
+            None => {}
+        }
+    });
+    if let Err(error) = scan.await {
+        warn!(%error, "failed to read the end of the commit log; its deliveries may be repeated");
+    }
+    for phy in committed {
+        let bytes = shard.stored_record(phy, 0).await?.unwrap_or_default();
+        finished.halves.extend(transaction::half_in(&bytes).map(|half| transaction::first_offset(&half)));
+    }
+    Ok(finished)
+}

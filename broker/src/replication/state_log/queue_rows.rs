@@ -1,0 +1,79 @@
+//! Logs and applies the state that the queues' owners keep: consumer offsets and ordered pops.
+use super::entry::{Entry, Lines, PAGE_ROWS, QueueRow};
+use crate::base::pace::pace;
+use crate::control;
+use crate::delivery::pop::Pop;
+use crate::shard::Shard;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use uringmq_proto::types::QueueKey;
+use uringmq_store::consume_queue::Form;
+
+pub(super) async fn track_all(shard: &Rc<Shard>) {
+    let track = |owner: Rc<Shard>| async move {
+        owner.offsets.track_all();
+        owner.get::<Pop>().orders.track_all();
+    };
+    shard.run_on_all(track).await;
+}
+
+/// The changed rows of each shard.
+pub(super) async fn collect(shard: &Rc<Shard>) -> Vec<Lines> {
+    join_all((0..shard.shards).map(|owner| shard.run_on(owner, collect_own))).await.into_iter().flatten().collect()
+}
+
+async fn collect_own(owner: Rc<Shard>) -> Lines {
+    fn row<V>(owner: &Shard, key: QueueKey, value: Option<V>, group: Arc<str>) -> Option<QueueRow<V>> {
+        Some((owner.topics.borrow().by_id(key.topic)?.name.clone(), key.queue, group, value))
+    }
+    let (mut lines, offsets, orders) = (Lines::default(), &owner.offsets, &owner.get::<Pop>().orders);
+    let rows = offsets.take_unlogged().filter_map(|(key, group)| row(&owner, key, offsets.logged(key, &group), group));
+    lines.push_rows(rows, Entry::Offsets).await;
+    let changed = orders.unlogged.borrow_mut().take().into_iter();
+    let rows = changed.filter_map(|(key, group)| row(&owner, key, orders.logged(key, &group), group));
+    lines.push_rows(rows, Entry::OrderedPops).await;
+    lines
+}
+
+/// Runs `set` for each row on the owner of its queue.
+pub(super) async fn apply<V: Send + 'static>(
+    shard: &Rc<Shard>,
+    rows: Vec<QueueRow<V>>,
+    set: fn(&Shard, QueueKey, &Arc<str>, Option<V>),
+) {
+    // A light queue is in no table, and can have offsets before its first message.
+    let unknown =
+        rows.iter().filter(|(topic, .., value)| value.is_some() && shard.topics.borrow().stored(topic).is_none());
+    let unknown: BTreeMap<_, _> = unknown.map(|(topic, ..)| (topic.to_string(), (1, Form::Plain))).collect();
+    if !unknown.is_empty() {
+        control::adopt_topics(shard, unknown).await;
+    }
+    let mut by_owner = BTreeMap::<_, Vec<_>>::new();
+    for (topic, queue, group, value) in rows {
+        if let Some(key) = shard.topics.borrow().stored(&topic).map(|topic| QueueKey { topic: topic.id, queue }) {
+            by_owner.entry(shard.owner(key)).or_default().push((key, group, value));
+        }
+    }
+    let jobs = by_owner.into_iter().map(|(owner, rows)| {
+        shard.run_on(owner, move |owner| async move {
+            rows.into_iter().for_each(|(key, group, value)| set(&owner, key, &group, value));
+        })
+    });
+    join_all(jobs).await;
+}
+
+/// Removes the ordered pops that a snapshot did not name, and those of such offsets that `is_gone` selects by topic and
+/// group.
+pub(super) async fn remove_unlogged(owner: &Shard, is_gone: impl Fn(&str, &str) -> bool) {
+    for (index, (key, group)) in owner.offsets.finish_tracking().enumerate() {
+        pace(index, PAGE_ROWS).await;
+        if owner.topics.borrow().by_id(key.topic).is_some_and(|topic| is_gone(&topic.name, &group)) {
+            owner.offsets.apply(key, &group, None);
+        }
+    }
+    let orders = &owner.get::<Pop>().orders;
+    let unlogged = orders.unlogged.borrow_mut().finish();
+    unlogged.iter().for_each(|(key, group)| orders.forget(*key, group));
+}

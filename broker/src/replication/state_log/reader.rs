@@ -1,0 +1,151 @@
+//! Applies the state log to the tables: continuously on a slave, and at the start on a master.
+use super::entry::{self, Decoder, Entry, Progress};
+use super::{StateLog, control_rows, deletion, queue_rows, snapshot};
+use crate::base::quiet::Quiet;
+use crate::control::generations;
+use crate::delivery::delay::Delay;
+use crate::delivery::pop::Pop;
+use crate::delivery::system_queue::{self, Step};
+use crate::delivery::timer;
+use crate::shard::Shard;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+use tracing::{error, warn};
+use uringmq_proto::record::{self, Found, Record};
+use uringmq_remoting::turn::yield_to_io;
+use uringmq_store::StoreError;
+use uringmq_store::turn::Turn;
+
+/// The pause between two reads. A promotion reads the rest, so this delays only what a slave shows.
+const PAUSE: Duration = Duration::from_millis(20);
+const RETRY: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Reader {
+    pub turn: Turn,
+    /// The next queue offset. The position follows it, but never into a snapshot or a line.
+    pub next: Cell<Option<u64>>,
+    decoder: Cell<Decoder>,
+    /// The log offset of the snapshot that is being read.
+    snapshot: Cell<Option<u64>>,
+}
+
+impl Reader {
+    pub fn seek(&self, next: Option<u64>) {
+        self.next.set(next);
+        self.decoder.take();
+        self.snapshot.take();
+    }
+}
+
+/// A slave's task, until shutdown begins.
+pub(super) async fn follow(shard: Rc<Shard>) {
+    let failures = Quiet::default();
+    while !shard.doors.is_closed() {
+        if let Err(error) = catch_up(&shard).await {
+            if failures.note(shard.now_ms()).is_some() && !shard.doors.is_closed() {
+                error!(%error, "failed to apply the state log; retrying");
+            }
+            shard.sleep(RETRY).await;
+        }
+        shard.sleep(PAUSE).await;
+        if let Some((key, next)) = entry::queue(&shard).zip(StateLog::of(&shard).reader.next.get()) {
+            system_queue::await_entry(&shard, key, next).await;
+        }
+    }
+}
+
+/// Applies the records that are readable now.
+pub(super) async fn catch_up(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let state = StateLog::of(shard);
+    let _turn = state.reader.turn.take().await;
+    read(shard, state).await.inspect_err(|_| state.reader.seek(state.position.borrow().next))
+}
+
+async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
+    let (reader, end) = (&state.reader, shard.marks.readable());
+    while let Some((key, next)) = entry::queue(shard).zip(reader.next.get()) {
+        let places = match system_queue::step(shard, key, next).await? {
+            Step::Entries(places) if places.first().is_some_and(|first| first.phy < end) => places,
+            Step::Outside(first) if first > next => {
+                skip_to(state, first);
+                continue;
+            }
+            _ => break,
+        };
+        for (behind, place) in (next + 1..).zip(places) {
+            let bytes = if place.is_hole() { None } else { shard.stored_record(place.phy, place.bytes).await? };
+            match record::parse(&bytes.unwrap_or_default(), false) {
+                Ok(Found::Record(record)) => apply_record(shard, state, &record, behind).await?,
+                _ => skip_to(state, behind),
+            }
+            yield_to_io().await;
+        }
+    }
+    Ok(())
+}
+
+fn skip_to(state: &StateLog, next: u64) {
+    warn!(from = state.reader.next.get(), to = next, "records of the state log have expired or are damaged");
+    state.reader.seek(Some(next));
+    state.position.borrow_mut().needs_snapshot = true;
+}
+
+async fn apply_record(shard: &Rc<Shard>, state: &StateLog, record: &Record<'_>, next: u64) -> Result<(), StoreError> {
+    let (reader, mut decoder) = (&state.reader, state.reader.decoder.take());
+    for entry in decoder.decode(record).await {
+        apply(shard, state, entry, record.phy_offset as u64).await?;
+    }
+    if !decoder.is_inside_line() && reader.snapshot.get().is_none() {
+        let mut position = state.position.borrow_mut();
+        (position.next, position.logged_ms) = (Some(next), record.store_timestamp_ms);
+    }
+    reader.decoder.set(decoder);
+    reader.next.set(Some(next));
+    Ok(())
+}
+
+async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> Result<(), StoreError> {
+    match entry {
+        Entry::SnapshotBegins(table) => {
+            state.reader.snapshot.set(Some(phy));
+            snapshot::begin(shard, table).await?;
+        }
+        Entry::SnapshotEnds => {
+            if let Some(begun) = state.reader.snapshot.take() {
+                snapshot::end(shard, begun >= state.opened_end.get()).await?;
+            }
+        }
+        Entry::Generations(patch) => generations::merge(shard, patch).await,
+        Entry::TopicsDeleted(topics, begins) => deletion::apply(shard, topics, begins).await?,
+        Entry::Topics(rows) => control_rows::apply_topics(shard, rows),
+        Entry::Groups(rows) => control_rows::apply_groups(shard, rows),
+        Entry::Modes(rows) => control_rows::apply_modes(shard, rows),
+        Entry::Locks(rows) => control_rows::apply_locks(shard, rows),
+        Entry::Offsets(rows) => {
+            queue_rows::apply(shard, rows, |owner, key, group, row| owner.offsets.apply(key, group, row)).await;
+        }
+        Entry::OrderedPops(rows) => {
+            queue_rows::apply(shard, rows, |owner, key, group, row| owner.get::<Pop>().orders.apply(key, group, row))
+                .await;
+        }
+        Entry::Progress(progress) => {
+            if shard.follows() {
+                show_progress(shard, &progress).await?;
+            }
+            state.position.borrow_mut().progress = Some(progress);
+        }
+        Entry::Finished(_) | Entry::Barrier => {}
+    }
+    Ok(())
+}
+
+/// For operators, for a slave that acts as master, and for Apache's files.
+async fn show_progress(shard: &Shard, progress: &Progress) -> Result<(), StoreError> {
+    shard.get::<Delay>().copy_levels(&progress.delays);
+    match progress.timers {
+        Some(timers) => timer::copy_unsaved(shard, &timers.check()).await,
+        None => Ok(()),
+    }
+}

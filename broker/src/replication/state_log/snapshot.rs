@@ -1,0 +1,86 @@
+//! Decides what becomes of the rows that a snapshot does not name.
+//!
+//! A master may have lost its tables, so absence alone deletes nothing that lasts. A row goes if the generations record
+//! the deletion of its owner, or if this broker may have made it without a record. Messages never go for that reason.
+use super::{StateLog, control_rows, deletion, position, queue_rows};
+use crate::base::aside::aside;
+use crate::control::{Control, generations};
+use crate::metadata::generations::{Generation, Generations};
+use crate::replication::outdated;
+use crate::shard::Shard;
+use hashbrown::HashSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use tracing::info;
+use uringmq_store::StoreError;
+
+pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), StoreError> {
+    let (own, log_min) = (shard.generations.borrow().clone(), shard.marks.min());
+    let (undone, table) = aside(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
+    if shard.follows() && StateLog::of(shard).position.borrow().has_own_changes {
+        position::amend(shard, |position| position.deleting.extend(undone.iter().cloned())).await?;
+    }
+    generations::copy(shard, table).await;
+    let table = shard.generations.borrow().clone();
+    deletion::empty_queues(shard, move |topic| table.queue_begins(topic)).await?;
+    control_rows::track_all(shard.get::<Control>());
+    queue_rows::track_all(shard).await;
+    Ok(())
+}
+
+/// `is_current`: the snapshot arrived after this broker's start, and so is newer than all its own changes.
+pub(super) async fn end(shard: &Rc<Shard>, is_current: bool) -> Result<(), StoreError> {
+    let position = &StateLog::of(shard).position;
+    let undoes = is_current && position.borrow().has_own_changes;
+    remove_unnamed(shard, undoes).await;
+    if undoes {
+        deletion::undo(shard).await?;
+    }
+    let mut position = position.borrow_mut();
+    if is_current || !position.has_own_changes {
+        (position.needs_snapshot, position.has_own_changes) = (false, false);
+        position.deleting.clear();
+        info!("installed the master's snapshot");
+    }
+    Ok(())
+}
+
+async fn remove_unnamed(shard: &Rc<Shard>, undoes: bool) {
+    let (control, table) = (shard.get::<Control>(), shard.generations.borrow().clone());
+    let was_deleted = |generation| generation != Generation::default();
+
+    let mut topics = control.topics.borrow_mut().unlogged.finish();
+    topics.retain(|name| shard.topic(name).is_some() && !control.topics.borrow().is_system(name));
+    let in_use = with_messages(shard, &topics).await;
+    let gone = topics.extract_if(|name| !in_use.contains(name) && (undoes || was_deleted(table.topic(name))));
+    deletion::unlist(shard, &gone.collect::<Vec<_>>()).await;
+
+    let mut groups = control.groups.borrow_mut().unlogged.finish();
+    let gone = groups.extract_if(|name| undoes || was_deleted(table.group(name)));
+    control_rows::apply_groups(shard, gone.map(|name| (name, None, Vec::new())));
+    outdated::warn_of_kept(topics.iter().chain(&groups));
+
+    let kept = Arc::new(topics);
+    let is_gone = move |topic: &str, group: &str| {
+        !kept.contains(topic) && (undoes || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
+    };
+    let modes = control.modes.borrow_mut().unlogged.finish().into_iter();
+    control_rows::apply_modes(shard, modes.filter(|(topic, group)| is_gone(topic, group)).map(|key| (key, None)));
+    let locks = control.locks.borrow_mut().unlogged.finish();
+    control_rows::apply_locks(shard, locks.into_iter().map(|key| (key, None)));
+    let remove = move |owner: Rc<Shard>| {
+        let is_gone = is_gone.clone();
+        async move { queue_rows::remove_unlogged(&owner, is_gone).await }
+    };
+    shard.run_on_all(remove).await;
+}
+
+async fn with_messages(shard: &Rc<Shard>, topics: &HashSet<Arc<str>>) -> HashSet<Arc<str>> {
+    let ids = deletion::ids_of(shard, topics.iter().map(|name| &**name));
+    let find = move |owner: Rc<Shard>| {
+        let queues = if ids.is_empty() { Vec::new() } else { owner.queues.all() };
+        let used = queues.iter().filter(|queue| ids.contains(&queue.key.topic) && queue.min() < queue.cq.max().0);
+        std::future::ready(used.map(|queue| queue.topic.name.clone()).collect::<Vec<_>>())
+    };
+    shard.run_on_all(find).await.into_iter().flatten().collect()
+}

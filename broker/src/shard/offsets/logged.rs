@@ -1,0 +1,60 @@
+//! Consumer offsets as rows of the state log.
+use super::{GroupNo, NONE, Offsets, Tables};
+use hashbrown::HashSet;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use uringmq_proto::types::{QueueKey, TopicId};
+
+/// A committed offset, and whether it is a reset that no consumer has taken yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LoggedOffset(i64, bool);
+
+impl Offsets {
+    pub(crate) fn track_all(&self) {
+        let Tables { unlogged, progress, .. } = &mut *self.tables.borrow_mut();
+        unlogged.track(progress.iter().filter(|(_, row)| row.committed >= 0).map(|(key, _)| *key));
+    }
+
+    pub(crate) fn take_unlogged(&self) -> impl Iterator<Item = (QueueKey, Arc<str>)> {
+        self.named(self.tables.borrow_mut().unlogged.take())
+    }
+
+    pub(crate) fn finish_tracking(&self) -> impl Iterator<Item = (QueueKey, Arc<str>)> {
+        self.named(self.tables.borrow_mut().unlogged.finish())
+    }
+
+    fn named(&self, rows: HashSet<(QueueKey, GroupNo)>) -> impl Iterator<Item = (QueueKey, Arc<str>)> {
+        rows.into_iter().map(|(key, no)| (key, self.tables.borrow().names[no as usize].clone()))
+    }
+
+    pub(crate) fn logged(&self, key: QueueKey, group: &str) -> Option<LoggedOffset> {
+        Some(LoggedOffset(self.get(key, group)?, self.reset_waits(key, group)))
+    }
+
+    /// Sets or removes a row, unless it was committed at this slave and still has to reach the master.
+    pub(crate) fn apply(&self, key: QueueKey, group: &str, logged: Option<LoggedOffset>) {
+        let is_current = self.logged(key, group) == logged;
+        let mut tables = self.tables.borrow_mut();
+        let index = (key, tables.group(group));
+        tables.unlogged.remove(&index);
+        if is_current || tables.is_own(key, group) {
+            return;
+        }
+        if let Some(LoggedOffset(offset, is_reset)) = logged {
+            let row = tables.row(key, group);
+            (row.committed, row.reset) = (offset, if is_reset { offset } else { NONE });
+        } else {
+            tables.progress.swap_remove(&index);
+            tables.rows.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
+        }
+        self.note();
+    }
+
+    pub(crate) fn remove_topics(&self, topics: &HashSet<TopicId>) {
+        let mut tables = self.tables.borrow_mut();
+        let has_rows = topics.iter().any(|topic| tables.rows.contains_key(topic));
+        if has_rows && tables.remove(|key, _| topics.contains(&key.topic)) {
+            self.note();
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! A killed slave's store with what format 4 added: a saved position in the state log, and changes of every kind that
+//! only the log has.
+use super::store::{HOUR_S, expect, send_named};
+use super::{NOTES, export, fixtures, rewind_clock, unpack, write_notes, writer};
+use crate::common::state::{LOG_ONLY, assert_success};
+use crate::common::{Node, Pair, Pop, binary};
+use crate::failover::state::tables::{self, READERS, Stage, as_root};
+use crate::replication::WAITING;
+use crate::replication::state::start_slave;
+use crate::security::ACL;
+use serde_json::json;
+
+const NAME: &str = "store-replicated";
+
+fn stopped(name: &str) -> Pair {
+    let small = "mappedFileSizeConsumeQueue=400\nmappedFileSizeTimerLog=4096\nmessageDelayLevel=1s 1h";
+    let mut pair = Pair::new(name, &format!("{ACL}{LOG_ONLY}\n{small}"), WAITING);
+    let absolute = pair.slave.store().display().to_string();
+    pair.slave.set(&absolute, "store");
+    pair
+}
+
+fn ordered_pop(attempt: &str) -> Pop<'_> {
+    Pop { attempt, count: 1, invisible_ms: HOUR_S * 1000, ..Pop::of("Kept", "orderly") }
+}
+
+fn write(pair: &mut Pair) {
+    pair.master.start();
+    start_slave(pair);
+    let mut client = pair.master.client();
+    tables::establish(&mut client);
+    assert!(READERS.lock(&mut client, "first"));
+    assert!(pair.slave.stop().success());
+    pair.slave.start();
+    for (topic, key, later) in [("Timed", "TIMER_DELAY_SEC", "3600"), ("Delayed", "DELAY", "2")] {
+        client.create_topic(topic, 1);
+        send_named(&mut client, topic, "delivered", (key, "1"));
+        send_named(&mut client, topic, "waiting", (key, later));
+        expect(&mut client, topic, &["delivered"]);
+    }
+    assert_eq!(client.pop(&ordered_pop("first")).messages.len(), 1);
+    tables::change(&mut client, assert_success);
+    pair.slave.kill();
+    pair.master.kill();
+    write_notes(&pair.slave, json!({}));
+}
+
+fn verify(slave: &mut Node) {
+    let (clock, shift_s) = rewind_clock(slave);
+    slave.set("brokerRole=SLAVE\nbrokerId=1", "");
+    slave.start();
+    let mut client = slave.client();
+    assert_eq!(["second", "first"].map(|holder| READERS.lock(&mut client, holder)), [false, true]);
+    assert!(client.pop(&ordered_pop("second")).messages.is_empty());
+    tables::assert_at_master(slave, Stage::Changed);
+    clock.set(shift_s + HOUR_S + 10).expect("set");
+    for topic in ["Timed", "Delayed"] {
+        expect(&mut slave.client(), topic, &["delivered", "waiting"]);
+    }
+    assert!(slave.stop().success());
+}
+
+#[test]
+fn a_released_slave_is_promoted_with_all_state() {
+    let _root = as_root();
+    for archive in fixtures(4, &format!("{NAME}.tar.gz")) {
+        let mut pair = stopped("release-replicated");
+        unpack(&archive, &pair.slave.dir);
+        verify(&mut pair.slave);
+    }
+}
+
+#[test]
+fn a_newly_written_store_passes_the_same_checks() {
+    let _root = as_root();
+    let mut pair = stopped("release-new-replicated");
+    (pair.master.binary, pair.slave.binary) = (writer(), writer());
+    write(&mut pair);
+    export(NAME, &pair.slave.dir, &["store", NOTES]);
+    pair.slave.binary = binary().into();
+    verify(&mut pair.slave);
+}
