@@ -335,9 +335,12 @@ async fn note_taken(
         shard.push_appends();
         let leases = &shard.get::<Pop>().leases;
         part.offsets().for_each(|offset| leases.put(target.key(), Lease::new(&grant, offset)));
-        if let Err(e) = gathered.stored().await {
+        let receipt = gathered.stored().await.inspect_err(|_| {
             part.offsets().for_each(|offset| drop(leases.remove(target.key(), &Lease::new(&grant, offset))));
-            return Err(e.into());
+        })?;
+        if !receipt.replicated && (!shard.holds_lease() || shard.doors.is_closed()) {
+            // The next master may lack the checkpoint, and deliver them at once. If it has it, it revives them.
+            return Ok(());
         }
         count(&shard.get::<Pop>().popped, part.positions.len());
         if shard.config.borrow().pop_limits_in_flight {
