@@ -18,7 +18,7 @@ use std::process::Command;
 use uringmq_bench::Clock;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
-const NEWEST_FORMAT: u32 = 3;
+const NEWEST_FORMAT: u32 = 4;
 /// What clients remember of a store: when it was written, and the handles of what they left open.
 const NOTES: &str = "notes.json";
 
