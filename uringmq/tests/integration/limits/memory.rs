@@ -1,5 +1,6 @@
 //! Clients that stall or flood, under the smallest ceiling: 4 MiB for requests being read, 6 for responses, 4 for sends, and 2 each for
 //! requests in progress and held ones.
+use crate::common::state::GroupQueue;
 use crate::common::{Client, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, send_ext, stays};
 use std::io::Write;
 use uringmq_proto::command::OwnedCommand;
@@ -149,7 +150,9 @@ fn flood(name: &str, settings: &str, count: usize, resource: &str) {
         std::iter::from_fn(|| client.receive().filter(|answer| answer.opaque != marker)).collect();
     assert!(!refused.is_empty() && refused.iter().all(|answer| is_busy(answer, resource)), "{:?}", refused.first());
     client.heartbeat("g", "Flood", ("TAG", "*"), "CONSUME_FROM_LAST_OFFSET");
-    assert_eq!(client.commit("g", "Flood", 0, 1).code, 0);
+    // The response to a commit would wait for the slave.
+    GroupQueue { group: "g", topic: "Flood", queue: 0 }.commit_one_way(&mut client, 1);
+    assert!(eventually(|| client.committed("g", "Flood", 0) == Some(1)));
     assert_eq!(client.pull(&Pull::at("Flood", 0, 0)).code, 0);
     pair.slave.signal("CONT");
     (refused.len()..count).for_each(|_| assert_eq!(client.receive().unwrap().code, 0));

@@ -171,7 +171,7 @@ fn a_table_is_registered_in_parts_and_known_topics_follow_a_change_of_permission
 fn tables_beyond_a_frame_are_listed_and_copied() {
     const COUNT: usize = 26_000;
     // The connection to one broker is idle while the test waits for the other.
-    let mut pair = Pair::new("limits-listed", "serverChannelMaxIdleTimeSeconds=3600", "");
+    let mut pair = Pair::new("limits-listed", "serverChannelMaxIdleTimeSeconds=3600", "replicateState=false");
     let (all_topics, all_groups) = (names("%RETRY%", COUNT, 245), names("g", COUNT, 240));
     let files = [
         (
