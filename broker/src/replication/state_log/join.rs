@@ -40,6 +40,8 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     while !state.has_services.get() && !shard.doors.is_closed() {
         shard.sleep(POLL).await;
     }
+    // The slave may have stored records while it could not fetch the users.
+    queue.users_changed.update(|changed| changed || shard.config().security.authentication);
     let is_first = !queue.is_running.get();
     if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
         logger::write_snapshot(shard).await;

@@ -49,6 +49,20 @@ fn a_slave_that_is_promoted_by_hand_has_all_state() {
 }
 
 #[test]
+fn a_slave_fetches_the_users_that_it_has_missed() {
+    let _root = as_root();
+    let (mut pair, mut client) = established("state-missed-users", "", "");
+    assert!(pair.slave.stop().success());
+    pair.namesrv.kill();
+    pair.slave.set("brokerId=1", &format!("brokerId=1\nhaMasterAddress=127.0.0.1:{}", pair.master.addr.port() + 1));
+    pair.slave.start();
+    assert_success("a user", tables::delete_user(&mut client, "deleted"));
+    assert_success("a topic", tables::delete_topic(&mut client, "Deleted"));
+    pair.namesrv.start();
+    until("the deletions at the slave", || is_revoked(&pair.slave).then_some(()));
+}
+
+#[test]
 fn clients_cannot_use_or_remove_the_state_topic() {
     let _root = as_root();
     let (mut pair, mut client) = established("state-topic", "validateSystemTopicWhenUpdateTopic=false", "");
