@@ -91,7 +91,11 @@ impl Node {
             Ok::<_, DiskError>((lock, LogStore::open(&dir)?, Machine::open(&dir)?))
         })
         .await?;
-        let network = Secured(Network { group: config.group.clone(), peers: peers.clone() }, config.transport.clone());
+        let network = Secured(
+            Network { group: config.group.clone(), peers: peers.clone() },
+            config.transport.clone(),
+            Default::default(),
+        );
         let settings = Arc::new(settings(config).validate().map_err(|error| NodeStartError::Raft(error.to_string()))?);
         let raft_error = |error: &dyn std::fmt::Display| NodeStartError::Raft(error.to_string());
         let raft = Raft::new(number, settings, network, log, machine.clone()).await.map_err(|e| raft_error(&e))?;

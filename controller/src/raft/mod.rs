@@ -8,6 +8,7 @@ pub mod journal;
 pub mod log_store;
 pub mod machine;
 pub mod network;
+mod pool;
 pub(crate) mod rejoin;
 
 openraft::declare_raft_types!(

@@ -1,6 +1,7 @@
 //! The transport between controllers. openraft's messages travel as JSON bodies of remoting frames on the port that brokers also use,
 //! as Apache's controllers do with their own messages. The request codes are specific to UringMQ, so other controller implementations
 //! reject them as unknown.
+use super::pool::Pool;
 use super::{Raft, Types};
 use crate::ControllerError;
 use crate::peers::Peers;
@@ -35,6 +36,8 @@ pub(crate) const STATUS: i32 = 61_005;
 
 /// Between two tries to reach a peer that cannot be reached.
 const AGAIN: Duration = Duration::from_millis(300);
+/// How long a call may take, also after openraft has stopped waiting for it.
+const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// Who asks whom; a message that went astray by a wrong address in a configuration must not count.
 #[derive(Clone, Debug)]
@@ -90,25 +93,24 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// A [`Network`] with TLS and credentials.
-pub(crate) struct Secured(pub Network, pub Arc<Transport>);
+/// A [`Network`] with TLS, credentials and shared connections.
+pub(crate) struct Secured(pub Network, pub Arc<Transport>, pub Arc<Pool>);
 
 impl RaftNetworkFactory<Types> for Secured {
     type Network = Way;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Way {
-        Way { transport: self.1.clone(), ..self.0.new_client(target, node).await }
+        Way { transport: self.1.clone(), pool: self.2.clone(), ..self.0.new_client(target, node).await }
     }
 }
 
-/// The way to one peer: one connection, one message at a time.
-#[derive(Debug)]
+/// The way to one peer.
+#[derive(Clone, Debug)]
 pub struct Way {
     target: u64,
     address: String,
     group: String,
-    /// Taken out during a call, so that a cancelled call closes its connection.
-    client: Option<Client>,
+    pool: Arc<Pool>,
     transport: Arc<Transport>,
 }
 
@@ -116,13 +118,13 @@ type Failed<E> = RPCError<u64, BasicNode, E>;
 
 impl Way {
     pub(crate) fn new(target: u64, address: String, group: String, transport: Arc<Transport>) -> Self {
-        Way { target, address, group, client: None, transport }
+        Way { target, address, group, pool: Arc::default(), transport }
     }
 
     /// One message on a connection of its own.
     pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, question: &Q) -> io::Result<A> {
         let mut client = self.connect().await?;
-        Ok(serde_json::from_slice(&self.exchange(&mut client, code, question).await?)?)
+        Ok(serde_json::from_slice(&self.exchange(&mut client, code, &serde_json::to_vec(question)?).await?)?)
     }
 
     async fn ask<Q: Serialize, A: DeserializeOwned, E: std::error::Error + DeserializeOwned>(
@@ -130,31 +132,44 @@ impl Way {
         code: i32,
         question: &Q,
     ) -> Result<A, Failed<E>> {
-        let mut client = match self.client.take() {
-            Some(client) => client,
-            None => self.connect().await.map_err(|error| Failed::Unreachable(Unreachable::new(&error)))?,
-        };
         // openraft pauses before it tries an unreachable peer again, and only then.
         let lost = |error: io::Error| match error.kind() {
             io::ErrorKind::ConnectionRefused => Failed::Unreachable(Unreachable::new(&error)),
             _ => Failed::Network(NetworkError::new(&error)),
         };
-        let answer = self.exchange(&mut client, code, question).await.map_err(lost)?;
-        self.client = Some(client);
+        let call = async {
+            // As a task, a call that openraft cancels still leaves its connection for the next.
+            let pooled = self.clone().call_pooled(code, serde_json::to_vec(question)?);
+            tokio::spawn(tokio::time::timeout(CALL_MAX, pooled)).await??
+        };
+        let answer = call.await.map_err(lost)?;
         let answer: Result<A, E> =
             serde_json::from_slice(&answer).map_err(|error| lost(io::Error::other(error.to_string())))?;
         answer.map_err(|error| Failed::RemoteError(RemoteError::new(self.target, error)))
+    }
+
+    /// Sends the message again if the peer has closed an idle connection. Raft's messages may be repeated.
+    async fn call_pooled(self, code: i32, body: Vec<u8>) -> io::Result<Vec<u8>> {
+        let call = async |mut client| {
+            let answer = self.exchange(&mut client, code, &body).await?;
+            self.pool.put(&self.address, client).await;
+            Ok(answer)
+        };
+        if let Some(idle) = self.pool.take(&self.address).await
+            && let Ok(answer) = call(idle).await
+        {
+            return Ok(answer);
+        }
+        call(self.connect().await.map_err(|error| io::Error::new(io::ErrorKind::ConnectionRefused, error))?).await
     }
 
     async fn connect(&self) -> io::Result<Client> {
         connect(&self.address, self.transport.client_tls(Purpose::Remoting)).await.map(Client::new)
     }
 
-    async fn exchange(&self, client: &mut Client, code: i32, question: &impl Serialize) -> io::Result<Vec<u8>> {
-        let body = serde_json::to_vec(question).map_err(io::Error::other)?;
+    async fn exchange(&self, client: &mut Client, code: i32, body: &[u8]) -> io::Result<Vec<u8>> {
         let ext = [("group", self.group.as_str().into()), ("to", self.target.into())];
-        let answer =
-            client.call(Request { code, ext: &ext, body: &body, signer: self.transport.credentials() }).await?;
+        let answer = client.call(Request { code, ext: &ext, body, signer: self.transport.credentials() }).await?;
         if answer.code == response::SUCCESS {
             return Ok(answer.body);
         }

@@ -4,6 +4,7 @@ mod against_apache;
 pub mod alone;
 mod inside;
 pub mod members;
+mod slow_connections;
 mod three;
 
 use crate::common::{Client, uringmq};

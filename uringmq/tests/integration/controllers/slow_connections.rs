@@ -1,0 +1,56 @@
+//! Controllers between which a connection takes longer to open than Raft waits for a response.
+use super::until;
+use crate::common::{Client, Node, free_port, test_dir};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+use std::{io, thread};
+use uringmq_proto::codes::request::{CONTROLLER_APPLY_BROKER_ID, CONTROLLER_GET_NEXT_BROKER_ID};
+
+const DELAY: Duration = Duration::from_millis(350);
+
+/// Forwards to a port, and delays the start of each connection.
+fn slow_relay(port: u16) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let addr = listener.local_addr().expect("an address");
+    let relay = move |client: TcpStream| {
+        thread::sleep(DELAY);
+        let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { return };
+        let copy = |mut from: &TcpStream, mut to: &TcpStream| {
+            let _ = (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)); // either side may be closed
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| copy(&client, &server));
+            copy(&server, &client);
+        });
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().take(10_000).flatten() {
+            thread::spawn(move || relay(client));
+        }
+    });
+    addr
+}
+
+#[test]
+fn controllers_that_connect_slowly_write_and_read() {
+    let ports = [(); 3].map(|()| free_port());
+    let relays = ports.map(slow_relay);
+    let all = [0, 1, 2].map(|own| {
+        let peers = [0, 1, 2].map(|n| format!("n{n}-127.0.0.1:{}", if n == own { ports[n] } else { relays[n].port() }));
+        let conf = format!(
+            "bindAddress=127.0.0.1\ncontrollerStorePath=store\ncontrollerDLegerGroup=slow\n\
+             controllerDLegerSelfId=n{own}\ncontrollerDLegerPeers={}\n",
+            peers.join(";")
+        );
+        let mut node = Node::new("controller", test_dir(&format!("controllers-slow-n{own}")), conf, ports[own]);
+        node.launch();
+        node
+    });
+    let fields =
+        [("clusterName", "c"), ("brokerName", "b"), ("appliedBrokerId", "1"), ("registerCheckCode", "127.0.0.1:1;1")];
+    let serves = |mut client: Client| {
+        client.call(CONTROLLER_APPLY_BROKER_ID, &fields, b"");
+        client.call(CONTROLLER_GET_NEXT_BROKER_ID, &fields, b"").get("nextBrokerId") == Some("2")
+    };
+    until("a leader that serves", || all.iter().filter_map(|node| Client::try_connect(node.addr)).any(serves));
+}
