@@ -27,7 +27,7 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
             _ if is_within(again, pop) => "was delivered again while it was invisible",
             _ => continue,
         };
-        // Neither an unordered pop nor a revival waits for the slaves. An acknowledgement confirms all before it.
+        // An unordered pop or a revival goes on if the slaves time out. An acknowledgement confirms all before it.
         let is_confirmed = ack.is_some_and(|ack| ack.call.epoch == pop.call.epoch);
         let was_in_flight = match again.call.epoch == pop.call.epoch {
             true => again.value == RETRY && sent.call.epoch < pop.call.epoch,
