@@ -295,8 +295,10 @@ async fn follow_master(shard: &Rc<Shard>, master: &str) -> Result<(), Ended> {
         Some(_) => ha_address(shard, master).await?,
         None => master.to_owned(),
     };
-    if switch(shard).is_some() && !shard.config().learner {
+    if let Some(switch) = switch(shard).filter(|_| !shard.config().learner) {
+        switch.set_qualified(false);
         follow_once(shard, master, true).await?;
+        switch.set_qualified(true);
     }
     follow_once(shard, master, false).await
 }

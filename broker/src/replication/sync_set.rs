@@ -61,6 +61,8 @@ pub struct Switch {
     /// On a slave: how many copies of the master's tables were requested, and how many are saved.
     pub(super) copies_wanted: Cell<u64>,
     pub(super) copies_saved: Progress,
+    /// On a slave: its connection is no longer a learner's.
+    has_qualified: Cell<bool>,
 }
 
 impl Switch {
@@ -70,6 +72,7 @@ impl Switch {
             standing: StandingFile::new(replicas.standing),
             copies_wanted: Cell::default(),
             copies_saved: Progress::default(),
+            has_qualified: Cell::default(),
             replicas,
             epochs: RefCell::new(epochs),
             joining: RefCell::default(),
@@ -117,6 +120,16 @@ impl Switch {
             self.standing.change(|standing| standing.set_confirmed(&self.epochs.borrow(), readable));
         }
         self.replicas.told.set_log_of(self.standing.get(), shard.marks.written.load(Ordering::Acquire), readable);
+    }
+
+    pub(super) fn set_qualified(&self, has_qualified: bool) {
+        self.has_qualified.set(has_qualified);
+        self.publish_in_sync();
+    }
+
+    fn publish_in_sync(&self) {
+        let is_member = self.view.borrow().set.contains(&self.replicas.id);
+        self.replicas.is_in_sync.store(is_member && self.has_qualified.get(), Ordering::Relaxed);
     }
 
     pub fn note_report(&self, id: i64, caught_up: Option<Instant>) {
@@ -173,6 +186,7 @@ impl Switch {
         }
         let view = self.view.borrow();
         self.joining.borrow_mut().settle(view.stamp());
+        self.publish_in_sync();
         self.count_in_sync(shard);
         if before != view.master && view.master.is_some() && shard.follows() {
             self.master_changed.set();

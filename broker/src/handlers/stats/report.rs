@@ -7,12 +7,14 @@ use crate::base::machine;
 use crate::control::Control;
 use crate::handlers::request::Request;
 use crate::replication::Replication;
+use crate::replication::controller::Replicas;
 use crate::shard::traffic::Series;
 use crate::shard::{Shard, stages};
 use hdrhistogram::{Counter, Histogram};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use uringmq_monitor::priority;
 use uringmq_monitor::report::{Core, Disk, Latency, Node, Scope};
 use uringmq_monitor::survey::Survey;
@@ -111,9 +113,17 @@ pub(crate) fn unready(shard: &Shard) -> Option<String> {
         _ if shard.doors.is_closed() => "the broker is stopping",
         (0, 1..) => "no NameServer has taken the broker's registration",
         _ if shard.follows() && !shard.master_is_there() => "the slave is not connected to its master",
+        _ if is_catching_up(shard) => "the slave is not in the SyncStateSet, or is still catching up",
+        _ if !shard.holds_lease() => "the master's lease has ended",
         _ => return None,
     };
     Some(why.to_owned())
+}
+
+/// A configured learner never joins the set, and is ready without it.
+fn is_catching_up(shard: &Shard) -> bool {
+    let candidate = shard.try_get::<Replicas>().filter(|_| shard.follows() && !shard.config().learner);
+    candidate.is_some_and(|replicas| !replicas.is_in_sync.load(Ordering::Relaxed))
 }
 
 /// The store time of the log's first message.

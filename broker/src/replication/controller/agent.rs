@@ -142,6 +142,7 @@ impl Agent {
             first: agent.view.clone(),
             standing: Default::default(),
             lease: agent.lease.clone(),
+            is_in_sync: Arc::default(),
         };
         let (running, stop) = (role.clone(), stop.clone());
         let thread = std::thread::Builder::new().name("replicas".to_owned());

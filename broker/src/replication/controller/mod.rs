@@ -20,7 +20,7 @@ use crate::shard::components::{Component, Slot};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use thiserror::Error;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::in_sync::{Change, Stamp};
@@ -134,6 +134,8 @@ pub struct Replicas {
     /// As of the start.
     pub(crate) standing: Standing,
     pub(crate) lease: Arc<MasterLease>,
+    /// This slave is in the SyncStateSet, and has caught up since it last connected.
+    pub(crate) is_in_sync: Arc<AtomicBool>,
 }
 
 impl Component for Replicas {

@@ -3,6 +3,7 @@ use super::group::Group;
 use super::{ALL_ACK, FLUSH_SLAVE_TIMEOUT, TOPIC, served};
 use crate::common::{Client, Pull, props, stays, until};
 use crate::compaction;
+use crate::operating::{Http, PROM};
 use serde_json::{Value, json};
 
 fn alone(name: &str, more: &str) -> (Group, Client) {
@@ -50,13 +51,15 @@ fn a_replica_that_is_elected_as_it_joins_has_compacted_messages_and_queue_ends()
 
 #[test]
 fn a_replica_with_only_the_last_segment_joins_when_the_others_have_expired() {
-    let (mut group, mut client) = alone("failover-last-file", "syncFromLastFile=true");
+    let (mut group, mut client) = alone("failover-last-file", &format!("{PROM}syncFromLastFile=true"));
     (0..2).for_each(|_| _ = client.sent(TOPIC, 0, "", &vec![7; 600_000]));
     group.add();
     for _ in 0..2 {
         until("the last segment", || (group.written(1) == group.written(0)).then_some(()));
         assert!(stays(|| group.set().len() == 1));
         until("the reason", || group.brokers[1].log().contains("stays out of the SyncStateSet").then_some(()));
+        let (status, why) = Http::of(&group.brokers[1]).get("/readyz");
+        assert!(status == 503 && why.contains("not in the SyncStateSet"), "{why}");
         group.brokers[1].kill();
         group.brokers[1].start();
     }
@@ -64,6 +67,7 @@ fn a_replica_with_only_the_last_segment_joins_when_the_others_have_expired() {
     until("the next segment", || (group.written(1) == group.written(0)).then_some(()));
     client.ok(25, &[], b"commitLogBytesMax=2097152");
     group.in_sync(&[1, 2]);
+    until("readiness", || (Http::of(&group.brokers[1]).get("/readyz").0 == 200).then_some(()));
     group.no_panic();
 }
 

@@ -5,6 +5,7 @@ use super::tables::READERS;
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_not_replicated, assert_success, queue_count};
 use crate::common::{Client, free_port, until};
 use crate::failover::group::Group;
+use crate::operating::{Http, PROM};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -14,7 +15,7 @@ use uringmq_proto::codes::request::UPDATE_BROKER_CONFIG;
 const LEASE: Duration = Duration::from_secs(5);
 
 fn settings() -> String {
-    format!("{LOG_ONLY}\nhaSendHeartbeatInterval=1000\ncontrollerHeartBeatTimeoutMills={}", LEASE.as_millis())
+    format!("{PROM}{LOG_ONLY}\nhaSendHeartbeatInterval=1000\ncontrollerHeartBeatTimeoutMills={}", LEASE.as_millis())
 }
 
 /// A broker's only route to the controller.
@@ -118,6 +119,7 @@ fn a_master_that_is_cut_off_from_the_controller_and_replaced_stops_acknowledging
     let mut client = next_master(&group, epoch);
     await_service(&mut deposed, false);
     assert_acknowledges_nothing(&mut deposed);
+    assert_eq!(Http::of(&group.brokers[0]).get("/readyz"), (503, "the master's lease has ended\n".to_owned()));
     assert!(!READERS.lock(&mut client, "second"));
 
     relay.restore();
