@@ -32,8 +32,11 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     };
     state.opened_end.set(opened.end.0);
     Delivered::of(shard).next_list.set(end);
-    let Some(next) = stored.next else {
-        return position::amend(shard, |position| *position = Position::default()).await.map(|()| None);
+    // A slave without any record takes a snapshot, instead of replaying the whole history over its newer tables.
+    let Some(next) = stored.next.filter(|_| end > 0 || !shard.follows()) else {
+        let unused =
+            Position { has_own_changes: stored.has_own_changes || stored.next.is_some(), ..Position::default() };
+        return amend_unless_full(shard, |position| position.clone_from(&unused)).await.map(|()| None);
     };
     let (is_ahead, was_master) = (next > end, stored.is_master);
     let has_own_changes = stored.has_own_changes || was_master || is_ahead || opened.report.ordered_cut.is_some();

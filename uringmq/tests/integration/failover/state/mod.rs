@@ -115,6 +115,23 @@ fn tables_survive_a_kill_of_all_members() {
 }
 
 #[test]
+fn a_replica_that_lost_its_log_does_not_replay_the_history() {
+    let _root = as_root();
+    let (mut group, mut client) = established("state-lost-log", "checkSyncStateSetPeriod=100", "");
+    group.brokers[1].kill();
+    group.in_sync(&[1]);
+    tables::change(&mut client, assert_success);
+    client.create_topic("Transient", 1);
+    client.delete_topic("Transient");
+    std::fs::remove_dir_all(group.brokers[1].store().join("commitlog")).expect("the log");
+    group.brokers[1].start();
+    await_running_in_sync(&group);
+    elect_another(&mut group);
+    tables::assert_at_master(&group.brokers[1], Stage::Changed);
+    assert!(!group.brokers[1].log().contains("Transient"));
+}
+
+#[test]
 fn commits_without_a_response_and_pending_resets_reach_the_next_master() {
     let _root = as_root();
     let (mut group, mut client) = established("state-commits", "", "");
