@@ -354,7 +354,7 @@ QUICK=(unit interop-short operations security-short grpc-short pairs-short store
 FULL=(unit interop stores controller campaign grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger chaos kill kill-sync)
 # After FULL, with a release build.
 SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big million-timers deb kill-20 kill-sync-20 deny)
-# One by one before FULL, with a release build: a second cluster on the same cores would cause elections that no fault explains.
+# Before FULL, with a release build. Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-100 cluster-upgrade)
 
 case ${1:-} in
@@ -365,7 +365,7 @@ case ${1:-} in
     ;;
   long)
     for name in "${FIRST[@]}" release; do run_stage "$name"; done
-    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 1 "${CLUSTERS[@]}"
+    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 2 "${CLUSTERS[@]}"
     side_by_side 3 "${FULL[@]}"
     # A debug build would take a fraction of the load.
     URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 5 "${SOAKS[@]}"
