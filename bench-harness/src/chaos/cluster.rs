@@ -21,6 +21,7 @@ mod replace;
 mod report;
 mod restart;
 mod secrets;
+mod upgrade;
 mod wait;
 mod workloads;
 
@@ -100,7 +101,7 @@ pub(crate) struct ClusterArgs {
     /// Largest body in bytes
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(12..=65536))]
     size: u32,
-    /// Seconds of commits, before the last one, that a consumer may have to repeat after a failover; twice that with --upgrade-from, where it applies to all state
+    /// Seconds of commits, before the last one, that a consumer may have to repeat after a failover
     #[arg(long, default_value_t = 15)]
     window_secs: u32,
     /// Name prefix for namespaces, links and cgroups; concurrent runs need different prefixes and subnets
@@ -392,13 +393,12 @@ impl Run {
     fn judge(&mut self, replicas: Option<Vec<Replica>>, seed: u64) -> Result<u64, BenchError> {
         self.end_clients()?;
         let events = self.history.finish()?;
-        // While tables change all the time, slaves of 42f71ec were measured to be up to 17 s behind.
-        let window_ms = i64::from(self.args.window_secs) * if self.args.upgrade_from.is_some() { 2000 } else { 1000 };
+        let window_ms = i64::from(self.args.window_secs) * 1000;
         let rules = Rules { nothing_lost: !self.args.asynchronous, window_ms };
         report::print_failovers(&events, seed);
         let mut all = self.wrong.clone();
         for workload in self.args.workloads() {
-            let findings = judge::judge(&events, workload, window_ms);
+            let findings = judge::judge(&events, workload);
             report::print_state(workload, &findings);
             all.extend(findings.violations);
         }

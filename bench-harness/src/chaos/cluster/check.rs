@@ -8,7 +8,8 @@
 //! - Every acknowledged message was consumed. Every consumed message is in the final log.
 //! - A consumer never resumes before an offset that it committed more than one window before its last commit. A period in which it could
 //!   not commit, because no broker was serving, counts as at most one second: slaves copy offsets only from a master.
-use super::history::{Event, Outcome};
+//!   During an upgrade the window is zero.
+use super::history::{Event, Impact, Outcome};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// Faults told in words; the rest is counted.
@@ -228,8 +229,11 @@ fn going_back(events: &[Event], rules: &Rules, verdict: &mut Verdict) {
     let mut commits: HashMap<u32, Vec<(i64, i64)>> = HashMap::new();
     let mut clocks: HashMap<u32, (i64, i64)> = HashMap::new();
     let mut next: HashMap<u32, i64> = HashMap::new();
+    let mut window_ms = rules.window_ms;
     for event in events {
         match event {
+            Event::Fault { impact: Impact::Upgrade, .. } => window_ms = 0,
+            Event::Healed { .. } => window_ms = rules.window_ms,
             Event::Commit { at_ms, queue, offset, .. } => {
                 let (clock, before) = clocks.get(queue).copied().unwrap_or((0, *at_ms));
                 let clock = clock + (at_ms - before).min(GAP_MAX_MS);
@@ -239,14 +243,13 @@ fn going_back(events: &[Event], rules: &Rules, verdict: &mut Verdict) {
             Event::Resume { queue, offset, broker, .. } => {
                 let of_queue = commits.entry(*queue).or_default();
                 let newest = of_queue.last().copied().unwrap_or_default();
-                let old = of_queue.iter().filter(|(at, _)| *at <= newest.0 - rules.window_ms);
+                let old = of_queue.iter().filter(|(at, _)| *at <= newest.0 - window_ms);
                 let safe = old.map(|(_, offset)| *offset).max();
                 verdict.back_max = verdict.back_max.max(newest.1 - (*offset).max(0));
                 if let Some(safe) = safe.filter(|safe| rules.nothing_lost && offset < safe) {
                     verdict.violation(format!(
-                        "the consumer of queue {queue} resumed at {offset} of broker {broker}, though {safe} was committed more than {} ms \
-                         before its last commit",
-                        rules.window_ms
+                        "the consumer of queue {queue} resumed at {offset} of broker {broker}, though {safe} was committed more than {window_ms} ms \
+                         before its last commit"
                     ));
                 }
                 // What was forgotten is committed anew.

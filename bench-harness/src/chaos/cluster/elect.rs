@@ -37,12 +37,17 @@ pub(super) fn member(nodes: &Nodes, broker: NodeId) -> Result<(), BenchError> {
     })
 }
 
+/// Waits until a slave is no longer in the SyncStateSet.
+pub(super) fn await_removal(nodes: &Nodes, slave: NodeId) -> Result<(), BenchError> {
+    let address = nodes.at(slave).to_string();
+    let has_left = || leader(nodes).is_some_and(|(_, group)| member_id(&group, &address).is_none());
+    wait::require(&format!("{slave} to leave the SyncStateSet"), has_left)
+}
+
 /// Kills a slave, lets it fall behind or replaces it by an empty one, and elects it the moment it is in sync.
 pub(super) fn joiner(nodes: &mut Nodes, slave: NodeId, is_empty: bool) -> Result<(), BenchError> {
     nodes.kill(slave);
-    let address = nodes.at(slave).to_string();
-    let has_left = || leader(nodes).is_some_and(|(_, group)| member_id(&group, &address).is_none());
-    wait::require(&format!("{slave} to leave the SyncStateSet"), has_left)?;
+    await_removal(nodes, slave)?;
     wait::rest(Duration::from_secs(1))?;
     if is_empty { replace::broker(nodes, slave) } else { nodes.start(slave) }?;
     member(nodes, slave)

@@ -90,7 +90,7 @@ pub(super) enum Impact {
     Planned,
     /// A repeat of what was in flight.
     Crash,
-    /// What the older release does not replicate before it responds.
+    /// What the older release's master holds only in memory.
     Upgrade,
 }
 

@@ -14,13 +14,35 @@ use timeline::Timeline;
 /// The most operations that a violation shows.
 const EVIDENCE_MAX: usize = 12;
 
+/// Why a finding is not a violation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Excuse {
+    InFlight,
+    ForgottenLock,
+    ForgottenReset,
+    ForgottenTimerDelivery,
+    InterruptedCommit,
+}
+
+impl Excuse {
+    /// Follows a count in the report.
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Excuse::InFlight => "repeats of what was in flight in a crash",
+            Excuse::ForgottenLock => "locks that the older master held only in memory",
+            Excuse::ForgottenReset => "pending resets of which the older master saved only the offset",
+            Excuse::ForgottenTimerDelivery => "repeats of timers of the slot in which the older master stopped",
+            Excuse::InterruptedCommit => "repeats of commits that the older master's stop interrupted",
+        }
+    }
+}
+
 /// The outcome of one workload.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub(super) acknowledged: BTreeMap<Action, usize>,
     pub(super) indeterminate: usize,
-    /// Repeats of what was in flight in a crash, and what an older release does not promise.
-    pub(super) excused: usize,
+    pub(super) excused: BTreeMap<Excuse, usize>,
     pub(super) violations: Vec<String>,
 }
 
@@ -41,14 +63,16 @@ impl Judge<'_> {
         self.findings.violations.push(format!("{:?} {}: {what}\n    {lines}", last.workload, last.key));
     }
 
-    fn violation_unless(&mut self, is_excused: bool, what: &str, evidence: &[&Operation]) {
-        if is_excused { self.findings.excused += 1 } else { self.violation(what, evidence) }
+    fn violation_unless(&mut self, excuse: Option<Excuse>, what: &str, evidence: &[&Operation]) {
+        match excuse {
+            Some(excuse) => *self.findings.excused.entry(excuse).or_default() += 1,
+            None => self.violation(what, evidence),
+        }
     }
 }
 
-/// An older release may lose the state of the last `window_ms` when its master changes.
-pub(super) fn judge(events: &[Event], workload: Workload, window_ms: i64) -> Findings {
-    let mut judge = Judge { timeline: &Timeline::of(events, window_ms), findings: Findings::default() };
+pub(super) fn judge(events: &[Event], workload: Workload) -> Findings {
+    let mut judge = Judge { timeline: &Timeline::of(events), findings: Findings::default() };
     let all = Vec::from_iter(events.iter().filter_map(|event| match event {
         Event::State(operation) if operation.workload == workload => Some(operation),
         _ => None,

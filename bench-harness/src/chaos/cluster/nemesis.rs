@@ -3,16 +3,13 @@ use super::history::{History, Impact};
 use super::net::{Cut, HOST};
 use super::nodes::{BROKERS, CLIENT_PORTS, NodeId, Nodes, Role};
 use super::restart::{self, Loss};
-use super::{clocks, elect, replace};
+use super::{clocks, elect, replace, upgrade};
 use crate::support::error::BenchError;
 use crate::support::peer::mix;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use std::fmt;
 use std::time::Duration;
-
-/// Before each step of an upgrade, so that some state is older than what the upgrade may lose.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
@@ -54,7 +51,7 @@ pub(crate) enum Kind {
     EmptyLog,
     /// The master's client ports are blocked while its HA port works; then it is killed
     BlockPort,
-    /// The rolling restart that `--upgrade-from` begins with
+    /// The upgrade that `--upgrade-from` begins with
     #[value(skip)]
     Upgrade,
 }
@@ -122,7 +119,8 @@ enum What {
     Elect { slave: NodeId },
     ElectJoiner { slave: NodeId, is_empty: bool },
     Stop,
-    Rolling { pause: Duration },
+    Rolling,
+    Upgrade,
     StopAll,
     KillAll,
     Lose { loss: Loss, kills_all: bool },
@@ -161,7 +159,7 @@ impl Fault {
         let slave = |dice: &mut Dice| NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS);
         let target = match dice.below(10) {
             _ if kind == Kind::ReplaceController => NodeId::controller(0),
-            any if matches!(kind, Kind::RollingRestart | Kind::Upgrade | Kind::ShortLog | Kind::EmptyLog) => {
+            any if matches!(kind, Kind::RollingRestart | Kind::ShortLog | Kind::EmptyLog) => {
                 NodeId::broker((master + any as usize) % BROKERS)
             }
             _ if masters_only || matches!(kind, Kind::Elect | Kind::ElectJoiner | Kind::BlockPort) => {
@@ -201,8 +199,8 @@ impl Fault {
             Kind::Elect => (What::Elect { slave: slave(dice) }, true),
             Kind::ElectJoiner => (What::ElectJoiner { slave: slave(dice), is_empty: dice.below(2) == 0 }, true),
             Kind::Stop => (What::Stop, true),
-            Kind::RollingRestart => (What::Rolling { pause: Duration::from_millis(500) }, false),
-            Kind::Upgrade => (What::Rolling { pause: UPGRADE_PAUSE }, false),
+            Kind::RollingRestart => (What::Rolling, false),
+            Kind::Upgrade => (What::Upgrade, false),
             Kind::StopAll => (What::StopAll, false),
             Kind::KillAll => (What::KillAll, false),
             Kind::ShortLog | Kind::EmptyLog => {
@@ -243,7 +241,8 @@ impl Fault {
             What::Elect { slave } => elect::member(nodes, slave)?,
             What::ElectJoiner { slave, is_empty } => elect::joiner(nodes, slave, is_empty)?,
             What::Stop => nodes.stop(&[self.target])?,
-            What::Rolling { pause } => restart::rolling(nodes, history, self.target.index, pause)?,
+            What::Rolling => restart::rolling(nodes, history, self.target.index)?,
+            What::Upgrade => upgrade::group(nodes, history, self.target)?,
             What::StopAll => nodes.stop(&nodes.current())?,
             What::KillAll => nodes.kill_together(&nodes.current()),
             What::Lose { loss, kills_all } => restart::with_loss(nodes, history, self.target, loss, kills_all)?,
@@ -255,7 +254,7 @@ impl Fault {
     pub(super) fn heal(&self, nodes: &mut Nodes) -> Result<(), BenchError> {
         match self.what {
             What::Kill | What::Stop | What::StopAll | What::KillAll | What::Lose { .. } => nodes.start_stopped()?,
-            What::Elect { .. } | What::ElectJoiner { .. } | What::Rolling { .. } => {}
+            What::Elect { .. } | What::ElectJoiner { .. } | What::Rolling | What::Upgrade => {}
             What::BlockPort { from } => {
                 nodes.kill(self.target);
                 nodes.net.block(self.target.host(), &CLIENT_PORTS, &self.others(from), false)?;
@@ -315,7 +314,8 @@ impl fmt::Display for Fault {
             What::ReplaceController { killed: true } => write!(f, ", killed first"),
             What::Elect { slave } | What::ElectJoiner { slave, is_empty: false } => write!(f, "'s successor, {slave}"),
             What::ElectJoiner { slave, is_empty: true } => write!(f, "'s successor, an empty {slave}"),
-            What::Rolling { .. } => write!(f, " and then the others"),
+            What::Upgrade => write!(f, " and its slaves"),
+            What::Rolling => write!(f, " and then the others"),
             What::Lose { loss, kills_all } => {
                 let loss = format!("{loss:?}").to_lowercase();
                 write!(f, ", which loses its {loss}{}", if kills_all { ", with all brokers killed" } else { "" })

@@ -158,8 +158,13 @@ impl Nodes {
 
     /// Writes a node's configuration. It lists the present controllers, and is not updated when they change.
     pub(super) fn configure(&self, id: NodeId) -> Result<(), BenchError> {
+        self.configure_with(id, "")
+    }
+
+    /// Writes a node's configuration with `lines` at its end.
+    pub(super) fn configure_with(&self, id: NodeId, lines: &str) -> Result<(), BenchError> {
         let path = self.conf(id);
-        fs::write(&path, format!("{}{}", self.setting.common, self.configuration(id)))
+        fs::write(&path, format!("{}{}{lines}", self.setting.common, self.configuration(id)))
             .map_err(BenchError::io(path.display().to_string()))
     }
 

@@ -76,9 +76,11 @@ pub(super) fn print_state(workload: Workload, findings: &Findings) {
     let Findings { acknowledged, indeterminate, excused, violations } = findings;
     let counts = Vec::from_iter(acknowledged.iter().map(|(action, count)| format!("{count} {action:?}"))).join(", ");
     println!(
-        "{workload:?}: {counts}; {indeterminate} indeterminate, {excused} excused, {} violations",
+        "{workload:?}: {counts}; {indeterminate} indeterminate, {} excused, {} violations",
+        excused.values().sum::<usize>(),
         violations.len()
     );
+    excused.iter().for_each(|(excuse, count)| println!("  excused: {count} {}", excuse.text()));
     violations.iter().take(PRINTED_MAX).for_each(|text| println!("VIOLATION: {text}"));
 }
 

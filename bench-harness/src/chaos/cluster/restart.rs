@@ -15,14 +15,12 @@ pub(super) enum Loss {
     Store,
 }
 
-/// Stops and starts each broker, from `first` on. Before each stop the whole group serves for `pause`. A broker that
-/// ran an older binary is upgraded.
-pub(super) fn rolling(nodes: &mut Nodes, history: &History, first: usize, pause: Duration) -> Result<(), BenchError> {
+/// Stops and starts each broker, from `first` on. Before each stop the whole group serves for half a second.
+pub(super) fn rolling(nodes: &mut Nodes, history: &History, first: usize) -> Result<(), BenchError> {
     for broker in (first..first + BROKERS).map(|index| NodeId::broker(index % BROKERS)) {
         wait::whole(history)?;
-        wait::rest(pause)?;
+        wait::rest(Duration::from_millis(500))?;
         nodes.stop(&[broker])?;
-        nodes.upgrade(broker);
         nodes.start(broker)?;
     }
     Ok(())

@@ -165,3 +165,13 @@ fn a_consumer_goes_back_within_its_window_only() {
     let back = with(&[pulled(&[(2, 3)])]);
     assert!(back.violations == 1 && back.told[0].contains("offset 2 after 3"), "{back:?}");
 }
+
+#[test]
+fn an_upgrade_keeps_the_last_commit() {
+    for (impact, resumed, violations) in [(Impact::Upgrade, 4, 0), (Impact::Upgrade, 3, 1), (Impact::Crash, 3, 0)] {
+        let (mut events, replicas) = good();
+        let fault = Event::Fault { at_ms: 9, kind: "", what: String::new(), broker: None, of_master: false, impact };
+        events.extend([fault, commit(1000, 3), commit(1100, 4), resume(resumed)]);
+        assert_eq!(told(&events, &replicas).len(), violations);
+    }
+}

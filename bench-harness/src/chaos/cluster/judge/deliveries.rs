@@ -1,6 +1,6 @@
 //! A timer, a delayed message or a transaction must reach its topic once, or never, as the delivery model says.
-use super::Judge;
 use super::timeline::Timeline;
+use super::{Excuse, Judge};
 use crate::chaos::cluster::operation::{Action, Operation, Workload};
 use crate::model::ops::Topic;
 use crate::model::reference::{Entry, Fault, Model, Promise, Symptom};
@@ -15,27 +15,26 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
         return judge.violation("was never sent", history);
     }
     if let Err(fault) = replay(history) {
-        let (what, is_excused) = match fault.symptom {
-            Symptom::NotStored => {
-                ("is lost", sent.workload == Workload::NewTopicTimers && timeline.may_be_uncopied(sent))
-            }
-            Symptom::Early => ("was delivered early", false),
-            _ if sent.workload == Workload::Transactions => ("was delivered without a commit", false),
-            // An older release that becomes master delivers timers before it has replayed their recalls.
-            _ => ("was delivered after its recall", timeline.may_be_uncopied(sent)),
+        let what = match fault.symptom {
+            Symptom::NotStored => "is lost",
+            Symptom::Early => "was delivered early",
+            _ if sent.workload == Workload::Transactions => "was delivered without a commit",
+            _ => "was delivered after its recall",
         };
-        judge.violation_unless(is_excused, what, history);
+        judge.violation(what, history);
     }
     let is_end = |operation: &&Operation| matches!(operation.action, Action::Commit | Action::Rollback);
     let ended = history.iter().copied().filter(is_end).find(|end| end.is_acknowledged());
     let copies = Vec::from_iter(history.iter().filter(|operation| operation.action == Action::Receive));
-    for pair in copies.windows(2) {
-        judge.violation_unless(may_repeat(timeline, sent, ended, pair[0]), "was delivered twice", history);
+    for (index, pair) in copies.windows(2).enumerate() {
+        let excuse = may_repeat(timeline, sent, ended, pair[0]).then_some(Excuse::InFlight);
+        let excuse = excuse.or_else(|| repeated_by_upgrade(timeline, history, pair[1]).filter(|_| index == 0));
+        judge.violation_unless(excuse, "was delivered twice", history);
     }
     if let Some(end) = ended
         && history.iter().any(|check| check.action == Action::Check && check.call.epoch > end.call.epoch)
     {
-        judge.violation_unless(timeline.may_be_uncopied(end), "was open again after its end", history);
+        judge.violation("was open again after its end", history);
     }
     if sent.workload == Workload::Transactions && sent.is_acknowledged() && !history.iter().any(is_end) {
         judge.violation("was never checked", history);
@@ -45,7 +44,24 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
 fn may_repeat(timeline: &Timeline<'_>, sent: &Operation, ended: Option<&Operation>, copy: &Operation) -> bool {
     // A commit that its first master has acknowledged is no longer in flight.
     let is_settled = ended.is_some_and(|end| end.call.epoch == sent.call.epoch);
-    timeline.is_in_crash(copy) && !is_settled || timeline.may_be_uncopied(copy) || timeline.may_be_uncopied(sent)
+    timeline.is_in_crash(copy) && !is_settled
+}
+
+/// Release 42f71ec saves the progress of timers only in whole slots. And its shutdown writes the last op message without
+/// waiting for the commits in progress, so those can be stored and yet stay open.
+fn repeated_by_upgrade(timeline: &Timeline<'_>, history: &[&Operation], repeat: &Operation) -> Option<Excuse> {
+    let mut at_older_master = history.iter().filter(|operation| timeline.spans_upgrade(operation, repeat));
+    match repeat.workload {
+        Workload::Timers | Workload::NewTopicTimers => {
+            let sent = at_older_master.find(|operation| operation.action == Action::Send)?;
+            timeline.is_in_last_slot(sent.due_ms).then_some(Excuse::ForgottenTimerDelivery)
+        }
+        Workload::Transactions => {
+            let commit = at_older_master.find(|operation| operation.action == Action::Commit)?;
+            timeline.failed_in_restart(commit).then_some(Excuse::InterruptedCommit)
+        }
+        _ => None,
+    }
 }
 
 /// Gives the model the history up to the first delivery.

@@ -1,7 +1,7 @@
 //! A read of a key must return its last acknowledged value, or that of a later indeterminate change. A read confirms
 //! nothing, because a master shows changes before its slaves have them.
-use super::Judge;
 use super::timeline::Timeline;
+use super::{Excuse, Judge};
 use crate::chaos::cluster::operation::{ABSENT, Action, Operation, RESET_PENDING, Workload};
 
 pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
@@ -19,9 +19,9 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
                 (Workload::Locks, ABSENT) => "the queue has two holders".to_owned(),
                 _ => format!("read '{value}', but expected one of {possible:?}"),
             };
-            let is_excused = older_release_allows(judge.timeline, &evidence, operation);
+            let excuse = forgotten_in_upgrade(judge.timeline, &evidence, operation);
             evidence.push(operation);
-            judge.violation_unless(is_excused, &what, &evidence);
+            judge.violation_unless(excuse, &what, &evidence);
             possible.push(value);
         } else if evidence.last().is_some_and(|last| last.call.epoch != operation.call.epoch) {
             evidence.push(operation);
@@ -29,23 +29,13 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     }
 }
 
-/// Slaves of an older release poll for tables, so the last changes may be missing. They copy neither locks nor the
-/// fact that a reset is pending.
-fn older_release_allows(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> bool {
-    let is_binding = |operation: &Operation| operation.action != Action::Read && operation.is_acknowledged();
-    let Some(last) = earlier.iter().rfind(|operation| is_binding(operation)) else { return false };
-    if last.call.epoch == read.call.epoch || !timeline.precedes_upgrade(last) {
-        return false;
-    }
-    match read.workload {
-        Workload::Locks => true,
-        // The parts of these values are copied separately, so they may be of different ages.
-        Workload::Topics | Workload::Users if timeline.may_be_uncopied(last) => true,
-        _ => {
-            let copied = earlier.iter().rposition(|change| is_binding(change) && !timeline.may_be_uncopied(change));
-            let values = earlier[copied.unwrap_or(0)..].iter().map(|operation| operation.value.as_str());
-            let mut values = values.chain(copied.is_none().then_some(ABSENT));
-            values.any(|value| value.trim_end_matches(RESET_PENDING) == read.value.trim_end_matches(RESET_PENDING))
-        }
-    }
+/// Release 42f71ec saves neither its locks nor the fact that a reset is pending. It does save the offset of the reset.
+fn forgotten_in_upgrade(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> Option<Excuse> {
+    let binding = earlier.iter().rposition(|change| change.action != Action::Read && change.is_acknowledged());
+    let mut candidates = earlier[binding.unwrap_or(0)..].iter().filter(|change| timeline.spans_upgrade(change, read));
+    candidates.find_map(|change| match change.action {
+        Action::Lock if read.value == ABSENT => Some(Excuse::ForgottenLock),
+        Action::Reset if change.value.strip_suffix(RESET_PENDING) == Some(&read.value) => Some(Excuse::ForgottenReset),
+        _ => None,
+    })
 }

@@ -1,6 +1,6 @@
 //! A popped message comes again until it is acknowledged, but not while it is invisible, and not afterwards. The
 //! delivery model's accounts cannot judge this, because they need the response of every pop.
-use super::Judge;
+use super::{Excuse, Judge};
 use crate::chaos::cluster::operation::{Action, Operation, RETRY, Workload};
 use crate::model::reference::CLOCK_SLACK_MS;
 use std::collections::BTreeMap;
@@ -33,10 +33,9 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
             true => again.value == RETRY && sent.call.epoch < pop.call.epoch,
             false => !is_confirmed,
         };
-        let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop)
-            || history.iter().any(|operation| timeline.may_be_uncopied(operation));
+        let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop);
         // There are two copies from here on, which the history cannot tell apart.
-        return judge.violation_unless(is_excused, what, history);
+        return judge.violation_unless(is_excused.then_some(Excuse::InFlight), what, history);
     }
 }
 
@@ -57,8 +56,7 @@ pub(super) fn check_order(judge: &mut Judge<'_>, history: &[&Operation]) {
                         _ if *key < operation.key => "was delivered before an earlier message was acknowledged",
                         _ => return true,
                     };
-                    let is_excused = earlier.action == Action::Receive && judge.timeline.may_be_uncopied(earlier);
-                    judge.violation_unless(is_excused, what, &[earlier, operation]);
+                    judge.violation(what, &[earlier, operation]);
                     false
                 });
                 open.insert(operation.key, operation);

@@ -7,7 +7,7 @@ use crate::chaos::cluster::operation::{ABSENT, Call, RETRY};
 
 fn at(second: i64, action: Action) -> Operation {
     let (at_ms, epoch) = (second * 1000, if second > 100 { 2 } else { 1 });
-    let call = Call { begun_ms: at_ms, done_ms: at_ms, broker: epoch as usize, epoch, failure: None };
+    let call = Call { begun_ms: at_ms, done_ms: at_ms, broker: 1, epoch, failure: None };
     Operation { workload: Topics, key: 1, action, value: String::new(), due_ms: 0, call }
 }
 
@@ -30,14 +30,19 @@ impl Operation {
     }
 }
 
-fn violations(workload: Workload, impact: Impact, history: &[Operation]) -> Vec<String> {
+fn findings(workload: Workload, impact: Impact, history: &[Operation]) -> Findings {
     let mut events = vec![
         Event::Fault { at_ms: 100_000, kind: "", what: "a test".to_owned(), broker: Some(1), of_master: true, impact },
-        Event::Master { at_ms: 100_500, epoch: 2, broker: 2 },
+        Event::State(Operation { workload: Modes, ..at(100, Read).second_key().of(ABSENT) }),
+        Event::Master { at_ms: 100_500, epoch: 2, broker: 1 },
         Event::Healed { at_ms: 103_000, took_ms: Some(1) },
     ];
     events.extend(history.iter().map(|operation| Event::State(Operation { workload, ..operation.clone() })));
-    judge(&events, workload, 15_000).violations
+    judge(&events, workload)
+}
+
+fn violations(workload: Workload, impact: Impact, history: &[Operation]) -> Vec<String> {
+    findings(workload, impact, history).violations
 }
 
 #[track_caller]
@@ -76,15 +81,61 @@ fn an_indeterminate_change_may_show_and_vanish_until_the_next_acknowledged_one()
 }
 
 #[test]
-fn an_upgrade_may_undo_only_recent_changes_of_a_replaced_master() {
-    let history = |changed, read, value| [at(1, Create).of("a"), at(changed, Change).of("b"), at(read, Read).of(value)];
-    for workload in [Groups, Topics] {
-        passes(workload, Upgrade, &history(90, 101, "a"));
-        for (changed, read) in [(80, 101), (90, 91), (101, 102)] {
-            fails(workload, Upgrade, &history(changed, read, "a"), "read 'a'");
-        }
+fn an_upgrade_undoes_no_change() {
+    for workload in [Topics, Groups, Users, Offsets, Modes] {
+        fails(workload, Upgrade, &[at(1, Create).of("a"), at(100, Change).of("b"), at(101, Read).of("a")], "read 'a'");
     }
-    fails(Groups, Upgrade, &history(90, 101, ABSENT), "read 'absent'");
+    let sent = || at(99, Send).due(100);
+    fails(NewTopicTimers, Upgrade, &[sent()], "is lost");
+    fails(Timers, Upgrade, &[sent().due(105), at(100, Recall), at(105, Receive)], "after its recall");
+    fails(Delays, Upgrade, &[sent(), at(100, Receive), at(101, Receive)], "twice");
+    fails(Transactions, Upgrade, &[sent(), at(100, Rollback), at(102, Check)], "open again");
+    let popped = [sent(), at(100, Receive).due(106), at(101, Receive).due(107)];
+    fails(Pops, Upgrade, &popped, "invisible");
+    fails(OrderedPops, Upgrade, &popped, "two holders");
+}
+
+#[test]
+fn an_upgrade_repeats_only_the_last_slot_of_timers_and_only_once() {
+    let history = |due| vec![at(90, Send).due(due), at(due, Receive), at(102, Receive)];
+    assert_eq!(findings(Timers, Upgrade, &history(100)).excused, [(Excuse::ForgottenTimerDelivery, 1)].into());
+    fails(Timers, Upgrade, &history(98), "twice");
+    fails(Timers, Upgrade, &history(101), "twice");
+    fails(Timers, Planned, &history(100), "twice");
+    fails(Timers, Upgrade, &[history(100), vec![at(103, Receive)]].concat(), "twice");
+}
+
+#[test]
+fn an_upgrade_repeats_only_a_commit_that_it_interrupts() {
+    let history = |commit| [at(90, Send), commit, at(101, Receive), at(102, Commit), at(102, Receive)];
+    let interrupted = findings(Transactions, Upgrade, &history(at(100, Commit).failed()));
+    assert_eq!(interrupted.excused, [(Excuse::InterruptedCommit, 1)].into());
+    fails(Transactions, Upgrade, &history(at(100, Commit)), "twice");
+    fails(Transactions, Upgrade, &history(at(95, Commit).failed()), "twice");
+}
+
+#[test]
+fn an_upgrade_frees_locks_only_at_the_restart_of_the_older_master() {
+    let history = |locked, taken| [at(locked, Lock).of("held"), at(taken, Read).of(ABSENT)];
+    assert_eq!(findings(Locks, Upgrade, &history(70, 101)).excused, [(Excuse::ForgottenLock, 1)].into());
+    fails(Locks, Upgrade, &history(70, 100), "two holders");
+    fails(Locks, Upgrade, &[history(70, 101), history(101, 102)].concat(), "two holders");
+    for (broker, epoch) in [(2, 2), (1, 3)] {
+        let [locked, mut taken] = history(70, 101);
+        (taken.call.broker, taken.call.epoch) = (broker, epoch);
+        fails(Locks, Upgrade, &[locked, taken], "two holders");
+    }
+    fails(Locks, Upgrade, &[at(70, Lock).of("held"), at(99, Unlock).of(ABSENT), at(101, Read).of("held")], "'held'");
+}
+
+#[test]
+fn an_upgrade_keeps_the_offset_of_a_pending_reset() {
+    let history =
+        |reset, read| [at(1, Commit).of("40"), at(reset, Reset).of("7, reset pending"), at(102, Read).of(read)];
+    assert_eq!(findings(Offsets, Upgrade, &history(99, "7")).excused, [(Excuse::ForgottenReset, 1)].into());
+    fails(Offsets, Upgrade, &history(99, "40"), "read '40'");
+    fails(Offsets, Upgrade, &history(101, "7"), "read '7'");
+    fails(Offsets, Planned, &history(99, "7"), "read '7'");
 }
 
 #[test]

@@ -5,6 +5,8 @@ use std::ops::Range;
 
 /// What a client saw so shortly before a crash counts as in flight. Brokers log progress within 100 ms.
 const IN_FLIGHT_MS: i64 = 250;
+/// The default of `timerPrecisionMs`.
+const TIMER_SLOT_MS: i64 = 1000;
 /// A violation also shows the faults that began so soon after its last operation.
 const AFTERMATH_MS: i64 = 8000;
 
@@ -13,14 +15,15 @@ pub(super) struct Timeline<'a> {
     faults: Vec<(i64, &'a str)>,
     /// From the start to the end of each unplanned fault that brought a new epoch.
     crashes: Vec<Range<i64>>,
-    /// The epochs that began during an upgrade, and when.
-    upgrades: Vec<(i32, i64)>,
-    window_ms: i64,
+    /// The first epoch that began during an upgrade, and its master.
+    upgrade: Option<(i32, usize)>,
+    /// From the start of the older master's last successful request to that epoch.
+    restart: Range<i64>,
 }
 
 impl<'a> Timeline<'a> {
-    pub(super) fn of(events: &'a [Event], window_ms: i64) -> Self {
-        let (mut timeline, mut fault) = (Timeline { window_ms, ..Timeline::default() }, None);
+    pub(super) fn of(events: &'a [Event]) -> Self {
+        let (mut timeline, mut fault) = (Timeline::default(), None);
         for event in events {
             match (event, fault) {
                 (Event::Fault { at_ms, what, impact, .. }, _) => {
@@ -28,8 +31,11 @@ impl<'a> Timeline<'a> {
                     fault = Some((*impact, *at_ms));
                 }
                 (Event::Master { .. }, Some((Impact::Crash, begun_ms))) => timeline.crashes.push(begun_ms..i64::MAX),
-                (Event::Master { at_ms, epoch, .. }, Some((Impact::Upgrade, _))) => {
-                    timeline.upgrades.push((*epoch, *at_ms))
+                (Event::State(operation), _) if timeline.upgrade.is_none() && operation.is_acknowledged() => {
+                    timeline.restart.start = timeline.restart.start.max(operation.call.begun_ms);
+                }
+                (Event::Master { at_ms, epoch, broker }, Some((Impact::Upgrade, _))) if timeline.upgrade.is_none() => {
+                    (timeline.upgrade, timeline.restart.end) = (Some((*epoch, *broker)), *at_ms);
                 }
                 (Event::Healed { at_ms, .. }, _) => {
                     timeline.crashes.iter_mut().for_each(|crash| crash.end = crash.end.min(*at_ms));
@@ -45,15 +51,20 @@ impl<'a> Timeline<'a> {
         self.crashes.iter().any(|crash| (crash.start - IN_FLIGHT_MS..crash.end).contains(&operation.call.done_ms))
     }
 
-    /// Whether its master was replaced while the group had a broker of an older release.
-    pub(super) fn precedes_upgrade(&self, operation: &Operation) -> bool {
-        self.upgrades.iter().any(|(epoch, _)| *epoch > operation.call.epoch)
+    /// Whether `before` went to the older release's master, and `after` to the same broker in its first upgraded epoch.
+    pub(super) fn spans_upgrade(&self, before: &Operation, after: &Operation) -> bool {
+        let (before, after) = (&before.call, &after.call);
+        self.upgrade == Some((after.epoch, after.broker)) && before.broker == after.broker && before.epoch < after.epoch
     }
 
-    /// Whether that happened before slaves that poll had to have copied its effect.
-    pub(super) fn may_be_uncopied(&self, operation: &Operation) -> bool {
-        let call = &operation.call;
-        self.upgrades.iter().any(|(epoch, at_ms)| *epoch > call.epoch && at_ms - call.done_ms < self.window_ms)
+    /// Whether a timer may be of the slot that the older master was delivering when it stopped.
+    pub(super) fn is_in_last_slot(&self, due_ms: i64) -> bool {
+        (self.restart.start - TIMER_SLOT_MS - IN_FLIGHT_MS..self.restart.end).contains(&due_ms)
+    }
+
+    /// Whether a request to the older master failed when that stopped.
+    pub(super) fn failed_in_restart(&self, operation: &Operation) -> bool {
+        !operation.is_acknowledged() && operation.call.done_ms >= self.restart.start - IN_FLIGHT_MS
     }
 
     /// The faults around a period, each with its time.

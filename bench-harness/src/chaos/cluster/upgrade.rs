@@ -1,0 +1,98 @@
+//! The upgrade from a release that logs no state. Its slaves lack the latest state, so none of them may replace its
+//! master. They stay outside the SyncStateSet until the master runs the new binary on its own store.
+use super::history::{History, Live};
+use super::nodes::{BROKERS, NodeId, Nodes, Role};
+use super::{elect, wait};
+use crate::on_executor;
+use crate::support::error::BenchError;
+use crate::support::peer::{Caller, now_ms};
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+use uringmq_proto::codes::{request, response};
+
+/// How long the group serves after each step.
+const PAUSE: Duration = Duration::from_secs(4);
+/// A consumer group that is deleted while a slave is down. The workloads soon recreate what they delete, so they would
+/// rarely notice that the slave has kept it.
+const DELETED_GROUP: &str = "DeletedInUpgrade";
+/// The files in `config/` that have rows of consumer groups, and the one that says how much of the log they cover.
+const GROUP_TABLES: [&str; 4] =
+    ["subscriptionGroup.json", "consumerOffset.json", "messageRequestMode.json", "stateLog.json"];
+
+/// Upgrades the brokers one at a time. A failover is a violation.
+pub(super) fn group(nodes: &mut Nodes, history: &History, master: NodeId) -> Result<(), BenchError> {
+    let slaves = Vec::from_iter(NodeId::all(Role::Broker).filter(|id| *id != master));
+    call(nodes, master, request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, format!(r#"{{"groupName":"{DELETED_GROUP}"}}"#))?;
+    wait::require("a slave to copy a new group", || has_deleted_group(nodes, slaves[0]).unwrap_or(false))?;
+    for (&slave, members) in slaves.iter().zip((1..BROKERS).rev()) {
+        nodes.stop(&[slave])?;
+        // A member that returns before the master has removed it stays a member, even as a learner.
+        elect::await_removal(nodes, slave)?;
+        if slave == slaves[0] {
+            call(nodes, master, request::DELETE_SUBSCRIPTIONGROUP, String::new())?;
+        }
+        nodes.upgrade(slave);
+        nodes.configure_with(slave, "asyncLearner=true\n")?;
+        nodes.start(slave)?;
+        serve(history, master, members)?;
+    }
+    nodes.stop(&[master])?;
+    nodes.upgrade(master);
+    nodes.start(master)?;
+    serve(history, master, 1)?;
+    for (slave, members) in slaves.into_iter().zip(2..) {
+        nodes.stop(&[slave])?;
+        let config = nodes.store(slave.index).join("config");
+        remove_group_tables(&config).map_err(BenchError::io(config.display().to_string()))?;
+        nodes.configure(slave)?;
+        nodes.start(slave)?;
+        serve(history, master, members)?;
+        if has_deleted_group(nodes, slave)? {
+            return Err(BenchError::Wrong(format!("{slave} is in sync, but has the deleted group {DELETED_GROUP}")));
+        }
+    }
+    Ok(())
+}
+
+/// A slave removes only what is recorded as deleted, and the older master keeps no record of deleted groups. Without
+/// these files and their backups, the slave has only the rows of the master's next snapshot.
+fn remove_group_tables(config: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(config)? {
+        let entry = entry?;
+        if GROUP_TABLES.iter().any(|table| entry.file_name().to_string_lossy().starts_with(table)) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn has_deleted_group(nodes: &Nodes, broker: NodeId) -> Result<bool, BenchError> {
+    Ok(call(nodes, broker, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, String::new())?.contains(DELETED_GROUP))
+}
+
+/// Sends a request about [`DELETED_GROUP`], and returns the body of the response.
+fn call(nodes: &Nodes, broker: NodeId, code: i32, body: String) -> Result<String, BenchError> {
+    let address = nodes.at(broker);
+    on_executor(None, move || async move {
+        let caller = Caller::dial(address).await?;
+        let outcome = caller.ask(code, &[("groupName", DELETED_GROUP.into())], body.as_bytes()).await;
+        caller.close().await;
+        match outcome? {
+            found if found.code == response::SUCCESS => Ok(String::from_utf8_lossy(&found.body).into_owned()),
+            refusal => Err(BenchError::refused("checking the deletion of a group", &refusal)),
+        }
+    })
+}
+
+/// Waits until `master` acknowledges a new send with a SyncStateSet of `members`, and then for [`PAUSE`].
+fn serve(history: &History, master: NodeId, members: usize) -> Result<(), BenchError> {
+    let begun_ms = now_ms();
+    let serves = |live: Live| {
+        live.in_sync == members && live.acknowledged.is_some_and(|(at_ms, by)| at_ms >= begun_ms && by == master.index)
+    };
+    wait::require(&format!("{master} to serve as master with {members} in the SyncStateSet"), || {
+        serves(history.live())
+    })?;
+    wait::rest(PAUSE)
+}
