@@ -1,0 +1,66 @@
+package availability;
+
+import java.util.ArrayList;
+import java.util.List;
+
+/** The streams of one scenario. They have new topics and clients, so no stale route or backlog carries over from another scenario. */
+final class Load {
+    /** Longer than a heartbeat timeout followed by the clients' route refresh of 30 s. */
+    private static final int RECOVERY_SECONDS = 60;
+    /** A popped message whose response was lost returns after 60 s, and that can happen twice. */
+    private static final int DELIVERY_SECONDS = 180;
+
+    private final List<Stream> streams = new ArrayList<>();
+    private final double begun;
+
+    /** Returns once every stream sends and receives. */
+    Load(String scenario, Cluster cluster, List<Group> groups) throws Exception {
+        for (Stream.Kind kind : Stream.Kind.values()) {
+            if (kind != Stream.Kind.REMOTING_FRESH || scenario.equals("kill-master")) {
+                streams.add(new Stream(kind));
+                for (Group group : groupsOf(kind, groups)) {
+                    group.create(scenario + "-" + kind, kind.ordered());
+                }
+            }
+        }
+        String endpoints = cluster.grpcEndpoints(groups);
+        for (Stream stream : streams) {
+            String topic = scenario + "-" + stream.kind;
+            for (Group group : groupsOf(stream.kind, groups)) {
+                group.awaitCreated(topic);
+            }
+            stream.start(cluster.nameServer(), endpoints, topic);
+        }
+        for (Stream stream : streams) {
+            Clock.await(stream.kind + " sends and receives before any fault", () -> stream.warm() && stream.steadySince(0));
+        }
+        begun = Clock.now();
+    }
+
+    /** An ordered topic is on the first group alone, because its keys would move to other queues whenever a group left the route. */
+    private static List<Group> groupsOf(Stream.Kind kind, List<Group> groups) {
+        return kind.ordered() ? groups.subList(0, 1) : groups;
+    }
+
+    void awaitSends() throws InterruptedException {
+        double now = Clock.now();
+        Clock.tryAwait("every stream sends again", RECOVERY_SECONDS, () -> streams.stream().allMatch(stream -> stream.steadySince(now)));
+    }
+
+    List<Result> finish() throws Exception {
+        // Sends continue during this wait, or one late redelivery would look like a pause of the whole stream.
+        boolean caughtUp = awaitDeliveries(DELIVERY_SECONDS);
+        Clock.Span measured = new Clock.Span(begun, Clock.now());
+        streams.forEach(Stream::stopSending);
+        Clock.await("the last sends return", () -> streams.stream().noneMatch(Stream::sending));
+        awaitDeliveries(caughtUp ? DELIVERY_SECONDS : 5);
+        List<Result> results = streams.stream().map(stream -> stream.result(measured)).toList();
+        streams.forEach(Stream::closeInBackground);
+        return results;
+    }
+
+    private boolean awaitDeliveries(int seconds) throws InterruptedException {
+        Clock.Span sent = new Clock.Span(begun, Clock.now());
+        return Clock.tryAwait("every acknowledged message is delivered", seconds, () -> streams.stream().allMatch(stream -> stream.allDelivered(sent)));
+    }
+}

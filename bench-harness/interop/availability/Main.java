@@ -1,0 +1,58 @@
+package availability;
+
+import java.nio.file.Path;
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+
+/** Runs the scenarios on one cluster. {@code ../run-availability} builds and starts this. */
+public final class Main {
+    private Main() {
+    }
+
+    /** WORK TARGET ROUNDS REPEAT SCENARIO... */
+    public static void main(String[] args) {
+        Runtime.getRuntime().addShutdownHook(new Thread(Main::killServers));
+        boolean apache = args[1].equals("apache");
+        Report report = new Report();
+        try {
+            Cluster cluster = new Cluster(Path.of(args[0]), apache);
+            for (String scenario : List.of(args).stream().skip(4).distinct().toList()) {
+                run(scenario, Integer.parseInt(scenario.equals("elect") ? args[2] : args[3]), cluster, report, !apache);
+            }
+        } catch (Exception | Error e) {
+            // The cluster is in an unknown state, so no further scenario runs.
+            e.printStackTrace();
+            report.check(false, "the run ended early: " + e);
+        }
+        System.exit(report.finish());
+    }
+
+    private static void run(String scenario, int rounds, Cluster cluster, Report report, boolean judged) throws Exception {
+        double begun = Clock.now();
+        Clock.log(begun, "starting " + scenario);
+        List<Group> groups = cluster.groups(scenario.equals("rolling-two") ? 2 : 1);
+        Load load = new Load(scenario, cluster, groups);
+        Faults faults = new Faults(groups, load);
+        List<Result> results;
+        try {
+            for (int round = 0; round < rounds; round++) {
+                faults.apply(scenario);
+            }
+        } finally {
+            results = load.finish();
+            Report.table(scenario, results, faults);
+        }
+        if (judged) {
+            results.forEach(result -> report.judge(scenario, result, faults));
+        } else {
+            report.check(true, scenario + ": measured");
+        }
+        System.out.println(scenario + " took " + Math.round(Clock.now() - begun) + " s");
+    }
+
+    private static void killServers() {
+        List<ProcessHandle> servers = ProcessHandle.current().children().toList();
+        servers.forEach(ProcessHandle::destroyForcibly);
+        servers.forEach(server -> server.onExit().completeOnTimeout(server, 2, TimeUnit.SECONDS).join());
+    }
+}

@@ -1,0 +1,85 @@
+package availability;
+
+import java.io.IOException;
+import java.io.StringReader;
+import java.net.HttpURLConnection;
+import java.net.Proxy;
+import java.net.URI;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Properties;
+import java.util.regex.Pattern;
+
+/** A server process, run from a directory that servers.sh wrote. */
+final class Server {
+    private static final Pattern STARTED = Pattern.compile("uringmq ready|boot success|startup successfully");
+
+    private final Path dir;
+    private final Properties conf = new Properties();
+    private Process process;
+    private Path log;
+    private int starts;
+
+    Server(Path dir) throws IOException {
+        this.dir = dir;
+        conf.load(new StringReader(Files.readString(dir.resolve("conf"))));
+    }
+
+    String address() {
+        return "127.0.0.1:" + conf.getProperty("listenPort");
+    }
+
+    String grpcAddress() {
+        return "127.0.0.1:" + conf.getProperty("grpcPort");
+    }
+
+    Server start() throws IOException {
+        log = dir.resolve("start-" + ++starts + ".log");
+        process = new ProcessBuilder(Files.readAllLines(dir.resolve("command"))).redirectErrorStream(true).redirectOutput(log.toFile()).start();
+        return this;
+    }
+
+    void awaitReady() throws Exception {
+        Clock.await(this + " is ready", this::ready);
+    }
+
+    /** Uses /readyz if the server has an HTTP port, and otherwise the line that it prints once it has started. */
+    boolean ready() throws IOException {
+        if (!process.isAlive()) {
+            String output = output();
+            throw new AssertionError(this + " exited with status " + process.exitValue() + ": " + output.substring(Math.max(0, output.length() - 1500)));
+        }
+        String port = conf.getProperty("metricsPromExporterPort");
+        if (port == null) {
+            return STARTED.matcher(output()).find();
+        }
+        HttpURLConnection http = (HttpURLConnection) URI.create("http://127.0.0.1:" + port + "/readyz").toURL().openConnection(Proxy.NO_PROXY);
+        try {
+            http.setConnectTimeout(2000);
+            http.setReadTimeout(2000);
+            return http.getResponseCode() == 200;
+        } finally {
+            http.disconnect();
+        }
+    }
+
+    void signal(String name) throws Exception {
+        if (!process.isAlive() || new ProcessBuilder("sh", "-c", "kill -" + name + " " + process.pid()).start().waitFor() != 0) {
+            throw new AssertionError(this + " exited before SIG" + name);
+        }
+    }
+
+    void awaitExit() throws Exception {
+        Clock.await(this + " exits", () -> !process.isAlive());
+    }
+
+    private String output() throws IOException {
+        return Files.readString(log, StandardCharsets.ISO_8859_1);
+    }
+
+    @Override
+    public String toString() {
+        return dir.getFileName().toString();
+    }
+}

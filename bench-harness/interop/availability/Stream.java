@@ -1,0 +1,124 @@
+package availability;
+
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Locale;
+import java.util.Set;
+import java.util.concurrent.locks.LockSupport;
+
+/** Sends numbered messages one at a time, and records every send and delivery. A failed send is not repeated. */
+final class Stream {
+    private static final int SENDS_PER_SECOND = 50;
+
+    enum Kind {
+        GRPC_PLAIN, GRPC_ORDERED, REMOTING_PLAIN, REMOTING_ORDERED, REMOTING_FRESH;
+
+        boolean grpc() {
+            return this == GRPC_PLAIN || this == GRPC_ORDERED;
+        }
+
+        boolean ordered() {
+            return this == GRPC_ORDERED || this == REMOTING_ORDERED;
+        }
+
+        @Override
+        public String toString() {
+            return name().toLowerCase(Locale.ROOT).replace('_', '-');
+        }
+    }
+
+    record Send(int sequence, Clock.Span span, Exception error) {
+        boolean ok() {
+            return error == null;
+        }
+    }
+
+    record Delivery(int sequence, double time) {
+    }
+
+    final Kind kind;
+    private final List<Send> sends = new ArrayList<>();
+    private final List<Delivery> deliveries = new ArrayList<>();
+    private final Set<Integer> delivered = new HashSet<>();
+    private Client client;
+    private Thread sender;
+    private volatile boolean stopped;
+
+    Stream(Kind kind) {
+        this.kind = kind;
+    }
+
+    void start(String nameServer, String endpoints, String topic) throws Exception {
+        client = kind.grpc() ? new GrpcClient(endpoints, topic, kind, this::deliver) : new RemotingClient(nameServer, topic, kind, this::deliver);
+        sender = new Thread(this::sendUntilStopped, topic);
+        sender.start();
+    }
+
+    private void sendUntilStopped() {
+        for (int sequence = 0; !stopped; sequence++) {
+            double begun = Clock.now();
+            Exception error = null;
+            try {
+                client.send(sequence);
+            } catch (Exception e) {
+                error = e;
+            }
+            Send send = new Send(sequence, new Clock.Span(begun, Clock.now()), error);
+            synchronized (this) {
+                sends.add(send);
+            }
+            for (double next = begun + 1.0 / SENDS_PER_SECOND; Clock.now() < next;) {
+                LockSupport.parkNanos((long) ((next - Clock.now()) * 1e9));
+            }
+        }
+    }
+
+    private synchronized void deliver(int sequence) {
+        deliveries.add(new Delivery(sequence, Clock.now()));
+        delivered.add(sequence);
+    }
+
+    /** Whether consecutive messages, enough to cover every queue, were delivered. A new consumer may skip those sent before. */
+    synchronized boolean warm() {
+        int run = 0;
+        for (int sequence = 0; sequence < sends.size() && run < SENDS_PER_SECOND; sequence++) {
+            run = delivered.contains(sequence) ? run + 1 : 0;
+        }
+        return run == SENDS_PER_SECOND;
+    }
+
+    /** Whether the latest sends, a second's worth, all began after {@code time} and succeeded. */
+    synchronized boolean steadySince(double time) {
+        return sends.size() >= SENDS_PER_SECOND
+            && sends.subList(sends.size() - SENDS_PER_SECOND, sends.size()).stream().allMatch(send -> send.ok() && send.span().from() > time);
+    }
+
+    synchronized boolean allDelivered(Clock.Span sent) {
+        return sends.stream().allMatch(send -> !send.ok() || !send.span().overlaps(sent) || delivered.contains(send.sequence()));
+    }
+
+    void stopSending() {
+        stopped = true;
+    }
+
+    boolean sending() {
+        return sender.isAlive();
+    }
+
+    synchronized Result result(Clock.Span measured) {
+        return new Result(kind, measured, sends, deliveries);
+    }
+
+    /** A gRPC consumer waits for its long polls when it closes. The next scenario need not. */
+    void closeInBackground() {
+        new Thread(() -> {
+            try {
+                client.close();
+            } catch (IOException e) {
+                Clock.log(Clock.now(), "cannot close " + kind + ": " + e);
+            }
+        }).start();
+    }
+}
