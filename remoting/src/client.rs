@@ -1,5 +1,5 @@
 //! The client side of one connection. It sends requests to a peer and passes the peer's requests to a service.
-use crate::connection::{self, CallError, Conn, Conns};
+use crate::connection::{self, CallError, Conn, Conns, Start};
 use crate::{Limits, Service, greeting};
 use glommio::net::TcpStream;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ pub async fn connect<S: Service>(
     }
     let conn = connection::open(stream, conns, &limits, transport).map_err(failed)?;
     tls.into_iter().for_each(|session| conn.set_tls(session));
-    glommio::spawn_local(connection::drive(conn.clone(), conns.clone(), service, None)).detach();
+    glommio::spawn_local(connection::drive(conn.clone(), conns.clone(), service, Start::With(Vec::new()))).detach();
     Ok(conn)
 }
 

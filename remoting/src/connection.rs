@@ -2,6 +2,7 @@
 //! requests, as a client or from server to client, and matches their responses by `opaque`.
 mod backlog;
 mod conns;
+mod detach;
 mod incoming;
 mod pressure;
 mod reader;
@@ -80,6 +81,10 @@ pub struct Conn {
     peer: Cell<SocketAddr>,
     local: SocketAddr,
     is_servers_own: Cell<bool>,
+    /// Its PROXY protocol header and TLS handshake, if any, have been read.
+    is_greeted: Cell<bool>,
+    /// Requests that were read and await a response.
+    unanswered: Cell<usize>,
     limits: Limits,
     shared: Rc<Shared>,
     calls: Waiters,
@@ -158,6 +163,7 @@ impl Conn {
     /// Sends a frame whose body is the concatenation of `body`. A large body goes from where it lies to the socket by one vectored write; only
     /// what the socket does not take at once is copied. So a slow reader keeps no cache memory alive.
     pub fn write_frame(&self, head: &Head<'_>, body: &[&[u8]]) {
+        self.count_responses(usize::from(head.flag & command::FLAG_RESPONSE != 0));
         let body_bytes: usize = body.iter().map(|part| part.len()).sum();
         if body_bytes < VECTORED_BYTES_MIN || self.sending_bytes.get() > 0 || self.tls.borrow().is_some() {
             return self.write(|out| command::write_frame(out, head, body));
@@ -199,7 +205,17 @@ impl Conn {
     }
 
     pub fn respond(&self, opaque: i32, response: &Response) {
-        self.write(|out| command::write_response(out, opaque, response));
+        self.respond_with(|out| command::write_response(out, opaque, response));
+    }
+
+    /// As [`Conn::write`], for exactly one response.
+    pub fn respond_with(&self, fill: impl FnOnce(&mut Vec<u8>)) {
+        self.count_responses(1);
+        self.write(fill);
+    }
+
+    fn count_responses(&self, count: usize) {
+        self.unanswered.update(|left| left.saturating_sub(count));
     }
 
     /// A request that nobody answers.
@@ -346,7 +362,8 @@ impl Conn {
         self.tls.replace(Some(session));
     }
 
-    pub(crate) fn set_peer(&self, peer: SocketAddr) {
+    /// For a connection that stands for the client at this address.
+    pub fn set_peer(&self, peer: SocketAddr) {
         self.peer.set(peer);
     }
 
@@ -521,14 +538,14 @@ pub(crate) async fn run_for<S: Service>(
     match opened {
         Ok(conn) if party.is_some() => {
             conn.is_servers_own.set(party == Some(Party::Server));
-            drive(conn, conns, service, None).await
+            drive(conn, conns, service, Start::With(Vec::new())).await
         }
         Ok(conn) => {
             if let Err(error) = conn.with_socket(|socket| socket.set_tcp_notsent_lowat(SOCKET_BYTES as u32)) {
                 debug!(%error, "cannot limit the socket's unsent bytes");
             }
-            let transport = conns.transport();
-            drive(conn, conns, service, transport).await
+            let start = conns.transport().map_or(Start::With(Vec::new()), Start::Greeting);
+            drive(conn, conns, service, start).await
         }
         Err(error) => debug!(%error, "connection closed before it could be served"),
     }
@@ -560,6 +577,8 @@ fn register(
         peer: Cell::new(peer),
         local,
         is_servers_own: Cell::new(false),
+        is_greeted: Cell::new(false),
+        unanswered: Cell::new(0),
         limits: limits.clone(),
         shared: conns.shared().clone(),
         calls: Waiters::default(),
@@ -589,13 +608,16 @@ fn register(
     conn
 }
 
-/// Runs an open connection to its end. `greeter` judges how an accepted one begins.
-pub(crate) async fn drive<S: Service>(
-    conn: Rc<Conn>,
-    conns: Rc<Conns>,
-    service: Rc<S>,
-    greeter: Option<Arc<Transport>>,
-) {
+/// How a connection begins.
+pub(crate) enum Start {
+    /// It was accepted, and may have a PROXY protocol header or a TLS handshake.
+    Greeting(Arc<Transport>),
+    /// With frames, of which these bytes were read before.
+    With(Vec<u8>),
+}
+
+/// Runs an open connection to its end.
+pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service: Rc<S>, start: Start) {
     service.on_open(&conn);
     let writing = conn.clone();
     glommio::spawn_local(async move {
@@ -604,10 +626,11 @@ pub(crate) async fn drive<S: Service>(
         writing.closing.wake_all();
     })
     .detach();
-    let first = match greeter {
-        Some(transport) => Box::pin(incoming::greet(&conn, &transport)).await,
-        None => Ok(Vec::new()),
+    let first = match start {
+        Start::Greeting(transport) => Box::pin(incoming::greet(&conn, &transport)).await,
+        Start::With(first) => Ok(first),
     };
+    conn.is_greeted.set(true);
     let end = match first {
         Ok(first) => Reader::new(&conn, &*service, first).run().await,
         Err(end) => end,

@@ -2,7 +2,7 @@
 //!
 //! Listening on every shard with SO_REUSEPORT could put two or three connections on the same core. This module balances by connection
 //! count instead.
-use crate::connection::{self, Conns};
+use crate::connection::{self, Conns, Start};
 use crate::party::Party;
 use crate::stop::Gate;
 use crate::{Limits, Service};
@@ -12,7 +12,7 @@ use glommio::timer::Timer;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::fd::{FromRawFd, IntoRawFd};
+use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -137,6 +137,11 @@ pub struct Bound {
 }
 
 impl Bound {
+    /// Takes a socket that listens already.
+    pub fn from_socket(socket: std::net::TcpListener) -> std::io::Result<Self> {
+        Ok(Bound { addr: socket.local_addr()?, socket })
+    }
+
     /// For a server on another runtime.
     pub fn into_socket(self) -> std::net::TcpListener {
         self.socket
@@ -170,8 +175,7 @@ fn bind_once(addr: SocketAddr) -> std::io::Result<Bound> {
     socket.set_reuse_address(true)?;
     socket.bind(&addr.into())?;
     socket.listen(BACKLOG)?;
-    let socket: std::net::TcpListener = socket.into();
-    Ok(Bound { addr: socket.local_addr()?, socket })
+    Bound::from_socket(socket.into())
 }
 
 /// The accepting task of one shard: runs until `gate` closes. Each accepted socket goes to the shard with the fewest connections.
@@ -197,6 +201,14 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
             }
         }
     }
+}
+
+/// Continues a connection that was [detached](connection::Conn::detach). The frames in `unread` are served first.
+pub async fn resume(spread: &Spread, socket: OwnedFd, peer: SocketAddr, unread: Vec<u8>) {
+    let Ok(seat) = Seat::take() else { return };
+    let (lane, counted) = spread.assign(seat);
+    let handed = lane.send_async((Handed::Resumed(socket, peer, unread), counted)).await;
+    assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
 }
 
 /// A listening socket of this executor, for a protocol that is not this crate's.
@@ -269,30 +281,46 @@ pub async fn serve<S: Service>(
         let Some((handed, counted)) = handed.await else { break };
         let (conns, service, limits) = (conns.clone(), service.clone(), limits.clone());
         glommio::spawn_local(async move {
-            let (stream, party) = handed.bind();
-            connection::run_for(party, stream, shard, conns, service, limits).await;
+            handed.run(shard, conns, service, limits).await;
             drop(counted);
         })
         .detach();
     }
     // What was handed over and not taken is closed, since nothing else owns those descriptors.
-    receiver.try_iter().for_each(|(handed, _)| drop(handed.bind()));
+    for (handed, _) in receiver.try_iter() {
+        if let Handed::Accepted(stream) = handed {
+            drop(stream.bind_to_executor());
+        }
+    }
 }
 
 /// A socket on its way to a shard.
 pub(crate) enum Handed {
     Accepted(AcceptedTcpStream),
     Local(UnixStream, Party),
+    /// With its peer, and the frames that were read from it before.
+    Resumed(OwnedFd, SocketAddr, Vec<u8>),
 }
 
 impl Handed {
-    fn bind(self) -> (TcpStream, Option<Party>) {
-        match self {
+    async fn run<S: Service>(self, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
+        let (stream, party) = match self {
             Handed::Accepted(stream) => (stream.bind_to_executor(), None),
-            // SAFETY: `into_raw_fd` gives up the only ownership of a connected stream socket; the glommio stream takes it over.
-            Handed::Local(stream, party) => (unsafe { TcpStream::from_raw_fd(stream.into_raw_fd()) }, Some(party)),
-        }
+            Handed::Local(stream, party) => (stream_of(stream.into()), Some(party)),
+            Handed::Resumed(socket, peer, unread) => {
+                conns.shard.set(shard);
+                let Ok(conn) = connection::open(stream_of(socket), &conns, &limits, None) else { return };
+                conn.set_peer(peer);
+                return connection::drive(conn, conns, service, Start::With(unread)).await;
+            }
+        };
+        connection::run_for(party, stream, shard, conns, service, limits).await;
     }
+}
+
+fn stream_of(socket: OwnedFd) -> TcpStream {
+    // SAFETY: `into_raw_fd` gives up the only ownership of a connected stream socket; the glommio stream takes it over.
+    unsafe { TcpStream::from_raw_fd(socket.into_raw_fd()) }
 }
 
 /// Counts one connection of a shard until it ends.

@@ -200,6 +200,7 @@ impl<'a, S: Service> Reader<'a, S> {
             }
             let decoded = Framing { bytes_max, detects_protocols: self.first }.decode(&buf[at..], |command, frame| {
                 if !command.is_response() {
+                    self.conn.unanswered.update(|count| count + usize::from(!command.is_oneway()));
                     self.service.on_request(self.conn, command, frame);
                 } else if !self.conn.calls().answer(command) {
                     self.service.on_answer(self.conn, command);

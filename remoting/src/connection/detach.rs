@@ -1,0 +1,29 @@
+//! Takes the socket out of a connection, so that another server can continue it with [`crate::listener::resume`].
+use super::{Conn, NOWHERE};
+use std::os::fd::OwnedFd;
+
+impl Conn {
+    /// Whether all of its state is in the socket. That excludes TLS, and connections within the process.
+    pub fn is_detachable(&self) -> bool {
+        self.is_open() && self.is_greeted.get() && self.tls.borrow().is_none() && self.local != NOWHERE
+    }
+
+    /// Whether no frame is partly read or written, and exactly `unanswered` requests still await a response.
+    pub fn is_at_rest(&self, unanswered: usize) -> bool {
+        self.input.bytes() == 0 && self.unsent_bytes() == 0 && self.unanswered.get() == unanswered
+    }
+
+    /// A second descriptor, which keeps the socket open unless the connection is closed.
+    pub fn duplicate(&self) -> Option<OwnedFd> {
+        self.with_socket(|socket| socket.try_clone()).ok().map(OwnedFd::from)
+    }
+
+    /// Ends the connection without a sign to its peer. It is for a server that is about to end, because the service may
+    /// get no `on_close`.
+    pub fn detach(&self) -> Option<OwnedFd> {
+        let socket = self.duplicate()?;
+        self.socket.take();
+        self.abort();
+        Some(socket)
+    }
+}
