@@ -44,9 +44,20 @@ pub fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, al
     }
 }
 
+/// Keeps the brokers that an election considers. Returns the [`substitute`] and the [`withheld`] members.
+pub(crate) fn keep_candidates(
+    group: &Group,
+    alive: &mut Vec<Alive>,
+    is_unverified: impl Fn(i64) -> bool,
+) -> (Option<i64>, Vec<i64>) {
+    let (substitute, withheld) = (substitute(group, alive, &is_unverified), withheld(group, alive, &is_unverified));
+    alive.retain(|one| substitute.map_or(!withheld.contains(&one.id), |id| id == one.id));
+    (substitute, withheld)
+}
+
 /// The live members that an election leaves out because their logs may have lost acknowledged messages. If no other
 /// member is alive, they compete once they are a majority of the SyncStateSet: the longest of their logs then wins.
-pub(crate) fn withheld(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Vec<i64> {
+fn withheld(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Vec<i64> {
     let members = alive.iter().map(|one| one.id).filter(|id| group.sync_state_set.contains(id));
     let (unverified, others): (Vec<i64>, Vec<i64>) =
         members.partition(|id| is_unverified(*id) && group.master != Some(*id));
@@ -56,7 +67,7 @@ pub(crate) fn withheld(group: &Group, alive: &[Alive], is_unverified: impl Fn(i6
 }
 
 /// The replica outside the SyncStateSet that is elected in place of a [`doubted`] member, because its log is newer.
-pub(crate) fn substitute(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Option<i64> {
+fn substitute(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Option<i64> {
     let member = doubted(group, alive, is_unverified).filter(|_| is_majority(group, alive))?;
     let newer = alive.iter().filter(|one| (one.epoch, one.max_offset) > (member.epoch, member.max_offset));
     first_of(&Vec::from_iter(newer.cloned()), |id| group.brokers.contains_key(&id))

@@ -115,9 +115,12 @@ pub async fn register_broker(server: &Controller, header: RegisterToController<'
     Ok(with_members(response, server))
 }
 
-pub async fn elect_master(server: &Controller, header: ElectMaster<'_>, _: &Call<'_>) -> Handled {
+pub async fn elect_master(server: &Controller, header: ElectMaster<'_>, call: &Call<'_>) -> Handled {
     let by = Some(header.broker_id).filter(|id| *id != NO_BROKER_ID);
-    let outcome = server.elect(header.broker_name, by, header.designate_elect).await?;
+    let outcome = match by.zip(call.cmd.ext.get(RESIGN_IF_ALIVE).and_then(|count| count.parse().ok())) {
+        Some((id, replicas)) => server.accept_resignation(header.broker_name, id, replicas).await?,
+        None => server.elect(header.broker_name, by, header.designate_elect).await?,
+    };
     Ok(elected(header.broker_name, &outcome))
 }
 

@@ -6,6 +6,7 @@ pub mod config;
 pub mod elect;
 mod front;
 mod group;
+mod hand_over;
 mod handlers;
 pub mod live;
 mod members;
@@ -171,19 +172,27 @@ impl Controller {
         self.node.up_to_date().await?;
         if let Some(id) = by {
             self.await_first_heartbeat(name, id).await;
+            if designate {
+                self.prepare_master(name, id).await;
+            }
         }
         let group = self.group(name);
         let config = self.config();
         let is_forced = config.unclean || (designate && by.is_some());
         let (alive, is_substitute) = group.map(|group| self.candidates(name, &group, is_forced)).unwrap_or_default();
         let ask = Ask::Elect { group: name.to_owned(), by, designate, unclean: config.unclean || is_substitute, alive };
+        self.hold_election(ask).await
+    }
+
+    async fn hold_election(&self, ask: Ask) -> Result<Outcome, NodeError> {
+        let name = &*ask.group().to_owned();
         let outcome = self.node.decide(ask).await?;
         if let (true, Some(group)) = (outcome.role_changed, &outcome.group) {
             match group.master {
                 Some(id) => info!(group = name, master = id, epoch = group.master_epoch, "master elected"),
                 None => warn!(group = name, epoch = group.master_epoch, "broker group has no master"),
             }
-            if config.notify && group.master.is_some() {
+            if self.config().notify && group.master.is_some() {
                 self.tell(name, group);
             }
         }
@@ -196,14 +205,12 @@ impl Controller {
         let live = self.live();
         let mut alive = live.alive(&group.cluster, name, self.now_ms());
         let is_unverified = |id| !is_forced && live.is_unverified(&group.cluster, name, id);
-        if let Some(id) = elect::substitute(group, &alive, is_unverified) {
+        let (substitute, withheld) = elect::keep_candidates(group, &mut alive, is_unverified);
+        drop(live);
+        if let Some(id) = substitute {
             warn!(group = name, id, "electing a replica whose log is newer than that of the only member");
-            alive.retain(|one| one.id == id);
             return (alive, true);
         }
-        let withheld = elect::withheld(group, &alive, is_unverified);
-        drop(live);
-        alive.retain(|one| !withheld.contains(&one.id));
         if !withheld.is_empty() && alive.iter().all(|one| !group.sync_state_set.contains(&one.id)) {
             warn!(
                 group = name,

@@ -179,6 +179,11 @@ pub mod request {
         SWITCH_TIMER_ENGINE = 5001,
         GET_BROKER_REPORT = 31000, // UringMQ only
         FOLLOW_STATE_LOG = 31001, // UringMQ only
+        FORWARD_FOR_CLIENT = 31002, // UringMQ only
+        FORWARDED_REQUEST = 31003, // UringMQ only
+        PREPARE_HAND_OVER = 31004, // UringMQ only
+        READ_COMMIT_LOG = 31005, // UringMQ only
+        DRAIN_BROKER = 31006, // UringMQ only
         CONTROLLER_GET_MEMBERS = 31010, // UringMQ only
         CONTROLLER_CHANGE_MEMBERS = 31011, // UringMQ only
         POP_MESSAGE = 200050,

@@ -30,6 +30,8 @@ pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const WHEEL_TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// UringMQ only: carries state from a master to its slaves. It is in no table, so clients cannot use it.
 pub const STATE_LOG_TOPIC: &str = "rmq_sys_STATE_LOG";
+/// UringMQ only. While this topic exists and is not writable, the broker takes no new sends.
+pub const DRAIN_TOPIC: &str = "rmq_sys_DRAIN";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 pub const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";

@@ -27,9 +27,8 @@ pub fn keep_candidates(
         return false;
     }
     let copy = |&Alive { id, epoch, max_offset, priority }: &Alive| elect::Alive { id, epoch, max_offset, priority };
-    let heard = Vec::from_iter(alive.iter().map(copy));
-    let withheld = elect::withheld(group, &heard, &is_unverified);
-    let substitute = elect::substitute(group, &heard, &is_unverified);
-    alive.retain(|one| substitute.map_or(!withheld.contains(&one.id), |id| id == one.id));
+    let mut kept = Vec::from_iter(alive.iter().map(copy));
+    let (substitute, _) = elect::keep_candidates(group, &mut kept, is_unverified);
+    alive.retain(|one| kept.iter().any(|kept| kept.id == one.id));
     substitute.is_some()
 }

@@ -117,4 +117,20 @@ header! {
         consumer_group: Option<&'c str> = "consumerGroup",
         node_only: bool = "nodeOnly" or false,
     }
+    /// 31002.
+    pub struct ForwardForClient<'c> {
+        client_address: &'c str = "clientAddress",
+    }
+    /// 31005. With `repair`, the broker first repairs its own log from the record at `offset` on.
+    pub struct ReadCommitLog<'c> {
+        offset: i64 = "offset",
+        length: i32 = "length",
+        lineage: Option<&'c str> = "lineage",
+        crc: Option<i64> = "crc",
+        repair: bool = "repair" or false,
+    }
+    /// 31006. Without the field it changes nothing.
+    pub struct DrainBroker {
+        draining: Option<bool> = "draining",
+    }
 }

@@ -8,6 +8,12 @@ pub const NO_BROKER_ID: i64 = -1;
 /// send nothing below -1, and Apache's controller does not elect by this field.
 pub const UNVERIFIED_LOG: i64 = -2;
 
+/// UringMQ only: a field of [`ElectMaster`] by which the master resigns, if so many other replicas are alive.
+pub const RESIGN_IF_ALIVE: &str = "resignIfAlive";
+
+/// UringMQ only: the longest time that a master takes for `PREPARE_HAND_OVER`.
+pub const HAND_OVER_PREPARATION_MS: u64 = 1000;
+
 /// The most controllers of one group.
 pub const CONTROLLERS_MAX: usize = 15;
 /// The default of `wait_seconds` in [`ChangeControllerMembers`].
