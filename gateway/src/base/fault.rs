@@ -8,13 +8,16 @@ pub type Outcome<T> = Result<T, Fault>;
 pub struct Fault {
     pub code: Code,
     pub message: String,
-    /// The request never reached a server, so another may be tried without the risk of a duplicate.
+    /// The request was not carried out, so another may be tried without the risk of a duplicate.
     pub is_unsent: bool,
 }
 
 /// How a broker's refusals of a user begin. It has the same code for a topic or a group that is closed to all.
 const OF_ACCESS: [&str; 5] =
     ["User:", "username", "check signature", "Authorization", "org.apache.rocketmq.acl.common.AclException"];
+
+/// How the refusals of a slave, or of a broker that is stopping, begin.
+const NOT_SERVING: &str = "[REJECTREQUEST]";
 
 impl Fault {
     /// Programs look for the name of the code in the text.
@@ -49,7 +52,7 @@ impl Fault {
             rc::LITE_SUBSCRIPTION_QUOTA_EXCEEDED => Code::LiteSubscriptionQuotaExceeded,
             _ => Code::InternalServerError,
         };
-        Fault::new(code, remark)
+        Fault { is_unsent: remark.starts_with(NOT_SERVING), ..Fault::new(code, remark) }
     }
 
     /// Whether the client has asked for something wrong, rather than met a server in trouble.

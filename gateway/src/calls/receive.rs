@@ -10,7 +10,7 @@ use crate::clients::client::renewal;
 use crate::cluster::link::{Frame, Request};
 use futures_util::future::join_all;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_proto::codes::{request, response};
@@ -124,7 +124,21 @@ fn poll_ms(call: &Call, request: &ReceiveMessageRequest) -> Outcome<i64> {
     }
 }
 
+/// It waits for a failover.
 pub async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
+    let mut since = None;
+    loop {
+        match (pop(call, &request).await, &request.message_queue) {
+            (Err(fault), Some(queue)) if fault.is_unsent => {
+                let (topic, since) = (check::topic(&queue.topic)?, *since.get_or_insert_with(Instant::now));
+                Box::pin(call.cluster.await_failover(topic, since, call.patience())).await.ok_or(fault)?;
+            }
+            (outcome, _) => return outcome,
+        }
+    }
+}
+
+async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> {
     let (queue, settings) = (request.message_queue.clone().unwrap_or_default(), &call.cluster.settings);
     let (topic, group_name) = (check::topic(&queue.topic)?, check::group(&request.group)?);
     call.caller.may_consume(group_name, topic)?;
@@ -149,7 +163,7 @@ pub async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Out
     let route = call.cluster.route(topic).await?;
     let target = route.readable(broker).inspect_err(|_| call.cluster.doubt_route(topic))?;
     let group = call.cluster.group(target.address, group_name, false).await?;
-    let (poll_ms, max_msg_nums) = (poll_ms(call, &request)?, request.batch_size.min(BATCH_MAX));
+    let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, request.batch_size.min(BATCH_MAX));
     // The broker takes 0 as its own time, so the clocks need not agree.
     let born_ms = 0;
     let lite = PopLiteMessage {

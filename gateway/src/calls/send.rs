@@ -12,6 +12,8 @@ use crate::clients::transaction_id::TransactionId;
 use crate::cluster::link::{Frame, Request};
 use crate::cluster::route::{Route, Target, type_name};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use std::sync::Arc;
+use std::time::Instant;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::pop::RecallMessage;
 use uringmq_proto::headers::send::SendMessage;
@@ -74,10 +76,13 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
     Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), |status| SendMessageResponse { status, entries }))
 }
 
-/// A message without a sharding key goes to another broker if the first cannot be reached.
+/// A message without a sharding key goes to another broker if the first cannot be reached. If none can take it, it
+/// waits for a failover.
 async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, message: &Incoming<'_>) -> SendResultEntry {
     let mut tries = if message.sharding_key.is_some() { 1 } else { route.groups.len() };
+    let (mut since, mut newer) = (None, None::<Arc<Route>>);
     let fault = loop {
+        let route = newer.as_deref().unwrap_or(route);
         let target = match message.sharding_key {
             Some(key) => route.queue_of(key),
             None => {
@@ -88,11 +93,18 @@ async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, mess
             Ok(target) => store(call, client, topic, &target, message)
                 .await
                 .and_then(|stored| entry_of(&stored, &target, message)),
-            Err(fault) => Err(fault),
+            Err(fault) => Err(Fault { is_unsent: route.lacks_master(), ..fault }),
         };
         match stored {
             Ok(entry) => return entry,
             Err(fault) if fault.is_unsent && tries > 1 => tries -= 1,
+            Err(fault) if fault.is_unsent => {
+                let since = *since.get_or_insert_with(Instant::now);
+                newer = Box::pin(call.cluster.await_failover(topic, since, call.patience())).await;
+                if newer.is_none() {
+                    break fault;
+                }
+            }
             Err(fault) => break fault,
         }
     };

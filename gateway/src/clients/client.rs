@@ -21,6 +21,7 @@ use presence::Presence;
 use renewal::Renewals;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Instant;
 use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_remoting::local::Party;
 use uringmq_security::acl::User;
@@ -149,9 +150,20 @@ impl Client {
         self.ask(address, request).map(check)
     }
 
-    /// As `ask_ok`, at the master of the named broker.
+    /// As `ask_ok`, at the master of the named broker. It waits for a failover.
     pub async fn ask_master(&self, topic: &str, broker: &str, request: Request<'_>) -> Outcome<Frame> {
-        let route = self.cluster.checked_route(topic, |route| route.master_of(broker).map(drop)).await?;
-        self.ask_ok(topic, route.master_of(broker)?, request).await
+        let since = Instant::now();
+        let left = || request.patience.saturating_sub(since.elapsed());
+        let mut route = self.cluster.checked_route(topic, |route| route.master_of(broker).map(drop)).await?;
+        loop {
+            let asked =
+                async { self.ask_ok(topic, route.master_of(broker)?, Request { patience: left(), ..request }).await };
+            match asked.await {
+                Err(fault) if fault.is_unsent => {
+                    route = Box::pin(self.cluster.await_failover(topic, since, left())).await.ok_or(fault)?
+                }
+                outcome => return outcome,
+            }
+        }
     }
 }

@@ -25,6 +25,9 @@ use uringmq_remoting::local::Party;
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// How long sends avoid a broker that has not responded.
 const AVOIDED: Duration = Duration::from_secs(5);
+/// How long a call waits for a new master, and how often it looks for one.
+const FAILOVER_MAX: Duration = Duration::from_secs(5);
+const FAILOVER_POLL: Duration = Duration::from_millis(50);
 
 pub struct Cluster {
     pub settings: Arc<Settings>,
@@ -64,6 +67,17 @@ impl Cluster {
         self.route(topic).await.and_then(|route| check(&route).map(|()| route))
     }
 
+    /// Waits a moment for a failover, and returns the route then. `None` if a call that began to wait at `since`, and has
+    /// the time `left`, is to fail instead.
+    pub async fn await_failover(self: &Arc<Self>, topic: &str, since: Instant, left: Duration) -> Option<Arc<Route>> {
+        if since.elapsed() >= FAILOVER_MAX || left <= 4 * FAILOVER_POLL {
+            return None;
+        }
+        self.doubt_route(topic);
+        tokio::time::sleep(FAILOVER_POLL).await;
+        self.route(topic).await.ok()
+    }
+
     pub fn doubt_route(&self, topic: &str) {
         self.routes.doubt(topic);
     }
@@ -84,7 +98,7 @@ impl Cluster {
             avoided.retain(|(known, _)| &**known != address);
             avoided.push((address.into(), Instant::now()));
         }
-        if !fault.is_clients() || matches!(fault.code, Code::TopicNotFound | Code::Forbidden) {
+        if fault.is_unsent || !fault.is_clients() || matches!(fault.code, Code::TopicNotFound | Code::Forbidden) {
             self.doubt_route(topic);
         }
     }

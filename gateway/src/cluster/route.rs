@@ -74,11 +74,17 @@ impl Route {
         self.groups.iter().filter_map(|group| Some((group, group.master()?)))
     }
 
+    /// Whether a failover may be in progress.
+    pub fn lacks_master(&self) -> bool {
+        self.groups.iter().any(|group| group.master().is_none())
+    }
+
     pub fn master_of(&self, broker: &str) -> Outcome<&str> {
         match self.groups.iter().find(|group| group.name == broker) {
-            Some(group) => {
-                group.master().ok_or_else(|| Fault::new(Code::HaNotAvailable, format!("{broker} has no master")))
-            }
+            Some(group) => group.master().ok_or_else(|| Fault {
+                is_unsent: true,
+                ..Fault::new(Code::HaNotAvailable, format!("{broker} has no master"))
+            }),
             None => {
                 Err(Fault::new(Code::BadRequest, format!("the topic has no queue on a broker named '{broker:.127}'")))
             }
@@ -102,7 +108,8 @@ impl Route {
             self.masters().filter(|(group, _)| group.read_queues > 0 && (broker.is_empty() || group.name == broker));
         let chosen = groups.clone().nth(if broker.is_empty() { self.next_turn() % groups.count().max(1) } else { 0 });
         let target = chosen.map(|(group, address)| Target { broker: &group.name, address, queue: -1 });
-        target.ok_or_else(|| Fault::new(Code::Forbidden, "no readable queue"))
+        target
+            .ok_or_else(|| Fault { is_unsent: self.lacks_master(), ..Fault::new(Code::Forbidden, "no readable queue") })
     }
 }
 
