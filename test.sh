@@ -130,7 +130,7 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/eslint-9.39.1
   [ -x "$node/node_modules/.bin/eslint" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 || return
-  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc} bench-harness/interop/grpc/*.sh deploy/build-deb deploy/debian/* \
+  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc,availability} bench-harness/interop/{grpc,availability}/*.sh deploy/build-deb deploy/debian/* \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,grpc/python} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
@@ -333,13 +333,14 @@ run_stage() {
     cluster-30) stage cluster-30 cluster c 1800 "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller" ;;
     cluster-100) stage cluster-100 cluster_100 ;;
     cluster-upgrade) stage cluster-upgrade cluster_upgrade 42f71ec ;;
+    availability) stage availability bench-harness/interop/run-availability ;;
     differential) stage differential bench-harness/interop/run-differential ;;
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     million-timers) stage million-timers cargo test --test integration --quiet -- --ignored --nocapture carrying::a_million ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -371,6 +372,8 @@ case ${1:-} in
     URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 5 "${SOAKS[@]}"
     # Alone: Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
     run_stage differential
+    # Alone: the clients keep their timeouts of 3 s.
+    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} run_stage availability
     ;;
   *) for name in "$@"; do run_stage "$name"; done ;;
 esac

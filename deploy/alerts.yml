@@ -13,6 +13,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node_id }} refuses sends because its disk is full."
+      - alert: UringMQLogDamaged
+        expr: increase(uringmq_replication_repaired_total[1h]) + increase(uringmq_replication_repair_failures_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damage in its commit log; check its disk and its log output."
       - alert: UringMQDiskFilling
         expr: uringmq_disk_used_ratio > 0.8
         for: 10m

@@ -3,6 +3,7 @@
 mod brokers;
 mod controllers;
 mod doctor;
+mod drain;
 mod error;
 mod flags;
 mod groups;

@@ -15,6 +15,7 @@ mod keeper;
 pub mod known_dirs;
 pub mod late_writes;
 pub mod log_reader;
+pub mod patch;
 pub mod places;
 pub mod replay;
 pub mod retention;

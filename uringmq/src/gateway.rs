@@ -4,10 +4,8 @@ use std::sync::{Arc, OnceLock};
 use tracing::{info, warn};
 use uringmq_broker::config::{BrokerConfig, HostPort};
 use uringmq_broker::server::guest::{Guest, Host};
-use uringmq_broker::stop_signal::StopHandle;
 use uringmq_gateway::{Broker, Settings};
 use uringmq_monitor::Watch;
-use uringmq_remoting::listener;
 
 /// A gateway that is to start with its broker.
 #[derive(Clone)]
@@ -52,21 +50,22 @@ impl Gateway {
     }
 
     /// The port opens only when the broker serves, so that a client with several endpoints does not wait here during a recovery.
-    pub fn into_guest(self, stop: StopHandle) -> Guest {
-        Box::new(move |host| {
-            let socket = match listener::bind(self.wanted)
-                .map_err(|e| format!("cannot listen on {}: {e} (grpcPort)", self.wanted))
-            {
-                Ok(bound) => {
-                    info!(addr = %self.bound.get_or_init(|| bound.addr), "gRPC port is open");
-                    Some(bound.into_socket())
-                }
-                Err(why) if self.is_required => return Err(why),
-                Err(why) => {
-                    warn!("running without gRPC: {why}");
-                    None
-                }
-            };
+    pub fn into_guest(self) -> Guest {
+        Box::new(move |mut host| {
+            let stop = host.leaving.clone();
+            let socket =
+                match host.listen(self.wanted).map_err(|e| format!("cannot listen on {}: {e} (grpcPort)", self.wanted))
+                {
+                    Ok(bound) => {
+                        info!(addr = %self.bound.get_or_init(|| bound.addr), "gRPC port is open");
+                        Some(bound.into_socket())
+                    }
+                    Err(why) if self.is_required => return Err(why),
+                    Err(why) => {
+                        warn!("running without gRPC: {why}");
+                        None
+                    }
+                };
             uringmq_gateway::start(settings_of(host), socket, self.watch, async move { stop.wait().await })
                 .map_err(|error| format!("failed to start the gRPC gateway: {error}"))
         })

@@ -77,7 +77,7 @@ pub fn broker(args: BrokerArgs) -> i32 {
             "The broker[{name}, {listens}] boot success. serializeType=JSON{with}\nuringmq ready: broker {name} at {listens}\n"
         ));
     };
-    let guest = gateway.map(|gateway| gateway.into_guest(stop.clone()));
+    let guest = gateway.map(Gateway::into_guest);
     end("broker", uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, guest))
 }
 
@@ -251,7 +251,7 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
     let clients_use = config.namesrv_addr.0[0].to_string();
     let store = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let addrs = config.clone();
-    let guest = gateway.clone().map(|gateway| gateway.into_guest(stop.clone()));
+    let guest = gateway.clone().map(Gateway::into_guest);
     let ready = move |addr: SocketAddr| {
         let grpc = gateway.and_then(|gateway| gateway.address());
         announce(&greeting(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc));

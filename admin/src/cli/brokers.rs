@@ -1,4 +1,5 @@
 //! Subcommands for brokers and NameServers.
+use super::drain::{self, DrainArgs};
 use super::error::{Error, Result};
 use super::flags::{OptionalFlag, Parsed, boolean, within};
 use super::output::Output;
@@ -32,6 +33,8 @@ pub(super) enum Command {
     WipeWritePerm(WritePermArgs),
     /// Route sends to a broker again
     AddWritePerm(WritePermArgs),
+    /// Stop new sends to a broker group, and show what is left on it
+    Drain(DrainArgs),
     /// Show how far the slaves are
     HaStatus(HaStatusArgs),
 }
@@ -60,6 +63,7 @@ impl Command {
             Self::AddWritePerm(args) => {
                 out.finish(write_perm(cluster, args, request::ADD_WRITE_PERM_OF_BROKER, "addTopicCount")?)
             }
+            Self::Drain(args) => drain::run(cluster, args, out),
             Self::HaStatus(args) => out.repeat(args.interval.get()?, || replication(cluster, &args.targets)),
         }
     }

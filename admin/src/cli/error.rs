@@ -77,6 +77,8 @@ pub(super) enum Error {
     // The state of the cluster
     #[error("cluster {0} has no master; see clusterList")]
     NoMaster(String),
+    #[error("broker group {0} has no master; see clusterList")]
+    GroupWithoutMaster(String),
     #[error("the controllers have no leader, or {0} is not a member")]
     NoLeader(String),
     #[error("broker {0} does not exist; see clusterList")]

@@ -405,6 +405,16 @@ listed_config! {
     "slaveTablesPeriodMs" => slave_tables_period_ms: u64 = 5_000, AtOnce;
     /// UringMQ only. Replicates topics, groups, users, offsets, locks and delivery progress through the commit log. If off, slaves poll for them.
     "replicateState" => replicate_state: bool = true, Restart;
+    /// UringMQ only. In controller mode, a slave passes sends and other requests for the master on to it, instead of refusing them.
+    "forwardToMaster" => forward_to_master: bool = true, Restart;
+    /// UringMQ only. A master removes a member from the SyncStateSet as soon as its connection closes. If off, at the next `checkSyncStateSetPeriod`.
+    "shrinkSyncStateSetOnDisconnect" => shrink_on_disconnect: bool = true, AtOnce;
+    /// UringMQ only. If no write or sync of the commit log completes for so long, the broker is not ready, and a master in controller mode resigns. 0: no limit.
+    "diskStallTimeoutMillis" => disk_stall_timeout_ms: u64 = 10_000, Restart;
+    /// UringMQ only. The pace at which a replica compares its commit log with the other replicas' and repairs it. 0: no scrub.
+    "scrubBytesPerSecond" => scrub_bytes_per_s: u64 = 4_194_304, AtOnce;
+    /// UringMQ only. The pause between two scrubs. The first begins at most 10 minutes after the start.
+    "scrubIntervalSeconds" => scrub_interval_s: u64 = 86_400, AtOnce;
     /// UringMQ only. The most bytes that a slave truncates when its log diverges from its master's. 0: none.
     /// In controller mode it applies only if some of them were confirmed.
     "slaveTruncateBytesMax" => slave_truncate_bytes_max: u64 = 0, AtOnce;

@@ -528,6 +528,12 @@ pub fn is_stopping(shard: &Shard) -> bool {
 /// Starts the savers, the periodic tasks and the registration; on shard 0, once it can be connected to. Returns when the NameServers
 /// that answer know the broker, or after a second.
 pub async fn start(shard: &Rc<Shard>) {
+    start_unregistered(shard);
+    registration::start(shard);
+    registration::wait_for_first(shard, TELL_MAX).await;
+}
+
+pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
     journaled::start(shard);
     let savers: [(SaverOf, TextOf); 3] = [
         (|c| &c.modes_file, |c| c.modes.borrow().file_text()),
@@ -540,8 +546,6 @@ pub async fn start(shard: &Rc<Shard>) {
     glommio::spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
     glommio::spawn_local(scan_periodically(shard.clone())).detach();
     glommio::spawn_local(keep_filters(shard.clone())).detach();
-    registration::start(shard);
-    registration::wait_for_first(shard, TELL_MAX).await;
 }
 
 /// Tells the NameServers that the broker leaves and registers no more. Bounded in time.
@@ -549,6 +553,14 @@ pub async fn unregister(shard: &Rc<Shard>) {
     shard.get::<Control>().stopping.set(true);
     shard.get::<Control>().peers.close();
     registration::stop(shard).await;
+}
+
+/// As [`unregister`], but the routes stay for as long as the returned sockets are open.
+pub(crate) fn stop_registering(shard: &Shard) -> Vec<std::os::fd::OwnedFd> {
+    let control = shard.get::<Control>();
+    control.stopping.set(true);
+    control.peers.close();
+    control.registration.sockets()
 }
 
 /// Saves control's tables and the consumer offsets. The delay levels save their own progress.

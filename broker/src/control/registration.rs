@@ -23,6 +23,7 @@ use payload::{PART_TOPICS, Parts};
 use server::{Health, LinkError, News, Server};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,6 +65,8 @@ pub struct Registration {
     /// How long the start has waited for NameServers before that.
     waited: Cell<Duration>,
     conns: Rc<Conns>,
+    /// The previous start's connections. They keep its routes until this start has registered.
+    pub(crate) former: RefCell<Vec<OwnedFd>>,
     /// Number of the last thing there was to tell.
     ticket: Cell<u64>,
     /// Of a slave: its master, as a NameServer said when this broker registered there last.
@@ -82,6 +85,12 @@ pub struct Master {
 }
 
 impl Registration {
+    /// The sockets on which this broker's routes may depend.
+    pub(super) fn sockets(&self) -> Vec<OwnedFd> {
+        let own = Vec::from_iter(self.servers.borrow().iter().filter_map(|server| server.open_conn()?.duplicate()));
+        if self.up().0 > 0 { own } else { self.former.take().into_iter().chain(own).collect() }
+    }
+
     pub fn master(&self) -> Option<Master> {
         self.master.borrow().clone()
     }

@@ -198,7 +198,7 @@ async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
     Ok(found)
 }
 
-/// For a slave that acts for its dead master: offset and entry of each open half, but for those that the master would set aside.
+/// Offset and entry of each open half, but for those that the master would set aside.
 pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> Result<(), StoreError> {
     let (halves, policy) = (read_halves(shard).await?, Policy::of(shard));
     let walked = system_queue::each_record(

@@ -5,6 +5,7 @@ pub mod balance;
 pub mod client;
 pub mod cold;
 pub mod create;
+pub(crate) mod drain;
 pub mod group;
 mod lifecycle;
 mod listing;

@@ -6,7 +6,7 @@ use crate::delivery::escape::{self, Escape};
 use crate::handlers::request::{Answer, Request};
 use crate::replication::acting::hand_over;
 use crate::replication::controller::Replicas;
-use crate::replication::{Replication, forward, state_log};
+use crate::replication::{Replication, forward, healing, state_log};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -17,10 +17,23 @@ use uringmq_proto::command::Response;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::Header;
-use uringmq_proto::headers::admin::ExchangeHaInfo;
+use uringmq_proto::headers::admin::{ExchangeHaInfo, ReadCommitLog};
 
 /// Reserved for a slave's own commits, whose number only the shards know.
 const COMMITS_BYTES: usize = 1 << 20;
+
+pub(crate) fn check_controller_mode(shard: &Shard) -> Result<(), BrokerError> {
+    shard
+        .try_get::<Replicas>()
+        .map(drop)
+        .ok_or(BrokerError::refused(code::SYSTEM_ERROR, "this request only for controllerMode"))
+}
+
+/// Applies `nodeAddresses`.
+pub(crate) fn check_node(shard: &Shard, req: &Request<'_>) -> Result<(), BrokerError> {
+    let checked = shard.config().transport.check_address(req.origin.peer.ip());
+    checked.map_err(|error| BrokerError::refused(code::NO_PERMISSION, error.to_string()))
+}
 
 /// 43, on control. With the field `handOver` (UringMQ only), a starting master asks a slave for what was committed there.
 pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
@@ -55,9 +68,7 @@ async fn all_generations(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
 
 /// 1007: who wrote which part of this log.
 pub async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    if shard.try_get::<Replicas>().is_none() {
-        return Err(BrokerError::refused(code::SYSTEM_ERROR, "this request only for controllerMode"));
-    }
+    check_controller_mode(shard)?;
     let epochs = shard.run_on(shard.ha_shard, |s| async move {
         let switch = s.try_get::<Replication>().and_then(|replication| replication.switch.as_ref());
         switch.map(|switch| switch.epochs.borrow().clone()).unwrap_or_default()
@@ -120,6 +131,17 @@ pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
 /// 31001, on control.
 pub(crate) async fn follow_state_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     state_log::join::serve(shard, req.cmd).await
+}
+
+/// 31005, on control.
+pub(crate) async fn read_commit_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let h = ReadCommitLog::decode(req.cmd)?;
+    check_node(shard, req)?;
+    if h.repair {
+        healing::repair_from(shard.clone(), h.offset as u64).await;
+    }
+    let _reserved = shard.reserve_response(req.origin, healing::CHUNK_BYTES).await?;
+    healing::read_for_peer(shard, &h).await
 }
 
 #[cfg(test)]

@@ -76,6 +76,10 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
         h.queue_id = i32::try_from(place.queue).unwrap_or(i32::MAX);
     }
     admit(shard, h.topic, now)?;
+    // A retry belongs to a message that is here already.
+    if shard.is_draining.get() && !h.topic.starts_with(names::RETRY_PREFIX) {
+        return Err(BrokerError::refused(code::SERVICE_NOT_AVAILABLE, "[REJECTREQUEST]this broker group is draining"));
+    }
     if !(req.retried || config.topic_rates.is_empty() && config.client_rates.is_empty()) {
         let messages = if h.batch { message::batch_items(req.cmd.body).map_while(Result::ok).count() } else { 1 };
         send_rate::admit(&config, h.topic, req.origin.peer.ip(), messages)?;
@@ -204,7 +208,7 @@ pub fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, Ref
                     ext.field("recallHandle", &(*send.recall).into());
                 }
             };
-            send.conn.write(|out| write_fields(out, code, send.opaque, fields));
+            send.conn.respond_with(|out| write_fields(out, code, send.opaque, fields));
         }
         Err(refusal) => send.conn.respond(send.opaque, &refuse(shard, &refusal.to_error().into())),
     }

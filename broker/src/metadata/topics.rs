@@ -240,7 +240,8 @@ impl Topics {
     }
 
     fn is_guarded(&self, name: &str, policy: Policy) -> bool {
-        (policy.guard_system_topics && self.is_system(name)) || name == names::STATE_LOG_TOPIC
+        (policy.guard_system_topics && self.is_system(name))
+            || [names::STATE_LOG_TOPIC, names::DRAIN_TOPIC].contains(&name)
     }
 
     /// The system topics, sorted (code 305).

@@ -18,13 +18,13 @@ use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
-use uringmq_remoting::Limits;
 use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
+use uringmq_remoting::{Limits, Service};
 use uringmq_store::StoreError;
 
 /// The time allowed for one response. It is long, because giving up on a slow peer only adds to its work.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a waiting request checks that its master is still followed.
 const WATCH: Duration = Duration::from_millis(100);
 /// About what a consumer offset takes in a response.
@@ -66,13 +66,20 @@ pub(super) enum CopyError {
 }
 
 pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<Rc<Conn>, SyncError> {
+    connect_with(shard, conns, master, Rc::new(NoService)).await
+}
+
+pub(crate) async fn connect_with(
+    shard: &Shard,
+    conns: &Rc<Conns>,
+    master: &str,
+    service: Rc<impl Service>,
+) -> Result<Rc<Conn>, SyncError> {
     let at = master.parse::<HostPort>().map_err(|error| SyncError::Address(error.to_string()))?;
     let found = look_up(&at).await.map_err(|error| SyncError::Address(error.to_string()))?;
     let timeout = Duration::from_millis(shard.config().connect_timeout_ms);
     conns.secure(&shard.config().transport);
-    Ok(found
-        .try_each(|address| client::connect(address, conns, Rc::new(NoService), Limits::default(), timeout))
-        .await?)
+    Ok(found.try_each(|address| client::connect(address, conns, service.clone(), Limits::default(), timeout)).await?)
 }
 
 /// On shard 0: the master whose log this slave is copying.

@@ -2,16 +2,16 @@
 //! while it is in sync, and by direct reads ([`super::backlog`]) while it lags. A slave uses at most three buffers, however far behind it
 //! is.
 //!
-//! Edge cases follow Apache's broker: a slave that requests deleted data receives only heartbeats, an empty slave starts at the last
+//! Edge cases follow Apache's broker: an empty slave starts at the last
 //! segment, and a slave that is silent for `haHousekeepingInterval` is disconnected. A slave that reports an offset it cannot have reached
-//! is also disconnected.
+//! is also disconnected, and so is one that needs deleted data.
 pub use crate::replication::connected_slave::{Rate, Slave};
 
-use crate::replication::Replication;
 use crate::replication::backlog::Backlog;
 use crate::replication::link::Link;
 use crate::replication::pace::Pace;
 use crate::replication::sync_set::{self, Switch};
+use crate::replication::{Replication, healing};
 use crate::shard::Shard;
 use crate::shard::tail_cache::TailCache;
 use futures_lite::future;
@@ -115,8 +115,13 @@ async fn run(shard: Rc<Shard>, link: Link) {
     });
     let ended = ended.await;
     replication(&shard).gone(&shard, &slave);
+    if matches!(ended, Err(Ended::Store(_))) {
+        let at = slave.acked.get().max(shard.marks.min().0);
+        shard.run_on(0, move |s| healing::repair_from(s, at)).await;
+    }
     match ended {
         Ok(()) => info!(%peer, acked = slave.acked.get(), "slave disconnected: the broker is stopping"),
+        Err(e @ Ended::Behind { .. }) => warn!(%peer, error = %e, "slave disconnected"),
         Err(e) => info!(%peer, acked = slave.acked.get(), error = %e, "slave disconnected"),
     }
 }
@@ -140,6 +145,8 @@ enum Ended {
      diverged"
     )]
     Ahead { reported: u64, sent: u64 },
+    #[error("slave is too far behind: it needs offset {at}, but the commit log now starts at {min}")]
+    Behind { at: u64, min: u64 },
     #[error("failed to read the commit log: {0}")]
     Store(#[from] StoreError),
 }
@@ -234,7 +241,7 @@ async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     let mut backlog = Backlog::new(shard);
     let mut out = Vec::with_capacity(OUT_BYTES + config.ha_transfer_bytes + HEAD_BYTES);
     let mut last = Instant::now();
-    let mut stalled = false;
+
     let mut confirm_sent = 0;
     let mut pace = Pace { due: last };
     loop {
@@ -244,15 +251,10 @@ async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
         };
         out.clear();
         let (min, written) = (shard.marks.min().0, shard.marks.written.load(Ordering::Acquire));
-        let inside = (min..=written).contains(&at);
-        if inside == stalled {
-            stalled = !inside;
-            if stalled {
-                warn!(peer = %slave.link.peer, asked = at, min, written, "slave requested an offset outside the commit log; sending \
-                 no data");
-            }
+        if at < min {
+            return Err(Ended::Behind { at, min });
         }
-        let next = if inside { gather(shard, &mut backlog, at, written, &mut out).await? } else { at };
+        let next = gather(shard, &mut backlog, at, written, &mut out).await?;
         if out.is_empty() {
             let quiet = last.elapsed();
             let more_confirmed = replication(shard).switch.is_some() && confirm_of(shard) > confirm_sent;

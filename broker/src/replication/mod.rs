@@ -4,12 +4,13 @@
 pub mod acting;
 pub mod agree;
 mod backlog;
-mod calls;
+pub(crate) mod calls;
 mod compacted;
 mod connected_slave;
 pub mod controller;
 pub mod epoch_file;
 pub(crate) mod forward;
+pub(crate) mod healing;
 mod history;
 pub mod link;
 pub mod master;
@@ -128,6 +129,10 @@ impl Replication {
         {
             switch.note_gone(id);
             switch.renew_lease(shard);
+            // A learner closes its connection to come back as a candidate.
+            if !slave.learner.get() && shard.config.borrow().shrink_on_disconnect {
+                switch.departed.set();
+            }
         }
         self.count_in_step(shard);
         shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);

@@ -11,6 +11,7 @@ use crate::control::{self, Control};
 use crate::delivery::light_queues::admit;
 use crate::delivery::lite::expiry;
 use crate::replication::agree::{self, Disagreement};
+use crate::replication::healing::{self, fresh_start};
 use crate::replication::link::Link;
 use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
@@ -31,11 +32,13 @@ use uringmq_proto::codes::request;
 use uringmq_proto::epochs::Epoch;
 use uringmq_proto::ha::{self, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
+use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
-/// Before the next attempt.
+/// Bounds of the pause before the next attempt. In controller mode it starts short, because sends may wait for this slave.
+const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_secs(1);
 /// A master closes a silent connection, so one that has waited longer for the comparison of the logs is replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -70,6 +73,8 @@ enum Ended {
     NoCommonEpoch,
     #[error("restarting to truncate the commit log at {0}")]
     Cut(u64),
+    #[error("this commit log ends at {own}, but the master's now starts at {master}; restarting to set it aside")]
+    Afresh { own: u64, master: u64 },
     #[error("the controller reports a different master")]
     AnotherMaster,
     #[error("the master was silent for {0:?} (haHousekeepingInterval)")]
@@ -88,7 +93,7 @@ enum Ended {
 
 /// Follows the master until the shard's doors close.
 pub async fn follow(shard: Rc<Shard>) {
-    let mut told = String::new();
+    let (mut told, mut last_master, mut changed) = (String::new(), String::new(), Instant::now());
     while !shard.doors.is_closed() {
         if let Some(master) = master_name(&shard).await {
             let ended = future::or(follow_master(&shard, &master), async {
@@ -97,21 +102,22 @@ pub async fn follow(shard: Rc<Shard>) {
             });
             let ended = ended.await.err().map(|e| e.to_string()).unwrap_or_default();
             *following(&shard).master.borrow_mut() = None;
-            shard.marks.following.store(0, Ordering::Relaxed);
+            let has_followed = shard.marks.following.swap(0, Ordering::Relaxed) != 0;
+            if master != last_master || (has_followed && ended != told) {
+                (last_master, changed) = (master.clone(), Instant::now());
+            }
             // The same again and again is said once.
             match ended == told {
                 true => debug!(master, error = ended, "not replicating from master"),
-                false => warn!(master, error = ended, "not replicating from master; retrying every second"),
+                false => warn!(master, error = ended, "not replicating from master; retrying"),
             }
             told = ended;
         }
         if shard.try_get::<Replication>().is_some_and(|replication| replication.stop.requested()) {
             return; // the log is as it is to stay, or as the cut that was ordered just now found it
         }
-        future::or(shard.doors.closed(), async {
-            sleep(RETRY).await;
-        })
-        .await;
+        let pause = if switch(&shard).is_some() { (changed.elapsed() / 4).clamp(RETRY_MIN, RETRY) } else { RETRY };
+        future::or(shard.sleep(pause), another_master(&shard)).await;
     }
 }
 
@@ -227,6 +233,10 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
     };
     let epochs = switch.epochs.borrow().clone();
     info!(end, own = ?epochs.entries(), there = reply.end, epochs = ?reply.epochs.entries(), "handshake from master");
+    // Only whole segments expire.
+    if end > 0 && end / config.segment_bytes < reply.end / config.segment_bytes {
+        start_afresh_if_behind(shard, end).await?;
+    }
     if end == 0 || epochs.entries().is_empty() {
         return Ok(Greeted { logs_agree: end == 0, master_end: reply.end });
     }
@@ -237,6 +247,21 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
         return Err(if at < end { Ended::Cut(at) } else { Ended::NoCommonEpoch });
     }
     Ok(Greeted { logs_agree: true, master_end: reply.end })
+}
+
+async fn start_afresh_if_behind(shard: &Rc<Shard>, own: u64) -> Result<(), Ended> {
+    let broker = master_broker(shard).await.ok_or(Ended::Stopping)?;
+    let bounds = async { agree::Asked::connect(shard, &broker).await?.bounds().await };
+    let master = bounds.await.map_err(Disagreement::from)?.min;
+    if own < master {
+        fresh_start::order(shard, own).await?;
+        return Err(Ended::Afresh { own, master });
+    }
+    Ok(())
+}
+
+async fn master_broker(shard: &Rc<Shard>) -> Option<Master> {
+    shard.run_on(0, |s| async move { s.get::<Control>().registration.master() }).await?
 }
 
 /// Controller mode: what frames said beside the log.
@@ -316,7 +341,7 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Resul
     let end = end.await.flatten().ok_or(Ended::Stopping)?.0;
     let greeted = shake_hands(shard, &link, end, qualifying).await?;
     // Without NameServer there is nobody to ask.
-    let broker = shard.run_on(0, |s| async move { s.get::<Control>().registration.master() }).await.flatten();
+    let broker = master_broker(shard).await;
     if let Some(broker) = broker.filter(|_| !greeted.logs_agree) {
         let begun = Instant::now();
         if let Err(apart) = agree::check(shard, &broker, end).await {
@@ -340,7 +365,12 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Resul
         }
         future::pending().await
     };
-    future::or(qualified, future::or(receive(shard, &link, &intake), pass_on(shard, &link, &intake))).await
+    let ended = future::or(qualified, future::or(receive(shard, &link, &intake), pass_on(shard, &link, &intake))).await;
+    drop(link);
+    if let Err(Ended::Store(StoreError::Corrupt { at, .. })) = ended {
+        shard.run_on(0, move |s| healing::ask_master(s, at)).await;
+    }
+    ended
 }
 
 async fn report(shard: &Shard, link: &Link, intake: &Intake) -> Result<(), Ended> {
@@ -419,6 +449,7 @@ async fn meet(shard: Rc<Shard>, needs: Needs) {
 /// Hands to the writer what is there, and reports; also now and then when nothing comes.
 async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
     let heartbeat = Duration::from_millis(shard.config().ha_heartbeat_ms);
+    let mut last_quiet = None;
     loop {
         take_notes(shard, intake).await?;
         if !intake.begun.borrow().is_empty() {
@@ -430,6 +461,21 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
         if !intake.received.borrow().has_piece() {
             let quiet = intake.last_report.get().elapsed();
             if quiet >= heartbeat {
+                // A master that sends only heartbeats has sent whole records, so the size of the last one is wrong.
+                let (next, read_ms, partial) = (
+                    intake.next.get(),
+                    following(shard).last_read_ms.get(),
+                    intake.received.borrow().bytes.len() as u64,
+                );
+                let is_stuck =
+                    last_quiet.replace((next, read_ms)).is_some_and(|last| last.0 == next && last.1 != read_ms);
+                if let Some(next) = next.filter(|_| is_stuck && partial > 0) {
+                    return Err(StoreError::Corrupt {
+                        at: PhyOffset(next - partial),
+                        what: "its size exceeds the master's log",
+                    }
+                    .into());
+                }
                 report(shard, link, intake).await?;
                 continue;
             }

@@ -8,6 +8,7 @@
 //! While a change is in progress, both the old and the new set apply: acknowledgements wait for the members of either. If the change gets
 //! no response, they keep doing so until a newer set shows the outcome. A new member is proposed only once it has everything that was
 //! acknowledged before acknowledgements began to wait for it. The rules are in [`uringmq_proto::in_sync`].
+use crate::base::poll;
 use crate::replication::connected_slave::Slave;
 use crate::replication::controller::{AlterError, Replicas, View};
 use crate::replication::standing::StandingFile;
@@ -36,6 +37,9 @@ const TELL: Duration = Duration::from_millis(200);
 /// How often a changed standing is saved.
 const SAVE: Duration = Duration::from_secs(1);
 
+/// How long a master lacks replicas before it resigns, and between its attempts.
+const CUT_OFF_SECONDS: u32 = 3;
+
 /// Of one broker under a controller.
 pub struct Switch {
     pub replicas: Replicas,
@@ -57,6 +61,8 @@ pub struct Switch {
     pub master_changed: Event,
     /// A slave reported.
     reported: Event,
+    /// A replica has closed its connection.
+    pub(super) departed: Event,
     pub(super) standing: StandingFile,
     /// On a slave: how many copies of the master's tables were requested, and how many are saved.
     pub(super) copies_wanted: Cell<u64>,
@@ -83,6 +89,7 @@ impl Switch {
             left: RefCell::default(),
             master_changed: Event::default(),
             reported: Event::default(),
+            departed: Event::default(),
         }
     }
 
@@ -186,6 +193,7 @@ impl Switch {
         }
         let view = self.view.borrow();
         self.joining.borrow_mut().settle(view.stamp());
+        self.replicas.members_max.fetch_max(view.set.len(), Ordering::Relaxed);
         self.publish_in_sync();
         self.count_in_sync(shard);
         if before != view.master && view.master.is_some() && shard.follows() {
@@ -246,11 +254,10 @@ pub async fn watch(shard: Rc<Shard>) {
 /// The master's look at who is behind, again and again.
 pub async fn check(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().check_sync_state_set_ms);
+    glommio::spawn_local(resign_if_cut_off(shard.clone())).detach();
     while !shard.doors.is_closed() {
-        future::or(shard.doors.closed(), async {
-            sleep(period).await;
-        })
-        .await;
+        future::or(shard.sleep(period), switch(&shard).departed.wait()).await;
+        poll::until(period, || !switch(&shard).altering.get()).await;
         switch(&shard).count_in_sync(&shard);
         let late = switch(&shard).leaving(&shard, 0);
         if !late.is_empty() && !shard.doors.is_closed() && !switch(&shard).altering.replace(true) {
@@ -259,6 +266,28 @@ pub async fn check(shard: Rc<Shard>) {
         }
         trim_epochs(&shard).await;
     }
+}
+
+/// The members that this master has lost may still reach each other. Only with `allAckInSyncStateSet` are they sure to
+/// have all that it acknowledged.
+async fn resign_if_cut_off(shard: Rc<Shard>) {
+    let mut seconds = 0;
+    while !shard.doors.is_closed() {
+        let (config, members) = (shard.config(), switch(&shard).view.borrow().set.len() as u32);
+        let is_cut_off = config.all_in_sync() && config.too_few(shard.marks.in_sync()) && !config.too_few(members);
+        seconds = if is_cut_off { seconds + 1 } else { 0 };
+        if seconds > CUT_OFF_SECONDS {
+            warn!("too few members of the SyncStateSet follow this master; offering to resign");
+            switch(&shard).replicas.resign().await;
+            seconds = 0;
+        }
+        shard.sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Whether every connected member has the log up to `end`.
+pub(crate) fn members_have(shard: &Shard, end: u64) -> bool {
+    switch(shard).view.borrow().set.iter().all(|id| ack_of(shard, *id).is_none_or(|acked| acked >= end))
 }
 
 async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {

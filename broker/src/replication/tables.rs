@@ -80,7 +80,9 @@ pub async fn follow(shard: Rc<Shard>) {
         let rung = async {
             // The log names a topic that the master is creating just now, or there is a new ticket.
             shard.get::<Control>().new_topic.wait().await;
-            sleep(LOOK).await;
+            if qualify::wanted_copy(&shard).await.is_none_or(|wanted| Some(wanted) == ticket) {
+                sleep(LOOK).await;
+            }
         };
         future::or(shard.sleep(pause), rung).await;
     }

@@ -1,14 +1,18 @@
 //! Lets a service on other threads of the process, the gRPC gateway, be a client of the shards.
 use crate::base::aside::aside_at;
+use crate::base::stop_signal::StopHandle;
 use crate::config::BrokerConfig;
 use crate::control::registration;
 use crate::server::error::RunError;
+use crate::server::inherited::Ports;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use arc_swap::ArcSwap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_remoting::listener::{self, Bound};
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::memory::Pool;
 use uringmq_security::Transport;
@@ -34,9 +38,17 @@ pub struct Host {
     /// The parts of the memory ceiling for requests that arrive, responses that leave, and consumers that wait.
     pub pools: [Arc<Pool>; 3],
     pub(super) shard_zero: flume::Sender<Msg>,
+    /// Requested when the shards are about to close their connections.
+    pub leaving: StopHandle,
+    pub(super) ports: Ports,
 }
 
 impl Host {
+    /// Opens a port. In controller mode it stays open while the broker restarts for a new role. Blocking.
+    pub fn listen(&mut self, addr: SocketAddr) -> std::io::Result<Bound> {
+        self.ports.listen(addr, || listener::bind(addr))
+    }
+
     /// Has shard 0 run `job`, which must not block. This is how a program that embeds the broker reaches a [`Shard`].
     /// Blocks while the shard's inbox is full, and returns false if the broker has stopped.
     pub fn with_shard(&self, job: impl FnOnce(Rc<Shard>) + Send + 'static) -> bool {

@@ -3,10 +3,10 @@ use crate::delivery::pop::{Pop, park};
 use crate::delivery::{lite, timer};
 use crate::handlers::send;
 use crate::metadata::snapshot::Topic;
-use crate::replication::Replication;
+use crate::replication::{Replication, healing};
 use crate::server::intake;
 use crate::shard::Shard;
-use crate::shard::events::ShardEvents;
+use crate::shard::events::{Repairing, ShardEvents};
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use crate::shard::stages::Stage;
@@ -16,7 +16,7 @@ use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 
 /// The receive loop's body.
 pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
@@ -35,7 +35,7 @@ pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
         Msg::Forward(f) => intake::on_forward(shard, *f),
         Msg::Respond(answer) => shard.respond(answer.0, answer.1),
         Msg::Retry(f) => intake::on_retry(shard, *f),
-        Msg::Topics(t) => *shard.topics.borrow_mut() = t,
+        Msg::Topics(t) => shard.set_topics(t),
         Msg::Groups(g) => *shard.groups.borrow_mut() = g,
         Msg::Run(job) => job(shard.clone()),
     }
@@ -90,6 +90,16 @@ impl ShardEvents for Events {
 
     fn acked_ahead(&self, shard: &Shard, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
         shard.get::<Pop>().orders.acked_ahead(key, group)
+    }
+
+    fn record_damaged(&self, shard: &Shard, at: PhyOffset, bytes: u32) -> Repairing {
+        let (done, outcome) = flume::bounded(1);
+        let repair = async move |shard: Rc<Shard>| drop(done.send(healing::record(&shard, at, bytes).await));
+        shard.mesh.push(
+            0,
+            Msg::Run(Box::new(|shard| drop(glommio::spawn_local(async move { repair(shard).await }).detach()))),
+        );
+        outcome
     }
 
     fn reset_taken(&self, shard: &Shard, key: QueueKey, group: &Arc<str>) {

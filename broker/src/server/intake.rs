@@ -7,6 +7,7 @@ use crate::config::BrokerRole;
 use crate::control;
 use crate::handlers::request::{Answer, Handler, Home, Lane, Request, Row};
 use crate::handlers::{create, static_topic};
+use crate::server::forwarding::{self, Forwarding};
 use crate::server::requests;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -39,8 +40,12 @@ impl Service for BrokerService {
             language: cmd.language,
             fast: self.fast,
         };
-        let req = Request { cmd, frame, origin, retried: false };
-        take_request(&self.shard, conn, &req);
+        let (shard, req) = (&self.shard, Request { cmd, frame, origin, retried: false });
+        let in_controller_mode = shard.config.borrow().controller_mode;
+        if in_controller_mode && cmd.code == code::FORWARDED_REQUEST {
+            return unwrap_request(shard, conn, &req);
+        }
+        take_request(shard, conn, &req, |row| in_controller_mode && forwarding::diverts(shard, conn, row, &req, false));
     }
 
     fn refuses_when_congested(&self) -> bool {
@@ -57,6 +62,7 @@ impl Service for BrokerService {
 
     fn on_close(&self, conn: &Rc<Conn>) {
         let id = conn.id();
+        Forwarding::of(&self.shard).forget(id);
         let on_control = move |shard: Rc<Shard>| {
             shard.get::<Access>().forget(id);
             control::on_conn_closed(&shard, id);
@@ -78,8 +84,26 @@ fn with_frame<T>(bytes: &[u8], f: impl FnOnce(&Command<'_>) -> T) -> Option<T> {
     }
 }
 
+/// Serves the frame in the body of `wrapper`, which only says how to respond. The access rules apply to that frame.
+fn unwrap_request(shard: &Rc<Shard>, conn: &Rc<Conn>, wrapper: &Request<'_>) {
+    let frame = wrapper.cmd.body;
+    let taken = with_frame(frame, |cmd| {
+        let origin = Origin { version: cmd.version, language: cmd.language, ..wrapper.origin };
+        let req = Request { cmd, frame, origin, retried: false };
+        take_request(shard, conn, &req, |row| forwarding::diverts(shard, conn, row, &req, true));
+    });
+    if taken.is_none() {
+        finish(shard, wrapper, Err(BrokerError::Body("it is not a whole frame".to_owned())));
+    }
+}
+
+/// Serves a request that has waited for a master.
+pub(super) fn take_held(shard: &Rc<Shard>, conn: &Conn, frame: &[u8], origin: Origin) {
+    with_frame(frame, |cmd| take_request(shard, conn, &Request { cmd, frame, origin, retried: false }, |_| false));
+}
+
 /// A request as its connection's shard sees it: admission, then its home.
-fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>) {
+fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl FnOnce(&Row) -> bool) {
     let (row, rule) = match requests::row_and_rule(req.cmd.code) {
         Some(found) if found.0.fast || !req.origin.fast => found,
         _ => return finish(shard, req, Err(BrokerError::UnknownCode(req.cmd.code))),
@@ -88,7 +112,13 @@ fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>) {
         conn.note_refused(req.frame.len());
         return finish(shard, req, Err(refusal));
     }
-    if let Some(refusal) = access::admit(shard, conn, req.cmd, rule).err().or_else(|| refused_here(shard, row)) {
+    if let Err(refusal) = access::admit(shard, conn, req.cmd, rule) {
+        return finish(shard, req, Err(refusal));
+    }
+    if diverts(row) {
+        return;
+    }
+    if let Some(refusal) = refused_here(shard, row) {
         return finish(shard, req, Err(refusal));
     }
     if let Some(outcome) = static_topic::take(shard, row, req) {

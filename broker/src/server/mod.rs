@@ -3,8 +3,10 @@ pub(crate) mod cores;
 mod doors;
 mod error;
 mod expiry;
+mod forwarding;
 pub mod guest;
 pub(crate) mod inbox;
+mod inherited;
 pub mod intake;
 pub(crate) mod locked_memory;
 pub mod requests;
@@ -13,3 +15,4 @@ pub mod start_checks;
 pub mod startup;
 #[doc(hidden)]
 pub mod state;
+mod succession;

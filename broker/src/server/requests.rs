@@ -10,6 +10,7 @@ use crate::access::rules::{self, Rule};
 use crate::handlers as h;
 use crate::handlers::lite::{info, pop, subscribe};
 use crate::handlers::request::{Handler, Home, Lane, Request, Row};
+use crate::server::{forwarding, succession};
 use uringmq_proto::codes::request as codes;
 
 macro_rules! requests {
@@ -135,6 +136,10 @@ requests! {
     NOTIFY_MIN_BROKER_ID_CHANGE => Control, Light, sync, NODE, h::replicas::smallest_id_changed;
     EXCHANGE_BROKER_HA_INFO  => Control, Light, sync, NODE, h::replicas::exchange_ha_info;
     FOLLOW_STATE_LOG         => Control, Light, task, NODE, h::replicas::follow_state_log;
+    FORWARD_FOR_CLIENT       => Local,   Light, sync, SUPER, forwarding::accept_link;
+    PREPARE_HAND_OVER        => Control, Light, task, NODE, succession::prepare;
+    READ_COMMIT_LOG          => Control, Light, task, NODE, h::replicas::read_commit_log;
+    DRAIN_BROKER             => Control, Light, task, OPERATE, h::drain::drain;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::update_thresholds;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::remove_threshold;
     GET_COLD_DATA_FLOW_CTR_INFO => Control, Light, sync, INSPECT, h::cold::thresholds;

@@ -5,6 +5,8 @@ use crate::control;
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::replication::acting::hand_over;
 use crate::replication::state_log;
+use crate::server::forwarding::Forwarding;
+use crate::server::succession::Departure;
 use crate::shard::Shard;
 use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
@@ -14,11 +16,21 @@ use tracing::{error, info, warn};
 use uringmq_store::{StoreError, checkpoint, queue_ends};
 
 /// Listeners and requests, then the writer, then what is derived from the log, then the tables, then the clean mark.
-pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
+/// In controller mode the connections end last instead, and their requests go to another master meanwhile.
+pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &Departure) {
+    let forwards = shard.config().controller_mode;
+    if forwards {
+        departure.begin(shard).await;
+    } else if let Some(guest) = &departure.guest {
+        guest.request();
+    }
     state_log::hand_over(shard).await;
     shard
-        .run_on_all(|s| async move {
+        .run_on_all(move |s| async move {
             s.doors.close();
+            if !forwards {
+                Forwarding::of(&s).ports.close();
+            }
             for queue in s.queues.all_holding() {
                 s.release_held(&queue);
             }
@@ -26,8 +38,12 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
         .await;
     hand_over::lay_down(shard).await;
     hand_over::save(shard).await;
-    control::unregister(shard).await;
-    shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker is stopping")) }).await;
+    if forwards {
+        departure.leave_routes(shard).await;
+    } else {
+        control::unregister(shard).await;
+        shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker is stopping")) }).await;
+    }
     if let Err(e) = transaction::flush_ops(shard).await {
         warn!(error = %e, "failed to write op messages; some transactions will be checked again");
     }
@@ -83,6 +99,9 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path) {
             Ok(()) => info!("stopped clean"),
             Err(e) => error!(error = %e, "failed to write the clean shutdown marker; the next start will run recovery"),
         }
+    }
+    if forwards {
+        departure.finish(shard).await;
     }
     stop_signal::note_done();
     shard.run_on_all(|s| async move { s.gate.close() }).await;

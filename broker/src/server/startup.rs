@@ -13,7 +13,9 @@ use crate::replication::controller::{Kept, Replicas};
 use crate::server::cores::Cores;
 use crate::server::error::RunError;
 use crate::server::guest::{self, Guest, Host};
+use crate::server::inherited::{self, Estate, Kind, Ports, Socket};
 use crate::server::locked_memory::Reserve;
+use crate::server::succession::Departure;
 use crate::server::{doors, start_checks};
 use crate::shard::Marks;
 use crate::shard::memory::Pools;
@@ -97,8 +99,12 @@ pub fn run(run: BrokerRun) -> Ended {
 /// As [`run`], with a guest in the process.
 pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
     let stop = run.stop.clone();
-    match try_run(run, guest) {
-        Ok(kept) if stop.again() => Ended::Again { variable: Kept::VARIABLE, value: kept.hand_on() },
+    let (estate, sockets) = flume::unbounded(); // one for each open socket
+    match try_run(run, guest, estate) {
+        Ok(kept) if stop.again() => Ended::Again {
+            variable: Kept::VARIABLE,
+            value: kept.hand_on() + &inherited::hand_on(sockets.drain().collect()),
+        },
         Ok(_) => Ended::Status(0),
         Err(error) => {
             eprintln!("uringmq broker: {error}");
@@ -108,7 +114,7 @@ pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, RunError> {
+fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept, RunError> {
     let started = Instant::now();
     machine::small_pages();
     let BrokerRun { mut config, beside, stop, ready } = run;
@@ -150,10 +156,13 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, RunError> {
     if let Err(e) = blocks::reserve(pools.plan.read_cache_a_shard * shards) {
         info!(error = %e, "no huge pages for the block cache");
     }
-    let bound = bind(&config, config.listen_addr(), "listenPort")?;
+    let (listeners, connections) =
+        inherited::take_over().into_iter().partition(|socket| matches!(socket.kind, Kind::Listener(_)));
+    let mut ports = Ports { inherited: listeners, estate: config.controller_mode.then(|| estate.clone()) };
+    let bound = bind(&mut ports, &config, config.listen_addr(), "listenPort")?;
     let fast = match config.listen_port {
         0 => None,
-        _ => Some(bind(&config, config.fast_listen_addr(), "the fast port, listenPort - 2")?),
+        _ => Some(bind(&mut ports, &config, config.fast_listen_addr(), "the fast port, listenPort - 2")?),
     };
     let mut store = config.to_store_config();
     if store.extensions == Extensions::None && store.root.join(EXTENSION_DIR).is_dir() {
@@ -187,6 +196,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, RunError> {
         on_disk: Arc::new(OnDisk {
             to: AtomicU64::new(if config.uses_ring() { opened.end.0 } else { u64::MAX }),
             failed: false.into(),
+            watch: replicas.as_ref().map(|(of, _)| of.disk.clone()).unwrap_or_default(),
         }),
         config: Arc::new(config),
         users,
@@ -222,6 +232,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, RunError> {
     let guest = guest.map(|guest| {
         let host = Host {
             shard_zero: parts.wires.sender(0),
+            leaving: StopHandle::new(),
+            ports,
             entrance: Entrance::new(parts.spread.clone()),
             address: parts.config.broker_addr(bound.addr.port()),
             config: Arc::new(ArcSwap::new(parts.config.clone())),
@@ -232,7 +244,9 @@ fn try_run(run: BrokerRun, guest: Option<Guest>) -> Result<Kept, RunError> {
         };
         (guest, host)
     });
-    let (mut first, mut ha) = (Some(First { bound, fast, beside, guest, ready, started }), ha);
+    let departure =
+        Departure { stop: parts.stop.clone(), guest: guest.as_ref().map(|(_, host)| host.leaving.clone()), estate };
+    let (mut first, mut ha) = (Some(First { bound, fast, connections, departure, beside, guest, ready, started }), ha);
     let mut threads = Vec::with_capacity(shards);
     for id in 0..shards as u16 {
         let parts = parts.clone();
@@ -281,9 +295,10 @@ fn executor(name: &str, placement: Placement) -> LocalExecutorBuilder {
 
 /// A port in use is waited for longer where this store's last broker was killed or started over: the kernel may still be closing it.
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-fn bind(config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
+fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
     let was_own = config.store_root.join("abort").exists() || std::env::var_os(Kept::VARIABLE).is_some();
-    let bound = if was_own { listener::bind_within(addr, OWN_PORT_PATIENCE) } else { listener::bind(addr) };
+    let bound = ports
+        .listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_PATIENCE) } else { listener::bind(addr) });
     bound.map_err(|source| RunError::Listen { addr, key, source })
 }
 
@@ -316,6 +331,9 @@ const WRITER_SERVES_MAX_SHARDS: usize = 3;
 struct First {
     bound: Bound,
     fast: Option<Bound>,
+    /// Of the previous start.
+    connections: Vec<Socket>,
+    departure: Departure,
     beside: Option<Beside>,
     guest: Option<(Guest, Host)>,
     ready: Box<dyn FnOnce(SocketAddr) + Send>,

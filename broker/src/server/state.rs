@@ -12,7 +12,9 @@ use crate::delivery::transaction::HalfMessages;
 use crate::handlers::stats::Figures;
 use crate::replication::Replication;
 use crate::replication::controller::Replicas;
+use crate::replication::healing::Healing;
 use crate::replication::state_log::StateLog;
+use crate::server::forwarding::Forwarding;
 use crate::shard::components::{ComponentSet, Components, Slot};
 use crate::writer::Writer;
 use std::any::{Any, TypeId};
@@ -23,6 +25,8 @@ pub struct ShardState {
     access: Access,
     delivered: Delivered,
     state_log: StateLog,
+    healing: Healing,
+    forwarding: Forwarding,
     #[deprecated(note = "use `shard.try_get::<Writer>()`")]
     pub writer: Option<Writer>,
     #[deprecated(note = "use `shard.try_get::<Control>()`")]
@@ -55,11 +59,13 @@ pub(super) struct Roles {
     pub replicas: Option<Replicas>,
 }
 
-pub(super) fn components(roles: Roles, access: Access) -> Components {
+pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding) -> Components {
     Components(Box::new(ShardState {
         access,
         delivered: Delivered::default(),
         state_log: StateLog::default(),
+        healing: Healing::default(),
+        forwarding,
         writer: roles.writer,
         control: roles.control,
         escape: Escape::default(),
@@ -76,7 +82,7 @@ pub(super) fn components(roles: Roles, access: Access) -> Components {
 
 impl ComponentSet for ShardState {
     fn private(&self, wanted: TypeId) -> Option<&dyn Any> {
-        let all: [&dyn Any; 2] = [&self.delivered, &self.state_log];
+        let all: [&dyn Any; 4] = [&self.forwarding, &self.delivered, &self.state_log, &self.healing];
         all.into_iter().find(|component| Any::type_id(*component) == wanted)
     }
 

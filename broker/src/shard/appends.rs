@@ -106,6 +106,10 @@ impl Appends {
     pub fn in_flight_bytes(&self) -> usize {
         self.in_flight_bytes.get()
     }
+    pub(crate) fn sends_in_flight(&self) -> u64 {
+        self.pending.borrow().iter().filter(|(_, run)| matches!(run.pending, Pending::Send(_))).count() as u64
+    }
+
     pub fn delay_levels_ms(&self) -> &[u64] {
         &self.delay_levels_ms
     }

@@ -3,7 +3,9 @@ use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
 use std::sync::Arc;
-use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
+
+pub(crate) type Repairing = flume::Receiver<Result<Option<Vec<u8>>, uringmq_store::StoreError>>;
 
 pub trait ShardEvents {
     /// The commit log has new bytes for slaves.
@@ -22,6 +24,11 @@ pub trait ShardEvents {
     fn acked_ahead(&self, _shard: &Shard, _key: QueueKey, _group: &Arc<str>) -> Vec<i64> {
         Vec::new()
     }
+    /// A read has found a record damaged. The channel brings it from another replica, or `None`.
+    fn record_damaged(&self, _shard: &Shard, _at: PhyOffset, _bytes: u32) -> Repairing {
+        flume::bounded(0).1
+    }
+
     /// A pull has taken the reset of its group's offset.
     fn reset_taken(&self, _shard: &Shard, _key: QueueKey, _group: &Arc<str>) {}
 }

@@ -24,8 +24,9 @@ impl Held {
 impl Shard {
     pub(super) fn hold_or_answer(self: &Rc<Self>, mut ask: PullAsk, look: Look, first: bool) {
         let nothing = look.status.code(ask.offset) == code::PULL_NOT_FOUND;
-        // A slave holds nobody who can go to its master.
-        let elsewhere = self.doors.is_closed() || (self.follows() && self.master_is_there());
+        // A slave holds nobody who can go to its master. In controller mode the client may take it for the master.
+        let knows_master = self.follows() && self.master_is_there() && !self.config.borrow().controller_mode;
+        let elsewhere = self.doors.is_closed() || knows_master;
         if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !elsewhere) {
             ask.commit = None;
             let now = self.now_ms();

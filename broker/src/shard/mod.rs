@@ -131,6 +131,8 @@ pub struct Shard {
     pub(crate) lease: Option<Arc<MasterLease>>,
     /// The tables are replicated through the commit log.
     pub(crate) has_state_log: Cell<bool>,
+    /// New sends are refused. It follows `topics`.
+    pub(crate) is_draining: Cell<bool>,
     pub(crate) on_disk: Arc<records::OnDisk>,
     /// Set when something happened that the shard's timer has to follow closely.
     pub(crate) stirred: uringmq_base::wake::Event,

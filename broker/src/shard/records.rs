@@ -1,12 +1,14 @@
 //! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY` the newest records are
 //! readable before they are on the disk; one that the tail cache lacks is waited for.
 use crate::Io;
+use crate::base::disk_watch::DiskWatch;
 use crate::shard::Shard;
 use crate::shard::addresses::is_address;
 use futures_lite::future::poll_once;
 use glommio::timer::sleep;
 use smallvec::SmallVec;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tracing::error;
@@ -28,6 +30,7 @@ pub(crate) struct OnDisk {
     pub(crate) to: AtomicU64,
     /// A write failed: `to` stays where it is.
     pub(crate) failed: AtomicBool,
+    pub(crate) watch: Arc<DiskWatch>,
 }
 
 /// Stored bytes of whole records.
@@ -95,7 +98,23 @@ impl Shard {
             return Ok(());
         }
         let limit = self.await_on_disk(phy, self.marks.readable()).await?;
-        self.reader.read_record(phy, bytes, limit, out).await
+        let read = self.reader.read_record(phy, bytes, limit, out).await;
+        if matches!(read, Err(StoreError::Corrupt { .. }))
+            && let Some(record) = Box::pin(self.repaired(phy, bytes, limit)).await?
+        {
+            out.extend_from_slice(&record);
+            return Ok(());
+        }
+        read
+    }
+
+    /// A damaged record, from another replica. Without a size the offset may be a client's, so a record must start there.
+    async fn repaired(&self, phy: PhyOffset, bytes: u32, limit: PhyOffset) -> Result<Option<Vec<u8>>, StoreError> {
+        let head = self.reader.read_range(phy, record::BLANK_BYTES_MIN, limit);
+        if bytes == 0 && head.await.is_ok_and(|head| record::stated_bytes(&head).is_none()) {
+            return Ok(None);
+        }
+        self.events.record_damaged(self, phy, bytes).recv_async().await.unwrap_or(Ok(None))
     }
 
     /// The stored bytes of one record; `None` when it is gone, damaged or cannot be read: no later try would find it. `bytes` 0 = unknown.

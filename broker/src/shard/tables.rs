@@ -1,8 +1,9 @@
 //! Applies changes of the topics and groups to a shard's copy of them, and to what depends on it.
-use crate::metadata::snapshot::{Group, TopicChange};
+use crate::metadata::snapshot::{Group, TopicChange, TopicTable};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_proto::names::{DRAIN_TOPIC, perm};
 use uringmq_proto::types::QueueKey;
 
 /// What the queues have to follow.
@@ -13,7 +14,16 @@ pub(crate) struct Aftermath {
     reformed: bool,
 }
 
+fn is_draining(topics: &TopicTable) -> bool {
+    topics.get(DRAIN_TOPIC).is_some_and(|topic| topic.config.perm & perm::WRITE == 0)
+}
+
 impl Shard {
+    pub(crate) fn set_topics(&self, topics: Arc<TopicTable>) {
+        self.is_draining.set(is_draining(&topics));
+        self.topics.replace(topics);
+    }
+
     /// From now on requests on this shard see the changes. [`Shard::follow_topics`] is the second step.
     pub(crate) fn change_topics(&self, changes: &[TopicChange]) -> Aftermath {
         let (mut topics, mut aftermath) = (self.topics.borrow_mut(), Aftermath::default());
@@ -25,6 +35,7 @@ impl Shard {
                 (None, Some(_)) => {}
             }
         }
+        self.is_draining.set(is_draining(topics));
         aftermath
     }
 

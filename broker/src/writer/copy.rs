@@ -91,6 +91,7 @@ impl Copier {
 }
 
 async fn write(shard: &Rc<Shard>, log: &mut Log, piece: &Piece) -> Result<PhyOffset, StoreError> {
+    let _pending = shard.on_disk.watch.begin();
     let (marks, from) = (&shard.marks, piece.at);
     if log.written() == PhyOffset(0) && from != PhyOffset(0) {
         log.start_at(from).await?;

@@ -312,6 +312,9 @@ impl Waiting {
     /// The disk refused the batch: those that `which` selects, the ones not answered yet, are told.
     fn fail(&mut self, shard: &Shard, e: &StoreError, which: impl Fn(&Run) -> bool) {
         error!(error = %e, "commit log append failed; failing the unacknowledged messages");
+        if matches!(e, StoreError::Poisoned { .. }) {
+            shard.on_disk.watch.note_failure();
+        }
         self.answer(shard, Some(Refusal::of(e)), which);
     }
 
@@ -470,6 +473,7 @@ pub(crate) async fn sync_log(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Up to where the log is durable now: at least what was written before.
 async fn sync(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let writer = shard.get::<Writer>();
+    let _pending = shard.on_disk.watch.begin();
     writer.drain_ring(shard).await?;
     let durable = writer.keeper.sync().await?;
     marks::advance_durable(&shard.marks, durable);

@@ -153,7 +153,11 @@ impl Pipeline {
         let rest = whole_to.map_or_else(Waiting::new, |to| self.filling.split_off(to));
         let waiting = mem::replace(&mut self.filling, rest);
         let begun = self.begin(&waiting);
-        let mut run: Running<Landed> = Box::pin(flight.run());
+        let shard = self.shard.clone();
+        let mut run: Running<Landed> = Box::pin(async move {
+            let _pending = shard.on_disk.watch.begin();
+            flight.run().await
+        });
         let landed = future::poll_once(&mut run).await;
         self.flights.push_back(Flight { waiting, begun, synced, run, landed });
         true
@@ -178,6 +182,8 @@ impl Pipeline {
     async fn write_alone(&mut self) {
         let mut waiting = mem::replace(&mut self.filling, Waiting::new());
         let begun = self.begin(&waiting);
+        let watch = self.shard.on_disk.watch.clone();
+        let _pending = watch.begin();
         match self.log.write(false).await {
             Ok(written) => self.written(waiting, written, (begun, Stage::Write)),
             Err(e) => waiting.fail(&self.shard, &e, |_| true),

@@ -61,6 +61,12 @@ metrics! {
     MASTER = Gauge "uringmq_replication_master" [] "1 on a master, 0 on a slave";
     FOLLOWING = Gauge "uringmq_replication_following" [] "On a slave, 1 while its master feeds it";
     SLAVES = Gauge "uringmq_replication_slaves" [] "On a master, the connected slaves";
+    FORWARDED = Counter "uringmq_replication_forwarded_requests_total" [] "Requests that this broker has passed on to its master";
+    REPAIRED = Counter "uringmq_replication_repaired_total" [] "Damaged records and blocks that were repaired from other replicas";
+    UNREPAIRED = Counter "uringmq_replication_repair_failures_total" [] "Attempts to repair a damaged place for which the other replicas had no deciding copy";
+    SCRUBBED = Counter "uringmq_replication_scrubbed_bytes_total" [] "Bytes of the commit log that the scrub has compared";
+    LOGS_SET_ASIDE = Gauge "uringmq_replication_logs_set_aside" [] "Old commit logs of fresh starts that were still on disk at this start";
+    DRAINING = Gauge "uringmq_draining" [] "1 while `admin drain` has stopped new sends";
     SLAVE_LAG = Gauge "uringmq_replication_lag_bytes" [] "On a master, what its slowest slave has not confirmed";
     CORE_CPU = Counter "uringmq_core_cpu_seconds_total" [core] "Processor time of each shard";
     CORE_CONNECTIONS = Gauge "uringmq_core_connections" [core] "Connections of each shard";

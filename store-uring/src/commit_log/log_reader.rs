@@ -194,9 +194,14 @@ impl<I: Io> LogReader<I> {
     /// which the writer can use better.
     pub fn rest(&self, uses: u64) -> u64 {
         if self.uses.get() == uses {
-            self.drop_blocks(|_| true);
+            self.clear();
         }
         self.uses.get()
+    }
+
+    /// Drops the cached blocks, as after a repair of the log.
+    pub fn clear(&self) {
+        self.drop_blocks(|_| true);
     }
 
     async fn read_checked(&self, at: u64, bytes: u64, limit: u64, out: &mut Vec<u8>) -> Result<(), StoreError> {

@@ -1,6 +1,7 @@
 //! Scans the commit log forwards at startup: lists its segments, steps from record to record, and finds the next intact record after
 //! damage. Used by recovery only.
 use crate::commit_log::dirs::LogDirs;
+use crate::commit_log::patch::UNREADABLE;
 use crate::commit_log::places::Place;
 use crate::commit_log::segment;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
@@ -25,8 +26,6 @@ const RECORD_BYTES_MAX: usize = uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 const GAP_SEGMENTS_MAX: u64 = 65_536;
 /// What a disk writes whole or not at all.
 const SECTOR_BYTES: u64 = 512;
-/// Neither a record nor the end.
-const UNREADABLE: u8 = 0xFF;
 /// A read that fails may succeed at once when it is tried again.
 const READ_TRIES: usize = 3;
 /// Passed bytes are dropped from the buffer in steps of this.

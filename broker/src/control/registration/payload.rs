@@ -41,7 +41,9 @@ impl Parts {
     pub(super) fn next(&mut self, shard: &Shard) -> Option<(Vec<u8>, Option<Part>)> {
         let (wrapper, part) = self.next_table(&shard.get::<Control>().topics.borrow())?;
         let config = shard.config();
-        let form = Form { permission: config.broker_permission as i32, compressed: config.compressed_register };
+        let withheld = if shard.is_draining.get() { perm::WRITE } else { 0 };
+        let form =
+            Form { permission: config.broker_permission as i32 & !withheld, compressed: config.compressed_register };
         Some((encode(with_mappings(wrapper, shard), form), part))
     }
 

@@ -7,6 +7,8 @@ use crate::control::Control;
 use crate::control::registration::discovery;
 use crate::delivery::carry;
 use crate::delivery::timer::{self, Timers};
+use crate::replication::controller::Replicas;
+use crate::replication::healing::Healing;
 use crate::shard::{Shard, stages};
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
@@ -52,6 +54,7 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         add_figures(&shard, &mut seen.metrics).await;
         shard.get::<Figures>().expiring.borrow().add_metrics(&mut seen.metrics);
         shard.get::<Figures>().expired.borrow().add_metrics(&mut seen.metrics);
+        Healing::of(&shard).add_metrics(&mut seen.metrics);
         carry::add_metrics(&shard, &mut seen.metrics);
         add_spreads(&shard, &mut seen.metrics).await;
         add_producers(&shard, &mut seen.metrics).await;
@@ -71,6 +74,8 @@ async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
         (m::GROUPS, shard.groups.borrow().by_name.len() as u64),
         (m::PERMISSION, shard.config.borrow().broker_permission.into()),
         (m::SEND_FAILURES, failed),
+        (m::DRAINING, shard.is_draining.get().into()),
+        (m::FORWARDED, shard.try_get::<Replicas>().map_or(0, |replicas| replicas.forwarded.load(Ordering::Relaxed))),
         (m::TIMERS, timers.waiting().max(0) as u64),
         (m::TIMERS_IN, timers.enqueued.get()),
         (m::TIMERS_OUT, timers.delivered.get()),

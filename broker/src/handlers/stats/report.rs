@@ -115,6 +115,9 @@ pub(crate) fn unready(shard: &Shard) -> Option<String> {
         _ if shard.follows() && !shard.master_is_there() => "the slave is not connected to its master",
         _ if is_catching_up(shard) => "the slave is not in the SyncStateSet, or is still catching up",
         _ if !shard.holds_lease() => "the master's lease has ended",
+        _ if shard.on_disk.watch.is_stalled(shard.config().disk_stall_timeout_ms) => {
+            "the commit log's disk has stalled or failed"
+        }
         _ => return None,
     };
     Some(why.to_owned())

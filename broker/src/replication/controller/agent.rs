@@ -1,6 +1,8 @@
 //! The agent thread: finds the controller leader, obtains this broker's id, reports that the broker is alive, and polls for the state of
 //! its replica group.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
+mod resign;
+
 use super::beats::Beats;
 use super::call::Line;
 use super::identity::{self, Files, Identity, IdentityError};
@@ -9,7 +11,9 @@ use super::{AlterError, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, W
 use crate::base::lease::MasterLease;
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, HostPort};
+use arc_swap::ArcSwapOption;
 use flume::RecvTimeoutError;
+use resign::Resignation;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -84,6 +88,8 @@ pub struct Agent {
     files: Files,
     times: Times,
     lease: Arc<MasterLease>,
+    master: Arc<ArcSwapOption<Master>>,
+    resignation: Resignation,
     id: Option<i64>,
     registered: bool,
     leader: Option<Line>,
@@ -143,6 +149,11 @@ impl Agent {
             standing: Default::default(),
             lease: agent.lease.clone(),
             is_in_sync: Arc::default(),
+            forwarded: Arc::default(),
+            members_max: Arc::default(),
+            disk: agent.resignation.disk.clone(),
+            master: agent.master.clone(),
+            resignations: agent.resignation.requests.0.clone(),
         };
         let (running, stop) = (role.clone(), stop.clone());
         let thread = std::thread::Builder::new().name("replicas".to_owned());
@@ -171,6 +182,8 @@ impl Agent {
                 lease: ms(config.controller_heartbeat_timeout_ms),
             },
             lease: Arc::new(MasterLease::new(Instant::now())),
+            master: Arc::default(),
+            resignation: Resignation::new(config),
             id: None,
             registered: false,
             leader: None,
@@ -232,8 +245,11 @@ impl Agent {
     /// The controller has not noticed that this broker was away, and names it master in an epoch that it led before its start. Until that master is
     /// lost for the controller, and another epoch has begun, this broker gives no sign of life.
     fn lies_low(&self) -> bool {
-        let leads = self.view.master.as_ref().is_some_and(|master| Some(master.id) == self.id);
-        leads && !in_sync::may_lead(self.own, self.view.epoch)
+        self.leads() && !in_sync::may_lead(self.own, self.view.epoch)
+    }
+
+    fn leads(&self) -> bool {
+        self.view.master.as_ref().is_some_and(|master| Some(master.id) == self.id)
     }
 
     /// One heartbeat to each controller: the next one that leads is to know who is alive.
@@ -245,6 +261,10 @@ impl Agent {
 
     fn look_and_tell(&mut self, running: &Role, stop: &StopHandle) {
         let before = self.view.clone();
+        let requests = Vec::from_iter(self.resignation.requests.1.drain());
+        if *running != Role::Slave {
+            self.resign_if_due(!requests.is_empty());
+        }
         match self.look() {
             Ok(()) => self.complaint.clear(),
             Err(e) => return self.complain(&e),
@@ -252,7 +272,9 @@ impl Agent {
         let id = self.id.expect("who runs has a number");
         match self.view.role_of(id) {
             Some(role) if role != *running => {
-                info!(?running, ?role, "controller assigned a new role; restarting the broker");
+                if !stop.requested() {
+                    info!(?running, ?role, "controller assigned a new role; restarting the broker");
+                }
                 self.lease.revoke();
                 stop.request_again();
             }
@@ -293,7 +315,7 @@ impl Agent {
         if self.view.master.is_none() {
             self.elect(id)?;
         }
-        if self.view.master.as_ref().is_some_and(|master| master.id == id) {
+        if self.leads() {
             self.lease.renew_by_controller(asked + self.times.lease);
         }
         Ok(())
@@ -319,6 +341,7 @@ impl Agent {
         if !self.view.renew(View { master, epoch, set, set_epoch }) {
             debug!(epoch, set_epoch, known = ?self.view.stamp(), "ignoring stale state from the controller");
         }
+        self.master.store(self.view.master.clone().map(Arc::new));
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use crate::config::HostPort;
 use std::io;
 use std::net::TcpStream;
-use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
+use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 
 #[derive(Debug, Default)]
 pub struct Kept(pub Vec<(HostPort, TcpStream)>);
@@ -17,16 +17,26 @@ fn close_on_exec(fd: RawFd, on: bool) -> io::Result<()> {
     }
 }
 
+/// Leaves a descriptor open for the next program.
+pub(crate) fn bequeath(fd: OwnedFd) -> io::Result<RawFd> {
+    close_on_exec(fd.as_raw_fd(), false).map(|()| fd.into_raw_fd())
+}
+
+/// Takes a descriptor that the previous program has left open.
+pub(crate) fn adopt(fd: RawFd) -> Option<OwnedFd> {
+    // SAFETY: F_GETFD on a descriptor number touches no memory.
+    let is_inherited = fd > 2 && unsafe { libc::fcntl(fd, libc::F_GETFD) } == 0;
+    // SAFETY: it is open, and has no other owner: all that this program opens or adopts has FD_CLOEXEC.
+    (is_inherited && close_on_exec(fd, true).is_ok()).then(|| unsafe { OwnedFd::from_raw_fd(fd) })
+}
+
 impl Kept {
     /// In the environment of the next start: `address=descriptor` entries separated by `,`.
     pub const VARIABLE: &str = "URINGMQ_HEARTBEATS";
 
     /// Leaves the sockets open for the next program; the value of [`Kept::VARIABLE`] for it.
     pub fn hand_on(self) -> String {
-        let entry = |(at, stream): (HostPort, TcpStream)| {
-            close_on_exec(stream.as_raw_fd(), false).ok()?;
-            Some(format!("{at}={}", stream.into_raw_fd()))
-        };
+        let entry = |(at, stream): (HostPort, TcpStream)| Some(format!("{at}={}", bequeath(stream.into()).ok()?));
         self.0.into_iter().filter_map(entry).collect::<Vec<_>>().join(",")
     }
 
@@ -38,11 +48,7 @@ impl Kept {
     fn of_text(text: &str) -> Self {
         let entry = |entry: &str| {
             let (at, fd) = entry.rsplit_once('=')?;
-            let (at, fd) = (at.parse::<HostPort>().ok()?, fd.parse::<RawFd>().ok().filter(|fd| *fd > 2)?);
-            close_on_exec(fd, true).ok()?;
-            // SAFETY: the number was handed on by this process before it executed this program, which has opened no descriptor by a number of
-            // its own; nobody else owns it.
-            let stream = unsafe { TcpStream::from_raw_fd(fd) };
+            let (at, stream) = (at.parse::<HostPort>().ok()?, TcpStream::from(adopt(fd.parse().ok()?)?));
             match stream.peer_addr() {
                 Ok(_) => Some((at, stream)),
                 Err(_) => {

@@ -8,19 +8,21 @@ mod agent;
 mod beats;
 mod call;
 pub mod identity;
-mod kept;
+pub(crate) mod kept;
 mod roster;
 
 pub use agent::{Agent, AgentError};
 pub use kept::Kept;
 
+use crate::base::disk_watch::DiskWatch;
 use crate::base::lease::MasterLease;
 use crate::replication::standing::Standing;
 use crate::shard::components::{Component, Slot};
+use arc_swap::ArcSwapOption;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use thiserror::Error;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::in_sync::{Change, Stamp};
@@ -113,7 +115,7 @@ impl Told {
         self.confirm_offset.store(confirm as i64, Ordering::Relaxed);
     }
 
-    /// As `set_log`, but an unverified log has no confirm offset, and one without its history ranks last in an election.
+    /// As `set_log`, but an unverified log has no confirm offset, and one without its history ranks last in its epoch.
     pub(crate) fn set_log_of(&self, standing: Standing, end: u64, confirm: u64) {
         let end = if standing.lacks_history { 0 } else { end };
         self.set_log(end, if standing.unverified { UNVERIFIED_LOG as u64 } else { confirm });
@@ -136,6 +138,14 @@ pub struct Replicas {
     pub(crate) lease: Arc<MasterLease>,
     /// This slave is in the SyncStateSet, and has caught up since it last connected.
     pub(crate) is_in_sync: Arc<AtomicBool>,
+    /// Requests that this broker has sent on to its master.
+    pub(crate) forwarded: Arc<AtomicU64>,
+    pub(crate) disk: Arc<DiskWatch>,
+    /// The size of the largest SyncStateSet since the start.
+    pub(crate) members_max: Arc<AtomicUsize>,
+    /// The agent keeps it current until the shards have ended.
+    master: Arc<ArcSwapOption<Master>>,
+    resignations: flume::Sender<flume::Sender<()>>,
 }
 
 impl Component for Replicas {
@@ -143,6 +153,20 @@ impl Component for Replicas {
 }
 
 impl Replicas {
+    /// The master's address, unless that is this broker.
+    pub(crate) fn other_master(&self) -> Option<String> {
+        self.master.load().as_ref().filter(|master| master.id != self.id).map(|master| master.address.clone())
+    }
+
+    /// Asks the controller to elect another member, and returns when the outcome is known.
+    pub(crate) async fn resign(&self) {
+        let (request, tried) = flume::bounded(0);
+        if self.resignations.try_send(request).is_ok() {
+            self.look();
+            let _ = tried.recv_async().await; // nothing is sent
+        }
+    }
+
     /// Nothing is lost when the agent has no room: it has as many orders to look already.
     pub fn look(&self) {
         let _ = self.orders.try_send(Order::Look);

@@ -4,6 +4,7 @@ use crate::Io;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::control;
 use crate::delivery::timer;
+use crate::replication::healing::fresh_start;
 use crate::server::error::OpenError;
 use glommio::Placement;
 use std::time::Instant;
@@ -20,6 +21,7 @@ pub(super) fn open_store(
     cpu: usize,
 ) -> Result<(Opened, TimerFiles), OpenError> {
     let (config, mut store) = (config.clone(), store.clone());
+    fresh_start::carry_out(&config)?;
     // A slave may be told only later that it is one.
     let slave = config.role == BrokerRole::Slave || config.controller_mode;
     executor("recovery", Placement::Fixed(cpu))

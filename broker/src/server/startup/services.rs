@@ -11,6 +11,9 @@ use crate::handlers::stats;
 use crate::replication::acting::{follow, hand_over};
 use crate::replication::{self, state_log};
 use crate::server::error::RunError;
+use crate::server::forwarding::Forwarding;
+use crate::server::inherited::{Kind, Socket};
+use crate::server::succession;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::writer::checkpoint::checkpoint_periodically;
@@ -28,6 +31,7 @@ pub(super) async fn start_services(
     parts: &Parts,
     bound: Bound,
     fast: Option<Bound>,
+    inherited: Vec<Socket>,
     beside: Option<Beside>,
 ) -> Result<SocketAddr, RunError> {
     if let (Some((replicas, _)), false) = (&parts.replicas, shard.follows()) {
@@ -40,7 +44,7 @@ pub(super) async fn start_services(
         .run_on_all(move |s| {
             let (topics, opened) = (topics.clone(), opened.clone());
             async move {
-                *s.topics.borrow_mut() = topics.clone();
+                s.set_topics(topics.clone());
                 s.queues.adopt(&opened.queues, opened.end, &topics, s.id, s.shards);
             }
         })
@@ -66,14 +70,15 @@ pub(super) async fn start_services(
     }
     replication::pre_online::take_offsets(shard).await;
     state_log::begin(shard).await?;
-    let addr = bound.addr;
-    spawn_local(listener::accept(bound, parts.spread.clone(), shard.doors.clone())).detach();
+    let (addr, ports) = (bound.addr, &Forwarding::of(shard).ports);
+    let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);
+    spawn_local(listener::accept(bound, parts.spread.clone(), ports.clone())).detach();
     if let Some(fast) = fast {
-        spawn_local(listener::accept(fast, parts.fast_spread.clone(), shard.doors.clone())).detach();
+        spawn_local(listener::accept(fast, parts.fast_spread.clone(), ports.clone())).detach();
     }
     spawn_local(delay::save_periodically(shard.clone())).detach();
     spawn_local(access::upkeep::watch_files(shard.clone())).detach();
-    control::start(shard).await;
+    succession::start_control(shard, name_servers).await;
     let levels = hand_over::take(shard).await?;
     transaction::start_checks(shard);
     delay::start(shard, &levels).await?;
@@ -93,11 +98,24 @@ pub(super) async fn start_services(
     spawn_local(pop::save_orders_periodically(shard.clone())).detach();
     spawn_local(pop::lease_file::save_periodically(shard.clone())).detach();
     spawn_local(pop::handover::run(shard.clone())).detach();
+    spawn_local(replication::healing::run(shard.clone())).detach();
     spawn_local(stats::sample(shard.clone())).detach();
     spawn_local(stats::metrics::answer(shard.clone())).detach();
+    resume(parts, clients).await;
+    if parts.replicas.is_some() && !shard.follows() {
+        succession::begin_serving(shard);
+    }
     parts.config.monitor.watch.start();
     spawn_local(checkpoint_periodically(shard.clone())).detach();
     Ok(addr)
+}
+
+async fn resume(parts: &Parts, clients: Vec<Socket>) {
+    for Socket { kind, fd, unread } in clients {
+        if let Kind::Client { peer, fast } = kind {
+            listener::resume(if fast { &parts.fast_spread } else { &parts.spread }, fd, peer, unread).await;
+        }
+    }
 }
 
 /// Completes a truncation of the log. A consumer offset beyond its queue's end would skip the next messages, so it is

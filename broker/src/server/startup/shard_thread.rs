@@ -8,9 +8,10 @@ use crate::control::Control;
 use crate::replication::sync_set::{self, Switch};
 use crate::replication::{self, Replication};
 use crate::server::error::{OpenError, RunError};
+use crate::server::forwarding::{Forwarding, Mode};
 use crate::server::guest;
 use crate::server::inbox::{self, watch_flushes};
-use crate::server::intake::BrokerService;
+use crate::server::intake::{self, BrokerService};
 use crate::server::shutdown;
 use crate::server::state::{self, Roles};
 use crate::shard::appends::Appends;
@@ -103,7 +104,9 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError>
         replicas: parts.replicas.as_ref().map(|(replicas, _)| replicas.clone()),
     };
     let dispatch = shard::dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
-    let components = state::components(roles, Access::new(parts.users.clone()));
+    let mode = if config.role == BrokerRole::Slave { Mode::Forward } else { Mode::Hold };
+    let forwarding = Forwarding::new(mode, parts.pools.conns(), intake::take_held);
+    let components = state::components(roles, Access::new(parts.users.clone()), forwarding);
     let shard = Rc::new(Shard {
         id,
         shards: parts.shards,
@@ -125,6 +128,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError>
         marks: parts.marks.clone(),
         lease: parts.replicas.as_ref().filter(|_| config.role != BrokerRole::Slave).map(|(of, _)| of.lease.clone()),
         has_state_log: false.into(),
+        is_draining: false.into(),
         on_disk: parts.on_disk.clone(),
         stirred: Default::default(),
         reader: LogReader::new(io.clone(), &parts.store),
@@ -211,15 +215,22 @@ async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
     for (spread, fast) in [(parts.spread.clone(), false), (parts.fast_spread.clone(), true)] {
         let service = Rc::new(BrokerService { shard: shard.clone(), fast });
         let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
-        spawn_local(listener::serve(spread, shard.id, shard.conns.clone(), service, limits, shard.doors.clone()))
-            .detach();
+        spawn_local(listener::serve(
+            spread,
+            shard.id,
+            shard.conns.clone(),
+            service,
+            limits,
+            Forwarding::of(&shard).ports.clone(),
+        ))
+        .detach();
     }
-    let Some(First { bound, fast, beside, guest, ready, started }) = first else {
+    let Some(First { bound, fast, connections, departure, beside, guest, ready, started }) = first else {
         // The other shards stop when shard 0 has closed what depends on them.
         shard.gate.closed().await;
         return;
     };
-    let opened = match (start_services(&shard, &parts, bound, fast, beside).await, guest) {
+    let opened = match (start_services(&shard, &parts, bound, fast, connections, beside).await, guest) {
         (Ok(addr), Some((guest, host))) => guest::welcome(&shard, guest, host).await.map(|()| addr),
         (opened, _) => opened,
     };
@@ -235,7 +246,7 @@ async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
     }
     parts.stop.wait().await;
     if glommio::timer::timeout(STOP_MAX, async {
-        shutdown::stop(&shard, &parts.store.root).await;
+        shutdown::stop(&shard, &parts.store.root, &departure).await;
         Ok::<(), glommio::GlommioError<()>>(())
     })
     .await

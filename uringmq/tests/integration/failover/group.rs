@@ -7,7 +7,7 @@ use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache, ReplicasIn
 use uringmq_proto::fastjson;
 
 pub const NAME: &str = "group";
-const SEGMENT_BYTES: u64 = 1 << 20;
+pub const SEGMENT_BYTES: u64 = 1 << 20;
 
 pub struct Group {
     controller: SocketAddr,

@@ -73,7 +73,7 @@ fn a_replica_with_only_the_last_segment_joins_when_the_others_have_expired() {
 
 #[test]
 fn a_replica_copies_queue_ends_while_a_dead_member_holds_the_confirm_offset_back() {
-    let (mut group, mut client) = alone("failover-held-back", "checkSyncStateSetPeriod=600000");
+    let (mut group, mut client) = alone("failover-held-back", super::NEVER_SHRINKS);
     compaction::create(&mut client, "1");
     compaction::expire(&mut client, &group.brokers[0].store());
     group.add();

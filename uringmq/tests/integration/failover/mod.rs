@@ -1,9 +1,13 @@
 //! Tests brokers in controller mode with UringMQ's controller and NameServer: which broker is master, what survives a failover, and what
 //! happens to a log tail that only the former master has.
 pub mod group;
+mod healing;
+mod isolated;
 mod joining;
 mod known_faults;
+mod old_routes;
 mod replacing;
+mod resigning;
 pub mod state;
 mod unclean;
 
@@ -19,6 +23,8 @@ const QUEUES: i32 = 4;
 const FLUSH_SLAVE_TIMEOUT: i32 = 12;
 const SYSTEM_ERROR: i32 = 1;
 pub const ALL_ACK: &str = "allAckInSyncStateSet=true";
+/// A dead member stays in the SyncStateSet.
+const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000\nshrinkSyncStateSetOnDisconnect=false";
 
 /// What is served of a queue, from its first message to its last.
 fn served(client: &mut Client, queue: i32) -> Vec<Vec<u8>> {
@@ -112,7 +118,7 @@ pub fn kill_masters_under_load(group: &mut Group) {
 
 #[test]
 fn what_only_the_old_master_has_is_not_served_and_is_cut_off() {
-    let more = format!("{ALL_ACK}\nslaveTimeout=300\ncheckSyncStateSetPeriod=60000\nflushDiskType=SYNC_FLUSH");
+    let more = format!("{ALL_ACK}\nslaveTimeout=300\n{NEVER_SHRINKS}\nflushDiskType=SYNC_FLUSH");
     let mut group = Group::start("failover-cut", 3, &more);
     group.in_sync(&[1, 2, 3]);
     let mut client = group.client_of_master();
@@ -159,7 +165,7 @@ fn what_only_the_old_master_has_is_not_served_and_is_cut_off() {
 
 #[test]
 fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() {
-    let more = format!("{ALL_ACK}\ncheckSyncStateSetPeriod=600000\nflushDiskType=SYNC_FLUSH");
+    let more = format!("{ALL_ACK}\n{NEVER_SHRINKS}\nflushDiskType=SYNC_FLUSH");
     let mut group = Group::start("failover-unconfirmed", 3, &more);
     group.in_sync(&[1, 2, 3]);
     let mut client = group.client_of_master();
@@ -301,13 +307,14 @@ fn an_operator_moves_the_master_without_the_end_of_a_process() {
         let mut client = group.client_of_master();
         let sent = client.sent(TOPIC, 0, "", format!("after round {round}").as_bytes());
         assert_eq!(sent.queue_offset, 5 + round);
-        let refused = Client::connect(group.brokers[old].addr).send(TOPIC, 0, "", b"to the old one");
-        assert_ne!(refused.code, 0, "{refused:?}");
+        until("a forwarded send", || {
+            (group.brokers[old].client().send(TOPIC, 1, "", b"to the old one").code == 0).then_some(())
+        });
     }
     assert_eq!(group.brokers.iter().map(|broker| broker.pid()).collect::<Vec<_>>(), pids);
     let mut client = group.client_of_master();
     let total: usize = (0..QUEUES).map(|queue| served(&mut client, queue).len()).sum();
-    assert_eq!(total, 22);
+    assert_eq!(total, 24);
     assert_eq!(client.query(TOPIC, "moved", &[]).1.len(), 20);
     let (master, _) = group.master();
     let epochs = group.epochs(master);

@@ -1,10 +1,10 @@
 //! Controllers and replicas are added, replaced and removed while the group serves.
 use super::group::{Group, NAME};
+use super::isolated::{is_isolated, run};
 use super::{ALL_ACK, QUEUES, TOPIC, served};
-use crate::common::{Client, needs, pause, test_dir, until};
+use crate::common::{Client, pause, test_dir, until};
 use crate::controllers::admin;
 use crate::controllers::members::Controllers;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const SCANS: &str = "scanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500";
@@ -122,32 +122,11 @@ fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
     group.no_panic();
 }
 
-/// Whether this is the run of `test` in network and mount namespaces of its own. If not, that run has passed or was
-/// skipped when this returns.
-fn is_isolated(test: &str) -> bool {
-    const INSIDE: &str = "URINGMQ_TEST_ISOLATED";
-    if std::env::var_os(INSIDE).is_some() {
-        return true;
-    }
-    let Some(unshare) = needs::namespaces("--net --mount").filter(|_| needs::tools(&["ip", "mount"])) else {
-        return false;
-    };
-    let mut run = Command::new(&unshare[0]);
-    run.args(&unshare[1..]);
-    let output = run.arg(std::env::current_exe().unwrap()).args(["--exact", test]).env(INSIDE, "1").output().unwrap();
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success() && said.contains("1 passed"), "{said}");
-    false
-}
-
 #[test]
 fn every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again() {
     if !is_isolated("failover::replacing::every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again") {
         return;
     }
-    let run =
-        |words: &[&str]| assert!(Command::new(words[0]).args(&words[1..]).status().unwrap().success(), "{words:?}");
-    run(&["ip", "link", "set", "lo", "up"]);
     let etc = test_dir("replacing-dns-etc");
     for (file, text) in [("nsswitch.conf", "hosts: files\n"), ("host.conf", "multi on\n"), ("hosts", "")] {
         std::fs::write(etc.join(file), text).unwrap();

@@ -16,7 +16,8 @@ fn make_topic(server: &Server) {
     let mut client = server.client();
     client.create_topic("P", 4);
     let sent = client.sent("P", 0, "", b"something");
-    client.pull_all("P", 0, sent.queue_offset, 1);
+    // Other tests may have sent more since.
+    assert_eq!(client.pull(&crate::common::Pull::at("P", 0, sent.queue_offset)).code, 0);
 }
 
 fn with_topic() -> Lease {

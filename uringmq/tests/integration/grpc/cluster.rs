@@ -163,11 +163,23 @@ fn the_clients_of_a_slaves_gateway_ride_through_a_failover() {
     let acknowledged = under_load(&port, |count| {
         await_more(count);
         group.brokers[master].kill();
-        // The new master starts over, and takes another free port.
-        let before = *port.lock().unwrap();
-        assert!(eventually(|| port_of(&group.brokers[1 - master]) != before));
-        *port.lock().unwrap() = port_of(&group.brokers[1 - master]);
         await_more(count);
     });
     assert_all_arrive(&Grpc::connect(&group.brokers[1 - master]), acknowledged);
+}
+
+#[test]
+fn a_gateway_holds_a_send_until_there_is_a_master_again() {
+    let mut group = Group::start("grpc-hold", 2, "allAckInSyncStateSet=true");
+    group.in_sync(&[1, 2]);
+    group.client_of_master().create_topic("t", 2);
+    let mut gateway = master(&group.servers[1].dir, "gateway", &[group.servers[1].addr.to_string()], ON);
+    gateway.start();
+    let grpc = Grpc::connect(&gateway);
+    grpc.await_route("t", 2);
+    group.brokers[0].kill();
+    assert!(eventually(|| std::net::TcpStream::connect(group.brokers[0].addr).is_err()));
+    let begun = std::time::Instant::now();
+    let status = grpc.try_send(&message("t", "x", |_| {})).unwrap().status.unwrap();
+    assert!(status.is_ok() || begun.elapsed().as_secs() >= 5, "it failed without waiting: {status:?}");
 }

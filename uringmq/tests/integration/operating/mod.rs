@@ -2,6 +2,7 @@
 //! and Apache's broker.
 mod admin;
 pub mod console;
+mod drain;
 mod lag;
 mod logs;
 mod metrics;

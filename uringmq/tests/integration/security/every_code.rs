@@ -75,7 +75,7 @@ fn each_code_of_the_broker_serves_the_entitled_and_nobody_else() {
     // What an open broker refuses too, such as a recall without a message, must be refused in the same way.
     let (mut entitled, mut successes) = (login(server.broker, "entitled"), 0);
     for request in requests() {
-        let needs_super = [50, 51, 53, 905, 906, 1008, 31001].contains(&request.code);
+        let needs_super = [50, 51, 53, 905, 906, 1008, 31001, 31002, 31004, 31005].contains(&request.code);
         let answer = ask(if needs_super { &mut root } else { &mut entitled }, request);
         assert_eq!(answer.code, ask(&mut anyone, request).code, "{}: {answer:?}", request.code);
         assert!(!answer.remark.unwrap_or_default().contains("has no permission"), "{}", request.code);

@@ -156,9 +156,9 @@ fn commits_without_a_response_and_pending_resets_reach_the_next_master() {
 }
 
 #[test]
-fn a_slave_refuses_changes_except_those_of_users() {
+fn a_slave_that_does_not_forward_refuses_changes_except_those_of_users() {
     let _root = as_root();
-    let (group, _) = established("state-slave-refuses", "", "");
+    let (group, _) = established("state-slave-refuses", "", "forwardToMaster=false");
     let slave = &mut group.brokers[1].client();
     let responses = [
         slave.try_create_topic("Created", 1),

@@ -5,12 +5,11 @@ use super::{await_running_in_sync, elect_another, established, next_master, star
 use crate::common::halves::{self, COMMIT, ROLLBACK};
 use crate::common::state::{GroupQueue, assert_not_replicated, bodies, count_in_log, queue_count};
 use crate::common::{Client, Node, Pop, props, send_ext, until};
+use crate::failover::NEVER_SHRINKS;
 use crate::failover::group::Group;
 use crate::security::login;
 use uringmq_proto::codes::request::*;
 use uringmq_proto::command::OwnedCommand;
-
-const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000";
 
 /// After a clean stop the slave can be elected without the other broker.
 fn stop_slave(group: &mut Group, client: &mut Client) {

@@ -14,8 +14,7 @@ use crate::security::ACL;
 use std::io::Write;
 use uringmq_proto::codes::request::{CLEAN_UNUSED_TOPIC, GET_ALL_TOPIC_CONFIG, UPDATE_BROKER_CONFIG};
 use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
-
-const STATE_TOPIC: &str = "rmq_sys_STATE_LOG";
+use uringmq_proto::names::STATE_LOG_TOPIC;
 
 pub fn start_slave(pair: &mut Pair) {
     pair.slave.start();
@@ -69,16 +68,16 @@ fn clients_cannot_use_or_remove_the_state_topic() {
     for broker in [&pair.master, &pair.slave] {
         let client = &mut broker.client();
         let codes = [
-            client.send(STATE_TOPIC, 0, "", b"x").code,
-            client.send_batch(STATE_TOPIC, 0, &[(b"x", "")]).code,
-            client.try_create_topic(STATE_TOPIC, 1).code,
-            client.pull(&Pull::at(STATE_TOPIC, 0, 0).now()).code,
-            client.pop(&Pop::of(STATE_TOPIC, "readers")).code,
-            tables::delete_topic(client, STATE_TOPIC).code,
+            client.send(STATE_LOG_TOPIC, 0, "", b"x").code,
+            client.send_batch(STATE_LOG_TOPIC, 0, &[(b"x", "")]).code,
+            client.try_create_topic(STATE_LOG_TOPIC, 1).code,
+            client.pull(&Pull::at(STATE_LOG_TOPIC, 0, 0).now()).code,
+            client.pop(&Pop::of(STATE_LOG_TOPIC, "readers")).code,
+            tables::delete_topic(client, STATE_LOG_TOPIC).code,
         ];
         assert!(!codes.contains(&0), "send, batch, create, pull, pop, delete: {codes:?}");
-        assert!(!String::from_utf8_lossy(&client.ok(GET_ALL_TOPIC_CONFIG, &[], b"").body).contains(STATE_TOPIC));
-        assert!(count_in_log(broker, STATE_TOPIC) > 0);
+        assert!(!String::from_utf8_lossy(&client.ok(GET_ALL_TOPIC_CONFIG, &[], b"").body).contains(STATE_LOG_TOPIC));
+        assert!(count_in_log(broker, STATE_LOG_TOPIC) > 0);
     }
     tables::await_at_slave(&pair.slave, Stage::Established);
     for broker in [&pair.master, &pair.slave] {
@@ -106,7 +105,7 @@ fn a_broker_that_never_had_a_replica_writes_no_state_record() {
     pair.master.start();
     tables::assert_at_master(&pair.master, Stage::Changed);
     deliveries.assert_each_once(&mut pair.master.client());
-    assert_eq!(count_in_log(&pair.master, STATE_TOPIC), 0);
+    assert_eq!(count_in_log(&pair.master, STATE_LOG_TOPIC), 0);
 }
 
 /// `free` gives the master space again.

@@ -1,0 +1,56 @@
+//! `DRAIN_BROKER` (UringMQ only): stops or resumes new sends, and counts the messages that are not yet in their topics.
+//!
+//! The state is the write permission of a system topic, so it is saved and replicated as every topic is.
+use crate::base::error::BrokerError;
+use crate::control::Control;
+use crate::delivery::delay::{self, Delay};
+use crate::delivery::timer::{self, Timers};
+use crate::delivery::transaction;
+use crate::handlers::replicated;
+use crate::handlers::request::Request;
+use crate::shard::Shard;
+use std::rc::Rc;
+use tracing::info;
+use uringmq_proto::body::topic::TopicConfig;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::DrainBroker;
+use uringmq_proto::names::{DRAIN_TOPIC, perm};
+
+/// On control.
+pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let h = DrainBroker::decode(req.cmd)?;
+    if shard.follows() {
+        return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, "this broker is a slave; drain its master"));
+    }
+    if let Some(draining) = h.draining {
+        info!(draining, by = %req.origin.peer, "drain requested");
+        replicated::change(shard, set(shard, draining)).await?;
+    }
+    // In the order in which messages move on.
+    let appending =
+        shard.run_on_all(|each| async move { each.appends.sends_in_flight() }).await.into_iter().sum::<u64>();
+    shard.run_on_all(|each| async move { each.caught_up().await }).await;
+    let (mut halves, mut delayed) = (0u64, 0);
+    transaction::each_open(shard, |_, _| halves += 1).await?;
+    let timers = timer::behind(shard).await + shard.get::<Timers>().waiting() as u64;
+    let progress = shard.get::<Delay>().progress();
+    for level in 1..=shard.appends.delay_levels_ms().len() {
+        let (min, end) = delay::bounds_of(shard, level).await?;
+        let next = progress.iter().find(|(of, _)| *of as usize == level).map_or(0, |(_, next)| *next);
+        delayed += end.saturating_sub(next.max(min));
+    }
+    let response = Response::ok().with("draining", shard.is_draining.get()).with("appending", appending);
+    Ok(response.with("halves", halves).with("timers", timers).with("delayed", delayed))
+}
+
+async fn set(shard: &Rc<Shard>, draining: bool) -> Result<Response, BrokerError> {
+    let (control, perm) = (shard.get::<Control>(), if draining { perm::READ } else { perm::READ | perm::WRITE });
+    control.topics.borrow_mut().store(TopicConfig { perm, ..TopicConfig::new(DRAIN_TOPIC, 1) }, shard.now_ms());
+    // The permissions of all routes change.
+    control.registration.announce_all();
+    control.settle(control.topics_changed(shard, &[DRAIN_TOPIC.into()])).await?;
+    shard.taken_by_all().await;
+    Ok(Response::ok())
+}

@@ -1,0 +1,84 @@
+//! A master's request to be replaced. The agent watches the disk itself, because a stalled disk can block a shard.
+use super::{Agent, AskError, expect_ok, now_ms};
+use crate::base::disk_watch::DiskWatch;
+use crate::config::BrokerConfig;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tracing::{info, warn};
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::controller::{ElectMaster, RESIGN_IF_ALIVE};
+
+/// After a pause of the whole process the disk seems stalled, until the writer has run again.
+const SECOND_LOOK: Duration = Duration::from_millis(200);
+
+pub(super) struct Resignation {
+    /// Each request is dropped when it has been tried.
+    pub requests: (flume::Sender<flume::Sender<()>>, flume::Receiver<flume::Sender<()>>),
+    pub disk: Arc<DiskWatch>,
+    stall_limit_ms: u64,
+    stall_seen: Option<Instant>,
+    /// A successor could not serve with fewer live replicas.
+    replicas_min: u32,
+}
+
+impl Resignation {
+    pub fn new(config: &BrokerConfig) -> Self {
+        Resignation {
+            requests: flume::bounded(super::ORDERS_MAX),
+            disk: Arc::default(),
+            stall_limit_ms: config.disk_stall_timeout_ms,
+            stall_seen: None,
+            replicas_min: config.min_in_sync_replicas,
+        }
+    }
+
+    fn is_disk_stalled(&mut self) -> bool {
+        self.stall_seen =
+            self.disk.is_stalled(self.stall_limit_ms).then(|| self.stall_seen.unwrap_or_else(Instant::now));
+        self.stall_seen.is_some_and(|first| first.elapsed() >= SECOND_LOOK)
+    }
+}
+
+impl Agent {
+    pub(super) fn resign_if_due(&mut self, is_asked: bool) {
+        let is_stalled = self.resignation.is_disk_stalled();
+        let Some(id) = self.id.filter(|_| (is_asked || is_stalled) && self.leads() && self.view.set.len() > 1) else {
+            return;
+        };
+        if is_stalled {
+            warn!("the commit log's disk has stalled or failed (diskStallTimeoutMillis); resigning as master");
+        }
+        match self.resign(id) {
+            Ok(()) => info!("resigned as master"),
+            Err(error) => warn!(%error, "failed to resign as master"),
+        }
+    }
+
+    fn resign(&mut self, own: i64) -> Result<(), AskError> {
+        let mut outcome = self.ask_election(own, false);
+        // Apache's controller ignores the resignation, but elects a member that is named.
+        if matches!(outcome, Err(AskError::Refused { answered: response::CONTROLLER_MASTER_STILL_EXIST, .. })) {
+            self.ask_view()?;
+            let others = Vec::from_iter(self.view.set.iter().copied().filter(|id| *id != own));
+            let may_name = self.leads() && others.len() >= self.resignation.replicas_min as usize;
+            for id in others.into_iter().filter(|_| may_name) {
+                outcome = outcome.or_else(|_| self.ask_election(id, true));
+            }
+        }
+        outcome
+    }
+
+    fn ask_election(&mut self, broker_id: i64, designate_elect: bool) -> Result<(), AskError> {
+        let (who, code) = (self.who.clone(), request::CONTROLLER_ELECT_MASTER);
+        let header = ElectMaster {
+            cluster_name: &who.cluster,
+            broker_name: &who.broker,
+            broker_id,
+            designate_elect,
+            invoke_ms: Some(now_ms()),
+        };
+        let mut ext = header.ext();
+        ext.extend((!designate_elect).then(|| (RESIGN_IF_ALIVE, self.resignation.replicas_min.into())));
+        expect_ok(code, self.ask(code, &ext, &[])?).map(drop)
+    }
+}

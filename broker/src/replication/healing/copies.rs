@@ -1,0 +1,103 @@
+//! Both sides of `READ_COMMIT_LOG`, by which replicas compare and fetch parts of their logs.
+use crate::Io;
+use crate::base::error::BrokerError;
+use crate::control::Control;
+use crate::replication::{Replication, calls};
+use crate::shard::Shard;
+use futures_util::future::join_all;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::admin::ReadCommitLog;
+use uringmq_proto::record;
+use uringmq_store::commit_log::patch::Patcher;
+
+/// The most that one request reads.
+pub(crate) const CHUNK_BYTES: usize = 512 * 1024;
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Response field: the range has the given CRC, so there is no body.
+const SAME: &str = "same";
+
+pub(super) fn patcher(shard: &Shard) -> Patcher<Io> {
+    Patcher::new(shard.io.clone(), &shard.config().to_store_config())
+}
+
+pub(super) fn segment_end(shard: &Shard, at: u64) -> u64 {
+    (at + 1).next_multiple_of(shard.config.borrow().segment_bytes)
+}
+
+/// The end of the readable records that are in the files.
+pub(super) fn settled_end(shard: &Shard) -> u64 {
+    shard.marks.readable().0.min(shard.on_disk.to.load(Ordering::Acquire))
+}
+
+/// Names the master whose log this one is known to agree with. Only replicas of the same lineage exchange bytes.
+async fn lineage(shard: &Rc<Shard>) -> Option<String> {
+    let master = if shard.follows() { calls::followed_master(shard)?.broker } else { shard.store_host.to_string() };
+    let epoch =
+        |s: Rc<Shard>| async move { s.get::<Replication>().switch.as_ref().map_or(0, |it| it.view.borrow().epoch) };
+    Some(format!("{master}/{}", shard.run_on(shard.ha_shard, epoch).await?))
+}
+
+/// The body may end early: at the end of the segment or of the log, or before an unreadable block.
+pub(crate) async fn read_for_peer(shard: &Rc<Shard>, asked: &ReadCommitLog<'_>) -> Result<Response, BrokerError> {
+    let (Ok(from), Ok(length @ 0..=CHUNK_BYTES)) = (u64::try_from(asked.offset), usize::try_from(asked.length)) else {
+        let remark = format!("offset must be 0 or more, and length from 0 to {CHUNK_BYTES}");
+        return Err(BrokerError::refused(response::INVALID_PARAMETER, remark));
+    };
+    let to = (from + length as u64).min(segment_end(shard, from)).min(settled_end(shard));
+    if from < shard.marks.min().0 || from >= to {
+        return Ok(Response::ok());
+    }
+    if lineage(shard).await.is_none_or(|own| asked.lineage != Some(&own)) {
+        return Err(BrokerError::refused(
+            response::SLAVE_NOT_AVAILABLE,
+            "lineage names another master than this replica's",
+        ));
+    }
+    let (mut bytes, unreadable) = patcher(shard).read(from..to).await?;
+    bytes.truncate(unreadable.first().map_or(length, |block| block.saturating_sub(from) as usize));
+    let is_same = bytes.len() == length && asked.crc == Some(record::body_crc(&bytes).into());
+    Ok(if is_same { Response::ok().with(SAME, true) } else { Response::ok().body(bytes) })
+}
+
+/// The other replicas' addresses, from the NameServers.
+pub(super) async fn peers(shard: &Shard) -> Vec<String> {
+    let replicas = shard.get::<Control>().registration.replicas_of(&shard.config().broker_name).await;
+    replicas.unwrap_or_default().into_values().filter(|address| *address != shard.store_host.to_string()).collect()
+}
+
+/// Each peer's copy of `own`, which starts at the log offset `from`. `None` for a peer that may have one later.
+pub(super) async fn fetch(shard: &Rc<Shard>, from: u64, own: &[u8]) -> Vec<Option<Vec<u8>>> {
+    let (lineage, peers) = (lineage(shard).await, peers(shard).await);
+    let of_peer = async |address: &String| fetch_one(shard, address, lineage.as_deref()?, from, own).await;
+    join_all(peers.iter().map(of_peer)).await
+}
+
+async fn fetch_one(shard: &Shard, address: &str, lineage: &str, from: u64, own: &[u8]) -> Option<Vec<u8>> {
+    let (mut copy, config) = (Vec::new(), shard.config());
+    for chunk in own.chunks(CHUNK_BYTES) {
+        let header = ReadCommitLog {
+            offset: (from + copy.len() as u64) as i64,
+            length: chunk.len() as i32,
+            lineage: Some(lineage),
+            crc: Some(record::body_crc(chunk).into()),
+            repair: false,
+        };
+        let asked = (request::READ_COMMIT_LOG, &header.ext()[..], &[][..]);
+        let answer = shard.get::<Control>().peers.call(&config.broker_name, address, asked, TIMEOUT).await.ok()?;
+        let bytes = match answer.code {
+            response::SUCCESS if answer.get(SAME).is_some() => chunk,
+            response::SUCCESS => &answer.body[..answer.body.len().min(chunk.len())],
+            response::REQUEST_CODE_NOT_SUPPORTED => break,
+            _ => return None,
+        };
+        copy.extend_from_slice(bytes);
+        if bytes.len() < chunk.len() {
+            break;
+        }
+    }
+    Some(copy)
+}

@@ -1,0 +1,83 @@
+//! Controller mode: a replica whose log ends before its master's begins sets that log aside, and copies the master's.
+//! The running broker saves an order and restarts. The start carries it out, and repeats that after a crash.
+use crate::config::BrokerConfig;
+use crate::control::table_file;
+use crate::replication::{Replication, epoch_file};
+use crate::shard::Shard;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use tracing::warn;
+use uringmq_store::consume_queue::Form;
+use uringmq_store::io::Io as _;
+use uringmq_store::{EXTENSION_DIR, StoreError, derived, json_table};
+
+/// Holds the offset at which the old log ends.
+const ORDER: &str = "freshStart.json";
+/// Of a subdirectory in each directory of the log. It sorts before every segment, as Apache's broker needs.
+const PREFIX: &str = "0-set-aside-";
+/// What was built from the old log, below the store's root.
+const DERIVED_DIRS: [&str; 5] = [Form::Plain.dir(), Form::Batch.dir(), EXTENSION_DIR, "index", "timerlog"];
+const DERIVED_FILES: [&str; 5] =
+    ["checkpoint", "timerwheel", "config/queueEnds.json", "config/keptQueueEnds.json", "config/ring.json"];
+
+/// On the replication shard.
+pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(), StoreError> {
+    let path = table_file::path(&shard.config().store_root, ORDER);
+    json_table::save_alone(&shard.io, &path, end.to_string().as_bytes()).await?;
+    shard.get::<Replication>().stop.request_again();
+    Ok(())
+}
+
+/// The old logs that are still there.
+pub(super) async fn count(shard: &Shard) -> u64 {
+    let names = shard.io.list(&shard.config().log_dirs().all()[0]).await.unwrap_or_default();
+    names.iter().filter(|name| name.to_string_lossy().starts_with(PREFIX)).count() as u64
+}
+
+/// Before recovery. The tables stay until the master's replace them, so access control has no gap.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
+pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
+    let (root, order) = (&config.store_root, table_file::path(&config.store_root, ORDER));
+    let Some(end) = fs::read_to_string(&order).ok().and_then(|text| text.parse::<u64>().ok()) else { return Ok(()) };
+    let name = format!("{PREFIX}{end}");
+    let done = (|| {
+        for dir in config.log_dirs().all() {
+            let aside = dir.join(&name);
+            fs::create_dir_all(&aside)?;
+            for segment in entries(dir)?.iter().filter_map(|path| path.file_name()?.to_str()) {
+                if segment.parse::<u64>().is_ok() {
+                    fs::rename(dir.join(segment), aside.join(segment))?;
+                }
+            }
+            sync(&aside).and_then(|()| sync(dir))?;
+        }
+        for dir in DERIVED_DIRS.into_iter().chain([derived::compaction::DIR]).map(|dir| root.join(dir)) {
+            let remove = |path: PathBuf| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+            entries(&dir)?.into_iter().try_for_each(remove).and_then(|()| sync(&dir))?;
+        }
+        let epochs = [epoch_file::path(root), epoch_file::path(root).with_extension("bak")];
+        for file in DERIVED_FILES.map(|file| root.join(file)).iter().chain(&epochs) {
+            if_present(fs::remove_file(file))?;
+        }
+        sync(root).and_then(|()| sync(&root.join("config")))?;
+        fs::remove_file(&order).and_then(|()| sync(&root.join("config")))
+    })();
+    done.map_err(|source| StoreError::File { op: "carry out", path: order, source })?;
+    warn!(directory = name, "starting with an empty commit log; delete the old one once this replica is in sync");
+    Ok(())
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
+fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    if_present(fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()))
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
+fn sync(dir: &Path) -> io::Result<()> {
+    if_present(File::open(dir).and_then(|dir| dir.sync_all()))
+}
+
+fn if_present<T: Default>(outcome: io::Result<T>) -> io::Result<T> {
+    outcome.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+}

@@ -1,0 +1,197 @@
+//! Decides what a part of the log should hold, from its copies. Does no I/O.
+//!
+//! A record's CRC covers only its body. Other damage shows only as a difference between the copies, and the majority
+//! decides it.
+use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
+use uringmq_proto::record::{self, Found, Record, RecordError};
+
+/// Copies of the same part of one segment.
+pub(super) struct Window {
+    /// The log offset of the first byte.
+    pub from: u64,
+    pub segment_end: u64,
+    /// No record of this segment ends after this offset.
+    pub limit: u64,
+    pub own: Vec<u8>,
+    /// These may be shorter.
+    pub others: Vec<Vec<u8>>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Mended {
+    /// The log offset of the first record that was not examined.
+    pub next: u64,
+    /// The size of that record, if it exceeds the window.
+    pub wants: usize,
+    /// Log offsets of records.
+    pub repaired: Vec<u64>,
+    pub unrepaired: Vec<u64>,
+}
+
+impl Window {
+    fn record<'a>(&self, copy: &'a [u8], at: usize) -> Option<Record<'a>> {
+        match record::parse(copy.get(at..)?, true) {
+            Ok(Found::Record(found)) if found.phy_offset as u64 == self.from + at as u64 => Some(found),
+            _ => None,
+        }
+    }
+
+    /// The intact record at this log offset.
+    pub fn own_record(&self, at: u64) -> Option<&[u8]> {
+        let at = (at - self.from) as usize;
+        self.record(&self.own, at).map(|found| &self.own[at..at + found.bytes])
+    }
+
+    fn is_blank(&self, copy: &[u8], at: usize) -> bool {
+        let found = record::parse(copy.get(at..).unwrap_or_default(), false);
+        matches!(found, Ok(Found::Blank { bytes }) if self.from + (at + bytes) as u64 == self.segment_end)
+    }
+
+    /// The size that a record states, if that is possible but beyond the window.
+    fn overhang(&self, copy: &[u8], at: usize) -> Option<usize> {
+        let Err(RecordError::Short { wants, .. }) = record::parse(copy.get(at..)?, false) else { return None };
+        let is_possible = wants <= LARGE_FRAME_BYTES_MAX && self.from + (at + wants) as u64 <= self.limit;
+        (is_possible && at + wants > self.own.len()).then_some(wants)
+    }
+
+    /// The own copy, with each byte replaced that more than half of the copies have otherwise. Also the ties.
+    fn vote(&self) -> (Vec<u8>, Vec<usize>) {
+        let (mut voted, mut ties) = (self.own.clone(), Vec::new());
+        if self.others.iter().all(|other| self.own.starts_with(other)) {
+            return (voted, ties);
+        }
+        for (at, own) in self.own.iter().enumerate() {
+            let all = || [own].into_iter().chain(self.others.iter().filter_map(|other| other.get(at)));
+            match all().find(|byte| 2 * all().filter(|other| other == byte).count() > all().count()) {
+                Some(byte) => voted[at] = *byte,
+                None => ties.push(at),
+            }
+        }
+        (voted, ties)
+    }
+
+    /// Corrects the own copy from the record at the log offset `start` on.
+    pub fn mend(&mut self, start: u64) -> Mended {
+        let ((voted, ties), mut mended) = (self.vote(), Mended::default());
+        let (mut at, mut result) = ((start - self.from) as usize, self.own.clone());
+        let copies = Vec::from_iter([&voted, &self.own].into_iter().chain(&self.others));
+        while at < self.own.len() {
+            let (offset, own) = (self.from + at as u64, self.record(&self.own, at));
+            // An intact record with another body would be another message, of a log that has diverged.
+            let fits =
+                |found: &Record<'_>| own.as_ref().is_none_or(|own| own.bytes == found.bytes && own.body == found.body);
+            let record = copies.iter().find_map(|copy| Some((*copy, self.record(copy, at).filter(fits)?.bytes)));
+            if record.is_none()
+                && let Some(wants) = copies.iter().filter_map(|copy| self.overhang(copy, at)).min()
+            {
+                mended.wants = wants;
+                break;
+            }
+            let blank =
+                || Some((*copies.iter().find(|copy| self.is_blank(copy, at))?, (self.segment_end - offset) as usize));
+            let Some((best, bytes)) = record.or_else(blank) else {
+                mended.unrepaired.push(offset);
+                let has_record = |at: &usize| copies.iter().any(|copy| self.record(copy, *at).is_some());
+                at = (at + 1..self.own.len()).find(has_record).unwrap_or(self.own.len());
+                continue;
+            };
+            let range = at..best.len().min(at + bytes);
+            let has_tie = ties.get(ties.partition_point(|tie| *tie < at)).is_some_and(|tie| range.contains(tie));
+            let disputes = |other: &Vec<u8>| {
+                self.record(other, at).is_some() && other.get(range.clone()) != best.get(range.clone())
+            };
+            if best[range.clone()] != self.own[range.clone()] {
+                result[range.clone()].copy_from_slice(&best[range]);
+                mended.repaired.push(offset);
+            } else if has_tie && self.others.iter().any(disputes) {
+                mended.unrepaired.push(offset);
+            }
+            at += bytes;
+        }
+        self.own = result;
+        Mended { next: self.from + at as u64, ..mended }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uringmq_proto::record::{MAGIC_BLANK, NewRecord};
+
+    const SEGMENT: usize = 400;
+    const RECORD: usize = 100;
+    const FLAG: usize = 19;
+    const BODY: usize = 88;
+
+    /// Three records and a blank.
+    fn segment(body: &[u8; 4]) -> Vec<u8> {
+        let (mut log, host) = (Vec::new(), "127.0.0.1:1".parse().unwrap());
+        for at in [0, RECORD, 2 * RECORD] {
+            let new = NewRecord {
+                topic: "T",
+                queue_id: 0,
+                flag: 0,
+                sys_flag: 0,
+                born_timestamp_ms: 0,
+                born_host: host,
+                store_host: host,
+                reconsume_times: 0,
+                prepared_transaction_offset: 0,
+                body,
+                properties: "a\u{1}b\u{2}",
+                more_properties: "",
+            };
+            assert_eq!(record::encode(&mut log, &new).unwrap(), RECORD);
+            record::patch(&mut log[at..], 0, at as u64, 5);
+        }
+        log.extend([RECORD as u32, MAGIC_BLANK].into_iter().flat_map(u32::to_be_bytes));
+        log.resize(SEGMENT, 0);
+        log
+    }
+
+    fn damaged(places: &[usize]) -> Vec<u8> {
+        let mut log = segment(b"body");
+        places.iter().for_each(|at| log[*at] ^= 4);
+        log
+    }
+
+    fn mend(own: Vec<u8>, others: &[Vec<u8>]) -> (Vec<u8>, Mended) {
+        let mut window =
+            Window { from: 0, segment_end: SEGMENT as u64, limit: SEGMENT as u64, own, others: others.to_vec() };
+        let mended = window.mend(0);
+        (window.own, mended)
+    }
+
+    #[test]
+    fn every_byte_is_repaired_from_two_peers_and_none_is_copied_from_a_damaged_one() {
+        for at in 0..SEGMENT {
+            let untouched = Mended { next: SEGMENT as u64, ..Mended::default() };
+            let repaired =
+                Mended { repaired: vec![(at - at % RECORD) as u64], next: SEGMENT as u64, ..Mended::default() };
+            assert_eq!(mend(damaged(&[at]), &[damaged(&[(at + 7) % SEGMENT]), damaged(&[])]), (damaged(&[]), repaired));
+            assert_eq!(mend(damaged(&[]), &[damaged(&[at]), damaged(&[])]), (damaged(&[]), untouched));
+        }
+    }
+
+    #[test]
+    fn a_crc_outweighs_the_majority() {
+        assert_eq!(mend(damaged(&[BODY]), &[damaged(&[BODY]), damaged(&[])]).0, damaged(&[]));
+        assert_eq!(mend(damaged(&[]), &[damaged(&[BODY]), damaged(&[BODY])]).0, damaged(&[]));
+        assert_eq!(mend(damaged(&[]), &[segment(b"else"), segment(b"else")]).0, damaged(&[]));
+    }
+
+    #[test]
+    fn a_tie_and_damage_in_all_copies_are_reported_and_passed() {
+        let (own, mended) = mend(damaged(&[FLAG, RECORD + BODY, 2 * RECORD + BODY]), &[damaged(&[RECORD + BODY])]);
+        assert_eq!(
+            (own, mended.unrepaired, mended.repaired),
+            (damaged(&[FLAG, RECORD + BODY]), vec![0, 100], vec![200])
+        );
+    }
+
+    #[test]
+    fn a_record_beyond_the_window_is_left_for_the_next() {
+        let (_, mended) = mend(damaged(&[])[..150].to_vec(), &[]);
+        assert_eq!(mended, Mended { next: 100, wants: RECORD, ..Mended::default() });
+    }
+}

@@ -1,0 +1,147 @@
+//! Compares a window of the log with the peers' copies, and writes the corrections.
+use super::mend::{Mended, Window};
+use super::{Healing, copies};
+use crate::base::aside::aside;
+use crate::control::Control;
+use crate::replication::calls;
+use crate::replication::controller::Replicas;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tracing::{debug, error, warn};
+use uringmq_proto::codes::request;
+use uringmq_proto::headers::admin::ReadCommitLog;
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::StoreError;
+use uringmq_store::io::ALIGN;
+
+pub(super) const WINDOW_BYTES: usize = 256 * 1024;
+/// What a master repairs when it fails to feed a slave. That exceeds the bytes in flight between them.
+const FEED_BYTES: u64 = 16 << 20;
+/// How long reads of a damaged record fail, instead of skipping it, while a replica that may have it is away.
+const PEER_WAIT: Duration = Duration::from_secs(60);
+
+pub(super) struct Outcome {
+    window: Window,
+    /// The offset of the next record.
+    pub next: u64,
+    /// There are peers, and all have responded.
+    is_complete: bool,
+}
+
+impl Outcome {
+    pub fn has_copy(&self) -> bool {
+        !self.window.others.is_empty()
+    }
+}
+
+/// Repairs about `bytes` from the record at `at` on, and at least that record.
+pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Result<Outcome, StoreError> {
+    let (_turn, patcher) = (Healing::of(shard).turn.take().await, copies::patcher(shard));
+    let (from, segment_end) = (at - at % ALIGN as u64, copies::segment_end(shard, at));
+    let limit = segment_end.min(copies::settled_end(shard));
+    if !(shard.marks.min().0..limit).contains(&at) {
+        return Err(StoreError::OutOfRange(PhyOffset(at)));
+    }
+    loop {
+        let (stored, unreadable) =
+            patcher.read(from..(at + bytes as u64).next_multiple_of(ALIGN as u64).min(limit)).await?;
+        let fetched = copies::fetch(shard, from, &stored).await;
+        let is_complete = fetched.iter().flatten().count() >= fetched.len().max(expected_peers(shard));
+        let mut window =
+            Window { from, segment_end, limit, own: stored.clone(), others: fetched.into_iter().flatten().collect() };
+        let replaced = Vec::from_iter(unreadable.into_iter().filter(|block| replace_block(&mut window, *block)));
+        let is_quick = bytes <= WINDOW_BYTES && window.others.iter().all(|other| window.own.starts_with(other));
+        let (mut mended, window) =
+            aside(if is_quick { 0 } else { usize::MAX }, move || (window.mend(at), window)).await;
+        if mended.next == at {
+            bytes = mended.wants;
+            continue;
+        }
+        // A last, partial block is the appender's, which writes it again from memory.
+        let blocks = (from..).step_by(ALIGN).zip(window.own.chunks_exact(ALIGN)).zip(stored.chunks(ALIGN));
+        let changed =
+            Vec::from_iter(blocks.filter(|((at, new), old)| new != old || replaced.contains(at)).map(|(new, _)| new));
+        patcher.write(&changed).await?;
+        if changed.is_empty() {
+            mended.repaired.clear();
+        } else {
+            shard.run_on_all(|each| async move { each.reader.clear() }).await;
+        }
+        mended.repaired.extend(replaced);
+        report(shard, &mended);
+        return Ok(Outcome { window, next: mended.next, is_complete });
+    }
+}
+
+/// A replica that the NameServers do not list may only be restarting.
+fn expected_peers(shard: &Shard) -> usize {
+    let members = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.members_max.load(Ordering::Relaxed));
+    members.max(shard.config().total_replicas as usize).max(2) - 1
+}
+
+/// Takes a whole block from a peer, because the records at its edges may be outside the window.
+fn replace_block(window: &mut Window, block: u64) -> bool {
+    let start = (block - window.from) as usize;
+    let range = start..window.own.len().min(start + ALIGN);
+    let copy = window.others.iter().find_map(|other| other.get(range.clone()));
+    copy.map(|copy| window.own[range].copy_from_slice(copy)).is_some()
+}
+
+fn report(shard: &Shard, mended: &Mended) {
+    let (healing, Mended { repaired, unrepaired, .. }) = (Healing::of(shard), mended);
+    healing.repaired.update(|count| count + repaired.len() as u64);
+    healing.unrepaired.update(|count| count + unrepaired.len() as u64);
+    if let Some(first) = repaired.first() {
+        warn!(first, places = repaired.len(), "repaired the commit log from other replicas; check this disk");
+    }
+    if let Some(first) = unrepaired.first() {
+        error!(
+            first,
+            places = unrepaired.len(),
+            "the commit log is damaged, and the replicas' copies do not settle it"
+        );
+    }
+}
+
+/// The record that a read has found damaged. `None` if it is to be skipped.
+pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
+    let healing = Healing::of(shard);
+    if !healing.is_running.get() || (!shard.has_state_log.get() && copies::peers(shard).await.is_empty()) {
+        return Ok(None);
+    }
+    let outcome = window(shard, at.0, (bytes as usize).clamp(ALIGN, WINDOW_BYTES)).await?;
+    let found = outcome.window.own_record(at.0).filter(|found| bytes == 0 || found.len() == bytes as usize);
+    if found.is_some() || outcome.is_complete {
+        healing.waiting_since.take();
+        return Ok(found.map(<[u8]>::to_vec));
+    }
+    let since = healing.waiting_since.get().unwrap_or_else(Instant::now);
+    healing.waiting_since.set(Some(since));
+    let source = std::io::Error::other("the record is damaged, and a replica that may have it does not respond");
+    if since.elapsed() < PEER_WAIT { Err(StoreError::Io { op: "read", at, source }) } else { Ok(None) }
+}
+
+/// For a slave that cannot get past the record at `start`.
+pub(crate) async fn repair_from(shard: Rc<Shard>, start: u64) {
+    let mut at = start;
+    while at < start.saturating_add(FEED_BYTES).min(copies::settled_end(&shard)) {
+        match window(&shard, at, WINDOW_BYTES).await {
+            Ok(outcome) if outcome.has_copy() => at = outcome.next,
+            Ok(_) => return,
+            Err(error) => return warn!(at, %error, "failed to repair the commit log"),
+        }
+    }
+}
+
+/// On a slave that was sent a damaged record.
+pub(crate) async fn ask_master(shard: Rc<Shard>, at: PhyOffset) {
+    let (control, config) = (shard.get::<Control>(), shard.config());
+    let Some(master) = control.registration.master() else { return };
+    let header = ReadCommitLog { offset: at.0 as i64, length: 0, lineage: None, crc: None, repair: true };
+    let asked = (request::READ_COMMIT_LOG, &header.ext()[..], &[][..]);
+    if let Err(error) = control.peers.call(&config.broker_name, &master.broker, asked, calls::TIMEOUT).await {
+        debug!(%error, "failed to ask the master to repair its commit log");
+    }
+}

@@ -1,0 +1,123 @@
+//! What is kept of one client connection: the requests that wait, and the heartbeat that registers it.
+use crate::handlers::request::Request;
+use crate::shard::Shard;
+use crate::shard::clients::Origin;
+use serde::Deserialize;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Instant;
+use uringmq_base::wake::Event;
+use uringmq_proto::codes::request as code;
+use uringmq_proto::command::{self, Response};
+use uringmq_proto::fastjson;
+use uringmq_remoting::connection::Conn;
+use uringmq_remoting::memory::Charge;
+
+/// A client with a larger registration is unknown after a role change until its next heartbeat.
+const REGISTRATION_BYTES_MAX: usize = 1 << 20;
+
+/// A request without a response yet. It counts against the memory ceiling, and slows the reading of its connection.
+pub(super) struct Held {
+    pub frame: Vec<u8>,
+    pub code: i32,
+    pub origin: Origin,
+    pub since: Instant,
+    /// Its place among the requests of its connection.
+    pub number: u64,
+    conn: Rc<Conn>,
+    _charge: Charge,
+}
+
+impl Held {
+    pub fn refuse(self, shard: &Shard, code: i32, remark: &'static str) {
+        shard.respond_or_refuse(self.origin, self.code, Response::err(code, remark));
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.conn.release(self.frame.len());
+    }
+}
+
+pub(super) struct Client {
+    pub conn: Rc<Conn>,
+    /// Requests for the master, in order.
+    pub queue: RefCell<VecDeque<Held>>,
+    /// Requests for this broker that arrived while it was stopping.
+    pub deferred: RefCell<Vec<Held>>,
+    /// The connection to the master, until all requests on it are settled.
+    pub link: RefCell<Option<Rc<Conn>>>,
+    pub has_task: Cell<bool>,
+    /// Wakes that task.
+    pub bell: Event,
+    /// One-way frames: the last whole heartbeat, and the unregistrations since.
+    registration: RefCell<(Vec<u8>, Option<Charge>)>,
+    count: Cell<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct HeartbeatForm {
+    #[serde(default)]
+    without_sub: bool,
+}
+
+impl Client {
+    pub fn new(conn: Rc<Conn>) -> Self {
+        let (queue, deferred, link, has_task, bell, registration, count) = Default::default();
+        Client { conn, queue, deferred, link, has_task, bell, registration, count }
+    }
+
+    pub fn hold(&self, shard: &Shard, req: &Request<'_>) -> Held {
+        self.conn.hold(req.frame.len());
+        Held {
+            frame: req.frame.to_vec(),
+            code: req.cmd.code,
+            origin: req.origin,
+            since: Instant::now(),
+            number: self.count.replace(self.count.get() + 1),
+            conn: self.conn.clone(),
+            _charge: shard.memory.task(req.frame.len()),
+        }
+    }
+
+    /// Records a heartbeat or an unregistration, and passes it to the master if there is a link.
+    pub fn register(&self, shard: &Shard, req: &Request<'_>) {
+        let wrap = |out: &mut Vec<u8>| command::write_request(out, code::FORWARDED_REQUEST, 0, true, &[], req.frame);
+        if let Some(link) = &*self.link.borrow() {
+            link.write(wrap);
+        }
+        let (frames, charge) = &mut *self.registration.borrow_mut();
+        if req.cmd.code == code::HEART_BEAT {
+            if !fastjson::from_slice::<HeartbeatForm>(req.cmd.body).is_ok_and(|form| !form.without_sub) {
+                return;
+            }
+            frames.clear();
+        }
+        match frames.len() + req.frame.len() <= REGISTRATION_BYTES_MAX && shard.memory.held.is_below(2) {
+            true => wrap(frames),
+            false => frames.clear(),
+        }
+        frames.shrink_to_fit();
+        *charge = Some(shard.memory.held.pool().charge(frames.len()));
+    }
+
+    pub fn write_registration(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.registration.borrow().0);
+    }
+
+    /// The waiting requests that need a response.
+    pub fn unanswered(&self) -> usize {
+        self.queue.borrow().iter().chain(&*self.deferred.borrow()).filter(|held| !held.origin.oneway).count()
+    }
+
+    /// Removes all waiting requests, in their order of arrival.
+    pub fn take_all(&self) -> Vec<Held> {
+        let mut all = self.deferred.take();
+        all.extend(self.queue.take());
+        all.sort_by_key(|held| held.number);
+        all
+    }
+}

@@ -1,0 +1,160 @@
+//! One client's connection from this broker to the master. The master takes it for the client's own, so it checks the
+//! client's signatures and address, and sends transaction checks back through it.
+//!
+//! Each request travels unchanged in the body of a `FORWARDED_REQUEST`. A broker that is not serving as master returns
+//! it and all later ones with GO_AWAY, so they can be sent again in order.
+use super::client::{Client, Held};
+use super::rules;
+use crate::base::poll;
+use crate::replication::calls::{self, SyncError};
+use crate::shard::Shard;
+use hashbrown::HashMap;
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::{self, Command, FLAG_RESPONSE, Head, OwnedCommand, Value};
+use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
+use uringmq_proto::headers::admin::ForwardForClient;
+use uringmq_remoting::Service;
+use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_remoting::listener::Seat;
+
+/// How long a link that is to end waits for its responses.
+pub(super) const SETTLE_MAX: Duration = Duration::from_secs(1);
+
+/// A connection that closes when it is dropped.
+pub(super) struct Introduced(Rc<Conn>);
+
+impl Drop for Introduced {
+    fn drop(&mut self) {
+        self.0.close("nothing more is forwarded");
+    }
+}
+
+/// Connects for the client at `peer`. It succeeds only if `master` serves.
+pub(super) async fn introduce(
+    shard: &Shard,
+    conns: &Rc<Conns>,
+    master: &str,
+    peer: SocketAddr,
+    service: Rc<impl Service>,
+) -> Result<Introduced, SyncError> {
+    let link = Introduced(calls::connect_with(shard, conns, master, service).await?);
+    let address = peer.to_string();
+    calls::call(&link.0, request::FORWARD_FOR_CLIENT, &ForwardForClient { client_address: &address }.ext()).await?;
+    Ok(link)
+}
+
+/// Receives what the master sends.
+struct Exchange {
+    client: Rc<Client>,
+    /// By the opaque of the wrapper.
+    sent: RefCell<HashMap<i32, Held>>,
+    returned: RefCell<Vec<Held>>,
+}
+
+impl Service for Exchange {
+    fn on_request(&self, link: &Rc<Conn>, cmd: &Command<'_>, frame: &[u8]) {
+        match cmd.is_oneway() {
+            true => self.client.conn.write(|out| out.extend_from_slice(frame)),
+            false => {
+                drop(glommio::spawn_local(ask_client(self.client.conn.clone(), link.clone(), cmd.into())).detach())
+            }
+        }
+    }
+
+    fn on_answer(&self, _: &Rc<Conn>, answer: &Command<'_>) {
+        let Some(held) = self.sent.borrow_mut().remove(&answer.opaque) else { return };
+        if answer.code == response::GO_AWAY {
+            self.returned.borrow_mut().push(held);
+            self.client.bell.set();
+        } else if !held.origin.oneway {
+            let ext = Vec::from_iter(answer.ext.0.iter().map(|(key, value)| field(key, value)));
+            let (code, opaque, remark) = (answer.code, held.origin.opaque, answer.remark.as_deref());
+            self.client
+                .conn
+                .write_frame(&Head { code, opaque, flag: FLAG_RESPONSE, remark, ext: &ext }, &[answer.body]);
+        }
+    }
+
+    fn frame_bytes_max(&self) -> usize {
+        LARGE_FRAME_BYTES_MAX
+    }
+
+    fn on_close(&self, _: &Rc<Conn>) {
+        self.client.bell.set();
+    }
+}
+
+fn field<'a>(key: &'a str, value: &'a str) -> (Cow<'a, str>, Value<'a>) {
+    (key.into(), value.into())
+}
+
+/// If the client does not respond, the master's own timeout ends its request.
+async fn ask_client(client: Rc<Conn>, link: Rc<Conn>, asked: OwnedCommand) {
+    let ext = Vec::from_iter(asked.ext.iter().map(|(key, value)| (key.as_str(), Value::from(value.as_str()))));
+    let Ok(answer) = client.call(asked.code, &ext, &asked.body, calls::TIMEOUT).await else { return };
+    let ext = Vec::from_iter(answer.ext.iter().map(|(key, value)| field(key, value)));
+    let (code, opaque, remark) = (answer.code, asked.opaque, answer.remark.as_deref());
+    link.write_frame(&Head { code, opaque, flag: FLAG_RESPONSE, remark, ext: &ext }, &[&answer.body]);
+}
+
+pub(super) struct Link {
+    conn: Introduced,
+    exchange: Rc<Exchange>,
+    _seat: Seat,
+}
+
+impl Link {
+    pub async fn open(shard: &Shard, conns: &Rc<Conns>, master: &str, client: &Rc<Client>) -> Result<Self, SyncError> {
+        let _seat = Seat::take().map_err(SyncError::Address)?;
+        let exchange =
+            Rc::new(Exchange { client: client.clone(), sent: RefCell::default(), returned: RefCell::default() });
+        let conn = introduce(shard, conns, master, client.conn.peer(), exchange.clone()).await?;
+        conn.0.write(|out| client.write_registration(out));
+        client.link.replace(Some(conn.0.clone()));
+        Ok(Link { conn, exchange, _seat })
+    }
+
+    pub fn is_usable(&self) -> bool {
+        self.conn.0.is_open() && self.exchange.returned.borrow().is_empty()
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.exchange.sent.borrow().is_empty()
+    }
+
+    /// Sends the client's queue, and returns its length. One-way requests ask for a response too, which may return them.
+    pub fn send_queue(&self) -> usize {
+        let mut queue = self.exchange.client.queue.borrow_mut();
+        let count = queue.len();
+        for held in queue.drain(..) {
+            let opaque = held.number as i32;
+            let wrap =
+                |out: &mut _| command::write_request(out, request::FORWARDED_REQUEST, opaque, false, &[], &held.frame);
+            self.conn.0.write(wrap);
+            self.exchange.sent.borrow_mut().insert(opaque, held);
+        }
+        count
+    }
+
+    /// Puts the requests that may be sent again back at the front of the queue, and fails those with an unknown outcome.
+    pub async fn close(self, shard: &Shard) {
+        let Exchange { client, sent, returned } = &*self.exchange;
+        let has_only_polls = || sent.borrow().values().all(|held| rules::is_poll(held.code));
+        poll::until(SETTLE_MAX, || !self.conn.0.is_open() || has_only_polls()).await;
+        let (mut again, lost): (Vec<_>, Vec<_>) = sent.take().into_values().partition(|held| rules::is_poll(held.code));
+        for held in lost {
+            let remark = "the master did not respond to this forwarded request, which may have taken effect";
+            held.refuse(shard, response::SYSTEM_ERROR, remark);
+        }
+        again.iter_mut().for_each(|poll| poll.since = std::time::Instant::now());
+        again.append(&mut returned.borrow_mut());
+        again.sort_by_key(|held| held.number);
+        again.into_iter().rev().for_each(|held| client.queue.borrow_mut().push_front(held));
+        client.link.take();
+    }
+}

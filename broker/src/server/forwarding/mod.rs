@@ -1,0 +1,178 @@
+//! Controller mode: clients keep an old route for 30 s, so a slave passes their requests to its master. During a role
+//! change the requests wait. Each shard does this for its own connections.
+mod client;
+mod link;
+mod outage;
+pub(super) mod parting;
+mod rules;
+mod task;
+
+pub(super) use outage::HOLD_MAX;
+
+use crate::base::error::BrokerError;
+use crate::handlers::request::{Answer, Request, Row};
+use crate::shard::Shard;
+use crate::shard::clients::Origin;
+use client::{Client, Held};
+use hashbrown::{HashMap, HashSet};
+use outage::Outage;
+use rules::OwnReads;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use uringmq_base::wake::Progress;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::ForwardForClient;
+use uringmq_remoting::ConnId;
+use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_remoting::stop::Gate;
+
+/// The tag tells gateways that the request was not carried out.
+const STOPPING: &str = "[REJECTREQUEST]the broker is stopping";
+const NOT_MASTER: &str = "[REJECTREQUEST]this broker is not serving as master";
+
+/// What happens to requests for the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Serve,
+    Hold,
+    Forward,
+}
+
+/// Serves a frame on this broker.
+type Intake = fn(&Rc<Shard>, &Conn, &[u8], Origin);
+
+pub(super) struct Forwarding {
+    /// Ends the listeners of the client ports, which stay open while the store closes.
+    pub ports: Rc<Gate>,
+    /// Counts the changes of the mode.
+    pub switches: Cell<u64>,
+    mode: Cell<Mode>,
+    is_stopping: Cell<bool>,
+    clients: RefCell<HashMap<ConnId, Rc<Client>>>,
+    /// Links from other brokers on which a request was returned.
+    dismissed: RefCell<HashSet<ConnId>>,
+    links: Rc<Conns>,
+    outage: Outage,
+    /// Raised when the mode or the master changes.
+    changes: Progress,
+    tasks: Cell<usize>,
+    is_watching: Cell<bool>,
+    intake: Intake,
+}
+
+impl Forwarding {
+    pub fn new(mode: Mode, links: Conns, intake: Intake) -> Self {
+        let (ports, switches, is_stopping, clients, dismissed, outage, changes, tasks, is_watching) =
+            Default::default();
+        let (mode, links) = (Cell::new(mode), Rc::new(links));
+        Forwarding {
+            ports,
+            switches,
+            mode,
+            is_stopping,
+            clients,
+            dismissed,
+            links,
+            outage,
+            changes,
+            tasks,
+            is_watching,
+            intake,
+        }
+    }
+
+    pub fn of(shard: &Shard) -> &Self {
+        shard.private()
+    }
+
+    fn client(&self, conn: &Rc<Conn>) -> Rc<Client> {
+        self.clients.borrow_mut().entry(conn.id()).or_insert_with(|| Rc::new(Client::new(conn.clone()))).clone()
+    }
+
+    /// For a closed connection. Its one-way requests are still forwarded.
+    pub fn forget(&self, id: ConnId) {
+        self.dismissed.borrow_mut().remove(&id);
+        if let Some(client) = self.clients.borrow_mut().remove(&id) {
+            client.bell.set();
+        }
+    }
+
+    /// Ends a request's wait on this broker, which refuses it unless it is the master.
+    fn serve_here(&self, shard: &Rc<Shard>, client: &Client, held: Held) {
+        match self.is_stopping.get() {
+            true => held.refuse(shard, response::SERVICE_NOT_AVAILABLE, STOPPING),
+            false => (self.intake)(shard, &client.conn, &held.frame, held.origin),
+        }
+    }
+
+    fn switch(&self, mode: Mode) {
+        self.mode.set(mode);
+        self.switches.update(|count| count + 1);
+        self.changes.increment();
+    }
+}
+
+/// On all shards. It has no effect once the broker is stopping.
+pub(super) async fn set_mode(shard: &Rc<Shard>, mode: Mode) {
+    let switch = move |each: Rc<Shard>| async move {
+        Some(Forwarding::of(&each)).filter(|state| !state.is_stopping.get()).inspect(|state| state.switch(mode));
+    };
+    shard.run_on_all(switch).await;
+}
+
+/// Takes an admitted request that is not to be served here and now. `is_wrapped`: it came in a `FORWARDED_REQUEST`.
+pub(super) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Request<'_>, is_wrapped: bool) -> bool {
+    let state = Forwarding::of(shard);
+    let (serves, is_stopping) = (state.mode.get() == Mode::Serve, state.is_stopping.get());
+    if matches!(row.code, request::HEART_BEAT | request::UNREGISTER_CLIENT) {
+        state.client(conn).register(shard, req);
+        if is_wrapped {
+            return is_stopping;
+        }
+    } else if is_wrapped {
+        let is_returned = !serves || state.dismissed.borrow().contains(&conn.id());
+        if is_returned {
+            state.dismissed.borrow_mut().insert(conn.id());
+            shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
+        }
+        return is_returned;
+    }
+    // A request must not overtake those of its connection that still wait.
+    let has_task =
+        state.tasks.get() > 0 && state.clients.borrow().get(&conn.id()).is_some_and(|client| client.has_task.get());
+    if serves && !has_task {
+        return false;
+    }
+    let reads = shard.follows() && !is_stopping;
+    let own = OwnReads { pulls: reads && shard.config.borrow().slave_read, offsets: reads && !has_task };
+    if !conn.is_servers_own() && rules::is_for_master(row, req.cmd, own) {
+        let client = state.client(conn);
+        client.queue.borrow_mut().push_back(client.hold(shard, req));
+        task::wake(shard, client);
+        return true;
+    }
+    let is_deferred = is_stopping && !rules::is_served_while_stopping(row.code);
+    if is_deferred {
+        let client = state.client(conn);
+        client.deferred.borrow_mut().push(client.hold(shard, req));
+    }
+    is_deferred
+}
+
+/// `FORWARD_FOR_CLIENT`: from now on, this connection has the address of the client that a slave serves.
+pub(super) fn accept_link(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
+    let address =
+        address.map_err(|_| BrokerError::refused(response::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
+    crate::handlers::replicas::check_node(shard, req)?;
+    crate::handlers::replicas::check_controller_mode(shard)?;
+    if Forwarding::of(shard).mode.get() != Mode::Serve {
+        // Not through the log of refusals: a slave asks until the master serves.
+        shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
+        return Ok(Answer::Later);
+    }
+    shard.conns.get(req.origin.conn).inspect(|conn| conn.set_peer(address));
+    Ok(Response::ok().into())
+}

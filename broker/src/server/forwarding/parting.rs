@@ -1,0 +1,96 @@
+//! The steps by which a stopping broker parts from its clients, or hands them to its next start.
+use super::client::Client;
+use super::{Forwarding, Mode, STOPPING, link, task};
+use crate::base::poll;
+use crate::replication::calls::SyncError;
+use crate::server::inherited::{Kind, Socket};
+use crate::shard::Shard;
+use glommio::timer::sleep;
+use std::rc::Rc;
+use std::time::Duration;
+use uringmq_proto::codes::response;
+use uringmq_remoting::client::NoService;
+use uringmq_remoting::connection::Conn;
+
+/// How long a connection may take to complete its frames and responses.
+const REST_MAX: Duration = Duration::from_millis(200);
+const PROBE: Duration = Duration::from_millis(20);
+/// Clients with a later version send a request again on a new connection after GO_AWAY.
+const LAST_VERSION_WITHOUT_GO_AWAY: i32 = 475;
+
+/// From now on no request reaches this shard's store.
+pub(in crate::server) fn begin(shard: &Shard) {
+    let state = Forwarding::of(shard);
+    state.is_stopping.set(true);
+    if state.mode.get() != Mode::Forward {
+        state.switch(Mode::Forward);
+    }
+}
+
+/// Waits until another master serves, and so has replaced this one in the routes.
+pub(in crate::server) async fn await_successor(shard: &Shard, limit: Duration) {
+    let served = async {
+        while let Some(master) = task::target(shard) {
+            match link::introduce(shard, &Forwarding::of(shard).links, &master, shard.store_host, Rc::new(NoService))
+                .await
+            {
+                Err(SyncError::Refused { answered: response::GO_AWAY, .. } | SyncError::Call(_)) => sleep(PROBE).await,
+                _ => return,
+            }
+        }
+    };
+    poll::within(limit, served).await;
+}
+
+/// Gives the connections that will be closed time to have their requests forwarded.
+pub(in crate::server) async fn flush(shard: &Shard, restarts: bool) {
+    let is_done = |client: &Rc<Client>| client.queue.borrow().is_empty() || (restarts && client.conn.is_detachable());
+    let clients = &Forwarding::of(shard).clients;
+    poll::until(link::SETTLE_MAX, || task::target(shard).is_none() || clients.borrow().values().all(is_done)).await;
+}
+
+/// Ends all connections of this shard. Returns those that the next start continues.
+pub(in crate::server) async fn finish(shard: &Shard, restarts: bool) -> Vec<Socket> {
+    let state = Forwarding::of(shard);
+    state.switch(Mode::Hold);
+    poll::until(link::SETTLE_MAX + REST_MAX, || state.clients.borrow().values().all(|it| it.link.borrow().is_none()))
+        .await;
+    state.ports.close();
+    let (mut kept, mut clients) = (Vec::new(), Vec::new());
+    shard.conns.for_each(|conn| clients.push(state.client(conn)));
+    let mut has_ended = |client: &Client| {
+        if !(restarts && client.conn.is_detachable()) {
+            refuse_all(shard, client, restarts);
+            return client.conn.is_at_rest(0);
+        }
+        let socket = client.conn.is_at_rest(client.unanswered()).then(|| detach(shard, client)).flatten();
+        socket.map(|socket| kept.push(socket)).is_some()
+    };
+    poll::until(REST_MAX, || {
+        clients.retain(|client| client.conn.is_open() && !has_ended(client));
+        clients.is_empty()
+    })
+    .await;
+    shard.conns.for_each(|conn: &Rc<Conn>| {
+        refuse_all(shard, &state.client(conn), restarts);
+        conn.close("the broker is stopping");
+    });
+    uringmq_remoting::turn::yield_to_io().await;
+    kept
+}
+
+fn refuse_all(shard: &Shard, client: &Client, restarts: bool) {
+    for held in client.take_all() {
+        let resends = restarts && held.origin.version > LAST_VERSION_WITHOUT_GO_AWAY;
+        held.refuse(shard, if resends { response::GO_AWAY } else { response::SERVICE_NOT_AVAILABLE }, STOPPING);
+    }
+}
+
+fn detach(shard: &Shard, client: &Client) -> Option<Socket> {
+    let (conn, mut unread) = (&client.conn, Vec::new());
+    let fd = conn.detach()?;
+    client.write_registration(&mut unread);
+    client.take_all().iter().for_each(|held| unread.extend_from_slice(&held.frame));
+    let fast = conn.local().port() != shard.store_host.port();
+    Some(Socket { kind: Kind::Client { peer: conn.peer(), fast }, fd, unread })
+}

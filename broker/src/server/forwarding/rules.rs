@@ -1,0 +1,48 @@
+//! Which requests belong to the master.
+use crate::handlers::request::{Lane, Row};
+use uringmq_proto::body::lock::LockBatchRequest;
+use uringmq_proto::codes::request as code;
+use uringmq_proto::command::Command;
+use uringmq_proto::fastjson;
+use uringmq_proto::headers::pull::pull_flag;
+
+/// What a broker that is not serving as master may read for a client from its own copy.
+pub(super) struct OwnReads {
+    pub pulls: bool,
+    pub offsets: bool,
+}
+
+pub(super) fn is_for_master(row: &Row, cmd: &Command<'_>, own: OwnReads) -> bool {
+    match row.code {
+        code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => {
+            // Clients commit in a pull only if they take the broker for the master.
+            let flags = cmd.ext.get("sysFlag").and_then(|text| text.parse::<i32>().ok());
+            !own.pulls || flags.is_some_and(|flags| flags & pull_flag::COMMIT_OFFSET != 0)
+        }
+        code::QUERY_CONSUMER_OFFSET => !own.offsets,
+        code::LOCK_BATCH_MQ | code::UNLOCK_BATCH_MQ => {
+            fastjson::from_slice::<LockBatchRequest>(cmd.body).is_ok_and(|ask| !ask.only_this_broker)
+        }
+        code::END_TRANSACTION | code::UPDATE_CONSUMER_OFFSET | code::NOTIFICATION | code::LITE_SUBSCRIPTION_CTL => true,
+        _ => row.lane == Lane::Write,
+    }
+}
+
+/// A long poll is not waited for when its link ends. It is sent again.
+pub(super) fn is_poll(code: i32) -> bool {
+    matches!(
+        code,
+        code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::POP_MESSAGE | code::POP_LITE_MESSAGE | code::NOTIFICATION
+    )
+}
+
+/// These neither change a table nor read the store.
+pub(super) fn is_served_while_stopping(code: i32) -> bool {
+    matches!(
+        code,
+        code::FORWARD_FOR_CLIENT
+            | code::NOTIFY_BROKER_ROLE_CHANGED
+            | code::GET_TOPIC_CONFIG
+            | code::GET_CONSUMER_LIST_BY_GROUP
+    )
+}

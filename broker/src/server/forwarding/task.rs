@@ -1,0 +1,128 @@
+//! The task of a client that has requests for the master.
+use super::client::Client;
+use super::link::Link;
+use super::{Forwarding, HOLD_MAX, Mode};
+use crate::base::poll;
+use crate::replication::calls::SyncError;
+use crate::replication::controller::Replicas;
+use crate::shard::Shard;
+use futures_lite::future;
+use glommio::timer::sleep;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tracing::warn;
+use uringmq_proto::codes::response;
+
+/// Bounds of the pause between two attempts. It grows with the wait.
+const RETRY_MIN: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_millis(200);
+/// An unused link is closed after this time.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+pub(super) fn wake(shard: &Rc<Shard>, client: Rc<Client>) {
+    let state = Forwarding::of(shard);
+    if client.has_task.replace(true) {
+        return client.bell.set();
+    }
+    state.tasks.update(|count| count + 1);
+    if !state.is_watching.replace(true) {
+        glommio::spawn_local(watch_master(shard.clone())).detach();
+    }
+    glommio::spawn_local(run(shard.clone(), client)).detach();
+}
+
+/// The broker that requests go to now.
+pub(super) fn target(shard: &Shard) -> Option<String> {
+    shard.get::<Replicas>().other_master().filter(|_| Forwarding::of(shard).mode.get() == Mode::Forward)
+}
+
+/// One timer looks for a new master on behalf of all tasks.
+async fn watch_master(shard: Rc<Shard>) {
+    let (state, mut known) = (Forwarding::of(&shard), target(&shard));
+    while state.tasks.get() > 0 {
+        sleep(RETRY_MIN).await;
+        if std::mem::replace(&mut known, target(&shard)) != known {
+            state.changes.increment();
+        }
+    }
+    state.is_watching.set(false);
+}
+
+async fn run(shard: Rc<Shard>, client: Rc<Client>) {
+    let state = Forwarding::of(&shard);
+    while let Some(waited) = end_waits(&shard, &client) {
+        let (master, next_change) = (target(&shard), state.changes.at() + 1);
+        let changed = || state.changes.reached(next_change);
+        match &master {
+            Some(master) => {
+                let opening =
+                    poll::within(HOLD_MAX.saturating_sub(waited), Link::open(&shard, &state.links, master, &client));
+                let abandoned = async {
+                    changed().await;
+                    None
+                };
+                match future::or(abandoned, opening).await {
+                    Some(Ok(link)) => {
+                        state.outage.end();
+                        future::or(changed(), forward(&shard, &client, &link)).await;
+                        link.close(&shard).await;
+                    }
+                    failed => note_failure(&shard, master, failed.and_then(Result::err)),
+                }
+            }
+            None if state.mode.get() == Mode::Forward => state.outage.note_failure(None, false, Instant::now()),
+            None => {}
+        }
+        poll::within((waited / 8).clamp(RETRY_MIN, RETRY_MAX), changed()).await;
+    }
+    client.has_task.set(false);
+    state.tasks.update(|count| count - 1);
+}
+
+/// Takes the requests that are to wait no longer out of the queue. Returns how long the first of the rest has waited.
+fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
+    let (state, now) = (Forwarding::of(shard), Instant::now());
+    let ends_all = match state.mode.get() {
+        Mode::Serve => true,
+        Mode::Hold => false,
+        Mode::Forward => {
+            !shard.config.borrow().forward_to_master || state.outage.is_hopeless(target(shard).as_deref(), now)
+        }
+    };
+    drop_abandoned(client);
+    let due = client.queue.borrow().iter().take_while(|held| ends_all || now >= held.since + HOLD_MAX).count();
+    let due = Vec::from_iter(client.queue.borrow_mut().drain(..due));
+    due.into_iter().for_each(|held| state.serve_here(shard, client, held));
+    shard.push_appends();
+    client.queue.borrow().front().map(|first| now.saturating_duration_since(first.since))
+}
+
+/// A client that has gone will repeat its requests elsewhere, and these copies would be out of order.
+fn drop_abandoned(client: &Client) {
+    if !client.conn.is_open() {
+        client.queue.borrow_mut().retain(|held| held.origin.oneway);
+    }
+}
+
+fn note_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
+    let is_temporary = |code| matches!(code, response::GO_AWAY | response::SYSTEM_BUSY);
+    let is_final = matches!(error, Some(SyncError::Refused { answered, .. }) if !is_temporary(answered));
+    let (outage, now) = (&Forwarding::of(shard).outage, Instant::now());
+    outage.note_failure(Some(master), is_final, now);
+    if outage.is_hopeless(Some(master), now) {
+        let error = error.map_or("no response".to_owned(), |error| error.to_string());
+        warn!(master, error, "failed to forward requests to the master; refusing them");
+    }
+}
+
+/// Until the link is broken or no longer needed.
+async fn forward(shard: &Shard, client: &Client, link: &Link) {
+    while link.is_usable() {
+        drop_abandoned(client);
+        shard.get::<Replicas>().forwarded.fetch_add(link.send_queue() as u64, Ordering::Relaxed);
+        if !client.conn.is_open() || (poll::within(IDLE_MAX, client.bell.wait()).await.is_none() && link.is_idle()) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The sockets that outlive a restart within the process. Their list, and the requests that wait on them, travel in an
+//! anonymous file. Both sides are the same binary, so that file has no version.
+use crate::replication::controller::Kept;
+use crate::replication::controller::kept::{adopt, bequeath};
+use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::net::SocketAddr;
+use std::os::fd::{OwnedFd, RawFd};
+use tracing::warn;
+use uringmq_remoting::listener::Bound;
+
+/// Precedes the file's descriptor at the end of [`Kept::VARIABLE`].
+const ENTRY: &str = ",sockets=";
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    /// By its configured address.
+    Listener(SocketAddr),
+    Client {
+        peer: SocketAddr,
+        fast: bool,
+    },
+    /// It stays open because a NameServer drops the routes of a closed connection.
+    NameServer,
+}
+
+pub(super) struct Socket {
+    pub kind: Kind,
+    pub fd: OwnedFd,
+    /// Whole frames that were read from it and not served.
+    pub unread: Vec<u8>,
+}
+
+/// Collects the sockets for the next start, from any thread.
+pub(super) type Estate = flume::Sender<Socket>;
+
+/// Opens listeners, or takes them from the previous start.
+pub(super) struct Ports {
+    pub inherited: Vec<Socket>,
+    /// Only in controller mode.
+    pub estate: Option<Estate>,
+}
+
+impl Ports {
+    pub fn listen(&mut self, addr: SocketAddr, bind: impl FnOnce() -> io::Result<Bound>) -> io::Result<Bound> {
+        let kind = Kind::Listener(addr);
+        let inherited = self.inherited.extract_if(.., |socket| socket.kind == kind).next();
+        let listener = match inherited {
+            Some(socket) => socket.fd.into(),
+            None => bind()?.into_socket(),
+        };
+        if let Some(estate) = &self.estate {
+            // The receiver lasts as long as the broker.
+            let _ = estate.send(Socket { kind, fd: listener.try_clone()?.into(), unread: Vec::new() });
+        }
+        Bound::from_socket(listener)
+    }
+}
+
+/// Leaves the sockets open for the next program. Returns the text to append to [`Kept::VARIABLE`].
+pub(super) fn hand_on(sockets: Vec<Socket>) -> String {
+    match write(sockets) {
+        Ok(fd) => format!("{ENTRY}{fd}"),
+        Err(error) => {
+            warn!(%error, "failed to keep the connections for the restart; clients will reconnect");
+            String::new()
+        }
+    }
+}
+
+fn write(sockets: Vec<Socket>) -> io::Result<RawFd> {
+    let mut out = BufWriter::new(File::from(memfd_create(c"uringmq-sockets", MemFdCreateFlag::MFD_CLOEXEC)?));
+    for Socket { kind, fd, unread } in &sockets {
+        serde_json::to_writer(&mut out, &(kind, std::os::fd::AsRawFd::as_raw_fd(fd), unread.len()))?;
+        out.write_all(b"\n")?;
+        out.write_all(unread)?;
+    }
+    out.rewind()?;
+    sockets.into_iter().try_for_each(|socket| bequeath(socket.fd).map(drop))?;
+    bequeath(out.into_inner()?.into())
+}
+
+/// What the previous program has left. Call it once.
+pub(super) fn take_over() -> Vec<Socket> {
+    let variable = std::env::var(Kept::VARIABLE).unwrap_or_default();
+    let Some(file) = variable.rsplit_once(ENTRY).and_then(|(_, fd)| adopt(fd.parse().ok()?)) else { return Vec::new() };
+    read(file.into()).inspect_err(|error| warn!(%error, "failed to take over the connections")).unwrap_or_default()
+}
+
+fn read(file: File) -> io::Result<Vec<Socket>> {
+    let (mut input, mut line, mut sockets) = (BufReader::new(file), String::new(), Vec::new());
+    while input.read_line(&mut line)? > 0 {
+        let (kind, fd, bytes): (Kind, RawFd, usize) = serde_json::from_str(&std::mem::take(&mut line))?;
+        let mut unread = vec![0; bytes];
+        input.read_exact(&mut unread)?;
+        sockets.extend(adopt(fd).map(|fd| Socket { kind, fd, unread }));
+    }
+    Ok(sockets)
+}

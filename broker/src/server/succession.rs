@@ -1,0 +1,150 @@
+//! Controller mode: the order of a planned change of master, and of a restart for a new role. Runs on shard 0.
+use crate::base::error::BrokerError;
+use crate::base::poll;
+use crate::base::stop_signal::StopHandle;
+use crate::control::{self, Control, confirm, registration};
+use crate::delivery::transaction;
+use crate::handlers::replicas;
+use crate::handlers::request::Request;
+use crate::replication::controller::Replicas;
+use crate::replication::sync_set;
+use crate::server::forwarding::{self, Forwarding, HOLD_MAX, Mode, parting};
+use crate::server::inherited::{Estate, Kind, Socket};
+use crate::shard::Shard;
+use futures_util::future::join_all;
+use glommio::timer::sleep;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::info;
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::controller::HAND_OVER_PREPARATION_MS;
+
+/// For the appends of requests that take several steps.
+const APPENDS_MAX: Duration = Duration::from_millis(100);
+/// How long a prepared master waits for the election before it serves again.
+const ELECTION_MAX: Duration = Duration::from_millis(1500);
+/// For a guest's clients to learn that they are to reconnect, and for their calls to end.
+const GUEST_NOTICE: Duration = Duration::from_millis(30);
+/// The time in which a restarted broker registers with the NameServers.
+const REGISTRATION_MAX: Duration = Duration::from_secs(10);
+
+/// Holds new requests, and waits until the SyncStateSet has the results of all earlier ones.
+async fn quiesce(shard: &Rc<Shard>) {
+    forwarding::set_mode(shard, Mode::Hold).await;
+    let shard = shard.clone();
+    let settled = async move {
+        let shard = &shard;
+        shard.taken_by_all().await;
+        let appended =
+            |s: Rc<Shard>| async move { poll::until(APPENDS_MAX, || s.appends.in_flight_bytes() == 0).await };
+        shard.run_on_all(appended).await;
+        // After a failure of these, the change of master is as safe as an unplanned one.
+        let _ = transaction::flush_ops(shard).await;
+        let _ = confirm::confirm(shard).await;
+        let end = shard.marks.written.load(Ordering::Acquire);
+        let copied = move |s: Rc<Shard>| async move { poll::until(HOLD_MAX, || sync_set::members_have(&s, end)).await };
+        shard.run_on(shard.ha_shard, copied).await;
+    };
+    let limit = Duration::from_millis(HAND_OVER_PREPARATION_MS);
+    // A task of its own, because its writes must not be cancelled.
+    poll::within(limit, glommio::spawn_local(settled).detach()).await;
+}
+
+/// `PREPARE_HAND_OVER`: the controller is about to elect another broker.
+pub(super) async fn prepare(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    replicas::check_node(shard, req)?;
+    replicas::check_controller_mode(shard)?;
+    if !shard.follows() {
+        let switch = Forwarding::of(shard).switches.get() + 1;
+        quiesce(shard).await;
+        glommio::spawn_local(serve_after(shard.clone(), switch, sleep(ELECTION_MAX))).detach();
+    }
+    Ok(Response::ok())
+}
+
+/// Ends the hold that began with this `switch` of the mode, unless a later one has replaced it.
+async fn serve_after(shard: Rc<Shard>, switch: u64, wait: impl Future) {
+    wait.await;
+    if Forwarding::of(&shard).switches.get() == switch {
+        forwarding::set_mode(&shard, Mode::Serve).await;
+    }
+}
+
+/// A new master is the only member of its SyncStateSet, so requests wait until enough replicas have joined.
+pub(super) fn begin_serving(shard: &Rc<Shard>) {
+    let master = shard.clone();
+    let joined = poll::until(HOLD_MAX, move || !master.config.borrow().too_few(master.marks.in_sync()));
+    glommio::spawn_local(serve_after(shard.clone(), 0, joined)).detach();
+}
+
+/// Starts control. `former` are the previous start's connections to the NameServers, which keep its routes until then.
+pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
+    // If a former master registered before its successor, the routes would have no master.
+    let waits = shard.follows() && !former.is_empty() && shard.config().controller_mode;
+    shard.get::<Control>().registration.former.replace(former.into_iter().map(|socket| socket.fd).collect());
+    if waits {
+        control::start_unregistered(shard)
+    } else {
+        control::start(shard).await
+    }
+    let shard = shard.clone();
+    glommio::spawn_local(async move {
+        if waits {
+            parting::await_successor(&shard, REGISTRATION_MAX).await;
+            registration::start(&shard);
+        }
+        sleep(REGISTRATION_MAX).await;
+        shard.get::<Control>().registration.former.take();
+    })
+    .detach();
+}
+
+/// What a shutdown needs beside the shard.
+pub(super) struct Departure {
+    pub stop: StopHandle,
+    /// Asks the guest to stop, if there is one.
+    pub guest: Option<StopHandle>,
+    pub estate: Estate,
+}
+
+impl Departure {
+    /// Has a successor elected if this is the master, and turns the clients' requests away from the store.
+    pub async fn begin(&self, shard: &Rc<Shard>) {
+        if !shard.follows() && !self.stop.again() && shard.marks.in_sync() > 1 && shard.holds_lease() {
+            info!("handing over to another member of the SyncStateSet");
+            quiesce(shard).await;
+            poll::within(ELECTION_MAX, shard.get::<Replicas>().resign()).await;
+        }
+        shard.run_on_all(|each| async move { parting::begin(&each) }).await;
+    }
+
+    /// A broker that restarts keeps its routes. One that ends keeps them until its successor has taken them.
+    pub async fn leave_routes(&self, shard: &Rc<Shard>) {
+        if self.stop.again() {
+            let sockets = control::stop_registering(shard).into_iter();
+            return self.keep(sockets.map(|fd| Socket { kind: Kind::NameServer, fd, unread: Vec::new() }));
+        }
+        if !shard.follows() {
+            parting::await_successor(shard, HOLD_MAX).await;
+        }
+        control::unregister(shard).await;
+    }
+
+    /// Once the store is closed.
+    pub async fn finish(&self, shard: &Rc<Shard>) {
+        let (restarts, ids) = (self.stop.again(), 0..shard.shards);
+        let flush = move |each: Rc<Shard>| async move { parting::flush(&each, restarts).await };
+        join_all(ids.clone().map(|id| shard.run_on(id, flush))).await;
+        if let Some(guest) = &self.guest {
+            guest.request();
+            sleep(GUEST_NOTICE).await;
+        }
+        let finish = move |each: Rc<Shard>| async move { parting::finish(&each, restarts).await };
+        self.keep(join_all(ids.map(|id| shard.run_on(id, finish))).await.into_iter().flatten().flatten());
+    }
+
+    fn keep(&self, sockets: impl Iterator<Item = Socket>) {
+        sockets.for_each(|socket| drop(self.estate.try_send(socket))); // the main thread has the receiver
+    }
+}

@@ -1,0 +1,36 @@
+//! Runs a test in namespaces of its own, where it may change addresses and mounts.
+use crate::common::needs;
+use std::process::Command;
+
+/// A second local address in there.
+pub const OTHER_ADDRESS: &str = "192.0.2.1";
+
+pub fn run(words: &[&str]) {
+    assert!(Command::new(words[0]).args(&words[1..]).status().unwrap().success(), "{words:?}");
+}
+
+/// Whether this is the run of `test` in network and mount namespaces of its own. If not, that run has passed or was
+/// skipped when this returns.
+pub fn is_isolated(test: &str) -> bool {
+    const INSIDE: &str = "URINGMQ_TEST_ISOLATED";
+    if std::env::var_os(INSIDE).is_some() {
+        run(&["ip", "link", "set", "lo", "up"]);
+        run(&["ip", "address", "add", &format!("{OTHER_ADDRESS}/32"), "dev", "lo"]);
+        return true;
+    }
+    let Some(unshare) = needs::namespaces("--net --mount").filter(|_| needs::tools(&["ip", "mount"])) else {
+        return false;
+    };
+    let mut run = Command::new(&unshare[0]);
+    run.args(&unshare[1..]);
+    let output = run
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", "--nocapture", test])
+        .env(INSIDE, "1")
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    said.lines().filter(|line| !line.starts_with("test result")).for_each(|line| println!("{line}"));
+    false
+}

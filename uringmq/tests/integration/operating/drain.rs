@@ -1,0 +1,75 @@
+//! `uringmq admin drain`.
+use super::{admin, try_admin};
+use crate::common::halves::{self, COMMIT};
+use crate::common::state::json_of;
+use crate::common::{Pop, Server, props, until};
+use crate::failover::ALL_ACK;
+use crate::failover::group::{Group, NAME};
+use serde_json::Value;
+use uringmq_proto::codes::request::{CONSUMER_SEND_MSG_BACK, GET_ROUTEINFO_BY_TOPIC};
+use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
+
+fn counts(status: &Value) -> [u64; 6] {
+    ["lag", "retries", "timers", "delayed", "halves", "unread"].map(|name| status[name].as_u64().expect(name))
+}
+
+#[test]
+fn a_drain_lasts_over_a_failover_and_a_restart_until_it_is_undone() {
+    let mut group = Group::start("drain-lasts", 2, ALL_ACK);
+    group.in_sync(&[1, 2]);
+    let (namesrv, mut client) = (group.servers[1].addr, group.client_of_master());
+    client.create_topic("T", 1);
+    client.sent("T", 0, &props(&[("TIMER_DELAY_SEC", "3600")]), b"timer");
+    client.sent("T", 0, &props(&[("DELAY", "18")]), b"delayed");
+    let assert_state = |group: &Group, code, perm: i32| {
+        assert_eq!(group.client_of_master().send("T", 0, "", b"x").code, code);
+        let fields = [("topic", "T"), ("acceptStandardJsonOnly", "true")];
+        let route =
+            || Some(group.servers[1].client().call(GET_ROUTEINFO_BY_TOPIC, &fields, b"")).filter(|it| it.code == 0);
+        until("the route", || (json_of(&route()?)["queueDatas"][0]["perm"] == perm).then_some(()));
+    };
+    let status = admin(namesrv, &format!("drain -b {NAME}"));
+    assert_eq!((counts(&status), &status["safeToStop"]), ([0, 0, 1, 1, 0, 0], &false.into()));
+    assert_state(&group, SERVICE_NOT_AVAILABLE, 4);
+    group.brokers[0].kill();
+    assert_state(&group, SERVICE_NOT_AVAILABLE, 4);
+    group.brokers[1].stop();
+    group.brokers[1].start();
+    assert_state(&group, SERVICE_NOT_AVAILABLE, 4);
+    assert_eq!(admin(namesrv, &format!("drain -b {NAME} --undo"))["draining"], false);
+    assert_state(&group, 0, 6);
+}
+
+#[test]
+fn stopping_is_safe_only_when_nothing_is_left() {
+    let server = Server::start("drain-left", "brokerName=old\nmessageDelayLevel=1s\ntransactionOpBatchInterval=100");
+    let client = &mut server.client();
+    let await_counts = |wanted: [u64; 6]| {
+        let status = || admin(server.namesrv, "drain -b old --status");
+        let status = until(&format!("{wanted:?}"), || Some(status()).filter(|status| counts(status) == wanted));
+        assert_eq!(status["safeToStop"], wanted == [0; 6]);
+    };
+    assert!(!try_admin(server.namesrv, "drain -b old --status --wait").status.success());
+    assert!(String::from_utf8_lossy(&try_admin(server.namesrv, "drain -b other").stderr).contains("does not exist"));
+    for topic in ["Pulled", "Popped"] {
+        client.create_topic(topic, 1);
+        client.sent(topic, 0, "", b"x");
+    }
+    let offset = client.pull_all("Pulled", 0, 0, 1)[0].phy_offset.to_string();
+    client.commit("test-group", "Pulled", 0, 0);
+    let half = halves::send_half(client, "Pulled", 0, "producers", "key", &[]);
+    admin(server.namesrv, "drain -b old");
+    await_counts([1, 0, 0, 0, 1, 1]);
+    halves::end(client, "producers", &half, COMMIT);
+    let fields = [("offset", &*offset), ("group", "test-group"), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
+    client.ok(CONSUMER_SEND_MSG_BACK, &fields, b"");
+    await_counts([2, 1, 0, 0, 0, 1]);
+    client.commit("test-group", "Pulled", 0, 2);
+    client.commit("test-group", "%RETRY%test-group", 0, 1);
+    await_counts([0, 0, 0, 0, 0, 1]);
+    assert_eq!(admin(server.namesrv, "drain -b old --wait --ignoreUnread")["safeToStop"], true);
+    client.commit("test-group", "Popped", 0, 1);
+    await_counts([0; 6]);
+    client.pop_all(&Pop::of("Popped", "poppers"), 1);
+    await_counts([1, 0, 1, 0, 0, 0]);
+}
