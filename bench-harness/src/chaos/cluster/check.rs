@@ -9,7 +9,7 @@
 //! - A consumer never resumes before an offset that it committed more than one window before its last commit. A period in which it could
 //!   not commit, because no broker was serving, counts as at most one second: slaves copy offsets only from a master.
 //!   During an upgrade the window is zero.
-use super::history::{Event, Impact, Outcome};
+use super::history::{Event, Impact, NO_EPOCH, Outcome};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// Faults told in words; the rest is counted.
@@ -191,7 +191,7 @@ fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {
             _ => {}
         }
     }
-    for (epoch, brokers) in masters.into_iter().filter(|(_, brokers)| brokers.len() > 1) {
+    for (epoch, brokers) in masters.into_iter().filter(|(epoch, brokers)| *epoch != NO_EPOCH && brokers.len() > 1) {
         verdict.violation(format!("brokers {brokers:?} were masters of epoch {epoch}"));
     }
 }

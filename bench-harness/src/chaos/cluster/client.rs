@@ -1,7 +1,7 @@
 //! Producers and consumers that behave like real clients: they find the master in the NameServers' routes, and switch brokers when the
 //! master changes or rejects a request. Also contains the task that monitors the controllers. All run on one executor, outside the nodes'
 //! namespaces.
-use super::history::{Event, History, Outcome};
+use super::history::{Event, History, NO_EPOCH, Outcome};
 use super::nodes::GROUP_NAME;
 use crate::chaos::kill::write_body;
 use crate::support::error::BenchError;
@@ -182,7 +182,9 @@ impl Clients {
         let caller = or(connected, self.gone(address)).await?;
         let answer = or(async { caller.ask(request::GET_BROKER_EPOCH_CACHE, &[], b"").await.ok() }, self.gone(address));
         let epochs = answer.await.and_then(|answer| uringmq_proto::body::parse::<EpochCache>(&answer.body).ok());
-        match epochs.and_then(|cache| cache.epoch_list.last().map(|entry| entry.epoch)) {
+        match epochs.and_then(|cache| {
+            cache.epoch_list.last().map(|entry| if cache.broker_id == 0 { entry.epoch } else { NO_EPOCH })
+        }) {
             Some(epoch) => Some(Link { caller, broker, epoch }),
             None => {
                 caller.close().await;
@@ -225,10 +227,10 @@ impl Clients {
             self.next.set(id + 1);
             let queue = (id % u64::from(self.plan.queues)) as u32;
             let begun_ms = now_ms();
-            let outcome = self.send(&one, id, queue, &mut body).await;
+            let (outcome, broker) = self.send(&one, id, queue, &mut body).await;
             let done_ms = now_ms();
             let good = matches!(outcome, Outcome::Acknowledged { .. });
-            let Link { broker, epoch, .. } = one;
+            let epoch = if broker == one.broker { one.epoch } else { NO_EPOCH };
             self.history.add(Event::Send { id, begun_ms, done_ms, queue, broker, epoch, outcome });
             if good && !self.is_gone(one.caller.peer()) {
                 link = Some(one);
@@ -243,27 +245,27 @@ impl Clients {
         }
     }
 
-    async fn send(&self, link: &Link, id: u64, queue: u32, body: &mut Vec<u8>) -> Outcome {
+    /// Also returns the broker that stored the message, which is another if it was forwarded.
+    async fn send(&self, link: &Link, id: u64, queue: u32, body: &mut Vec<u8>) -> (Outcome, usize) {
         write_body(body, id, self.plan.size);
         let properties = format!("UNIQ_KEY\u{1}{id:032X}\u{2}WAIT\u{1}true\u{2}");
         let message = Outgoing { topic: TOPIC, half: false, queue, properties: &properties, body, batch: false };
         let answered = async { link.caller.send(&message).await.ok() };
         let Some(answer) = or(answered, self.gone(link.caller.peer())).await else {
-            return Outcome::Unknown { code: None };
+            return (Outcome::Unknown { code: None }, link.broker);
         };
-        match answer.code {
-            response::SUCCESS => {
-                let place = answer.get("msgId").and_then(parse_offset_id);
-                match (number("a send", &answer, "queueOffset"), place) {
-                    (Ok(offset), Some((_, phy))) => Outcome::Acknowledged { offset, phy },
-                    _ => Outcome::Unknown { code: Some(answer.code) },
-                }
-            }
+        let place = answer.get("msgId").and_then(parse_offset_id);
+        let outcome = match answer.code {
+            response::SUCCESS => match (number("a send", &answer, "queueOffset"), place) {
+                (Ok(offset), Some((_, phy))) => Outcome::Acknowledged { offset, phy },
+                _ => Outcome::Unknown { code: Some(answer.code) },
+            },
             response::FLUSH_DISK_TIMEOUT | response::FLUSH_SLAVE_TIMEOUT | response::SLAVE_NOT_AVAILABLE => {
                 Outcome::Unknown { code: Some(answer.code) }
             }
             code => Outcome::Failed { code },
-        }
+        };
+        (outcome, place.and_then(|(host, _)| self.plan.index(host)).unwrap_or(link.broker))
     }
 
     /// Consumes a queue: pulls, commits, and asks where it was at each new connection.

@@ -217,3 +217,6 @@ impl Inner {
         self.events.push(event);
     }
 }
+
+/// In place of the epoch, if the client had not connected to the broker as its master.
+pub(super) const NO_EPOCH: i32 = 0;

@@ -78,7 +78,7 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
 /// A replica that the NameServers do not list may only be restarting.
 fn expected_peers(shard: &Shard) -> usize {
     let members = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.members_max.load(Ordering::Relaxed));
-    members.max(shard.config().total_replicas as usize).max(2) - 1
+    members.max(shard.config().total_replicas).max(2) - 1
 }
 
 /// Takes a whole block from a peer, because the records at its edges may be outside the window.
