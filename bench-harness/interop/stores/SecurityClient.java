@@ -24,6 +24,7 @@ import org.apache.rocketmq.client.consumer.listener.ConsumeOrderlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueAveragely;
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.LocalTransactionState;
 import org.apache.rocketmq.client.producer.SendResult;
@@ -248,6 +249,12 @@ public final class SecurityClient implements AutoCloseable {
         producer.setSendMsgTimeout(20_000);
         stops.push(producer::shutdown);
         producer.start();
+        try {
+            // If a cold JVM's first lookup timed out in a send, that would use the default topic's queues.
+            producer.fetchPublishMessageQueues(topic);
+        } catch (MQClientException ignored) {
+            // The send looks again, and reports a lasting failure.
+        }
         return producer;
     }
 
