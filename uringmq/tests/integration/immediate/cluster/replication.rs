@@ -25,6 +25,9 @@ probes! { BROKER:
     remote_escape => "enableRemoteEscape",
     not_caught_up => "haMaxTimeSlaveNotCatchup",
     producers_first => "haProducersFirst",
+    scrub_rate => "scrubBytesPerSecond",
+    scrub_interval => "scrubIntervalSeconds",
+    shrink_on_disconnect => "shrinkSyncStateSetOnDisconnect",
 }
 
 /// A pair of which only the master runs, and a client of it.
@@ -155,6 +158,34 @@ fn tables_period(key: &Key) {
     }));
     key.set(&mut slave, "100");
     assert!(eventually(|| slave.committed("readers", TOPIC, 0) == Some(last)));
+}
+
+fn scrub_begins(key: &Key, settings: &str, value: &str) {
+    let (mut pair, mut client) = master_alone(key, "", settings);
+    send(&mut client);
+    pair.slave.start();
+    let has_scrubbed = || pair.master.log().contains("scrubbed the commit log");
+    assert!((0..3).all(|_| stays(|| !has_scrubbed())));
+    key.set(&mut client, value);
+    assert!(eventually(has_scrubbed));
+}
+
+fn scrub_rate(key: &Key) {
+    scrub_begins(key, "scrubIntervalSeconds=1\nscrubBytesPerSecond=0", "1000000");
+}
+
+fn scrub_interval(key: &Key) {
+    scrub_begins(key, "", "1");
+}
+
+fn shrink_on_disconnect(key: &Key) {
+    let mut group = Group::start(&key.dir(), 3, "checkSyncStateSetPeriod=600000");
+    group.in_sync(&[1, 2, 3]);
+    group.brokers[2].kill();
+    group.in_sync(&[1, 2]);
+    key.set(&mut group.client_of_master(), "false");
+    group.brokers[1].kill();
+    assert!(stays(|| group.set().len() == 2));
 }
 
 fn truncate_bytes(key: &Key) {
