@@ -2,7 +2,8 @@
 use std::path::Path;
 use std::process::Command;
 
-/// Names the commit where the sources have no git history, as in a container build or a source archive.
+/// The environment variable that supplies the commit if the sources have no git history, as in a container build or a
+/// source archive.
 const VARIABLE: &str = "URINGMQ_COMMIT";
 const DIGITS: usize = 12;
 
@@ -25,17 +26,18 @@ fn from_environment() -> Option<String> {
     Some(commit)
 }
 
-/// `cargo package` records the commit as the only hexadecimal string of this file.
+/// Reads the commit that `cargo package` recorded. It is the only hexadecimal string in `.cargo_vcs_info.json`.
 fn from_package() -> Option<String> {
     let info = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
     info.split('"').find(|word| is_hash(word)).map(str::to_owned)
 }
 
 fn from_checkout() -> Option<String> {
-    git(&["ls-files", "--error-unmatch", "build.rs"])?; // not another repository, inside which the sources were unpacked
+    // Make sure that the sources were not merely unpacked inside an unrelated repository.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
-    // A commit changes the branch's file. A packed branch has none until then, but the reflog grows. A path that does not exist
-    // would make cargo run this script on every build.
+    // Rerun after each commit. A commit changes the branch's ref file; a packed branch has no such file yet, so watch
+    // the reflog too. Skip missing paths, which would make cargo rerun this script on every build.
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {
             println!("cargo::rerun-if-changed={path}");

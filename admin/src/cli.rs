@@ -1,5 +1,6 @@
-//! `uringmq admin`: mqadmin's most used subcommands under their names and flags, and a few more. Each is a variant of
-//! its family's `Command`. It returns a serializable result, which is printed as tables unless `--json` is given.
+//! `uringmq admin`: mqadmin's most used subcommands, with the same names and flags, and a few more. Each subcommand is
+//! a variant of its module's `Command` enum and returns a serializable result, which is printed as tables unless
+//! `--json` is given.
 mod brokers;
 mod controllers;
 mod doctor;
@@ -52,7 +53,7 @@ enum Family {
     Users(users::Command),
 }
 
-/// What follows `uringmq admin`.
+/// The parsed command-line arguments after `uringmq admin`.
 #[derive(Debug)]
 pub struct AdminLine(ArgMatches);
 
@@ -82,7 +83,8 @@ impl FromArgMatches for AdminLine {
     }
 }
 
-/// The program's arguments, with mqadmin's one short flag of two letters spelt out.
+/// Returns the program's arguments, with mqadmin's `-bn` replaced by `--brokerName`, because clap has no two-letter
+/// short flags.
 pub fn arguments() -> Vec<OsString> {
     let has_it = std::env::args_os().any(|word| word == "electMaster" || word == "cleanBrokerMetadata");
     std::env::args_os().map(|word| if has_it && word == "-bn" { "--brokerName".into() } else { word }).collect()

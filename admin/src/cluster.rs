@@ -1,4 +1,5 @@
-//! A blocking client for a whole cluster, UringMQ's or Apache's: connections, routes, and who the brokers are.
+//! A blocking admin client for a UringMQ or Apache cluster. It manages connections, looks up routes and discovers
+//! brokers.
 mod apache;
 pub mod findings;
 pub mod messages;
@@ -31,7 +32,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Failure {
     pub text: String,
-    /// The response code, if a server refused.
+    /// The response code, if a server rejected the request.
     pub code: Option<i32>,
 }
 
@@ -49,14 +50,14 @@ impl From<&str> for Failure {
     }
 }
 
-/// `None` in place of a refusal with this code.
+/// Turns a failure with the response code `code` into `Ok(None)`.
 pub(crate) fn unless<T>(code: i32, outcome: Outcome<T>) -> Outcome<Option<T>> {
     outcome.map(Some).or_else(|failure| if failure.code == Some(code) { Ok(None) } else { Err(failure) })
 }
 
 pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
 
-/// One replica.
+/// One broker replica, master or slave.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broker {
     pub cluster: String,
@@ -66,7 +67,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// The master comes first.
+    /// Returns all replicas of a broker group, master first.
     pub(crate) fn all_of(data: &BrokerData) -> impl Iterator<Item = Broker> {
         data.broker_addrs.iter().map(|(id, address)| Broker {
             cluster: data.cluster.clone(),
@@ -81,16 +82,17 @@ pub struct Cluster {
     pub(crate) namesrv: Vec<String>,
     transport: Arc<Transport>,
     credentials: Option<Credentials>,
-    /// For each response.
+    /// How long to wait for each response.
     pub timeout: Cell<Duration>,
-    /// Stands for the cluster while no NameServer responds.
+    /// The broker to list in place of the whole cluster while no NameServer responds.
     pub fallback: Option<BrokerData>,
     clients: RefCell<HashMap<String, Client>>,
     problems: RefCell<Vec<String>>,
 }
 
 impl Cluster {
-    /// `namesrv` is separated by `;`. `transport` gives the TLS settings, but does not sign.
+    /// Creates a client. `namesrv` lists addresses separated by `;` or `,`. `transport` provides only the TLS settings;
+    /// requests are signed with `credentials`.
     pub fn new(namesrv: &str, transport: Arc<Transport>, credentials: Option<Credentials>) -> Self {
         let namesrv =
             namesrv.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(str::to_owned).collect();
@@ -106,7 +108,7 @@ impl Cluster {
         }
     }
 
-    /// Notes why a result is incomplete.
+    /// Records a warning for the operator, such as why a result is incomplete. Duplicates are dropped.
     pub(crate) fn note(&self, problem: String) {
         let mut problems = self.problems.borrow_mut();
         if !problems.contains(&problem) {
@@ -124,7 +126,8 @@ impl Cluster {
         Ok(Client::new(stream, Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: true }))
     }
 
-    /// A connection is kept only after a response, so there is never more than one request on it.
+    /// Sends a request and waits for its response. The connection is reused only after a response has arrived, so it
+    /// never has more than one request in flight.
     fn exchange(&self, address: &str, request: Request<'_>) -> io::Result<OwnedCommand> {
         let kept = self.clients.borrow_mut().remove(address).take_if(Client::is_reusable);
         let mut client = kept.map_or_else(|| self.connect(address), Ok)?;
@@ -140,7 +143,7 @@ impl Cluster {
 
     /// Runs `requests` with another timeout for the server at `address`.
     pub(crate) fn with_timeout<T>(&self, address: &str, timeout: Duration, requests: impl FnOnce() -> T) -> T {
-        // A connection keeps the timeout that it was opened with.
+        // Drop the cached connection, because a connection keeps the timeout that it was opened with.
         let set = |timeout| {
             self.clients.borrow_mut().remove(address);
             self.timeout.replace(timeout)
@@ -151,7 +154,7 @@ impl Cluster {
         outcome
     }
 
-    /// Any response is a success.
+    /// Sends a request and returns the response, whatever its code. Fails only if no response arrives.
     pub(crate) fn call(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
         self.exchange(address, Request { code, ext, body, signer: self.credentials.as_ref() }).map_err(|error| {
             match error.kind() {
@@ -172,7 +175,8 @@ impl Cluster {
 
     pub(crate) fn refusal(&self, address: &str, answer: &OwnedCommand) -> Failure {
         let remark = answer.remark.as_deref().unwrap_or_default().trim_end_matches(FAQ).trim();
-        // The code also stands for a topic that is not readable, and for other faults that no credentials mend.
+        // `NO_PERMISSION` is also returned for an unreadable topic and for other errors that credentials would not fix,
+        // so check the remark before suggesting them.
         let misses_name = ["username", "accessKey"].iter().any(|word| remark.contains(word));
         let hint = if answer.code == response::NO_PERMISSION && misses_name && self.credentials.is_none() {
             " (see --credentials)"
@@ -202,7 +206,7 @@ impl Cluster {
         Err(format!("no NameServer responds: {why}").into())
     }
 
-    /// Every replica, by broker name and id.
+    /// Returns all registered replicas, sorted by broker name and id.
     pub fn brokers(&self) -> Outcome<Vec<Broker>> {
         match (self.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]), &self.fallback) {
             (Err(failure), Some(own)) => {
@@ -215,7 +219,7 @@ impl Cluster {
         }
     }
 
-    /// Of each broker name, the master, or else the slave with the smallest id.
+    /// Returns one replica per broker name: the master, or else the slave with the smallest id.
     pub(crate) fn leaders(&self) -> Outcome<Vec<Broker>> {
         let mut brokers = self.brokers()?;
         brokers.dedup_by(|later, first| later.name == first.name);
@@ -232,8 +236,11 @@ impl Cluster {
         parse(&found.ok_or_else(missing)?)
     }
 
-    /// The leaders that have a topic, each with its number of readable queues. `via` is a cluster that they must be in, or the parent of a
-    /// light queue, which has no route of its own.
+    /// Returns one replica (the master, if any) of each broker group that hosts `topic`, with its number of read
+    /// queues.
+    ///
+    /// `via` restricts the result to one cluster. For a light queue, which has no route of its own, `via` names the
+    /// parent topic instead.
     pub(crate) fn holders(&self, topic: &str, via: Option<&str>) -> Outcome<Vec<(Broker, i32)>> {
         let parent = via.filter(|_| uringmq_proto::names::is_light_queue(topic));
         let route = self.route(parent.unwrap_or(topic))?;

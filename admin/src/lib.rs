@@ -1,5 +1,5 @@
-//! Operator commands: `uringmq admin`, which talks to a running cluster, and `uringmq store`, which works on a store that no broker has
-//! open. The web console shows the same views as `uringmq admin`.
+//! Operator commands: `uringmq admin`, which talks to a running cluster, and `uringmq store`, which works on a store
+//! that no broker has open. The web console shows the same views as `uringmq admin`.
 pub mod cli;
 pub mod cluster;
 pub mod secure;

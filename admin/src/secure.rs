@@ -1,4 +1,4 @@
-//! `uringmq admin secure`: writes the credentials, certificates and settings of a closed cluster.
+//! `uringmq admin secure`: generates the credentials, certificates and settings that secure a cluster with TLS and ACL.
 use clap::{Args, Subcommand};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -64,7 +64,7 @@ fn host(text: &str) -> Result<String, SecureError> {
     if is_host { Ok(text.to_owned()) } else { Err(SecureError::InvalidHost) }
 }
 
-/// The exit status.
+/// Runs the subcommand and returns the exit status.
 pub fn main(args: AdminArgs) -> i32 {
     let What::Secure(args) = args.what;
     match secure(&args) {
@@ -134,6 +134,6 @@ fn settings(dir: &Path, args: &SecureArgs, password: &str) -> Result<String, Sec
         let files = [("certPath", "node.pem"), ("keyPath", "node.key"), ("trustCertPath", "ca.pem")];
         rows.extend(files.map(|(key, file)| (format!("tls.{side}.{key}"), format!("{dir}/{file}"))));
     }
-    // The empty line ends the last one of a file that has no line feed there.
+    // Start with a line feed, in case this text is appended to a file that does not end with one.
     Ok(format!("\n# Written by `uringmq admin secure`. It holds secrets.\n{}", properties::write(&mut rows)))
 }

@@ -1,11 +1,11 @@
-//! Times as operators type and read them, in the local time zone.
+//! Parses and formats times for operators, in the local time zone.
 use chrono::{Local, NaiveDateTime, TimeZone};
 
 pub(crate) fn now_ms() -> i64 {
     Local::now().timestamp_millis()
 }
 
-/// `-` stands for a time that is not known.
+/// Formats ms since the epoch as local time. An unknown time (zero or negative) is shown as `-`.
 pub(crate) fn show(ms: i64) -> String {
     let time = Local.timestamp_millis_opt(ms).single().filter(|_| ms > 0);
     time.map_or("-".to_owned(), |time| time.format("%Y-%m-%d %H:%M:%S%.3f").to_string())

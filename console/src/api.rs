@@ -1,4 +1,4 @@
-//! The JSON that the console's pages fetch, and the right that each call needs.
+//! The console's JSON API, and the access level that each call needs.
 use crate::listener::Peer;
 use crate::login::{LoginError, Password, USER};
 use crate::replies::{self, JSON, Reply};
@@ -28,15 +28,15 @@ const BODY_BYTES_SHOWN: usize = 32 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Needs {
-    /// A login only where the broker itself is closed.
+    /// Viewing status. Needs a login only if the broker authenticates clients or enforces TLS.
     Look,
-    /// Also from another host.
+    /// Reading messages. Like `Look`, but a request from another host always needs a login.
     Read,
-    /// Always a login, and POST.
+    /// Changing state. Always needs a login and a POST.
     Change,
 }
 
-/// The query of a GET, or the body of a POST.
+/// The request parameters, from the query string of a GET or the body of a POST.
 struct Form(HashMap<String, String>);
 
 type View = fn(&Cluster, &Form) -> Outcome<Value>;
@@ -100,7 +100,8 @@ fn header<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
     head.headers.get(name)?.to_str().ok()
 }
 
-/// A page whose name was made to resolve to this host still sends that name, and a proxy on this host speaks for another.
+/// Whether the request originates on this host. A loopback peer is not enough: `Host` is checked against DNS rebinding,
+/// and forwarding headers reveal a local proxy that relays a remote client.
 fn is_local(peer: Peer, head: &Parts) -> bool {
     let host = header(head, "host").and_then(|host| host.parse::<hyper::http::uri::Authority>().ok());
     let is_loopback = |name: &str| {
@@ -115,7 +116,7 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
     let (password, broker) = port.settings.console.as_ref().zip(seen.broker).expect("only a broker has a console");
     let (name, is_post, is_local) =
         (head.uri.path().trim_start_matches("/api/"), head.method == Method::POST, is_local(peer, head));
-    // Another site can set no header without asking first, and that is never allowed.
+    // CSRF protection: another site can set a custom header only after a CORS preflight, which is never granted.
     if is_post && header(head, "x-requested-with") != Some("uringmq") {
         return Err((StatusCode::FORBIDDEN, "a POST needs the header X-Requested-With: uringmq".to_owned()));
     }
@@ -123,7 +124,8 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
         return Err((StatusCode::FORBIDDEN, "this broker enforces TLS: open the console by https".to_owned()));
     }
     let admits = |user: &Credentials| password.admits(&broker.users, user).map_err(internal_error);
-    // The page leaves `Authorization` to the login of a reverse proxy. Scripts may use either header.
+    // The console page sends `X-Console-Token`, leaving `Authorization` free for a reverse proxy's own login. Scripts
+    // may use either header.
     let bearer = header(head, "authorization").and_then(|text| text.strip_prefix("Bearer "));
     let token = header(head, "x-console-token").or(bearer).unwrap_or_default();
     let mut user = port.sessions.user(token, Instant::now());
@@ -210,13 +212,14 @@ fn shown(messages: &[Message]) -> Value {
     messages.iter().map(|message| message.to_json(BODY_BYTES_SHOWN)).collect()
 }
 
-/// The first messages from a time on, or the last ones, the newest first.
+/// Returns the first messages in a time range, oldest first. Without a range, returns the latest messages, newest
+/// first.
 fn browse(cluster: &Cluster, topic: &str, from_ms: Option<i64>, to_ms: Option<i64>) -> Outcome<Value> {
     let (mut reader, mut found) = (Reader::new(cluster, topic), std::collections::VecDeque::new());
     let is_latest = from_ms.or(to_ms).is_none();
     reader
         .open_all(None, if is_latest { Start::Last(MESSAGES_MAX as i64) } else { Start::Time(from_ms.unwrap_or(0)) })?;
-    // Messages may arrive faster than they are read.
+    // Bound the loop, because messages may arrive faster than they are read.
     let most = if is_latest { reader.queues() * MESSAGES_MAX } else { MESSAGES_MAX };
     for _ in 0..most {
         let Some(message) = reader.read()?.filter(|message| to_ms.is_none_or(|to_ms| message.stored_ms <= to_ms))

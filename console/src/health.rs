@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz` and `/metrics`.
+//! Handlers for `/healthz`, `/readyz` and `/metrics`.
 use crate::Port;
 use crate::replies::{self, Reply};
 use hyper::StatusCode;
@@ -27,7 +27,8 @@ fn verdict(fault: Option<String>) -> Reply {
         .map_or_else(|| replies::text(StatusCode::OK, "ok"), |why| replies::text(StatusCode::SERVICE_UNAVAILABLE, &why))
 }
 
-/// A server that recovers its store, or waits for a role, is alive: a restart would only make it begin again.
+/// Serves `/healthz`. A server that is still recovering its store or waiting for a role counts as alive, because a
+/// restart would only repeat that work.
 pub(crate) async fn alive(port: &Port) -> Reply {
     let mut fault = None;
     for server in port.settings.servers.iter().filter(|server| server.has_started()) {

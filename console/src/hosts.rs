@@ -8,7 +8,7 @@ pub(crate) const ANY: &str = "*";
 
 pub(crate) enum AllowedHosts {
     Any,
-    /// Besides `localhost` and IP addresses, which no other site can have as its name.
+    /// Only the listed names, plus `localhost` and IP addresses, which DNS rebinding cannot use.
     Listed(Vec<String>),
 }
 
@@ -22,7 +22,8 @@ impl AllowedHosts {
         AllowedHosts::Listed(items.into_iter().filter_map(host_of).collect())
     }
 
-    /// A request without `Host` does not come from a browser.
+    /// Whether the request's `Host` is allowed. A request without `Host` is allowed, because it does not come from a
+    /// browser.
     pub fn admits(&self, headers: &HeaderMap) -> bool {
         let AllowedHosts::Listed(names) = self else { return true };
         let fits_pattern =

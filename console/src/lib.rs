@@ -1,5 +1,5 @@
-//! The HTTP port of a server: `/metrics`, `/healthz`, `/readyz`, and a broker's web console. It runs on threads of its own, and reaches the
-//! cluster as a client does.
+//! The HTTP port of a server: `/metrics`, `/healthz`, `/readyz`, and a broker's web console. It runs on threads of its
+//! own, and reaches the cluster as a client does.
 mod api;
 mod health;
 mod hosts;
@@ -20,17 +20,17 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use uringmq_monitor::{MonitorConfig, Watch, priority};
 
-/// Each holds its response in memory until that is sent.
+/// The maximum number of concurrent scrapes. Each holds its whole response in memory until it is sent.
 const SCRAPES_MAX: usize = 2;
 const CALLS_MAX: usize = 4;
 
 pub struct Settings {
     pub monitor: MonitorConfig,
-    /// For an empty `metricsPromExporterHost`.
+    /// The address to listen on if `metricsPromExporterHost` is empty.
     pub bind_address: String,
     /// The servers of this process. The first one gives the TLS settings, and is the console's broker.
     pub servers: Vec<Watch>,
-    /// `None`: there is no console.
+    /// The console's password settings, or `None` to disable the console.
     pub console: Option<Password>,
 }
 
@@ -47,7 +47,7 @@ pub fn start(settings: Settings) -> io::Result<SocketAddr> {
     start_for_hosts(settings, hosts::ANY)
 }
 
-/// As [`start`], and refuses requests for other names than `allowed_hosts`, a value of `consoleAllowedHosts`.
+/// Like [`start`], but rejects requests whose `Host` is not in `allowed_hosts`, the value of `consoleAllowedHosts`.
 pub fn start_for_hosts(settings: Settings, allowed_hosts: &str) -> io::Result<SocketAddr> {
     let (http_host, http_port) = (&settings.monitor.http_host, settings.monitor.http_port);
     let host = if http_host.is_empty() { &settings.bind_address } else { http_host }.trim_matches(['[', ']']);

@@ -15,7 +15,8 @@ use tracing::{debug, warn};
 use uringmq_net::tokio::{Acceptor, Incoming};
 use uringmq_security::tls::Purpose;
 
-/// Their descriptors come from the server's reserve. Further connections wait in the kernel's backlog.
+/// The maximum number of open HTTP connections, which use the server's reserved file descriptors. Further connections
+/// wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 48;
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 const HEAD_MAX: Duration = Duration::from_secs(3);

@@ -1,5 +1,5 @@
-//! Who may use the console. A session is a token that the page sends in a header. It is no cookie, so a browser never adds it to another
-//! site's request, nor sends it to another port of this host.
+//! Console authentication and sessions. The page sends the session token in a header. The token is not a cookie, so a
+//! browser never attaches it to another site's request or sends it to another port of this host.
 use crate::Port;
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, ErrorKind};
@@ -19,14 +19,14 @@ use uringmq_security::write_private;
 
 pub(crate) const USER: &str = "admin";
 const SESSION_MAX: Duration = Duration::from_secs(12 * 3600);
-/// A further login ends the oldest session.
+/// At this limit, a new login ends the oldest session.
 const SESSIONS_MAX: usize = 256;
-/// For one address, within `FAILURES_SPAN`.
+/// The maximum number of failed logins per IP address within `FAILURES_SPAN`.
 const FAILURES_MAX: u32 = 10;
 const FAILURES_SPAN: Duration = Duration::from_secs(60);
 const ADDRESSES_MAX: usize = 4096;
 
-/// A fault of the server that prevents a login.
+/// A server-side error that prevents a login.
 #[derive(Debug, Error)]
 pub(crate) enum LoginError {
     #[error("{path}: {cause}")]
@@ -38,7 +38,7 @@ pub(crate) enum LoginError {
 /// The password of `admin` while ACL is off.
 pub struct Password {
     pub configured: Secret,
-    /// Holds a random one where none is configured.
+    /// The file that holds a generated password if none is configured.
     pub file: PathBuf,
 }
 
@@ -47,7 +47,8 @@ impl Password {
         self.configured.of_user(USER).is_some()
     }
 
-    /// Blocking. The file is read each time, so that replacing or removing it ends the sessions.
+    /// Returns the admin's credentials, generating the password file if needed. Blocks on file I/O. The file is read on
+    /// every call, so that replacing or removing it ends all sessions.
     fn credentials(&self) -> Result<Credentials, LoginError> {
         static WRITING: Mutex<()> = Mutex::new(());
         let _writing = WRITING.lock();
@@ -68,7 +69,8 @@ impl Password {
         Ok(Credentials::new(USER, text.trim()))
     }
 
-    /// With ACL, only its super users pass: the broker would judge a policy's source addresses by the console's.
+    /// Whether `given` may use the console. With ACL, only super users may, because the broker would check a policy's
+    /// source addresses against the console's address instead of the user's.
     pub(crate) fn admits(&self, users: &Keeper, given: &Credentials) -> Result<bool, LoginError> {
         if users.authenticates() {
             Ok(users.table().is_super_user(given))
@@ -78,7 +80,7 @@ impl Password {
     }
 }
 
-/// Writes the password file once the broker has its store.
+/// Generates the password file, if one is needed, once the broker has opened its store.
 pub(crate) async fn prepare(port: Arc<Port>) {
     let Some(seen) = port.settings.servers[0].ask(false).await else { return };
     if seen.broker.is_some_and(|broker| !broker.users.authenticates()) {
@@ -98,7 +100,7 @@ pub(crate) struct Sessions(Mutex<Tables>);
 
 #[derive(Default)]
 struct Tables {
-    /// The token, the user and the start; the oldest first.
+    /// The open sessions as (token, user, login time), oldest first.
     open: VecDeque<(Credentials, Credentials, Instant)>,
     attempts: HashMap<IpAddr, (Instant, u32)>,
 }
@@ -108,7 +110,7 @@ impl Sessions {
         self.0.lock().expect("a panic ends the process")
     }
 
-    /// Counts an attempt as failed until [`Sessions::open`] follows it.
+    /// Whether `from` may attempt another login. The attempt counts as failed unless [`Sessions::open`] is called next.
     pub fn may_try(&self, from: IpAddr, now: Instant) -> bool {
         let attempts = &mut self.tables().attempts;
         attempts.retain(|_, (first, _)| now.duration_since(*first) < FAILURES_SPAN);
@@ -120,7 +122,7 @@ impl Sessions {
         *count <= FAILURES_MAX
     }
 
-    /// Returns the token.
+    /// Opens a session after a successful login and returns its token.
     pub fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, LoginError> {
         let (token, mut tables) = (generate_secret()?, self.tables());
         tables.attempts.entry(from).and_modify(|(_, count)| *count = count.saturating_sub(1));

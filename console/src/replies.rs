@@ -1,4 +1,4 @@
-//! Responses, and the console's embedded files.
+//! HTTP response builders and the console's embedded static files.
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
@@ -10,7 +10,7 @@ pub(crate) type Reply = Response<Full<Bytes>>;
 pub(crate) const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
-/// No inline script, no other origin, no frame around it.
+/// The Content Security Policy. It forbids inline scripts, resources from other origins, and embedding in a frame.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 const ASSETS: [(&str, &str, &str); 9] = [
@@ -47,7 +47,7 @@ pub(crate) fn asset(path: &str) -> Option<Reply> {
         .map(|(_, kind, text)| reply(StatusCode::OK, kind, Bytes::from_static(text.as_bytes())))
 }
 
-/// A large body, which keeps its permit until it is sent.
+/// Wraps a large response body so that its concurrency permit is released only after the body is sent.
 pub(crate) fn held(text: String, permit: OwnedSemaphorePermit) -> Bytes {
     struct Held {
         text: String,

@@ -1,4 +1,4 @@
-//! A plain client of the protocol, for the load generator and the tests. It has no retries, routes or heartbeats of its own.
+//! A minimal RocketMQ gRPC client for the load generator and the tests. It does no retries, routing or heartbeats.
 use crate::api::{self, PREFIX_BYTES, header};
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
@@ -16,13 +16,13 @@ use uringmq_security::tls::Purpose;
 
 const WINDOW_BYTES: u32 = 4 << 20;
 
-/// Clones share the connection, which closes with the last of them and of their calls.
+/// A gRPC connection. Clones share it, and it closes once all clones and their calls are dropped.
 #[derive(Clone)]
 pub struct Client {
     sender: SendRequest<Bytes>,
     /// The start of every method's URI.
     base: Arc<str>,
-    /// Of every call.
+    /// The headers sent with every call.
     pub metadata: HeaderMap,
 }
 
@@ -35,7 +35,7 @@ pub struct Stream {
 }
 
 impl Client {
-    /// With the TLS settings and the credentials of `transport`.
+    /// Connects with the TLS settings and credentials of `transport`.
     pub async fn connect(address: SocketAddr, client_id: &str, transport: &Transport) -> io::Result<Self> {
         let mut tls = transport.client_tls(Purpose::Remoting);
         if let Some(config) = &mut tls {
@@ -86,13 +86,13 @@ impl Client {
         Ok(Stream { requests, head: Some(head), responses: None, buffer: BytesMut::new() })
     }
 
-    /// A call with one request.
+    /// Starts a call with a single request and returns its response stream.
     pub async fn start(&self, method: &str, request: &impl Message) -> io::Result<Stream> {
         let mut stream = self.open(method).await?;
         stream.send(request, true).map(|()| stream)
     }
 
-    /// A call with one request and one response.
+    /// Makes a unary call.
     pub async fn call<R: Message + Default>(&self, method: &str, request: &impl Message) -> io::Result<R> {
         let mut stream = self.start(method, request).await?;
         let response = stream.next().await?.ok_or_else(|| io::Error::other("the call has no response"))?;
@@ -107,17 +107,19 @@ impl Stream {
         self.send_bytes(frame.into(), is_last)
     }
 
-    /// Without gRPC's framing. The bytes are dropped if the server has ended the call already; [`Stream::next`] then gives its response.
+    /// Sends raw bytes without gRPC framing. The bytes are dropped if the server has already ended the call;
+    /// [`Stream::next`] then returns its response.
     pub fn send_bytes(&mut self, bytes: Bytes, is_last: bool) -> io::Result<()> {
         let Err(error) = self.requests.send_data(bytes, is_last) else { return Ok(()) };
-        // A server that responds before the request is complete resets the stream with NO_ERROR (RFC 9113, section 8.1).
+        // A server that responds before the request is complete resets the stream with NO_ERROR (RFC 9113, section
+        // 8.1).
         match self.requests.poll_reset(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(Reason::NO_ERROR)) => Ok(()),
             _ => Err(io::Error::other(error)),
         }
     }
 
-    /// `None` after the last response. A gRPC status other than OK is an error.
+    /// Returns the next response, or `None` at the end of the stream. A gRPC status other than OK is an error.
     pub async fn next<R: Message + Default>(&mut self) -> io::Result<Option<R>> {
         Ok(self.next_bytes().await?.map(R::decode).transpose()?)
     }

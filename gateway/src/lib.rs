@@ -1,5 +1,6 @@
-//! RocketMQ's gRPC protocol, for the 5.x clients. The gateway runs on threads of its own, and turns each call into remoting requests to
-//! its own broker or to another. So storage, long polling, transactions and access rules exist once, in the broker.
+//! RocketMQ's gRPC protocol, for the 5.x clients. The gateway runs on its own threads and translates each call into
+//! remoting requests to the local broker or a remote broker. Storage, long polling, transactions and access rules are
+//! therefore implemented only once, in the broker.
 //!
 //! The modules are layers, listed from the lowest.
 pub mod api;

@@ -1,4 +1,5 @@
-//! The keys for metrics, the console and the log. Names and defaults are Apache's unless the description says "UringMQ only".
+//! The keys for metrics, the console and the log. Names and defaults are Apache's unless the description says "UringMQ
+//! only".
 use crate::watch::Watch;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use uringmq_proto::listed_config;
@@ -48,7 +49,8 @@ impl MonitorConfig {
         self.exporter.eq_ignore_ascii_case("PROM")
     }
 
-    /// The usable pairs of `metricsLabel`, and a warning about everything that has no effect.
+    /// Returns the valid name-value pairs of `metricsLabel`, and warnings about ignored labels or an unsupported
+    /// exporter.
     pub fn extra_labels(&self) -> (Vec<(String, String)>, Vec<String>) {
         let (mut labels, mut warnings) = (Vec::<(String, String)>::new(), Vec::new());
         if !self.serves_http() && !self.exporter.eq_ignore_ascii_case("DISABLE") {
@@ -72,13 +74,13 @@ impl MonitorConfig {
     }
 }
 
-/// Directives for `Targets`.
+/// A log filter in the syntax of tracing's `Targets`, such as `warn,uringmq_broker=debug`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogLevel(pub(crate) String);
 
 impl ConfigValue for LogLevel {
     fn read(text: &str) -> Result<Self, String> {
-        // `Targets` takes a misspelt level for a module, and then logs nothing.
+        // Validate levels here, because `Targets` parses a misspelt level as a module name and then logs nothing.
         let is_directive = |item: &str| {
             let (module, level) = item.trim().rsplit_once('=').unwrap_or(("", item.trim()));
             module.chars().all(|c| c.is_ascii_alphanumeric() || "_:".contains(c))

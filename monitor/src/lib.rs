@@ -1,5 +1,5 @@
-//! What operators see of a server: its metrics, its report for the console and `uringmq admin`, and its log. The broker, the NameServer and
-//! the controller share it. It has no sockets; `uringmq-console` serves it over HTTP.
+//! Observability for the broker, NameServer and controller: metrics, logging, and the report used by the console and
+//! `uringmq admin`. This crate has no sockets; `uringmq-console` serves its data over HTTP.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
 pub mod logs;

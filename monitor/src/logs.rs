@@ -20,12 +20,13 @@ fn filter(level: &LogLevel) -> Targets {
     parsed.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO))
 }
 
-/// The log of a command that is no server: text, and every line.
+/// Sets up logging for a command-line tool: text format, without rate limiting.
 pub fn start_plain() {
     start_with(&MonitorConfig::default(), None);
 }
 
-/// The log of a server. It starts no thread.
+/// Sets up logging for a server, with rate limiting of repeated warnings. Starts no thread; see
+/// `summarise_periodically`.
 pub fn start(config: &MonitorConfig) {
     start_with(config, Some(repeats::Gate));
 }
@@ -42,7 +43,7 @@ fn start_with(config: &MonitorConfig, gate: Option<repeats::Gate>) {
     }
 }
 
-/// Follows a change of `logLevel`. Does nothing in a program that has set up its own log.
+/// Applies a change of `logLevel`. Does nothing if the program has installed its own subscriber.
 pub fn follow(old: &MonitorConfig, new: &MonitorConfig) {
     if let Some(handle) = LEVEL.get().filter(|_| old.log_level != new.log_level) {
         handle.reload(filter(&new.log_level)).expect("the global subscriber is never dropped");

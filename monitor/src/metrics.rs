@@ -1,4 +1,4 @@
-//! The samples of one server at one scrape, and their text for Prometheus.
+//! Collects a server's metric samples for one scrape, and encodes them in the Prometheus text format.
 pub mod names;
 mod tables;
 
@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// On every sample. Only a broker has a cluster.
+/// The labels added to every sample. `cluster` is omitted for NameServers and controllers.
 const NODE_LABELS: [&str; 3] = ["cluster", "node_type", "node_id"];
 /// Metrics that are exported twice, because Apache 5.5.0 appends the unit to the name. The number
 /// converts a value to that unit.
@@ -41,21 +41,21 @@ pub(crate) fn is_label(name: &str) -> bool {
     name == "le" || NODE_LABELS.contains(&name) || names::ALL.iter().any(|metric| metric.labels.contains(&name))
 }
 
-/// A histogram of whole numbers, cheap enough for each message.
+/// An integer histogram with fixed buckets, cheap enough to update for every message.
 #[derive(Clone, Copy)]
 pub struct Buckets {
     bounds: &'static [u64],
-    /// One more is used than there are bounds.
+    /// One count per bound, followed by the overflow (`+Inf`) count. Any further elements are unused.
     counts: [u64; 12],
     sum: u64,
 }
 
 impl Buckets {
-    /// Apache's, in bytes.
+    /// Apache's buckets for message sizes, in bytes.
     pub const SIZES: Self = Self::of(&[1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20]);
-    /// Apache's, in microseconds.
+    /// Apache's buckets for request latencies, in microseconds.
     pub const REQUESTS: Self = Self::of(&[1000, 3000, 5000, 7000, 10_000, 100_000, 1_000_000, 2_000_000, 3_000_000]);
-    /// In microseconds.
+    /// The buckets for the stages of a send, in microseconds.
     pub const STAGES: Self = Self::of(&[10, 30, 100, 300, 1000, 3000, 10_000, 30_000, 100_000, 300_000, 1_000_000]);
 
     const fn of(bounds: &'static [u64]) -> Self {
@@ -68,7 +68,7 @@ impl Buckets {
         self.sum += value * times;
     }
 
-    /// Adds one with the same bounds.
+    /// Merges another histogram, which must have the same bounds.
     pub fn add(&mut self, other: &Self) {
         self.counts.iter_mut().zip(other.counts).for_each(|(count, more)| *count += more);
         self.sum += other.sum;
@@ -77,7 +77,7 @@ impl Buckets {
 
 enum Value {
     Number(f64),
-    /// With the number of its units that make one of the metric's.
+    /// A histogram, and the divisor that converts its values to the metric's unit.
     Buckets(Box<Buckets>, f64),
 }
 
@@ -94,12 +94,12 @@ impl Metrics {
         Metrics { node: [cluster, kind, id].map(str::to_owned), samples: BTreeMap::new() }
     }
 
-    /// For a metric without labels of its own.
+    /// Adds a sample for a metric that has no labels of its own.
     pub fn set(&mut self, metric: &Metric, value: f64) {
         self.add(metric, &[], value);
     }
 
-    /// `labels` are the values of the metric's labels, in their order.
+    /// Adds a sample. `labels` holds the label values in the order of `metric.labels`.
     pub fn add(&mut self, metric: &Metric, labels: &[&str], value: f64) {
         self.push(metric, labels.iter().copied().map(Arc::from).collect(), Value::Number(value));
     }
@@ -126,7 +126,7 @@ impl Metrics {
         }
     }
 
-    /// Keeps the first samples of each metric.
+    /// Keeps the first `most` samples of each metric, and records how many were dropped.
     fn limit(&mut self, most: usize) {
         let dropped: usize = self.samples.values().map(|samples| samples.len().saturating_sub(most)).sum();
         self.samples.values_mut().for_each(|samples| samples.truncate(most));
@@ -134,7 +134,8 @@ impl Metrics {
     }
 }
 
-/// The text of the servers of one process, with at most `series_max` series of a metric each.
+/// Encodes the metrics of this process's servers as Prometheus text, with at most `series_max` series per metric and
+/// server.
 pub fn encode(mut servers: Vec<Metrics>, labels: &[(String, String)], series_max: usize) -> String {
     for metrics in &mut servers {
         metrics.limit(series_max);
@@ -167,7 +168,7 @@ impl Collector for Scrape {
                 Kind::Gauge => MetricType::Gauge,
                 Kind::Histogram => MetricType::Histogram,
             };
-            // The encoder appends a counter's suffix.
+            // Strip `_total`, because the encoder appends it to counters.
             let mut family =
                 encoder.encode_descriptor(metric.name.trim_end_matches("_total"), metric.help, None, kind)?;
             for server in &self.0 {

@@ -1,11 +1,15 @@
-//! The scheduling of threads that join, encode and send tables for operators. They share cores with the shards.
+//! Lowers the scheduling priority of the threads that build and send reports and metrics, because they share cores with
+//! the shards.
 
-/// About 1.5 % of a saturated core. With `SCHED_IDLE`'s fifth of that, a busy broker's scrapes would time out.
+/// This nice value gives about 1.5 % of a saturated core. `SCHED_IDLE` gives a fifth of that, so a busy broker's
+/// scrapes would time out.
 const NICE: i32 = 19;
-/// From Linux 6.12, a thread that wakes preempts one with a longer time slice. This is the longest.
+/// The longest time slice that Linux allows. Since Linux 6.12, a waking thread (here, a shard) preempts a thread with a
+/// longer slice.
 const SLICE_NS: u64 = 100_000_000;
 
-/// Makes the calling thread give way to the shards. Where a sandbox refuses, the thread keeps its priority.
+/// Lowers the calling thread's priority below that of the shards. If a sandbox denies the system call, the priority
+/// stays unchanged.
 pub fn give_way() {
     let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
@@ -25,7 +29,7 @@ pub fn give_way() {
 mod tests {
     use super::*;
 
-    /// Fields 19 and 41 of proc_pid_stat(5).
+    /// Returns this thread's nice value and scheduling policy: fields 19 and 41 in `proc_pid_stat(5)`.
     fn nice_and_policy() -> [i32; 2] {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
         let fields: Vec<_> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();

@@ -4,20 +4,20 @@ use std::sync::Arc;
 use uringmq_proto::body::stats::HaRuntimeInfo;
 use uringmq_proto::names;
 
-/// The most rows of each table in a response, which must fit a frame.
+/// The maximum number of rows per table, so that the response fits in one frame.
 const ROWS_MAX: usize = 20_000;
 
-/// Whether a topic is one of those that every broker has, or that are named after this broker or its cluster.
+/// Whether a topic is a built-in system topic, or is named after this broker or its cluster.
 pub fn is_system_topic(topic: &str, cluster: &str, broker: &str) -> bool {
     names::is_system_topic(topic)
         || [cluster, broker].contains(&topic)
         || topic.strip_prefix(cluster) == Some(names::REPLY_TOPIC_SUFFIX)
 }
 
-/// What a report is about.
+/// Selects what a report covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// The broker alone, with its warnings.
+    /// Only the broker's own status and configuration warnings.
     Node,
     /// Every topic and group, without queues and members.
     All,
@@ -47,13 +47,13 @@ macro_rules! parts {
 parts! {
     Report {
         node: Node,
-        /// The busiest first.
+        /// Sorted by messages in the last day, busiest first.
         topics: Vec<Topic>,
-        /// The largest lag first.
+        /// Sorted by lag, largest first.
         subscriptions: Vec<Subscription>,
-        /// Those with members first.
+        /// Sorted by member count, largest first.
         groups: Vec<Group>,
-        /// Rows that did not fit.
+        /// The number of rows dropped because of the row limit.
         omitted: usize,
     }
     Node {
@@ -63,28 +63,28 @@ parts! {
         address: String,
         role: String,
         version: String,
-        /// By the broker's clock; absent for Apache's broker.
+        /// The broker's current time. `None` for an Apache broker.
         now_time: Option<i64>,
         start_time: i64,
         sent: Traffic,
         delivered: Traffic,
         disks: Vec<Disk>,
         cores: Vec<Core>,
-        /// Whole sends of the last minute, then each stage since the start.
+        /// The overall send latency in the last minute, followed by each stage's latency since startup.
         latencies: Vec<Latency>,
         replication: HaRuntimeInfo,
-        /// Why `/readyz` fails.
+        /// Why `/readyz` fails, or `None` if the broker is ready.
         unready: Option<String>,
         open_files_limit: Option<u64>,
-        /// About keys of its configuration that have no effect.
+        /// Warnings about configuration keys that have no effect.
         ignored_keys: Vec<String>,
     }
     #[derive(Copy)]
     Traffic {
-        /// Since the start.
+        /// The number of messages since the broker started.
         messages: u64,
         bytes: u64,
-        /// Messages a second in the last minute.
+        /// Messages per second over the last minute.
         rate: f64,
         /// Messages in the last day.
         day: u64,
@@ -92,7 +92,7 @@ parts! {
     Disk {
         path: String,
         total_bytes: u64,
-        /// From 0 to 1.
+        /// The used fraction of the disk, from 0 to 1.
         used: f64,
     }
     Core {
@@ -109,27 +109,29 @@ parts! {
     Topic {
         name: Arc<str>,
         is_system: bool,
-        /// Its attribute `message.type`, in lower case.
+        /// The topic's `message.type` attribute, in lower case.
         message_type: Arc<str>,
         read_queues: i32,
         perm: i32,
-        /// Messages that can be read now.
+        /// The number of messages that the topic's queues currently retain.
         stored: u64,
         put: Traffic,
         commits: u64,
         rollbacks: u64,
-        /// For the last minute, hour and day: the start of each step, and its messages a second. Only in the report of this topic.
+        /// Three time series, for the last minute, hour and day, of (interval start, messages per second). Filled only
+        /// in a report scoped to this topic.
         history: Vec<Vec<(i64, f64)>>,
     }
-    /// One group on one topic.
+    /// One consumer group's progress on one topic.
     Subscription {
         group: Arc<str>,
         topic: Arc<str>,
-        /// Stored and not consumed. Absent where the broker has no offsets that count, as with broadcasting.
+        /// The number of stored messages not yet consumed. `None` if the broker has no meaningful offsets, as with
+        /// broadcasting.
         lag: Option<u64>,
         /// The part of the lag that was pulled or popped.
         in_flight: u64,
-        /// How long the oldest message of the lag has waited, if that is known.
+        /// The age of the oldest unconsumed message, if known.
         age_ms: Option<i64>,
         got: Traffic,
         sent_back: u64,
@@ -138,13 +140,13 @@ parts! {
     Queue {
         id: u32,
         end: u64,
-        /// The end minus the lag, also where popped messages are acknowledged out of order.
+        /// The effective consumer offset: `end` minus the lag, even if popped messages are acknowledged out of order.
         committed: u64,
         in_flight: u64,
         age_ms: Option<i64>,
-        /// Since the last pull or pop; absent if there was none since the start.
+        /// The time since the last pull or pop, or `None` if there has been none since startup.
         idle_ms: Option<i64>,
-        /// The client id of that pull, if it is still a member.
+        /// The id of the client that last pulled the queue, if it is still a group member.
         puller: Option<Arc<str>>,
         lock: Option<Lock>,
     }
@@ -167,7 +169,7 @@ parts! {
         address: String,
         language: String,
         version: i32,
-        /// What its last heartbeat subscribed, as text.
+        /// The subscriptions in the member's last heartbeat, as display text.
         subscribes: Arc<str>,
         #[serde(skip)]
         connection: u64,
@@ -181,7 +183,7 @@ impl Queue {
 }
 
 impl Subscription {
-    /// Sets the lag and its parts from the queues.
+    /// Computes `lag`, `in_flight` and `age_ms` from the queues.
     pub fn add_up(&mut self) {
         self.lag = Some(self.queues.iter().map(Queue::lag).sum());
         self.in_flight = self.queues.iter().map(|queue| queue.in_flight).sum();

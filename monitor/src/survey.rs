@@ -1,5 +1,5 @@
-//! Rows as a broker's shards copy them from their tables, and the joins that make a [`Report`] of them. The joins grow with the tables, so
-//! they never run on a shard.
+//! The raw rows that a broker's shards copy from their tables, and the joins that turn them into a [`Report`]. The cost
+//! of the joins grows with the tables, so they never run on a shard.
 use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traffic};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -9,24 +9,24 @@ use uringmq_proto::types::{QueueKey, TopicId};
 
 #[derive(Default)]
 pub struct Survey {
-    /// With its node and groups.
+    /// The partial report, with its node and groups already filled in.
     pub report: Report,
     pub topics: Vec<(TopicId, Topic)>,
-    /// A group, and a topic that it subscribes now.
+    /// The current subscriptions, as (consumer group, topic).
     pub subscribed: Vec<(Arc<str>, TopicId)>,
     pub counts: Vec<(Series, Traffic)>,
     pub locks: Vec<(QueueKey, Lock)>,
     pub shards: Vec<Share>,
 }
 
-/// What is counted.
+/// Identifies a traffic counter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Series {
-    /// All that clients sent and the broker stored.
+    /// All messages that clients sent and the broker stored.
     Sent,
-    /// All that pulls and pops got.
+    /// All messages returned to pulls and pops.
     Delivered,
-    /// Stored in a topic, by a client or by the broker.
+    /// Messages stored in a topic, whether by a client or by the broker itself.
     Put(TopicId),
     Get(TopicId, Arc<str>),
     SendBack(TopicId, Arc<str>),
@@ -37,7 +37,7 @@ pub enum Series {
 /// One shard's queues and offsets.
 #[derive(Default)]
 pub struct Share {
-    /// The first offset and the end.
+    /// Each queue with its minimum and maximum offset.
     pub bounds: Vec<(QueueKey, u64, u64)>,
     pub offsets: Vec<Offset>,
 }
@@ -47,7 +47,7 @@ pub struct Offset {
     pub group: Arc<str>,
     pub committed: Option<u64>,
     pub pulled: u64,
-    /// The time of the last pull or pop, and the serial of its connection.
+    /// The time in ms of the last pull or pop, and the serial number of the connection that sent it.
     pub last_pull: Option<(i64, u64)>,
     /// The store time of the first message that is not committed.
     pub oldest_ms: Option<i64>,
@@ -63,7 +63,7 @@ impl Series {
     }
 }
 
-/// What is known of one group on one topic.
+/// The collected offsets and counters of one group on one topic.
 #[derive(Default)]
 struct Pair<'a> {
     is_subscribed: bool,
@@ -73,13 +73,14 @@ struct Pair<'a> {
 }
 
 impl Survey {
-    /// A measure of the work of [`Survey::into_report`].
+    /// Returns the number of rows, as an estimate of the cost of [`Survey::into_report`].
     pub fn rows(&self) -> usize {
         let of_shards: usize = self.shards.iter().map(|share| share.bounds.len() + share.offsets.len()).sum();
         of_shards + self.topics.len() + self.report.groups.len()
     }
 
-    /// For [`Scope::All`], and beyond the topic's read queues, only queues with a lag are listed.
+    /// Joins the rows into a report. A queue without lag is omitted if the scope is [`Scope::All`] or the queue is
+    /// beyond the topic's `readQueueNums`.
     pub fn into_report(self, scope: &Scope) -> Report {
         let Survey { mut report, topics, subscribed, counts, locks, shards } = self;
         let mut topics: HashMap<TopicId, (Topic, Vec<_>)> =
@@ -112,18 +113,18 @@ impl Survey {
         let subscriptions: HashSet<(&str, &str)> =
             subscribed.iter().filter_map(|(group, id)| Some((&**group, &*topics.get(id)?.0.name))).collect();
         let now_ms = report.node.now_time.unwrap_or(0);
-        // The rows of lite groups come with their lag.
+        // The broker has already computed the lag in the rows of lite groups.
         let mut summed: HashMap<_, _> =
             report.subscriptions.drain(..).map(|row| ((row.group.clone(), row.topic.clone()), row)).collect();
         for ((name, id), mut pair) in pairs.into_iter().filter(|((group, _), _)| scope.has_group(group)) {
             let Some((topic, queues)) = topics.get(&id) else { continue };
-            // POP retries belong to the topic that was popped.
+            // A POP retry topic inherits its original topic's scope and subscription.
             let retried = retried_topic(name, &topic.name);
             if !(scope.has_topic(&topic.name) || retried.is_some_and(|topic| scope.has_topic(topic))) {
                 continue;
             }
             pair.is_subscribed |= retried.is_some_and(|topic| subscriptions.contains(&(&**name, topic)));
-            // The messages in `%RETRY%group` follow a group that has changed to popping.
+            // Messages in `%RETRY%group` are still delivered after a group switches to POP, so they still count as lag.
             pair.is_subscribed |= is_retry_topic_of(name, &topic.name) && !pair.offsets.is_empty();
             let (group, Pair { got, sent_back, .. }) = (groups.get(&**name).copied(), &pair);
             let empty = || Subscription { group: name.clone(), topic: topic.name.clone(), ..Subscription::default() };
@@ -159,8 +160,9 @@ impl Survey {
 }
 
 impl Pair<'_> {
-    /// Offsets on a topic that the group has left count no more. While its members differ, the group's subscriptions change with each
-    /// heartbeat, and prove nothing.
+    /// Whether to report a lag for this group and topic. Offsets on a topic that the group no longer subscribes to are
+    /// ignored. If the members' subscriptions differ, the group's subscriptions change with every heartbeat, so the
+    /// offsets count anyway.
     fn has_lag(&self, group: Option<&Group>) -> bool {
         let has_offsets = self.offsets.iter().any(|offset| offset.committed.is_some());
         match group.filter(|group| !group.members.is_empty()) {
@@ -173,7 +175,8 @@ impl Pair<'_> {
         }
     }
 
-    /// The shard has moved the offset past expired messages, unless they are still owed. One beyond the end is no lag.
+    /// Builds one queue's row. An offset beyond the end gives no lag. An offset below `min` is kept, because the shard
+    /// has already advanced it past any expired messages that will not be delivered.
     fn queue(&self, id: u32, (min, end): (u64, u64), group: Option<&Group>, now_ms: i64) -> report::Queue {
         let offset = self.offsets.binary_search_by_key(&id, |offset| offset.key.queue).ok().map(|at| self.offsets[at]);
         let committed = offset.and_then(|offset| offset.committed).unwrap_or(min).min(end);
@@ -197,7 +200,8 @@ mod tests {
     use super::*;
     use crate::report::Member;
 
-    /// The lag of a group whose members subscribe these, on a queue that holds offsets 10 to 30.
+    /// Returns a group's lag on a queue of topic `T` with offsets 10 to 30. `members` lists the topic that each member
+    /// subscribes to.
     fn lag(committed: Option<u64>, members: &[&str], mode: &str) -> Option<u64> {
         let key = QueueKey { topic: TopicId(1), queue: 0 };
         let mut survey = Survey::default();

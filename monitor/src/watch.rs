@@ -1,4 +1,5 @@
-//! How the HTTP thread asks a running server about itself. The server answers on its own executor, so an answer proves that it is alive.
+//! The channel through which the HTTP thread queries a running server's status. The server responds from its own
+//! executor, so a response proves that it is alive.
 use crate::metrics::Metrics;
 use crate::survey::Survey;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use uringmq_security::acl::Keeper;
 
 const QUESTIONS_MAX: usize = 16;
 
-/// All clones belong to the same server.
+/// A handle to one server's status channel. Clones share the channel.
 #[derive(Clone, Debug)]
 pub struct Watch {
     has_started: Arc<AtomicBool>,
@@ -24,19 +25,19 @@ pub struct Question {
 
 #[derive(Default)]
 pub struct Seen {
-    /// Why clients should not be sent here just now.
+    /// Why the server is not ready for clients, or `None` if it is ready.
     pub unready: Option<String>,
     pub transport: Arc<Transport>,
     pub broker: Option<Broker>,
-    /// Only if they were wanted.
+    /// Filled only if the request set `wants_metrics`.
     pub metrics: Metrics,
     pub survey: Option<Survey>,
 }
 
-/// What the console needs to reach the cluster of a broker.
+/// The information that the console needs to connect to a broker's cluster.
 pub struct Broker {
     pub own: BrokerData,
-    /// Separated by `;`.
+    /// The NameServer addresses, separated by `;`.
     pub namesrv: String,
     pub users: Arc<Keeper>,
 }
@@ -49,7 +50,7 @@ impl Default for Watch {
 }
 
 impl Watch {
-    /// For the server, once it serves and before it says so.
+    /// Marks the server as started. The server calls this once it is serving, before it announces readiness.
     pub fn start(&self) {
         self.has_started.store(true, Ordering::Release);
     }
@@ -58,12 +59,12 @@ impl Watch {
         self.has_started.load(Ordering::Acquire)
     }
 
-    /// For the server.
+    /// Waits for the next status request. Called by the server.
     pub async fn next(&self) -> Question {
         self.asked.recv_async().await.expect("this handle holds a sender")
     }
 
-    /// Waits without a limit. `None` if the server stops instead of answering.
+    /// Requests the server's status, without a timeout. Returns `None` if the server stops before responding.
     pub async fn ask(&self, wants_metrics: bool) -> Option<Box<Seen>> {
         let (reply, replied) = flume::bounded(1);
         self.ask.send_async(Question { wants_metrics, reply }).await.ok()?;
@@ -73,6 +74,6 @@ impl Watch {
 
 impl Question {
     pub fn answer(self, seen: Seen) {
-        let _ = self.reply.try_send(Box::new(seen)); // the asker may have given up
+        let _ = self.reply.try_send(Box::new(seen)); // The requester may have timed out.
     }
 }

@@ -1,4 +1,4 @@
-//! Retired functions of earlier releases, for programs outside this workspace.
+//! Deprecated functions from earlier releases, kept for programs outside this workspace.
 use crate::acl::{Caller, Keeper, Table};
 use crate::config::{AclConfig, SecurityConfig};
 use crate::signature::Credentials;

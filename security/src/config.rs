@@ -107,7 +107,7 @@ pub enum TlsFileError {
     Value { path: PathBuf, line: usize, key: String, why: String },
 }
 
-/// Why a secret holds no credentials. The text follows the key's name.
+/// Why a secret cannot be parsed as credentials. The message is printed after the configuration key's name.
 #[derive(Debug, Error)]
 enum SecretError {
     #[error("is the placeholder that -p prints; put the real value there")]
@@ -116,7 +116,7 @@ enum SecretError {
     Malformed { name_member: &'static str, secret_member: &'static str },
 }
 
-/// A value that is never shown.
+/// A configuration value that is masked whenever it is printed.
 #[derive(Clone, Default)]
 pub struct Secret(String);
 
@@ -125,12 +125,12 @@ impl Secret {
         &self.0
     }
 
-    /// This secret as the password of a user; `None` if it is not set.
+    /// Returns credentials for the user `name` with this secret as the password, or `None` if the secret is not set.
     pub fn of_user(&self, name: &str) -> Option<Credentials> {
         Some(Credentials::new(name, &self.0)).filter(|_| !self.0.is_empty() && self.0 != HIDDEN)
     }
 
-    /// The credentials in a JSON object with these two members. The error does not repeat the text.
+    /// Parses the secret as a JSON object with the two given member names. The error never includes the secret.
     fn credentials(&self, [name, secret]: [&'static str; 2]) -> Result<Option<Credentials>, SecretError> {
         if self.0.is_empty() {
             return Ok(None);
@@ -217,7 +217,7 @@ impl SecurityConfig {
         self.tls_file == Path::new(TLS_FILE_DEFAULT)
     }
 
-    /// Whether a server must not start without TLS.
+    /// Whether the settings require TLS, so that the server must not start without it.
     pub(crate) fn promises_tls(&self) -> bool {
         self.connects_by_tls()
             || self.ha_tls
@@ -235,12 +235,13 @@ impl SecurityConfig {
         }
     }
 
-    /// Whether the clients of some port must show a certificate.
+    /// Whether the remoting port or the gRPC port requires client certificates.
     pub(crate) fn requires_certificates(&self) -> bool {
         [self.client_auth, self.client_auth_of_grpc()].contains(&ClientAuth::Require)
     }
 
-    /// What must hold among the keys. Those of TLS are checked with their files, when the server starts.
+    /// Checks that the authentication keys are consistent. The TLS keys are checked at startup, together with their
+    /// files.
     pub fn check(&self) -> Result<(), Fault> {
         if self.authorization && !self.authentication {
             let why = "needs authenticationEnabled=true: without it, a client can claim any user's name";
@@ -256,7 +257,8 @@ impl SecurityConfig {
         Ok(())
     }
 
-    /// As [`SecurityConfig::check`], for a NameServer or a controller, which have no other users than the two of the file.
+    /// Like [`SecurityConfig::check`], for a NameServer or controller. These have no user table, so authentication
+    /// needs a user in the configuration.
     pub fn check_without_users(&self) -> Result<(), Fault> {
         if self.authentication && self.inner()?.or(self.administrator()?).is_none() {
             let why = "needs innerClientAuthenticationCredentials or initAuthenticationUser";
@@ -265,7 +267,7 @@ impl SecurityConfig {
         self.check()
     }
 
-    /// A copy with the keys of `tls.config.file` filled in. Blocking.
+    /// Returns a copy in which keys left at their defaults are filled in from `tls.config.file`. Blocking.
     #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
     pub(crate) fn with_tls_file(&self) -> Result<Self, TlsFileError> {
         let (path, mut all) = (&self.tls_file, self.clone());
@@ -278,7 +280,8 @@ impl SecurityConfig {
         let is_default = |key: &str, text: &str| defaults.iter().any(|row| row.0 == key && row.1 == text);
         for pair in pairs {
             let (key, line) = (pair.key.trim(), pair.line);
-            // Apache's servers do not take these two from the file, so an old one may hold values that never counted.
+            // Apache's servers do not read these two keys from this file, so an existing file may hold values that
+            // never took effect.
             let is_dormant = self.has_default_file() && ["tls.enable", "tls.server.mode"].contains(&key);
             if is_dormant || given.iter().any(|row| row.0 == key && !defaults.contains(row)) {
                 continue;
@@ -306,10 +309,10 @@ impl SecurityConfig {
 }
 
 impl AclConfig {
-    /// The codes of the two white lists.
+    /// Returns the request codes in `authenticationWhitelist` and in `authorizationWhitelist`.
     pub(crate) fn white_lists(&self) -> Result<[Vec<i32>; 2], Fault> {
         let codes = |key, text: &str| {
-            // Names with a dot are gRPC messages.
+            // Skip entries with a dot, which name gRPC messages.
             let items = text.split(',').map(str::trim).filter(|item| !item.is_empty() && !item.contains('.'));
             let code =
                 |item: &str| item.parse().map_err(|_| (key, format!("has '{item}', which is not a request code")));

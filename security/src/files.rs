@@ -1,20 +1,21 @@
-//! Writes files that hold secrets, and explains faults in them without repeating their text.
+//! Writes files that hold secrets, and reports errors in such files without quoting their contents.
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use uringmq_base::atomic_file::AtomicFile;
 
-/// Replaces the file durably with one that only its owner can read. After a crash it has its old or its new content. Blocking.
+/// Replaces the file durably with one that only its owner can read. After a crash it has its old or its new content.
+/// Blocking.
 #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // A symbolic link stays one.
+    // Resolve symbolic links, so that the target is replaced and the link is kept.
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     AtomicFile::new(path, path.with_extension("new")).private().create_dir()?.write(bytes)?;
     Ok(())
 }
 
-/// As [`write_private`], but also on a full disk, where it uses the blocks from [`reserve_for`].
+/// Like [`write_private`], but also works on a full disk, by using the space reserved by [`reserve_for`].
 #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 pub(crate) fn write_reserved(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match write_private(path, bytes) {
@@ -31,7 +32,7 @@ pub(crate) fn write_reserved(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Keeps a file beside this one that is at least as large.
+/// Reserves disk space for rewriting `path`, in a sibling `.reserve` file that is at least as large.
 #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 pub(crate) fn reserve_for(path: &Path) -> io::Result<()> {
     const BLOCK_BYTES: u64 = 4096;
@@ -48,7 +49,7 @@ fn open_reserve(path: &Path) -> io::Result<(fs::File, PathBuf)> {
     Ok((fs::File::options().write(true).create(true).truncate(false).mode(0o600).open(&reserve)?, reserve))
 }
 
-/// A character that looks like YAML's space or colon and is not, as in text copied from a web page.
+/// A Unicode character that looks like an ASCII space or colon but breaks YAML, as in text copied from a web page.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line} has U+{code:04X} in place of a plain space or colon")]
 pub struct Lookalike {
@@ -57,7 +58,7 @@ pub struct Lookalike {
 }
 
 impl Lookalike {
-    /// The first one outside comments.
+    /// Returns the first lookalike character outside comments.
     pub(crate) fn find(yaml: &str) -> Option<Self> {
         yaml.lines().zip(1..).find_map(|(text, line)| {
             let found =

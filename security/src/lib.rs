@@ -1,5 +1,6 @@
-//! Who may connect and what they may do: request signatures, users and policies, TLS and address lists. Nothing here owns a socket or
-//! needs a particular runtime, so the broker, the NameServer and the controller share it.
+//! Authentication, authorization and transport security: request signatures, users and policies, TLS and address lists.
+//! Nothing here opens a socket or needs a particular runtime, so the broker, NameServer and controller share this
+//! crate.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod acl;
 mod compat;

@@ -7,7 +7,7 @@ use uringmq_proto::settings::ConfigValue;
 pub struct Networks(Vec<IpNet>);
 
 impl Networks {
-    /// The error is the first item that is neither an address nor a range.
+    /// Parses addresses and CIDR ranges. On failure, returns the first invalid item.
     pub fn parse<'a>(items: impl IntoIterator<Item = &'a str>) -> Result<Self, &'a str> {
         let network = |item: &'a str| {
             let address = || item.parse().map(|address: IpAddr| IpNet::from(address.to_canonical()));
@@ -30,7 +30,7 @@ impl Networks {
         self.0.iter().any(|network| network.contains(&address.to_canonical()))
     }
 
-    /// As an allow-list: an empty one admits every address.
+    /// Like `contains`, but an empty list allows every address.
     pub fn admits(&self, address: IpAddr) -> bool {
         self.is_empty() || self.contains(address)
     }
@@ -48,7 +48,7 @@ impl ConfigValue for Networks {
     fn read(text: &str) -> Result<Self, String> {
         let wrong = |item: &str| format!("has '{item}', which is not an IP address or a range such as 10.0.0.0/8");
         let networks = Self::parse(text.split([',', ';'])).map_err(wrong)?;
-        // Separators alone would turn an allow-list off.
+        // Reject a value with only separators, which would silently disable the allow-list.
         if networks.is_empty() && !text.is_empty() { Err(wrong(text)) } else { Ok(networks) }
     }
 

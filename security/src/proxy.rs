@@ -1,4 +1,4 @@
-//! The PROXY protocol header, versions 1 and 2, by which a load balancer names the client.
+//! Parses the PROXY protocol header (versions 1 and 2), in which a load balancer passes the client's address.
 use ppp::{PartialResult, v1, v2};
 use std::net::SocketAddr;
 
@@ -6,10 +6,11 @@ const V1_BYTES_MAX: usize = 107;
 const V2_BYTES_MAX: usize = 4096;
 const HTTP2_PREFACE: &[u8] = b"PRI";
 
-/// The header's length, 0 if there is none, and the client that it names. `None` until enough has arrived.
+/// Returns the header's length (0 if there is no header) and the client address in it. Returns `None` if more bytes are
+/// needed.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Option<(usize, Option<SocketAddr>)>, &'static str> {
     const BAD: &str = "an invalid PROXY protocol header";
-    // No frame and no TLS record starts with one of these two bytes.
+    // The first byte is enough to detect a header: no remoting frame or TLS record starts with `P` or `\r`.
     match bytes.first() {
         None => Ok(None),
         Some(b'P') if bytes.starts_with(HTTP2_PREFACE) => Ok(Some((0, None))),

@@ -24,7 +24,7 @@ const SOMETIMES_UNSIGNED: &str = "_UNIQUE_KEY_QUERY";
 pub enum CredentialsError {
     #[error("{path}: {source}")]
     Read { path: PathBuf, source: std::io::Error },
-    /// The parser's error is not kept, because it may repeat the secret.
+    /// The parser's error is not kept, because it may contain the secret.
     #[error("{path} is not YAML with accessKey and secretKey")]
     Malformed { path: PathBuf },
     #[error("{path} is not YAML with accessKey and secretKey: it has neither")]
@@ -49,7 +49,7 @@ impl Credentials {
         Credentials { name: name.to_owned(), secret: secret.to_owned(), keyed }
     }
 
-    /// From a YAML file with `accessKey` and `secretKey`, like mqadmin's `tools.yml`. Blocking.
+    /// Reads a YAML file with `accessKey` and `secretKey`, such as mqadmin's `tools.yml`. Blocking.
     #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
     pub fn from_file(path: &Path) -> Result<Self, CredentialsError> {
         let text = text_file::read(path).map_err(|source| CredentialsError::Read { path: path.to_owned(), source })?;
@@ -85,7 +85,8 @@ impl Credentials {
         self.keyed.clone().verify(&theirs).is_ok() & (self.name == other.name)
     }
 
-    /// Whether these credentials signed the request. Compares in constant time. A request with a field twice is never accepted.
+    /// Whether these credentials signed the request. Compares in constant time. A request with a duplicate field is
+    /// always rejected.
     #[inline]
     pub fn signed(&self, cmd: &Command<'_>) -> bool {
         let (fields, mut letters) = (&cmd.ext.0, Letters::default());
@@ -121,7 +122,7 @@ impl Credentials {
         mac.verify_slice(&decoded[..length]).is_ok()
     }
 
-    /// Whether `signature` is this user's for `text`. Compares in constant time.
+    /// Whether `signature` is this user's HMAC of `text`. Compares in constant time.
     pub fn signed_text(&self, text: &[u8], signature: &[u8]) -> bool {
         self.keyed.clone().chain_update(text).verify_slice(signature).is_ok()
     }
@@ -130,7 +131,8 @@ impl Credentials {
         self.keyed.clone().chain_update(text).finalize().into_bytes().into()
     }
 
-    /// `ext` with this user's name and signature in place of any other's. Of a field that is given twice, the later value counts.
+    /// Returns `ext` with this user's `AccessKey` and `Signature`, replacing any existing values. For a duplicate
+    /// field, the last value is kept.
     pub fn sign<'a>(&'a self, ext: &'a [(&'a str, Value<'_>)], body: &[u8]) -> Vec<(&'a str, Value<'a>)> {
         let name_of = |index: usize| ext.get(index).map_or(ACCESS_KEY, |field| field.0);
         let mut order = Order::new();
@@ -166,7 +168,8 @@ impl Credentials {
 
 const JOINED_BYTES: usize = 256;
 
-/// Joins the values before it hashes them, since most have a few bytes. It borrows its large parts, so that they are never copied.
+/// Buffers field values before hashing them, since most are only a few bytes long. The HMAC state and the buffer are
+/// borrowed, so that they are never copied.
 struct Digest<'a> {
     mac: &'a mut Hmac<Sha1>,
     joined: &'a mut [u8; JOINED_BYTES],
@@ -178,7 +181,8 @@ impl Digest<'_> {
     fn push(&mut self, value: &str) {
         if let Some(room) = self.joined.get_mut(self.length..self.length + value.len()) {
             match (room, value.as_bytes()) {
-                ([to], [from]) => *to = *from, // half of a send's fields, and cheaper than a call
+                // Half of a send's values are one byte long, and this is cheaper than calling `memcpy`.
+                ([to], [from]) => *to = *from,
                 (room, value) => room.copy_from_slice(value),
             }
             self.length += value.len();
@@ -195,7 +199,7 @@ impl Digest<'_> {
     }
 }
 
-/// As [`command::write_request`], signed if there are credentials.
+/// Like [`command::write_request`], but signs the request if `credentials` are given.
 pub fn write_request(
     credentials: Option<&Credentials>,
     out: &mut Vec<u8>,

@@ -1,4 +1,5 @@
-//! What one server demands of incoming connections, and what it shows on outgoing ones.
+//! A server's connection security: the checks on incoming connections, and the TLS settings and credentials for
+//! outgoing connections.
 use crate::config::{SecurityConfig, TlsMode, is_set};
 use crate::proxy;
 use crate::signature::{self, ACCESS_KEY, Credentials};
@@ -14,25 +15,26 @@ use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::command::{Command, Value};
 
-/// A TLS handshake that takes longer is given up.
+/// The timeout for a TLS handshake.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// The default has no TLS and no credentials, and admits everyone.
+/// A process's TLS contexts, credentials and address lists. The default has no TLS and no credentials, and accepts
+/// every peer.
 #[derive(Default)]
 pub struct Transport {
     config: SecurityConfig,
     contexts: Arc<ArcSwap<Contexts>>,
-    /// The inner user first.
+    /// The users from `innerClientAuthenticationCredentials` and `initAuthenticationUser`, in that order.
     users: Vec<Credentials>,
     signs: bool,
 }
 
-/// How an accepted connection begins.
+/// The result of inspecting the first bytes of an accepted connection.
 pub struct Greeting {
-    /// The length of its PROXY protocol header.
+    /// The length of the PROXY protocol header, or 0 if there is none.
     pub header_bytes: usize,
-    /// The client, also behind a load balancer.
+    /// The client's address, taken from the PROXY protocol header if there is one.
     pub peer: SocketAddr,
     /// Set if a TLS handshake follows.
     pub tls: Option<Arc<ServerConfig>>,
@@ -49,9 +51,10 @@ pub enum NodeError {
 }
 
 impl Transport {
-    /// Reads the certificates, and watches their files from now on. Blocking.
+    /// Loads the certificates and starts watching their files for changes. Blocking.
     pub fn load(config: &SecurityConfig) -> Result<Arc<Self>, TlsError> {
-        // A file that the configuration does not name cannot keep a server from starting.
+        // Unless TLS is required, errors in the default `tls.config.file` must not prevent startup, because the
+        // operator did not name that file.
         let is_optional = config.has_default_file() && !config.promises_tls();
         let config = match config.with_tls_file() {
             Err(why) if is_optional => {
@@ -72,7 +75,7 @@ impl Transport {
         Ok(Arc::new(Transport { config, contexts, users: inner.into_iter().chain(administrator).collect(), signs }))
     }
 
-    /// A client for tools. With `tls` it takes any certificate.
+    /// Creates a client-only transport for tools. With `tls`, it accepts any server certificate.
     pub fn for_client(credentials: Option<Credentials>, tls: bool) -> Result<Arc<Self>, TlsError> {
         let mut config = SecurityConfig::default();
         (config.mode, config.outgoing) = (TlsMode::Disabled, tls);
@@ -80,17 +83,18 @@ impl Transport {
         Ok(Arc::new(Transport { config, contexts, users: Vec::from_iter(credentials), signs: true }))
     }
 
-    /// What signs outgoing requests.
+    /// Returns the credentials that sign outgoing requests, if any.
     pub fn credentials(&self) -> Option<&Credentials> {
         self.users.first().filter(|_| self.signs)
     }
 
-    /// Appends an outgoing request, from its code, its opaque and whether it is one-way.
+    /// Appends a request to `out`, signed if there are credentials. `ids` is (request code, opaque, one-way flag).
     pub fn write_request(&self, out: &mut Vec<u8>, ids: (i32, i32, bool), ext: &[(&str, Value<'_>)], body: &[u8]) {
         signature::write_request(self.credentials(), out, ids, ext, body);
     }
 
-    /// Judges the first bytes of a connection; `None` until there are enough. The error names what the peer sent.
+    /// Detects a PROXY protocol header and TLS in the first bytes of a connection. Returns `None` if more bytes are
+    /// needed. The error describes what the peer sent.
     pub fn greet(&self, peer: SocketAddr, bytes: &[u8]) -> Result<Option<Greeting>, &'static str> {
         let header =
             if self.config.proxy_addresses.contains(peer.ip()) { proxy::parse(bytes)? } else { Some((0, None)) };
@@ -131,17 +135,17 @@ impl Transport {
             .collect()
     }
 
-    /// `None` if outgoing connections are plain.
+    /// Returns the TLS configuration for outgoing connections, or `None` if they do not use TLS.
     pub fn client_tls(&self, purpose: Purpose) -> Option<Arc<ClientConfig>> {
         self.contexts.load().of(purpose).client.clone()
     }
 
-    /// The TLS session of a new outgoing connection, unless those are plain.
+    /// Creates the TLS session for an outgoing connection, or returns `None` if outgoing connections do not use TLS.
     pub fn client_session(&self, purpose: Purpose, peer: IpAddr) -> std::io::Result<Option<Session>> {
         self.client_tls(purpose).map(|config| Session::client(config, peer)).transpose()
     }
 
-    /// Refuses an address that is not one of the cluster's own.
+    /// Fails if `nodeAddresses` is set and does not contain `peer`.
     pub fn check_address(&self, peer: IpAddr) -> Result<(), NodeError> {
         match self.config.node_addresses.admits(peer) {
             true => Ok(()),
@@ -159,21 +163,23 @@ impl Transport {
         }
     }
 
-    /// Whether any host can act as a node: on the HA port, or else towards a NameServer or a controller.
+    /// Whether any host can act as a cluster node: on the HA port for `Replication`, or towards a NameServer or
+    /// controller for `Remoting`.
     pub fn is_open_to_nodes(&self, purpose: Purpose) -> bool {
         let is_checked = if purpose == Purpose::Replication { self.config.ha_tls } else { self.config.authentication };
         self.config.node_addresses.is_empty() && !is_checked
     }
 
-    /// As [`Transport::load`], for a NameServer or a controller. `door` says what any host can do while it is unprotected.
+    /// Like [`Transport::load`], but also warns if a NameServer or controller is unprotected. `door` describes what any
+    /// host could then do.
     pub fn load_for(server: &str, config: &SecurityConfig, bound: IpAddr, door: &str) -> Result<Arc<Self>, TlsError> {
         let (transport, door) = (Self::load(config)?, format!("{door} (authenticationEnabled, nodeAddresses)"));
         transport.warn_if_open(server, bound, &[(transport.is_open_to_nodes(Purpose::Remoting), &door)]);
         Ok(transport)
     }
 
-    /// Logs one warning if other hosts can reach the server and something is unprotected. Each of `doors` tells whether it is open, and
-    /// says what any host can do then.
+    /// Logs one warning if the server is reachable from other hosts and has an unprotected feature. Each item of
+    /// `doors` is (whether the feature is unprotected, what any host can then do).
     pub fn warn_if_open(&self, server: &str, bound: IpAddr, doors: &[(bool, &str)]) {
         let open: Vec<&str> = doors.iter().filter(|door| door.0).map(|door| door.1).collect();
         if !open.is_empty() && !bound.to_canonical().is_loopback() {

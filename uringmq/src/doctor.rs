@@ -1,4 +1,4 @@
-//! The checks of `uringmq admin doctor -c`: those of a broker's start that change nothing in its store.
+//! `uringmq admin doctor -c`: runs the broker's startup checks that do not modify the store.
 use std::path::Path;
 use uringmq_admin::cli::Check;
 use uringmq_broker::config::{BrokerConfig, Machine};
@@ -29,7 +29,7 @@ pub fn check_file(file: &Path) -> Vec<Check> {
     .map(|(subject, outcome)| (subject.to_owned(), outcome))
     .collect::<Vec<_>>();
     for dir in dirs.all() {
-        // A missing store is not created: its nearest ancestor is on the same filesystem.
+        // Do not create a missing directory. Test its nearest existing ancestor, which is on the same filesystem.
         let existing = dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
         let subject =
             if dirs.are_several() { format!("direct I/O in {}", dir.display()) } else { "direct I/O".to_owned() };

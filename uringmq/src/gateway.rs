@@ -7,12 +7,12 @@ use uringmq_broker::server::guest::{Guest, Host};
 use uringmq_gateway::{Broker, Settings};
 use uringmq_monitor::Watch;
 
-/// A gateway that is to start with its broker.
+/// A gRPC gateway that is started together with its broker.
 #[derive(Clone)]
 pub struct Gateway {
     pub watch: Watch,
     wanted: SocketAddr,
-    /// Whether the broker fails to start without the port.
+    /// Whether failing to bind the gRPC port aborts the broker's startup.
     is_required: bool,
     bound: Arc<OnceLock<SocketAddr>>,
 }
@@ -42,18 +42,19 @@ impl Broker for Hosted {
 }
 
 impl Gateway {
-    /// `None` without `grpcPort`.
+    /// Prepares the gateway, or returns `None` if `grpcPort` is not set.
     pub fn of(config: &BrokerConfig, is_required: bool) -> Option<Self> {
         let wanted = SocketAddr::new(config.listen_addr().ip(), config.grpc.grpc_port.try_into().ok()?);
         Some(Gateway { watch: Watch::default(), wanted, is_required, bound: Arc::default() })
     }
 
-    /// Once the broker is ready, and if the port was free.
+    /// Returns the bound address, or `None` if the broker is not ready yet or the port could not be bound.
     pub fn address(&self) -> Option<SocketAddr> {
         self.bound.get().copied()
     }
 
-    /// The port opens only when the broker serves, so that a client with several endpoints does not wait here during a recovery.
+    /// Returns the callback with which the broker starts the gateway. The port opens only once the broker is serving,
+    /// so that a client with several endpoints does not wait on this broker during recovery.
     pub fn into_guest(self) -> Guest {
         Box::new(move |mut host| {
             let stop = host.leaving.clone();

@@ -26,7 +26,8 @@ fn the_manual_is_generated_from_the_tables() {
     }
 }
 
-/// The code of a source file or directory, without tests, comments, and the functions that only fill in and check a configuration.
+/// Returns the code of a source file or directory, without tests, comments and `config/rules.rs`, which only completes
+/// and validates a configuration.
 fn code_of(path: &Path) -> String {
     if path.is_dir() {
         return std::fs::read_dir(path).unwrap().map(|entry| code_of(&entry.unwrap().path())).collect();
@@ -39,7 +40,7 @@ fn code_of(path: &Path) -> String {
     code.lines().filter(|line| !line.trim_start().starts_with("//")).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// The keys whose field is not read in the crate or in the binary, although they are honoured.
+/// Returns the keys that are declared to have an effect, but whose fields are never read in the server's code.
 fn unread<C: Settings>(directory: &str) -> Vec<&'static str> {
     let own = format!("{directory}/src");
     let places = [

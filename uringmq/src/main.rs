@@ -1,5 +1,5 @@
-//! The `uringmq` binary. It sets up flags, configuration, logging and signals for the other crates, and contains no protocol or store
-//! logic.
+//! The `uringmq` binary. It sets up flags, configuration, logging and signals for the other crates, and contains no
+//! protocol or store logic.
 mod cli;
 mod doctor;
 mod gateway;
@@ -25,12 +25,12 @@ static ALLOCATOR: WithBlocks<mimalloc::MiMalloc> = WithBlocks(mimalloc::MiMalloc
 fn main() {
     servers::restore_process_name();
     let cli = Cli::try_parse_from(uringmq_admin::cli::arguments()).unwrap_or_else(|error| {
-        // Help and version are no errors; a bad option ends with status 1, as Apache's commands do.
+        // `--help` and `--version` exit with status 0. A bad option exits with status 1, like Apache's commands.
         let status = i32::from(error.use_stderr());
-        let _ = error.print(); // a closed stdout is no reason to complain about it on stdout
+        let _ = error.print(); // If the output is closed, there is nowhere to report the error.
         std::process::exit(status);
     });
-    // A server's log follows its configuration.
+    // Servers set up logging later, from their configuration.
     if matches!(cli.what, What::Bench(_) | What::Store(_) | What::Admin(_)) {
         logs::start_plain();
     }
@@ -50,12 +50,14 @@ fn main() {
     std::process::exit(status);
 }
 
-/// A panic on any core ends the process: half a broker is worse than a restart.
+/// Makes a panic on any thread abort the process, because a partly working broker is worse than a restart.
 fn die_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         while is_leftover() {
-            std::thread::park(); // going on would unwind or abort; the process's end takes it along
+            // A runtime helper thread panicked after shutdown. Park it until the process exits, since returning would
+            // unwind or abort.
+            std::thread::park();
         }
         print(info);
         tracing::error!("panic; aborting the process: {info}");

@@ -9,10 +9,11 @@ use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::settings::listed::Settings;
 
 const SNAPSHOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/interface.txt");
-/// Between a subcommand and an argument that it cannot do without.
+/// Separates a subcommand from a required argument in a snapshot line.
 const REQUIRES: &str = " requires ";
 
-/// Adds a line for the command, for each spelling and each listed value of its arguments, and the same for its subcommands.
+/// Adds a line for the command, for each spelling and each listed value of its arguments, and the same for its
+/// subcommands.
 fn describe(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
     lines.insert(path.to_owned());
     for arg in command.get_arguments() {
@@ -64,7 +65,7 @@ fn released() -> BTreeSet<String> {
     std::fs::read_to_string(SNAPSHOT).expect(SNAPSHOT).lines().map(str::to_owned).collect()
 }
 
-/// What is gone, and what a released subcommand newly requires.
+/// Returns the breaking changes: removed items, and newly required arguments of released subcommands.
 fn breaks(released: &BTreeSet<String>, now: &BTreeSet<String>) -> Vec<String> {
     let gone = released.difference(now).filter(|line| !line.contains(REQUIRES));
     let required = now
@@ -73,7 +74,7 @@ fn breaks(released: &BTreeSet<String>, now: &BTreeSet<String>) -> Vec<String> {
     gone.chain(required).cloned().collect()
 }
 
-/// With `UPDATE=1` what is new is added to the snapshot; nothing is ever taken out.
+/// With `UPDATE=1`, new items are added to the snapshot. Nothing is ever removed from it.
 #[test]
 fn subcommands_flags_keys_and_metrics_only_grow() {
     let (released, now) = (released(), interface(Cli::command()));
@@ -95,7 +96,7 @@ fn a_renamed_or_newly_required_flag_is_a_break() {
     assert_eq!(found, ["uringmq broker --printConfigItem", "uringmq broker requires --configFile"]);
 }
 
-/// Stops compiling when a module of the release loses its path.
+/// Fails to compile if a released public module is no longer available at its path.
 #[allow(unused_imports)]
 mod module_paths {
     use uringmq_broker::control::{

@@ -1,5 +1,5 @@
-//! The server subcommands. Each one loads its configuration, runs the startup checks, reports readiness on standard output, and serves
-//! until it receives a signal.
+//! The server subcommands. Each one loads its configuration, runs the startup checks, reports readiness on standard
+//! output, and serves until it receives a signal.
 use crate::cli::{BrokerArgs, ControllerArgs, NamesrvArgs, StandaloneArgs};
 use crate::gateway::Gateway;
 use crate::watching;
@@ -23,22 +23,23 @@ use uringmq_proto::settings::listed::Settings;
 use uringmq_proto::settings::reader::{self, Loaded, Reader};
 use uringmq_proto::settings::{ConfigError, Place, file};
 
-/// What standalone is without a file: everything below one directory, and a name server for this machine and its neighbours.
+/// The configuration of `standalone` if no file is given: all data in one directory, and a NameServer on the default
+/// port.
 const STANDALONE: &str = "storePathRootDir=uringmq-data\nnamesrvAddr=127.0.0.1:9876\n";
 
-/// Says why a server does not start; the exit status.
+/// Prints why a server cannot start, and returns the exit status.
 fn refuse(server: &str, why: &dyn std::fmt::Display) -> i32 {
     eprintln!("uringmq {server}: {why}");
     1
 }
 
-/// Lines on standard output. Nobody needs to read them: a closed pipe is no error.
+/// Writes to standard output, ignoring errors such as a closed pipe.
 fn say(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Says that the server serves, to scripts and to systemd.
+/// Announces readiness on standard output, for scripts, and to systemd.
 fn announce(text: &str) {
     say(text);
     watching::notify_ready();
@@ -81,7 +82,8 @@ pub fn broker(args: BrokerArgs) -> i32 {
     end("broker", uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, guest))
 }
 
-/// The exit status, or the same program once more in this process, with nothing of this run in it: same id, arguments and environment.
+/// Returns the exit status or, if the broker requested a restart, re-executes the program. That keeps the PID,
+/// arguments and environment (plus one variable), but no in-memory state.
 fn end(server: &str, ended: Ended) -> i32 {
     let (variable, value) = match ended {
         Ended::Status(status) => return status,
@@ -94,18 +96,19 @@ fn end(server: &str, ended: Ended) -> i32 {
     refuse(server, &format!("failed to restart the process: {why}; start it manually"))
 }
 
-/// The kernel names a process after the executed path, which is `/proc/self/exe` after a restart by [`end`].
+/// Restores the process name after a restart by [`end`]. The kernel names a process after the executed path, which is
+/// then `/proc/self/exe`.
 pub(crate) fn restore_process_name() {
     const NAME_FILE: &str = "/proc/self/comm";
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     if let Some(name) = program.file_name()
         && std::fs::read(NAME_FILE).is_ok_and(|current| current == b"exe\n")
     {
-        let _ = std::fs::write(NAME_FILE, name.as_encoded_bytes()); // the server works under either name
+        let _ = std::fs::write(NAME_FILE, name.as_encoded_bytes()); // The name is only cosmetic.
     }
 }
 
-/// What a broker's properties file says of its store; without one, Apache's defaults.
+/// Reads the store configuration from a broker's properties file, or returns Apache's defaults if `file` is `None`.
 pub fn store_config(file: Option<&Path>) -> Result<uringmq_store::StoreConfig, String> {
     let (config, warnings) = BrokerConfig::load_offline(file, &Machine::this()).map_err(|error| error.to_string())?;
     warn_of(&warnings);
@@ -123,7 +126,7 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
         Err(error) => return refuse("namesrv", &error),
     };
     if let Some((_, others)) = &inside {
-        // A key that one of both knows is known.
+        // The NameServer and the controller share the file, so warn about an unknown key only if neither knows it.
         let (own, holds) = (&mut loaded.warnings, |warning: &String| !warning.contains(reader::UNKNOWN));
         own.retain(|warning| holds(warning) || others.contains(warning));
         let more: Vec<String> = others.iter().filter(|other| holds(other) && !own.contains(other)).cloned().collect();
@@ -140,7 +143,7 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
         Ok((stop, _)) => stop,
         Err(error) => return refuse("namesrv", &error),
     };
-    // The warning about locked memory concerns buffers for direct I/O, which a NameServer does not use.
+    // Ignore the warning about locked memory: it concerns direct I/O buffers, which a NameServer does not use.
     if let Err(error) = start_checks::io_uring().and_then(|()| start_checks::locked_memory(1)) {
         return refuse("namesrv", &error);
     }
@@ -157,7 +160,8 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
     inside.map_or(status, |controller| status.max(controller.join().expect("a panic ends the process")))
 }
 
-/// A controller on threads of its own; its exit status. Neither it nor the name server runs without the other.
+/// Runs the embedded controller on its own thread, which returns the exit status. When either the controller or the
+/// NameServer stops, the other stops too.
 fn controller_inside(config: ControllerConfig, stop: StopHandle) -> JoinHandle<i32> {
     let run = move || {
         let ends = stop.clone();
@@ -193,8 +197,8 @@ pub fn controller(args: ControllerArgs) -> i32 {
     })
 }
 
-/// The broker's configuration, with the flags over it. Unless the file says otherwise, the console is served on loopback, and gRPC on
-/// its usual port.
+/// Loads the broker's configuration and applies the command-line overrides. By default, the console is served on
+/// loopback and gRPC on port 8081.
 fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, ConfigError> {
     let text = args.config_file.as_deref().map_or(Ok(STANDALONE.to_owned()), file::read)?;
     let more = |reader: &mut Reader<BrokerConfig>| {
@@ -260,7 +264,8 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
     end("standalone", uringmq_broker::run_with(run, guest))
 }
 
-/// Where it listens, where it stores, what to do next; and the line that scripts wait for.
+/// Builds the startup banner: the addresses, the store path, a sample command, and the `uringmq ready` line that
+/// scripts wait for.
 fn greeting(
     namesrv: &str,
     broker: &str,
@@ -285,8 +290,9 @@ fn greeting(
     )
 }
 
-/// The name server that serves where the first address of the broker's `namesrvAddr` says: its port, on all interfaces unless
-/// `bindAddress` restricts the broker and the host is that address or loopback. Its table lies below the broker's store.
+/// Returns the configuration of the in-process NameServer, which uses the port of the first address in `namesrvAddr`.
+/// It listens on all interfaces, unless `bindAddress` restricts the broker and the host is that address or loopback.
+/// Its files are kept under the broker's store.
 fn beside(broker: &BrokerConfig) -> NamesrvConfig {
     let first = &broker.namesrv_addr.0[0];
     let host = if first.host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { first.host.parse().ok() };
@@ -303,7 +309,8 @@ fn beside(broker: &BrokerConfig) -> NamesrvConfig {
     config.kv_path = dir.join("kvConfig.json");
     config.store_path = dir.join("namesrv.properties");
     config.security = broker.security.clone();
-    // A broker whose users are all in its store has no credentials to register with.
+    // Disable the NameServer's authentication if the configuration defines no user, because the broker could not sign
+    // its registration.
     config.security.authentication &= broker.security.check_without_users().is_ok();
     config
 }
@@ -337,7 +344,8 @@ mod tests {
         assert_eq!(beside("some.host:9876"), "0.0.0.0:9876");
     }
 
-    /// The image runs `standalone` with this file, and its NameServer port is published.
+    /// The container image runs `standalone` with this file and publishes the NameServer port, so loopback would not
+    /// work.
     #[test]
     fn the_sample_configuration_serves_routes_on_all_interfaces() {
         let sample = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/broker.conf")).unwrap();

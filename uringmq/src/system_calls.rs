@@ -1,29 +1,31 @@
-//! Intercepts two system calls that glommio makes. glommio makes them through libc's `syscall`, which this module replaces in the
-//! binary. All other calls reach the kernel unchanged.
+//! Intercepts two system calls that glommio makes. glommio makes them through libc's `syscall`, which this module
+//! replaces in the binary. All other calls reach the kernel unchanged.
 //!
-//! - `membarrier` (private expedited): before an executor parks, glommio interrupts every core that runs a thread of the process, so
-//!   that wakers need no fence of their own. Under load this takes a fifth of a shard's time, and in a virtual machine each interrupt
-//!   causes a VM exit on both cores. On x86-64, wakers already execute a full fence (a locked compare-and-exchange), so a fence on the
-//!   parking side is enough.
-//! - `io_uring_setup`: by default a ring signals each completion immediately by interrupting the busy core. If the broker enables it,
-//!   this module adds `IORING_SETUP_COOP_TASKRUN` (Linux 5.19), so that a lone shard processes completions on its next kernel entry.
+//! - `membarrier` (private expedited): before an executor parks, glommio interrupts every core that runs a thread of
+//!   the process, so that wakers need no fence of their own. Under load this takes a fifth of a shard's time, and in a
+//!   virtual machine each interrupt causes a VM exit on both cores. On x86-64, wakers already execute a full fence (a
+//!   locked compare-and-exchange), so a fence on the parking side is enough.
+//! - `io_uring_setup`: by default a ring signals each completion immediately by interrupting the busy core. If the
+//!   broker enables it, this module adds `IORING_SETUP_COOP_TASKRUN` (Linux 5.19), so that a lone shard processes
+//!   completions on its next kernel entry.
 use std::arch::asm;
 use std::sync::atomic::{Ordering, fence};
 use uringmq_broker::machine::COOPERATIVE_RINGS;
 
 const COOP_TASKRUN: u32 = 1 << 8;
-/// Of `flags` in `struct io_uring_params`.
+/// The byte offset of `flags` in `struct io_uring_params`.
 const FLAGS_AT: usize = 8;
 const PRIVATE_EXPEDITED: libc::c_long = 1 << 3;
-/// The kernel's answers from here up are errors, negated.
+/// Raw system call results from `-ERRNO_MAX` to -1 are negated error numbers.
 const ERRNO_MAX: libc::c_ulong = 4095;
 
-/// As the function of that name in syscall(2).
+/// Replaces libc's `syscall` function; see syscall(2).
 ///
 /// # Safety
-/// As of the system call that is made.
-// SAFETY (of the name): the C prototype is variadic, of longs; on x86-64 these arrive where seven plain ones do, and an argument that the
-// caller left out is read as whatever is there and handed to a system call that does not look at it, as in the C library's own function.
+/// The caller must meet the requirements of the system call being made.
+// SAFETY: this symbol is ABI-compatible with libc's. The C prototype takes variadic longs, which x86-64 passes in the
+// same places as seven fixed arguments. An omitted argument is read as an arbitrary value and passed to a system call
+// that ignores it, as in libc's own function.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn syscall(
     number: libc::c_long,
@@ -40,28 +42,29 @@ pub unsafe extern "C" fn syscall(
     }
     if number == libc::SYS_io_uring_setup && COOPERATIVE_RINGS.load(Ordering::Relaxed) {
         let flags = (b as *mut u8).wrapping_add(FLAGS_AT).cast::<u32>();
-        // SAFETY: the caller's parameters, which the kernel reads and writes as well; nobody else knows of them.
+        // SAFETY: `b` points to the caller's `io_uring_params`, which must be readable and writable for the kernel.
+        // Nothing else accesses it during the call.
         unsafe {
             *flags |= COOP_TASKRUN;
             let ring = to_kernel(number, [a, b, c, d, e, f]);
             if ring != -libc::c_long::from(libc::EINVAL) {
                 return answer(ring);
             }
-            *flags &= !COOP_TASKRUN; // an older kernel
+            *flags &= !COOP_TASKRUN; // Older kernels reject the flag, so retry without it.
         }
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees that the arguments are valid for this system call.
     answer(unsafe { to_kernel(number, [a, b, c, d, e, f]) })
 }
 
-/// The kernel's own answer: errors are negated numbers.
+/// Makes a raw system call. An error is returned as a negated error number.
 ///
 /// # Safety
-/// As of the system call that is made.
+/// The caller must meet the requirements of the system call being made.
 unsafe fn to_kernel(number: libc::c_long, [a, b, c, d, e, f]: [libc::c_long; 6]) -> libc::c_long {
     let answer: libc::c_long;
-    // SAFETY: the instruction as the kernel's ABI for x86-64 has it: number in rax, arguments in these six, rcx and r11 lost; what the call
-    // does to memory is the caller's responsibility.
+    // SAFETY: this follows the x86-64 system call ABI: the number is in rax, the arguments are in these six registers,
+    // and rcx and r11 are clobbered. The call's effects on memory are the caller's responsibility.
     unsafe {
         asm!(
             "syscall",
@@ -80,7 +83,7 @@ unsafe fn to_kernel(number: libc::c_long, [a, b, c, d, e, f]: [libc::c_long; 6])
     answer
 }
 
-/// As the C library gives it: -1 and `errno` for an error.
+/// Converts a raw result to libc's convention: on error, sets `errno` and returns -1.
 fn answer(of_kernel: libc::c_long) -> libc::c_long {
     if of_kernel as libc::c_ulong > libc::c_ulong::MAX - ERRNO_MAX {
         // SAFETY: the address of this thread's errno is always valid.
@@ -100,11 +103,11 @@ mod tests {
     fn other_calls_go_to_the_kernel() {
         // SAFETY: getpid takes nothing and cannot fail.
         assert_eq!(unsafe { libc::syscall(libc::SYS_getpid) }, std::process::id() as libc::c_long);
-        // SAFETY: a descriptor that is none, a null buffer of no bytes.
+        // SAFETY: the descriptor is invalid and the length is 0, so the null buffer is never accessed.
         let refused = unsafe { libc::syscall(libc::SYS_read, -1, std::ptr::null_mut::<u8>(), 0) };
         assert_eq!((refused, Error::last_os_error().raw_os_error()), (-1, Some(libc::EBADF)));
         let (mut ends, mut byte) = ([0; 2], [0u8]);
-        // SAFETY: room for two descriptors; then buffers of one byte.
+        // SAFETY: `ends` has space for two descriptors, and both buffers hold the one byte transferred.
         unsafe {
             assert_eq!(libc::pipe(ends.as_mut_ptr()), 0);
             assert_eq!(libc::syscall(libc::SYS_write, ends[1], [7u8].as_ptr(), 1usize), 1);
@@ -118,11 +121,11 @@ mod tests {
         let make = |flags: u32| {
             let mut params = [0u32; 30]; // struct io_uring_params
             params[super::FLAGS_AT / 4] = flags;
-            // SAFETY: the parameters live through the call and have the size that the kernel takes.
+            // SAFETY: `params` outlives the call and has the size that the kernel expects.
             let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 4, params.as_mut_ptr()) };
             let refused = Error::last_os_error().raw_os_error().filter(|_| ring < 0);
             if ring >= 0 {
-                // SAFETY: the descriptor was made just now and is nobody else's.
+                // SAFETY: the descriptor was just created and has no other owner.
                 unsafe { libc::close(ring as libc::c_int) };
             }
             (refused, params[super::FLAGS_AT / 4])
@@ -130,15 +133,15 @@ mod tests {
         assert_eq!(make(0), (None, 0));
         COOPERATIVE_RINGS.store(true, Ordering::Relaxed);
         assert_eq!(make(0), (None, super::COOP_TASKRUN));
-        // Refused with the flag and without: the caller finds what it asked for.
+        // If setup fails both with and without `COOP_TASKRUN`, the caller's flags are restored.
         assert_eq!(make(1 << 31), (Some(libc::EINVAL), 1 << 31));
         COOPERATIVE_RINGS.store(false, Ordering::Relaxed);
     }
 
     #[test]
     fn the_barrier_interrupts_nobody() {
-        // Not registered for it, the kernel would refuse: EPERM.
-        // SAFETY: takes and changes nothing.
+        // The process is not registered for this barrier, so the real system call would fail with `EPERM`.
+        // SAFETY: the call takes no pointers and changes no memory.
         assert_eq!(unsafe { libc::syscall(libc::SYS_membarrier, super::PRIVATE_EXPEDITED, 0, 0) }, 0);
     }
 }

@@ -1,4 +1,4 @@
-//! What every server process runs beside its server: the signals, the log's summaries, the HTTP port, and the notices to systemd.
+//! Services common to all server processes: signal handling, log summaries, the HTTP port and systemd notifications.
 use sd_notify::NotifyState;
 use std::io;
 use std::net::SocketAddr;
@@ -8,20 +8,21 @@ use uringmq_broker::stop_signal::{self, StopHandle};
 use uringmq_console::{Password, Settings};
 use uringmq_monitor::{MonitorConfig, Watch, logs};
 
-/// Starts the log, with the warnings about the configuration.
+/// Sets up logging, and logs the configuration warnings.
 pub fn start_log(config: &MonitorConfig, warnings: &[String]) {
     logs::start(config);
     warnings.iter().chain(&config.extra_labels().1).for_each(|warning| warn!("{warning}"));
 }
 
-/// How to open the HTTP port.
+/// The settings of the HTTP port.
 pub struct Http {
     settings: Settings,
-    /// `None` allows any. Only a broker's port shows the names of topics and groups.
+    /// The value of `consoleAllowedHosts`, or `None` to allow any host. Only a broker's port is restricted, because
+    /// only it exposes topic and group names.
     allowed_hosts: Option<String>,
 }
 
-/// For the first server of a process, and those that run inside it.
+/// Builds the HTTP settings for a process's main server and the servers embedded in it (`inside`).
 pub fn http<'a>(monitor: &'a MonitorConfig, bind_address: &str, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
     let servers = [&monitor.watch].into_iter().chain(inside).cloned().collect();
     let settings = Settings { monitor: monitor.clone(), bind_address: bind_address.to_owned(), servers, console: None };
@@ -40,7 +41,8 @@ pub fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<It
     Http { settings, allowed_hosts: Some(config.console.allowed_hosts.clone()) }
 }
 
-/// Called before any other thread exists. Returns the stop that signals request, and the address of the HTTP port.
+/// Starts signal handling, log summaries and the HTTP port. Must be called before any other thread exists. Returns the
+/// shutdown handle that signals trigger, and the HTTP address if the port is open.
 pub fn start(Http { settings, allowed_hosts }: Http) -> io::Result<(StopHandle, Option<SocketAddr>)> {
     let stop = StopHandle::new();
     stop_signal::on_signals(stop.clone())?;

@@ -84,7 +84,7 @@ pub(super) struct ClusterListArgs {
 }
 
 impl ClusterListArgs {
-    /// Returns the test for the clusters to list. Fails if `-c` names a cluster without brokers.
+    /// Returns a predicate that selects the clusters to list. Fails if `-c` names a cluster without brokers.
     fn filter(&self, cluster: &Cluster) -> Result<impl Fn(&str) -> bool> {
         if let Some(name) = &self.cluster_name {
             replicas_of(cluster, name)?;
@@ -97,7 +97,7 @@ fn list(cluster: &Cluster, args: &ClusterListArgs) -> Result<Vec<BrokerRow>> {
     let is_wanted = args.filter(cluster)?;
     let mut nodes = cluster.nodes()?;
     nodes.retain(|node| is_wanted(&node.cluster));
-    // With -i, a broker may respond next time.
+    // With `-i`, keep polling even if no broker responds, because the brokers may come back.
     let is_failure = args.interval.is_none() && !nodes.iter().any(rows::has_responded);
     match nodes.first().and_then(|node| node.unready.clone()).filter(|_| is_failure) {
         Some(reason) => Err(Error::NoBrokerResponds { reason }),

@@ -1,4 +1,4 @@
-//! Subcommands for controllers: their own members, and the replicas that they know.
+//! Subcommands that manage the controller group's membership and the broker replicas registered with it.
 use super::error::{Error, InvalidValue, Result};
 use super::flags::{OptionalFlag, Parsed, within};
 use super::output::Output;
@@ -100,7 +100,7 @@ impl Controller {
         loop {
             let error = match self.metadata(cluster)?.leader_address.as_deref() {
                 None => Error::NoLeader(self.controller_address.clone()),
-                // A follower still names a leader that has just died.
+                // Probe the leader first, because a follower may still report a leader that has just died.
                 Some(leader) => match cluster.ok(leader, request::CONTROLLER_GET_METADATA_INFO, &[], b"") {
                     Err(failure) => failure.into(),
                     Ok(_) => {

@@ -31,7 +31,7 @@ pub(super) struct DoctorArgs {
     config_file: Option<String>,
 }
 
-/// Checks this machine for the broker of a configuration file.
+/// A function that checks whether this machine can run a broker with the given configuration file.
 pub type CheckFile = fn(&Path) -> Vec<Check>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -171,7 +171,8 @@ fn of_runtime_info(cluster: &Cluster, broker: &Broker, subject: &str) -> Vec<Che
     table.into_iter().flatten().filter_map(check).collect()
 }
 
-/// The broker read its clock between the two times of `asked`.
+/// Runs the checks on one broker's report. `asked` holds the local times in ms just before the request and just after
+/// the response, which are used to estimate clock skew.
 fn of_broker(subject: &str, node: &Node, asked: (i64, i64)) -> Vec<Check> {
     let judge = |is_fine: bool, text: String, remedy| {
         if is_fine { Check::ok(subject, text) } else { Check::warn(subject, text, remedy) }

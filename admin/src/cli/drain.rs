@@ -47,7 +47,7 @@ struct Status {
     delayed: i64,
     halves: i64,
     unread: u64,
-    /// The largest first.
+    /// The remaining messages by topic and group, largest count first.
     left: Vec<Left>,
 }
 
@@ -82,7 +82,8 @@ fn master(cluster: &Cluster, name: &str) -> Result<Broker> {
 fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result<Status> {
     let master = master(cluster, &args.broker_name)?;
     let ask = |draining| cluster.ok(&master.address, request::DRAIN_BROKER, &DrainBroker { draining }.ext(), b"");
-    // A message can move from a timer to a lag, and by a retry back again, so the timers are counted on both sides.
+    // A message can move from a timer to a queue, and back again on a retry. Count pending timers both before and after
+    // fetching the lag, so that such a message is not missed.
     let (before, report, after) = (ask(draining)?, cluster.report(&master, &Scope::All)?, ask(None)?);
     let count = |field| Ok::<_, Error>(number(&before, field)?.max(number(&after, field)?));
     let (timers, delayed, halves) = (count("timers")?, count("delayed")?, count("halves")?);
@@ -111,7 +112,7 @@ fn left_in(report: &Report) -> Vec<Left> {
         .iter()
         .filter_map(|row| Some(Left { topic: row.topic.clone(), group: Some(row.group.clone()), messages: row.lag? }));
     let consumed = HashSet::<Arc<str>>::from_iter(lags.clone().map(|row| row.topic));
-    // A retry topic has its group, also before that has an offset on it.
+    // Attribute a retry topic to its group even if the group has not committed an offset on it yet.
     let unread = report.topics.iter().filter(|topic| !consumed.contains(&topic.name)).map(|topic| Left {
         topic: topic.name.clone(),
         group: topic.name.strip_prefix(names::RETRY_PREFIX).map(Arc::from),

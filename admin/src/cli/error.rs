@@ -20,7 +20,7 @@ pub(super) struct InvalidValue {
 
 #[derive(Debug, Error)]
 pub(super) enum Error {
-    // The command line
+    // Command-line errors
     #[error(transparent)]
     InvalidValue(#[from] InvalidValue),
     /// The flags cannot be used in this combination.
@@ -41,7 +41,7 @@ pub(super) enum Error {
     #[error("--tls-key-password-file: cannot read '{path}': {cause}")]
     PasswordFile { path: String, cause: io::Error },
 
-    // Standard input and output
+    // Errors on standard input and output
     #[error("cannot read standard input: {0}")]
     Input(io::Error),
     #[error("standard input is empty, and a message needs a body")]
@@ -59,7 +59,7 @@ pub(super) enum Error {
     #[error("standard output is closed")]
     OutputClosed,
 
-    // Requests
+    // Request errors
     #[error("{}", .0.text)]
     Request(Failure),
     /// A change failed on one server after it had been made on those in `done`.
@@ -74,7 +74,7 @@ pub(super) enum Error {
     #[error("{reason}")]
     NoBrokerResponds { reason: String },
 
-    // The state of the cluster
+    // Errors caused by the state of the cluster
     #[error("cluster {0} has no master; see clusterList")]
     NoMaster(String),
     #[error("broker group {0} has no master; see clusterList")]
@@ -120,7 +120,7 @@ fn done_on(addresses: &[String]) -> String {
     addresses.iter().flat_map(|address| ["; done on ", address]).collect()
 }
 
-/// TLS errors name a server's configuration keys.
+/// Formats a TLS error, replacing the server configuration keys in its text with the matching command-line flags.
 fn with_flag_names(error: &TlsError) -> String {
     let flags = [
         ("tls.client.trustCertPath", "--tls-ca"),

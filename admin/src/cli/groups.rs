@@ -183,7 +183,7 @@ struct GroupConfig {
 fn config(cluster: &Cluster, group: &str) -> Result<Vec<GroupConfig>> {
     let mut all = Vec::new();
     for broker in cluster.leaders()? {
-        // Asking for one group by its name would create it.
+        // Fetch the whole table, because querying a group by name would auto-create it.
         let mut table: Value = cluster.get(&broker.address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
         let found = table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(group));
         all.extend(found.map(|config| GroupConfig { broker: broker.name, config: config.take() }));
@@ -321,7 +321,8 @@ fn broker_progress(cluster: &Cluster, args: &BrokerConsumeStatsArgs) -> Result<B
     Ok(BrokerProgress { lag: all.total_diff, queues: queues.filter(|row| row.lag >= lag_min).collect() })
 }
 
-/// The first broker that the group's members are connected to, and what it knows of them.
+/// Returns the address of the first broker to which the group has consumers connected, and their connection details.
+/// Returns `None` if the group is offline.
 pub(super) fn online(
     cluster: &Cluster,
     group: &str,
@@ -340,7 +341,7 @@ pub(super) fn online(
     Ok(None)
 }
 
-/// As [`online`], for a group that must have members.
+/// Like [`online`], but fails if the group is offline.
 pub(super) fn members(cluster: &Cluster, group: &str, broker: Option<&str>) -> Result<(String, ConsumerConnection)> {
     online(cluster, group, broker)?.ok_or_else(|| Error::GroupOffline(group.to_owned()))
 }

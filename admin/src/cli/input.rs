@@ -6,7 +6,7 @@ use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 
 const MARK_BYTES_MAX: usize = 4;
 
-/// All of the input. It may be binary, so it is never decoded.
+/// Reads all of standard input as one body. The input may be binary, so it is never decoded.
 pub(super) fn whole() -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match stdin().lock().take(LARGE_FRAME_BYTES_MAX as u64).read_to_end(&mut bytes).map_err(Error::Input)? {
@@ -20,7 +20,8 @@ pub(super) fn whole() -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Passes on each line that is not empty, as soon as it is complete. UTF-16 becomes UTF-8; other bytes stay.
+/// Calls `each` with every non-empty line as soon as the line is complete. UTF-16 is converted to UTF-8; other input is
+/// passed unchanged.
 pub(super) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
     let mut input = stdin().lock();
     let start = read_start(&mut input).map_err(Error::Input)?;
@@ -49,7 +50,7 @@ pub(super) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>
     }
 }
 
-/// Enough to recognise the encoding, without waiting for a second line.
+/// Reads enough bytes to detect the encoding, without waiting for a second line.
 fn read_start(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     while start.len() < MARK_BYTES_MAX && !start.contains(&b'\n') {
@@ -65,13 +66,15 @@ fn has_mark(bytes: &[u8]) -> bool {
     matches!(bytes, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 0, 0xfe, 0xff, ..])
 }
 
-/// Such input could also be binary, so it is refused instead of guessed at.
+/// Whether the input looks like UTF-16 without a byte order mark. Such input could also be binary, so the caller
+/// rejects it instead of guessing.
 fn resembles_utf16(start: &[u8]) -> bool {
     matches!(start, [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..])
         || start.chunks(2).any(|unit| matches!(unit, [b'\n', 0] | [0, b'\n']))
 }
 
-/// Includes the line feed, which is one code unit. In UTF-16 its bytes also occur inside other characters.
+/// Reads one line, including its line feed. `line_feed` is one encoded code unit and matches only on a code unit
+/// boundary, because in UTF-16 the same bytes also occur inside other characters.
 fn read_line(input: impl BufRead, line_feed: &[u8]) -> io::Result<Vec<u8>> {
     let (mut input, mut line) = (input.take(LARGE_FRAME_BYTES_MAX as u64), Vec::new());
     while input.read_until(line_feed[line_feed.len() - 1], &mut line)? > 0 {

@@ -79,13 +79,13 @@ pub(super) struct Recipient {
     client_id: Option<String>,
 }
 
-/// What a query by id did with a message.
+/// The result of a query by id: the message was shown, resent or delivered to a consumer.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum QueryResult {
     Shown(Box<MessageView>),
     Resent(SendResult),
-    /// The consumer's report as it was sent; the fields depend on its language and version.
+    /// The consumer's result, unchanged. The fields depend on the client's language and version.
     Delivered(serde_json::Value),
 }
 
@@ -264,7 +264,8 @@ fn by_offset(cluster: &Cluster, args: &QueryMsgByOffsetArgs) -> Result<MessageVi
     let via = args.route_topic.as_deref().filter(|_| is_light_queue(topic));
     let mut reader = Reader::new(cluster, topic);
     reader.open(&broker_named(cluster, topic, via, &args.broker_name)?, args.queue_id.get()?, Start::Offset(offset))?;
-    // A light queue has offsets of its own.
+    // A message in a light queue carries its parent topic and the parent's queue offset, so its offset cannot be
+    // compared.
     let found = reader.read()?.filter(|message| message.offset == offset || message.topic != topic);
     Ok(found.ok_or_else(|| Error::NoMessageAtOffset { topic: topic.to_owned(), offset })?.view(usize::MAX))
 }

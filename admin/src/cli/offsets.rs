@@ -11,7 +11,7 @@ use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::ResetConsumerOffset;
 
-// The special values of a reset request.
+// Sentinel values for the timestamp, queue id and offset of an offset reset request.
 const END_OF_QUEUE: i64 = -1;
 const ALL_QUEUES: i32 = -1;
 const OFFSET_BY_TIME: i64 = -1;

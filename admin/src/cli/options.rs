@@ -92,7 +92,8 @@ impl CommonOptions {
     }
 }
 
-/// mqadmin's file, which may be missing. Apache ships it without keys.
+/// Reads the credentials from mqadmin's `tools.yml`. A missing file or one without keys, as Apache ships it, causes no
+/// warning.
 fn default_credentials() -> Option<Credentials> {
     let path = Path::new(&std::env::var_os("ROCKETMQ_HOME")?).join("conf/tools.yml");
     let warn = |error: &CredentialsError| {

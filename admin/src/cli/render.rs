@@ -30,7 +30,7 @@ fn cell(name: &str, value: &Value) -> String {
     }
 }
 
-/// `inRate` becomes `IN RATE`.
+/// Converts a field name to a column heading: `inRate` becomes `IN RATE`.
 fn heading(name: &str) -> String {
     name.trim_end_matches("Ms")
         .chars()
@@ -60,7 +60,7 @@ fn table(rows: &[Value]) -> String {
 }
 
 pub(super) fn text(value: &Value) -> String {
-    // Such objects are too wide for a row.
+    // Objects with a remedy text or a nested object are too wide for a table row.
     let is_wide = |row: &Value| {
         row.as_object().is_some_and(|row| row.contains_key("remedy") || row.values().any(Value::is_object))
     };

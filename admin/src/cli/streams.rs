@@ -17,7 +17,7 @@ use uringmq_proto::codes::response;
 use uringmq_proto::message::prop;
 
 const POLL: Duration = Duration::from_millis(100);
-/// How often a reader commits, and looks for new queues.
+/// How often `consume` commits offsets and looks for new queues.
 const UPKEEP: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
@@ -101,7 +101,7 @@ fn produce(cluster: &Cluster, args: &ProduceArgs, out: &Output<'_>) -> Result<()
         })?;
         count += 1;
         match print_send_result(&result, out) {
-            // Sending goes on when nobody reads the results.
+            // Keep sending even if standard output has been closed.
             Err(Error::OutputClosed) => Ok(()),
             printed => printed,
         }
@@ -112,7 +112,7 @@ fn produce(cluster: &Cluster, args: &ProduceArgs, out: &Output<'_>) -> Result<()
         _ if args.whole => return Err(Error::Usage("--whole reads standard input, and takes no arguments")),
         bodies => bodies.iter().try_for_each(|body| send(body.as_bytes()))?,
     }
-    // The next command should find a new topic.
+    // If the send auto-created the topic, wait for its route, so that the user's next command finds the topic.
     for _ in (0..30).take_while(|_| sender.creates && count > 0 && cluster.route(&args.topic).is_err()) {
         sleep(POLL);
     }
@@ -165,7 +165,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
     let mut reader = Reader::new(cluster, &args.topic);
     reader.tags = args.tag.as_deref().unwrap_or("*");
     if let Some(group) = args.group.as_deref() {
-        // A user who may only consume cannot list the members.
+        // Skip this check on `NO_PERMISSION`: a user who may only consume cannot list the group's members.
         if unless(response::NO_PERMISSION, groups::online(cluster, group, None))?.flatten().is_some() {
             return Err(Error::GroupOnline(group.to_owned()));
         }
@@ -182,7 +182,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
         let mut step = || {
             if kept_up.elapsed() >= UPKEEP {
                 kept_up = Instant::now();
-                // A queue that is new has only new messages.
+                // Read newly added queues from their start, since all their messages are new.
                 unless(response::TOPIC_NOT_EXIST, reader.open_all(None, Start::First))?;
                 if reader.resumes {
                     reader.commit()?;
@@ -195,7 +195,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
             Ok(Some(message)) => print_body(&message.body()).map(|()| left -= 1)?,
             Ok(None) if args.follow => sleep(POLL),
             Ok(None) => break,
-            // A server restarts, or another takes over.
+            // Retry, because the cause may be a restart or a failover.
             Err(failure) if args.follow && failure.code.is_none_or(|code| code == response::SYSTEM_BUSY) => {
                 eprintln!("warning: {}; trying again", visible(&failure.text));
                 sleep(UPKEEP);
@@ -209,7 +209,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
     Ok(())
 }
 
-/// A pipe gets the bytes as they are.
+/// Prints a body and a line feed. Control characters are escaped on a terminal; a pipe gets the raw bytes.
 fn print_body(body: &[u8]) -> Result<()> {
     if stdout().is_terminal() {
         return output::write(

@@ -16,12 +16,12 @@ pub(super) struct Targets {
 }
 
 impl Targets {
-    /// The broker of `-b`, or the masters of the cluster of `-c`.
+    /// Returns the broker given with `-b`, or the masters of the cluster given with `-c`.
     pub fn masters(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
         self.select(|name| masters_of(cluster, name))
     }
 
-    /// The broker of `-b`, or the masters and slaves of the cluster of `-c`.
+    /// Returns the broker given with `-b`, or the masters and slaves of the cluster given with `-c`.
     pub fn replicas(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
         self.select(|name| replicas_of(cluster, name))
     }
@@ -57,7 +57,7 @@ fn members_of(cluster: &Cluster, name: &str, is_wanted: fn(&Broker) -> bool) -> 
     if brokers.is_empty() { Err(Error::NoMaster(name.to_owned())) } else { Ok(brokers) }
 }
 
-/// [`Cluster::holders`] without the numbers of queues.
+/// Returns the brokers that host a topic. See [`Cluster::holders`] for the meaning of `via`.
 pub(super) fn brokers_with(cluster: &Cluster, topic: &str, via: Option<&str>) -> Result<Vec<Broker>> {
     Ok(cluster.holders(topic, via)?.into_iter().map(|(broker, _)| broker).collect())
 }

@@ -52,7 +52,7 @@ pub(super) fn run(cluster: &Cluster, args: &TopArgs, out: &Output<'_>) -> Result
     Ok(())
 }
 
-/// Identifies a total of messages from one screen to the next.
+/// Identifies a message counter across screen refreshes.
 #[derive(PartialEq, Eq, Hash)]
 enum Counter {
     BrokerIn(String),

@@ -243,7 +243,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs) -> Result<Vec<Changed>> {
     let masters = args.targets.masters(cluster)?;
     let done = change_each(&masters, |address| put(cluster, address, &config, args.attributes.as_deref()))?;
     if config.order {
-        // Producers of an ordered topic take its queues from this entry.
+        // Producers of an ordered topic get its queues from the NameServers' `ORDER_TOPIC_CONFIG` entry.
         let named = match args.targets.broker_addr {
             Some(_) => brokers_with(cluster, &args.topic, None)?,
             None => masters,
@@ -328,7 +328,8 @@ pub(super) struct StatsAllArgs {
     topic: Option<String>,
 }
 
-/// A topic with one of its groups, or alone if it has none.
+/// One row of `statsAll`: a topic and one of its consumer groups. The group fields are `None` if the topic has no
+/// groups.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct StatsRow {

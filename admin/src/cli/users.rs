@@ -53,7 +53,7 @@ impl Command {
     }
 }
 
-/// Header fields. Those without a value are not sent.
+/// Request header fields. A field whose value is `None` is not sent.
 type OptionalFields<'a> = [(&'a str, Option<&'a str>)];
 
 fn present<'a>(fields: &OptionalFields<'a>) -> Vec<(&'a str, Value<'a>)> {
@@ -64,7 +64,7 @@ fn encode(body: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(body).expect("a body consists of strings and lists")
 }
 
-/// Changes the masters, and also Apache's slaves, which do not copy their master's users.
+/// Sends a user or ACL change to the masters, and also to Apache slaves, which do not replicate their master's users.
 fn change(
     cluster: &Cluster,
     targets: &Targets,
@@ -172,7 +172,7 @@ fn delete_user(cluster: &Cluster, args: &UserArgs) -> Result<Vec<Changed>> {
     change(cluster, &args.targets, request::AUTH_DELETE_USER, &[("username", Some(&args.username))], b"")
 }
 
-/// A user, with the fields that the broker sent and in its order.
+/// A user as the broker returned it, with the field order preserved.
 type User = serde_json::Map<String, serde_json::Value>;
 
 fn get_user(cluster: &Cluster, args: &UserArgs) -> Result<User> {

@@ -1,4 +1,5 @@
-//! Puts a report together from standard requests, for a broker that lacks `GET_BROKER_REPORT`. It has no locks, pull times or ages.
+//! Builds a report from standard admin requests, for a broker that lacks `GET_BROKER_REPORT`. Such a report has no
+//! queue locks, last pull times or message ages.
 use super::{Broker, Cluster, Outcome, unless};
 use std::collections::BTreeMap;
 use uringmq_monitor::report::{
@@ -106,7 +107,8 @@ fn group(cluster: &Cluster, broker: &Broker, name: &str) -> Outcome<Group> {
     Ok(Group { name: name.into(), is_system, member_count: members.len(), members, ..Group::default() })
 }
 
-/// There is no total, so the day's sum stands for it. A series without traffic does "not exist".
+/// Fetches one statistics series. The Apache broker reports no running total, so the last day's sum is used instead. It
+/// responds with `SYSTEM_ERROR` for a series without traffic, which is treated as zero.
 fn traffic(cluster: &Cluster, broker: &Broker, name: &str, key: &str) -> Outcome<Traffic> {
     let asked = cluster.get::<BrokerStatsData>(
         &broker.address,

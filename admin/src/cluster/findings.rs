@@ -1,11 +1,12 @@
-//! Why a group is behind, from one broker's report of it.
+//! Diagnoses why a consumer group is lagging, from one broker's report on the group.
 use crate::time::show_span;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use uringmq_monitor::report::{Group, Queue, Report, Subscription};
 use uringmq_proto::names::perm;
 
-/// Longer than clients hold a pull, and than their pause between two rebalances.
+/// The time after which a queue counts as idle or stuck. It exceeds both the clients' long-polling time and their
+/// rebalance interval.
 const IDLE_MS: i64 = 30_000;
 const NAMES_SHOWN: usize = 8;
 
@@ -84,7 +85,7 @@ pub fn of(report: &Report) -> Vec<Finding> {
     found
 }
 
-/// The ids of the queues with each cause.
+/// Groups the ids of the lagging queues by cause and remedy.
 fn of_queues(
     group: &Group,
     row: &Subscription,

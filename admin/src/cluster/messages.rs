@@ -1,4 +1,4 @@
-//! Stored messages as operators read them, and their lookup by id and by key.
+//! Decodes stored messages for display, and looks them up by id or key.
 use super::{Broker, Cluster, Outcome, unless};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +12,7 @@ use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::record::{self, Found};
 
-/// The most that a compressed body may grow to.
+/// The maximum size of a body after decompression.
 const INFLATED_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone)]
@@ -30,7 +30,7 @@ pub struct Message {
     pub(super) store_host: SocketAddr,
     pub(super) reconsume_times: i32,
     pub(super) properties: String,
-    /// As stored, perhaps compressed.
+    /// The body as stored, which may be compressed.
     pub(super) stored_body: Vec<u8>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) enum Body {
     Base64(String),
 }
 
-/// What a key is compared with.
+/// The message property that a lookup matches: `KEYS`, `UNIQ_KEY` or `TAGS`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Index {
     Keys,
@@ -73,12 +73,12 @@ pub enum Index {
     Tags,
 }
 
-/// Store times in ms, both included.
+/// An inclusive range of store times, in ms since the epoch.
 pub type Span = (i64, i64);
 pub const ALWAYS: Span = (0, i64::MAX);
 
 impl Message {
-    /// The records of a response. A batch that is stored as one record becomes its messages.
+    /// Decodes the records in a response body. A batch that is stored as one record is split into its messages.
     pub(super) fn all(broker: &str, mut bytes: &[u8]) -> Outcome<Vec<Message>> {
         let mut all = Vec::new();
         while !bytes.is_empty() {
@@ -133,19 +133,20 @@ impl Message {
         id
     }
 
-    /// The id that its producer gave it.
+    /// Returns the producer-assigned id (`UNIQ_KEY`), or the offset id if the message has none.
     pub fn id(&self) -> String {
         self.property(prop::UNIQ_KEY).map_or_else(|| self.offset_id(), str::to_owned)
     }
 
-    /// As its producer gave it; as stored if it cannot be decompressed.
+    /// Returns the decompressed body, or the stored bytes if decompression fails.
     pub fn body(&self) -> Cow<'_, [u8]> {
         let stored = self.stored_body.as_slice();
         let inflate = || compressed::inflate(self.sys_flag, stored, INFLATED_BYTES_MAX).ok();
         (self.sys_flag & sys_flag::COMPRESSED != 0).then(inflate).flatten().map_or(Cow::Borrowed(stored), Cow::Owned)
     }
 
-    /// With at most so much of its body: as `body` if that is UTF-8, else as `bodyBase64`.
+    /// Returns the message as JSON, with the body truncated to `body_bytes_max`. The body is in the field `body` if it
+    /// is UTF-8, and otherwise in `bodyBase64`.
     pub fn to_json(&self, body_bytes_max: usize) -> Value {
         json!(self.view(body_bytes_max))
     }
@@ -178,7 +179,7 @@ impl Message {
 }
 
 impl Cluster {
-    /// The newest `most` of each broker, by store time.
+    /// Queries each broker's key index for its newest `most` matches. The result is sorted by store time.
     pub fn find_by_key(
         &self,
         brokers: &[(Broker, i32)],
@@ -197,7 +198,7 @@ impl Cluster {
             index_type: Some(["K", "U", "T"][index as usize]),
             last_key: None,
         };
-        // Apache's broker compares only hashes.
+        // Filter out hash collisions, because the Apache broker compares only hashes.
         let matches = |found: &Message| match index {
             Index::Id => found.id() == key,
             Index::Tags => found.property(prop::TAGS) == Some(key),
@@ -218,8 +219,8 @@ impl Cluster {
         Ok(found)
     }
 
-    /// By either kind of id. The topic's brokers are asked, never the address in an offset id: an id is a user's text, and a failover moves
-    /// the message.
+    /// Looks up a message by offset id or producer-assigned id. Only the topic's brokers are queried, never the address
+    /// inside an offset id: the id is untrusted input, and after a failover the message is served from another address.
     pub fn find_by_id(&self, topic: &str, via: Option<&str>, id: &str) -> Outcome<Vec<Message>> {
         let holders = self.holders(topic, via)?;
         if let Some((_, position)) = message::parse_offset_id(id) {
@@ -238,7 +239,7 @@ impl Cluster {
         self.find_by_key(&holders, topic, (Index::Id, id), ALWAYS, 32)
     }
 
-    /// Within a topic.
+    /// Returns a topic's messages with the given key, at most `most` per broker.
     pub fn search(&self, topic: &str, key: &str, most: i32) -> Outcome<Vec<Message>> {
         self.find_by_key(&self.holders(topic, None)?, topic, (Index::Keys, key), ALWAYS, most)
     }

@@ -1,4 +1,4 @@
-//! Reads the queues of a topic as one sequence, by store time.
+//! Reads the queues of a topic as one sequence, merged by store time.
 use super::messages::Message;
 use super::{Broker, Cluster, Outcome, number, unless};
 use std::collections::VecDeque;
@@ -10,14 +10,14 @@ use uringmq_proto::names::TOOLS_CONSUMER;
 
 const PULLED_MAX: i32 = 32;
 
-/// Where a queue is read from.
+/// The position at which reading a queue starts.
 #[derive(Clone, Copy)]
 pub enum Start {
     First,
     End,
     Time(i64),
     Offset(i64),
-    /// So many messages before the end.
+    /// The given number of messages before the end of the queue.
     Last(i64),
 }
 
@@ -34,9 +34,9 @@ pub struct Reader<'a> {
     cluster: &'a Cluster,
     topic: &'a str,
     pub group: &'a str,
-    /// Its queues start at the group's offsets, where it has some.
+    /// Whether queues start at the group's committed offsets, where these exist.
     pub resumes: bool,
-    /// A tag expression.
+    /// The tag filter expression, such as `A || B` or `*`.
     pub tags: &'a str,
     cursors: Vec<Cursor>,
 }
@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
         Reader { cluster, topic, group: TOOLS_CONSUMER, resumes: false, tags: "*", cursors: Vec::new() }
     }
 
-    /// Adds the queues of the topic that it does not read yet, and follows a change of master.
+    /// Opens the topic's queues that are not open yet, and points the open queues at their current master.
     pub fn open_all(&mut self, via: Option<&str>, start: Start) -> Outcome<()> {
         for (broker, queues) in self.cluster.holders(self.topic, via)? {
             (0..queues).try_for_each(|queue| self.open(&broker, queue, start))?;
@@ -101,10 +101,12 @@ impl<'a> Reader<'a> {
         self.cursors.len()
     }
 
-    /// `None` once every queue was read to its end. The next call looks at all of them again.
+    /// Returns the oldest unread message, or `None` once every queue has been read to its end. The call after that
+    /// polls all queues again.
     pub fn read(&mut self) -> Outcome<Option<Message>> {
         for index in 0..self.cursors.len() {
-            // A pull that only confirms a reset does not move, and the next one does.
+            // A pull that only confirms an offset reset makes no progress, so treat a queue as drained only after two
+            // pulls without progress.
             let mut stalls = 0;
             while self.cursors[index].pulled.is_empty() && !self.cursors[index].is_drained {
                 stalls += u8::from(!self.pull(index)?);
@@ -120,7 +122,7 @@ impl<'a> Reader<'a> {
         Ok(message)
     }
 
-    /// Returns whether the cursor has moved.
+    /// Pulls the next batch for the cursor at `index`. Returns whether the cursor's offset changed.
     fn pull(&mut self, index: usize) -> Outcome<bool> {
         let cursor = &mut self.cursors[index];
         let header = PullMessage {
@@ -146,7 +148,8 @@ impl<'a> Reader<'a> {
         {
             return Err(self.cluster.refusal(&cursor.broker.address, &answer));
         }
-        // The broker compares only hashes of tags, and returns a stored batch whole.
+        // Filter again here: the broker compares only tag hashes, and returns a stored batch whole, including messages
+        // before the requested offset.
         let is_wanted = |message: &Message| {
             let has_tag = |tag: &str| tag.trim() == "*" || Some(tag.trim()) == message.property(prop::TAGS);
             self.tags.split("||").any(has_tag) && (message.topic != self.topic || message.offset >= header.queue_offset)
@@ -161,7 +164,7 @@ impl<'a> Reader<'a> {
         Ok(std::mem::replace(&mut cursor.next, next) != next)
     }
 
-    /// Commits what [`Reader::read`] has returned.
+    /// Commits the group's offsets past the messages that [`Reader::read`] has returned.
     pub(crate) fn commit(&mut self) -> Outcome<()> {
         for cursor in &mut self.cursors {
             let offset = cursor.pulled.front().map_or(cursor.next, |unread| unread.offset);

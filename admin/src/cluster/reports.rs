@@ -1,4 +1,4 @@
-//! Fetches the reports of brokers. One that cannot be reached is noted as a problem, and the others still count.
+//! Fetches reports from brokers. An unreachable broker causes a warning, and the other reports are still returned.
 use super::{Broker, Cluster, Outcome, apache, unless};
 use uringmq_monitor::report::{Report, Scope};
 use uringmq_proto::codes::{request, response};
@@ -22,7 +22,7 @@ impl Cluster {
         }
     }
 
-    /// Of a topic that must exist, or of all.
+    /// Fetches the reports for one topic, or for all topics if `topic` is `None`. Fails if the topic does not exist.
     pub(crate) fn reports_of(&self, topic: Option<&str>) -> Outcome<(Scope, Vec<Report>)> {
         let scope = topic.map_or(Scope::All, |topic| Scope::Topic(topic.to_owned()));
         let reports = self.reports(&scope)?;
@@ -32,7 +32,7 @@ impl Cluster {
         }
     }
 
-    /// One for each broker name. Fails only if all do.
+    /// Fetches one report per broker group. Failed brokers cause only warnings, unless all brokers fail.
     pub fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
         let (mut reports, mut failures) = (Vec::new(), Vec::new());
         for broker in self.leaders()? {

@@ -28,7 +28,7 @@ pub(crate) fn merged_topics(reports: &[Report]) -> BTreeMap<&str, Topic> {
     all
 }
 
-/// By group and topic, without queues.
+/// Sums the subscriptions of all brokers by group and topic. Per-queue details are dropped.
 pub(crate) fn merged_subscriptions(reports: &[Report]) -> BTreeMap<(&str, &str), Subscription> {
     let mut all: BTreeMap<_, Subscription> = BTreeMap::new();
     for row in reports.iter().flat_map(|report| &report.subscriptions) {
@@ -205,7 +205,7 @@ pub(crate) fn broker(node: &Node) -> BrokerRow {
     }
 }
 
-/// One group, with the causes of its lag.
+/// The details of one consumer group, including the diagnosed causes of its lag.
 #[derive(Serialize)]
 pub(crate) struct GroupDetails {
     pub topics: Vec<LagRow>,
@@ -238,7 +238,8 @@ pub(crate) struct MemberRow {
     pub subscribes: Arc<str>,
 }
 
-/// `reports` must have the scope of this group. Returns `None` if no broker knows it.
+/// Builds the details of the group `name` from reports that were fetched with that group as their scope. Returns `None`
+/// if no broker knows the group.
 pub(crate) fn group_details(reports: &[Report], name: &str) -> Option<GroupDetails> {
     let group = *merged_groups(reports).get(name)?;
     let mut queues = Vec::new();

@@ -1,4 +1,4 @@
-//! Sends messages: new ones, and dead letters once more.
+//! Sends new messages, and resends stored messages and dead letters.
 use super::messages::Message;
 use super::{Broker, Cluster, Outcome, number, unless};
 use crate::time::now_ms;
@@ -13,7 +13,7 @@ use uringmq_proto::message::{self, UniqKeys, prop, sys_flag};
 use uringmq_proto::names::{self, perm};
 
 const GROUP: &str = "uringmq-admin";
-/// Of a topic that a send creates, as with Apache's client.
+/// The number of queues of a topic that a send auto-creates. Apache's client uses the same default.
 const NEW_QUEUES: i32 = 4;
 
 #[derive(Serialize)]
@@ -33,7 +33,7 @@ pub(crate) struct Sender<'a> {
     topic: &'a str,
     broker: Broker,
     queue: i32,
-    /// The topic had no route.
+    /// Whether the topic had no route, so that the first send will auto-create it.
     pub creates: bool,
     ids: UniqKeys,
 }
@@ -76,7 +76,8 @@ impl<'a> Sender<'a> {
         self.send_with((0, 0, now_ms()), &properties, body)
     }
 
-    /// With `retry_of`, the copy is a retry of a message of that topic.
+    /// Sends a copy of `message` without the properties that earlier deliveries and delays added. When sending to a
+    /// retry topic, `retry_of` names the message's original topic.
     fn send_copy(&self, message: &Message, retry_of: Option<&str>) -> Outcome<SendResult> {
         use prop::*;
         let mut added = vec![
@@ -152,7 +153,7 @@ impl<'a> Sender<'a> {
         )?;
         let status = match answer.code {
             response::SUCCESS => "SEND_OK",
-            // Stored all the same.
+            // With these codes the message has still been stored.
             code @ (response::FLUSH_DISK_TIMEOUT | response::SLAVE_NOT_AVAILABLE | response::FLUSH_SLAVE_TIMEOUT) => {
                 response::name(code)
             }
@@ -169,18 +170,20 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// The topic that a dead letter was sent to. Apache's broker names the POP retry topic of its last attempt instead.
+/// Returns the original topic of a dead letter. The Apache broker records the POP retry topic of the last attempt
+/// instead, which is mapped back here.
 fn first_topic<'m>(message: &'m Message, group: &str) -> Option<&'m str> {
     message.property(prop::RETRY_TOPIC).map(|topic| names::retried_topic(group, topic).unwrap_or(topic))
 }
 
 impl Cluster {
-    /// Sends a copy with the same id, and without what earlier deliveries and delays added.
+    /// Sends a copy of `message` with the same id, but without the properties that earlier deliveries and delays added.
     pub(crate) fn send_copy(&self, message: &Message, topic: &str) -> Outcome<SendResult> {
         Sender::new(self, topic, None, None)?.send_copy(message, None)
     }
 
-    /// Gives a dead letter to its group again, through the retry topic; or to every group, through its first topic. The dead letter stays.
+    /// Resends a dead letter to its group's retry topic or, with `to_all_groups`, to its original topic. The dead
+    /// letter is not removed.
     pub fn resend(&self, group: &str, offset_id: &str, to_all_groups: bool) -> Outcome<Value> {
         let dead = names::dlq_topic(group);
         let found = self.find_by_id(&dead, None, offset_id)?.into_iter().find(|message| message.topic == dead);
@@ -202,7 +205,8 @@ impl Cluster {
         }
     }
 
-    /// If the group pops, the broker moves the copy on to its POP retry topic.
+    /// Sends a copy of a dead letter to the group's retry topic. If the group consumes by POP, the broker moves the
+    /// copy to the POP retry topic.
     fn send_retry(&self, message: &Message, group: &str) -> Outcome<SendResult> {
         let reports = self.reports(&Scope::Group(group.to_owned()))?;
         if reports
@@ -213,7 +217,7 @@ impl Cluster {
         {
             return Err("the group consumes in order, so the broker would make a retry a dead letter again; resend it to the topic".into());
         }
-        // The dead letter's own broker has its first topic.
+        // Prefer the broker that stores the dead letter, because it also hosts the original topic.
         let retry = names::retry_topic(group);
         let sender = Sender::new(self, &retry, Some(&message.broker), None)
             .or_else(|_| Sender::new(self, &retry, None, None))?;

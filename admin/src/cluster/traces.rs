@@ -5,7 +5,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use uringmq_proto::message::{NAME_END, VALUE_END};
 
-/// Each kind of event, with the places of its time, group, message id, duration and outcome. 0: it has none.
+/// For each trace event type: its wire name, its display name, and the field indexes of the time, group, message id,
+/// duration and outcome. Index 0 means that the event lacks the field.
 const EVENTS: [(&str, &str, [usize; 5]); 5] = [
     ("Pub", "sent", [1, 3, 5, 10, 13]),
     ("SubBefore", "received", [1, 3, 5, 0, 0]),
@@ -44,7 +45,7 @@ fn event(line: &str, id: &str) -> Option<TraceEvent> {
 }
 
 impl Cluster {
-    /// The events of the message with this id, by time.
+    /// Returns the trace events of the message `id`, sorted by time.
     pub fn trace(&self, trace_topic: &str, id: &str, span: Span, most: i32) -> Outcome<Vec<Value>> {
         Ok(self.trace_events(trace_topic, id, span, most)?.iter().map(|event| json!(event)).collect())
     }

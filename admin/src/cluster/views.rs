@@ -1,4 +1,4 @@
-//! The views of a cluster, as JSON for the console. Members whose names end in `Time` are milliseconds since the epoch.
+//! JSON views of a cluster for the console. Fields whose names end in `Time` are milliseconds since the epoch.
 use super::messages::Message;
 use super::rows::{self, GroupDetails};
 use super::{Cluster, Outcome};
@@ -13,7 +13,7 @@ pub fn groups(reports: &[Report]) -> Vec<Value> {
     rows::groups(reports).iter().map(|row| json!(row)).collect()
 }
 
-/// Groups on topics, the largest lag first. The broker's own groups are left out, unless one is asked for.
+/// Returns a row for each group and topic, largest lag first. A system group is left out unless `scope` names it.
 pub fn lags(reports: &[Report], scope: &Scope) -> Vec<Value> {
     rows::lags(reports, scope).iter().map(|row| json!(row)).collect()
 }
@@ -23,7 +23,7 @@ pub fn node(node: &Node) -> Value {
 }
 
 impl Cluster {
-    /// Every replica. One that cannot be asked has its reason as its state.
+    /// Returns the status of every replica. If a replica cannot be queried, its `unready` field holds the error.
     pub fn nodes(&self) -> Outcome<Vec<Node>> {
         let node = |broker: super::Broker| match self.report(&broker, &Scope::Node) {
             Ok(report) => report.node,
@@ -39,7 +39,7 @@ impl Cluster {
         Ok(self.brokers()?.into_iter().map(node).collect())
     }
 
-    /// One group, and why it is behind.
+    /// Returns a consumer group's queues and members, and the causes of its lag.
     pub fn group_view(&self, name: &str, topic: Option<&str>) -> Outcome<Value> {
         Ok(json!(self.group_details(name, topic)?))
     }
@@ -52,7 +52,7 @@ impl Cluster {
         rows::group_details(&reports, name).ok_or_else(|| format!("group {name} does not exist").into())
     }
 
-    /// One topic, with its rates on each broker.
+    /// Returns a topic's totals, its rates on each broker, and its groups' lags.
     pub fn topic_view(&self, name: &str) -> Outcome<Value> {
         let scope = Scope::Topic(name.to_owned());
         let reports = self.reports(&scope)?;
@@ -69,7 +69,8 @@ impl Cluster {
         )
     }
 
-    /// Whether each group's offset has passed a message. A group's filter may have skipped it.
+    /// Returns the state of `message` for each group: committed, pulled or waiting. The state is derived from offsets
+    /// alone, so a group's filter may have skipped a "committed" message.
     pub fn progress_of(&self, message: &Message) -> Outcome<Vec<Value>> {
         let reports = self.reports(&Scope::Topic(message.topic.clone()))?;
         let rows =

@@ -1,7 +1,7 @@
 //! A progress bar, shown on standard error when that is a terminal.
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Steps below this are not drawn one by one.
+/// The minimum progress between two updates of the bar.
 const STEP_BYTES: u64 = 1 << 20;
 
 pub(crate) struct Bar {
@@ -11,7 +11,7 @@ pub(crate) struct Bar {
 }
 
 impl Bar {
-    /// Of the way through the log from `from` to `to`.
+    /// Creates a bar labelled `what` for a scan from log offset `from` to `to`.
     pub(crate) fn new(what: &'static str, from: u64, to: u64) -> Bar {
         let bar = ProgressBar::with_draw_target(Some(to.saturating_sub(from)), ProgressDrawTarget::stderr());
         let style = "{msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}";

@@ -1,8 +1,9 @@
-//! `check`: cross-checks every commit log record, consume queue entry and key index item in one scan of the log, and checks that the
-//! checkpoint is plausible. Read-only.
+//! `check`: cross-checks every commit log record, consume queue entry and key index item in one scan of the log, and
+//! checks that the checkpoint is plausible. Read-only.
 //!
-//! After an unclean shutdown, the derived files may lag behind the log, and the log may end in a torn record. The next start repairs both.
-//! In that case, a mismatch in data that the checkpoint does not cover is reported as a note, not as a fault.
+//! After an unclean shutdown, the derived files may lag behind the log, and the log may end in a torn record. The next
+//! start repairs both. In that case, a mismatch in data that the checkpoint does not cover is reported as a note, not
+//! as a fault.
 mod index;
 mod queues;
 mod units;
@@ -43,11 +44,12 @@ pub(crate) fn main(args: CheckArgs, read_config: ReadConfig) -> Result<i32, Tool
     Ok(if report.fault_count == 0 { SOUND } else { DAMAGED })
 }
 
-/// What a stop left behind.
+/// The state of the store after the broker's last shutdown.
 struct Stop {
     clean: bool,
     checkpoint: Checkpoint,
-    /// Entries of records below are vouched for.
+    /// Records below this commit log offset must have their consume queue entries on disk. `u64::MAX` after a clean
+    /// shutdown.
     settled_below: u64,
 }
 
@@ -113,7 +115,7 @@ fn check(held: &Held) -> Result<Report, ToolError> {
     Ok(report)
 }
 
-/// `name` has its directory already if there are several.
+/// Returns a segment's path for the report. With several log directories, `name` already includes the directory.
 fn log_file(log: &Parts, name: &str) -> String {
     if log.dirs.len() > 1 { name.to_owned() } else { format!("commitlog/{name}") }
 }
@@ -142,7 +144,7 @@ fn read_stop(held: &Held, report: &mut Report) -> Result<Stop, ToolError> {
     Ok(Stop { clean, checkpoint, settled_below })
 }
 
-/// Faults are reported at the field's byte offset in the checkpoint file.
+/// Checks the checkpoint against the log. Faults are reported at the field's byte offset in the checkpoint file.
 fn judge_checkpoint(c: &Checkpoint, known_met: bool, last_ms: Option<i64>, report: &mut Report) {
     let mut fault = |at, what| report.fault(Fault { file: "checkpoint".to_owned(), at, what });
     if !known_met {

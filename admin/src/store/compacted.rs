@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::derived::compaction;
 
-/// None if `dir` is no directory.
+/// Returns the sorted paths in `dir`, or an empty list if `dir` is not a directory.
 fn paths_in(dir: &Path) -> Result<Vec<PathBuf>, ToolError> {
     if !dir.is_dir() {
         return Ok(Vec::new());
@@ -37,7 +37,7 @@ fn walk(topic: &Path, mut each: impl FnMut(&Record<'_>) -> Result<(), ToolError>
     Ok(damaged)
 }
 
-/// As [`walk`], by the topic's name.
+/// Like [`walk`], but finds the topic's directory by the topic name.
 pub(super) fn each_record(
     root: &Path,
     topic: &str,

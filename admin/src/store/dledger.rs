@@ -1,10 +1,12 @@
-//! Reads the log of a broker in DLedger mode (enableDLegerCommitLog, Apache 4.5 and later), where each record is the body of a DLedger
-//! entry. Such a store is supported only for exporting its messages. The layout follows files written by DLedger 0.3.2.
+//! Reads the log of a broker in DLedger mode (`enableDLegerCommitLog`, Apache 4.5 and later), where each record is the
+//! body of a DLedger entry. Such a store is supported only for exporting its messages. The layout follows files written
+//! by DLedger 0.3.2.
 //!
 //! Entries are contiguous and big-endian:
 //!
 //! | at | bytes | field |
-//! | 0  | 4     | magic: 1 = message, 2 = no-op (a new leader's first entry), 3 = membership change, -1 = padding to the end of the file |
+//! | -- | ----- | ----- |
+//! | 0  | 4     | magic |
 //! | 4  | 4     | entry size including this header; for magic -1, the bytes left in the file |
 //! | 8  | 8     | index |
 //! | 16 | 8     | term |
@@ -14,6 +16,9 @@
 //! | 40 | 4     | body CRC; not set by brokers |
 //! | 44 | 4     | body size |
 //! | 48 | n     | body: a record whose physical offset equals its own position |
+//!
+//! The magic is 1 for a message, 2 for a no-op (a new leader's first entry), 3 for a membership change, and -1 for
+//! padding to the end of the file.
 use super::ToolError;
 use super::bar::Bar;
 use super::files::{Part, Parts, names, read_at};
@@ -27,13 +32,12 @@ const BLANK_BYTES_MIN: usize = 8;
 const BLANK: i32 = -1;
 const MESSAGE: i32 = 1;
 const MAGICS: std::ops::RangeInclusive<i32> = 1..=3;
-/// Bytes of one read.
 const READ_BYTES: usize = 1 << 20;
 
-/// What is met on the way through a log.
+/// An item found while scanning a DLedger log.
 pub(crate) enum Met<'a> {
     Record(Record<'a>),
-    /// No entry from `at` to `to`, where the next whole one stands, or the next file.
+    /// A damaged range from `at` to `to`, where the next intact entry or the next file starts.
     Bad {
         at: u64,
         to: u64,
@@ -41,11 +45,11 @@ pub(crate) enum Met<'a> {
     },
 }
 
-/// The directories with such a log at `root`: that of a broker (`dledger-n0/data`, one a replica that ran there), of one replica (`data`),
-/// or the files themselves.
+/// Finds the DLedger data directories at `root`. `root` may be a broker's store (with a directory like
+/// `dledger-n0/data` for each replica that ran there), one replica's directory, or a `data` directory itself.
 ///
 /// # Errors
-/// A directory that cannot be listed.
+/// Fails if a directory cannot be listed.
 pub(crate) fn data_dirs(root: &Path) -> Result<Vec<PathBuf>, ToolError> {
     let replicas = names(root)?.into_iter().filter(|name| name.starts_with("dledger-"));
     let mut dirs: Vec<PathBuf> = replicas.map(|name| root.join(name).join("data")).filter(|dir| dir.is_dir()).collect();
@@ -58,11 +62,11 @@ pub(crate) fn data_dirs(root: &Path) -> Result<Vec<PathBuf>, ToolError> {
     Ok(dirs)
 }
 
-/// Gives `take` every record of a log, in its order, until it says false. Those of the last entries may not be committed: a broker that was
-/// killed has perhaps not acknowledged them.
+/// Passes every record and damaged range to `take`, in log order, until `take` returns false. If the broker was killed,
+/// the last records may be uncommitted and unacknowledged.
 ///
 /// # Errors
-/// A file that cannot be read; what `take` says.
+/// Fails if a file cannot be read or `take` fails.
 pub(crate) fn walk(dir: &Path, mut take: impl FnMut(Met<'_>) -> Result<bool, ToolError>) -> Result<(), ToolError> {
     let log = Parts::list(dir)?;
     let mut bar = Bar::new("DLedger log", log.first(), log.end());
@@ -101,14 +105,14 @@ pub(crate) fn walk(dir: &Path, mut take: impl FnMut(Met<'_>) -> Result<bool, Too
 }
 
 enum Look {
-    /// An entry with a record, of so many bytes.
+    /// An entry that holds a record, with the entry's size in bytes.
     Record(usize),
-    /// An entry without, or the rest of the file.
+    /// An entry without a record, or end-of-file padding, with its size in bytes.
     Other(usize),
     Bad(&'static str),
 }
 
-/// A file, and the part of it that was read last.
+/// An open log file with a read buffer.
 struct Window {
     part: Part,
     path: PathBuf,
@@ -123,7 +127,7 @@ impl Window {
         Ok(Window { part, path, file, buf: Vec::new(), buf_at: part.start })
     }
 
-    /// What is read from `at` on: at least `need` bytes, or all up to the file's end.
+    /// Returns the bytes from offset `at` on: at least `need` bytes, or all up to the end of the file.
     fn load(&mut self, at: u64, need: usize) -> Result<&[u8], ToolError> {
         let rest = (self.part.end() - at) as usize;
         let end = at + need.min(rest) as u64;
@@ -180,7 +184,7 @@ impl Window {
         })
     }
 
-    /// The record of the entry at `at`, which has one.
+    /// Returns the record in the entry at `at`, which `look` must have validated.
     fn record(&mut self, at: u64, bytes: usize) -> Result<Record<'_>, ToolError> {
         let body = &self.load(at, bytes)?[HEAD_BYTES..bytes];
         match record::parse(body, false) {
@@ -189,13 +193,13 @@ impl Window {
         }
     }
 
-    /// The next whole entry of the file behind `at`: one says where it stands.
+    /// Finds the next intact entry after `at` in this file, by searching for a header that contains its own position.
     fn find_next(&mut self, at: u64) -> Result<Option<u64>, ToolError> {
         let mut from = at + 1;
         while from + HEAD_BYTES as u64 <= self.part.end() {
             let bytes = self.load(from, HEAD_BYTES)?;
             if bytes.len() < HEAD_BYTES {
-                return Ok(None); // the file was cut since it was listed
+                return Ok(None); // The file was truncated after it was listed.
             }
             let starts = bytes.len() - HEAD_BYTES + 1;
             let Some(n) = (0..starts).find(|n| position(&bytes[*n..]) == from + *n as u64) else {

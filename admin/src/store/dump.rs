@@ -1,5 +1,5 @@
-//! `dump` and `export`: write records as JSON lines, in log order. Damaged ranges are reported on standard error and skipped. `export` also
-//! reads DLedger logs.
+//! `dump` and `export`: write records as JSON lines, in log order. Damaged ranges are reported on standard error and
+//! skipped. `export` also reads DLedger logs.
 use super::bar::Bar;
 use super::dledger::{self, Met};
 use super::files::Parts;
@@ -111,16 +111,17 @@ fn line<'a>(record: &Record<'a>, body: Body) -> Line<'a> {
     }
 }
 
-/// Prints the records that a filter takes.
+/// Prints the records that match a filter.
 struct Printer<'a, W> {
     filter: &'a Filter,
     body: Body,
     limit: u64,
     out: W,
     records: u64,
-    /// Stretches of the log that hold no record.
+    /// The number of damaged log ranges and damaged compaction files.
     damaged: u64,
-    /// By queue, behind the last compacted message that was printed. A crash may have left such a message in the log too.
+    /// For each queue id, the queue offset after the last compacted message printed. It prevents duplicates, because a
+    /// crash may have left such a message in the log too.
     compacted_to: BTreeMap<i32, i64>,
 }
 
@@ -149,7 +150,7 @@ impl<'a, W: Write> Printer<'a, W> {
         eprintln!("uringmq store: no record from offset {at} to {to}: {what}");
     }
 
-    /// The shell's status.
+    /// Returns the process exit status.
     fn status(&self) -> i32 {
         if self.damaged == 0 { SOUND } else { DAMAGED }
     }
@@ -194,7 +195,6 @@ fn print_compacted<W: Write>(root: &Path, topic: &str, printer: &mut Printer<'_,
     Ok(())
 }
 
-/// A log of DLedger's.
 fn print_dledger<W: Write>(dir: &Path, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
     dledger::walk(dir, |met| {
         match met {
@@ -206,7 +206,8 @@ fn print_dledger<W: Write>(dir: &Path, printer: &mut Printer<'_, W>) -> Result<(
     printer.out.flush().map_err(ToolError::Output)
 }
 
-/// Where the walk may start: files whose next one begins before the wanted time hold nothing of it.
+/// Returns the offset at which the scan can start. A segment is skipped if the next segment's first record is older
+/// than `--from`.
 fn skipped_by_time(log: &Parts, filter: &Filter) -> Result<u64, ToolError> {
     let mut start = log.first();
     let Some(from_ms) = filter.from else { return Ok(start) };
@@ -241,7 +242,7 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
         true => args.place.hold_to_read(read_config)?,
         false => args.place.hold_any_to_read(read_config)?,
     };
-    // Of a replica's own directory the lock is in the store around it.
+    // If the path is a replica's directory, the lock file is in the enclosing store.
     let _around = match dledger.first().and_then(|dir| dir.parent()?.parent()) {
         Some(store) if store != args.place.root => lock::lock_to_read(store)?,
         _ => None,
@@ -257,7 +258,8 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
     let filter = Filter { topic: Some(args.topic.clone()), ..Filter::default() };
     let mut printer = Printer::new(&filter, args.body, u64::MAX, out);
     print_compacted(&held.root, &args.topic, &mut printer)?;
-    print(&held, None, &mut printer)?; // with DLedger: what is older than it
+    // In a DLedger store, the plain commit log holds the messages from before DLedger was enabled.
+    print(&held, None, &mut printer)?;
     for dir in &dledger {
         print_dledger(dir, &mut printer)?;
     }

@@ -1,5 +1,5 @@
-//! Lists and reads a sequence of equal-sized files that form one address space, such as commit log segments or the files of a consume
-//! queue. Read-only.
+//! Lists and reads a sequence of equal-sized files that form one address space, such as commit log segments or the
+//! files of a consume queue. Read-only.
 use super::ToolError;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
@@ -14,16 +14,16 @@ use uringmq_store::journal;
 use uringmq_store::lock;
 use uringmq_store::segment::Contents;
 
-/// Bytes of one read of a whole file.
+/// The size of each read while scanning a whole file.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// One file as it was found.
+/// One file of the sequence, such as a commit log segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// Offset of its first byte: its name.
+    /// The offset of the file's first byte, which is also the file name.
     pub(crate) start: u64,
     pub(crate) bytes: u64,
-    /// Its index in [`Parts::dirs`].
+    /// The index of the file's directory in [`Parts::dirs`].
     pub(crate) dir: usize,
 }
 
@@ -33,16 +33,16 @@ impl Part {
     }
 }
 
-/// The files of one or more directories by their starts.
+/// The files of one or more directories, sorted by start offset.
 #[derive(Clone, Debug)]
 pub(crate) struct Parts {
     pub(crate) dirs: Vec<PathBuf>,
-    /// The length that most of them have; 0 without any.
+    /// The most common file size, or 0 if there are no files.
     pub(crate) file_bytes: u64,
     pub(crate) parts: Vec<Part>,
-    /// What is wrong with names and lengths: file name, and what.
+    /// Problems with file names and sizes, as (file name, description).
     pub(crate) odd: Vec<(String, String)>,
-    /// Second copies of a file that hold no record, which a start removes.
+    /// Duplicate segment files that hold no records. The broker removes them at startup.
     pub(crate) spare: Vec<PathBuf>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn file_name(start: u64) -> String {
     format!("{start:020}")
 }
 
-/// Names in a directory, sorted; none when it does not exist.
+/// Returns the sorted names in a directory, or an empty list if the directory does not exist.
 pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ToolError> {
     let listed = match fs::read_dir(dir) {
         Ok(listed) => listed,
@@ -61,7 +61,7 @@ pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ToolError> {
     for entry in listed {
         let entry = entry.map_err(ToolError::io("list", dir))?;
         if entry.file_name() == lock::GUARD {
-            continue; // left by a broker that was killed; it leads nowhere
+            continue; // A dangling guard symlink left by a killed broker.
         }
         names.push(entry.file_name().to_string_lossy().into_owned());
     }
@@ -99,7 +99,7 @@ impl Parts {
         Ok(parts)
     }
 
-    /// How a report names a file: by its whole path if there are several directories.
+    /// Returns a file's name for reports, which is its full path if there are several directories.
     fn name_in(&self, dir: usize, name: &str) -> String {
         if self.dirs.len() > 1 { self.dirs[dir].join(name).display().to_string() } else { name.to_owned() }
     }
@@ -108,7 +108,7 @@ impl Parts {
         self.name_in(part.dir, &file_name(part.start))
     }
 
-    /// Of a segment that is in several directories, keeps the copy that a start would keep.
+    /// If a segment exists in several directories, keeps only the copy that the broker would keep at startup.
     fn drop_copies(&mut self) -> Result<(), ToolError> {
         for copies in std::mem::take(&mut self.parts).chunk_by(|one, other| one.start == other.start) {
             let mut ranked = Vec::new();
@@ -143,7 +143,8 @@ impl Parts {
         Ok(found)
     }
 
-    /// Notes lengths and starts that do not fit; what overlaps the file before it is left out.
+    /// Records wrong sizes, gaps and overlaps in `odd`. A file that overlaps the previous file is dropped from the
+    /// list.
     fn judge(&mut self) {
         let mut kept: Vec<Part> = Vec::new();
         for part in std::mem::take(&mut self.parts) {
@@ -176,13 +177,13 @@ impl Parts {
         self.parts.last().map_or(0, Part::end)
     }
 
-    /// The file that holds an offset; `None` outside of all.
+    /// Returns the file that contains offset `at`, if any.
     pub(crate) fn part_of(&self, at: u64) -> Option<Part> {
         let after = self.parts.partition_point(|part| part.start <= at);
         self.parts[..after].last().copied().filter(|part| at < part.end())
     }
 
-    /// The first file that begins behind an offset.
+    /// Returns the first file that starts after offset `at`.
     pub(crate) fn part_after(&self, at: u64) -> Option<Part> {
         self.parts.get(self.parts.partition_point(|part| part.start <= at)).copied()
     }
@@ -194,7 +195,7 @@ impl Parts {
     }
 }
 
-/// The topics of `topics.json` and which kind of queues they have; `None` when it cannot be read.
+/// Returns the consume queue kind of each topic in `topics.json`, or `None` if the file is missing or invalid.
 pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, Form>>, ToolError> {
     let path = root.join("config").join("topics.json");
     let text = match fs::read(&path) {
@@ -214,12 +215,12 @@ pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, Form>>, 
     Ok(file.map(|file| file.topic_config_table.iter().map(|(name, topic)| (name.clone(), form(topic))).collect()))
 }
 
-/// Whether there are light queues, in which records of other topics are, too.
+/// Whether the store has light queues (LMQ), which index records of other topics.
 pub(crate) fn has_lights(root: &Path) -> Result<bool, ToolError> {
     Ok(names(&root.join(Form::Plain.dir()))?.iter().any(|name| name.starts_with(LMQ_PREFIX)))
 }
 
-/// Fills `out` from `at` on, as far as the file goes; the bytes read.
+/// Reads from byte `at` until `out` is full or the file ends. Returns the number of bytes read.
 pub(crate) fn read_at(file: &mut File, at: u64, out: &mut [u8]) -> std::io::Result<usize> {
     file.seek(SeekFrom::Start(at))?;
     let mut done = 0;
@@ -234,8 +235,8 @@ pub(crate) fn read_at(file: &mut File, at: u64, out: &mut [u8]) -> std::io::Resu
     Ok(done)
 }
 
-/// Where the next bytes that are not a hole of a sparse file begin, at or behind `at`; `None` when there are none. A filesystem that
-/// cannot tell has no holes.
+/// Returns the first position at or after `at` that is not in a hole of a sparse file, or `None` if no data follows.
+/// Returns `at` if the filesystem does not support `SEEK_DATA`.
 pub(crate) fn data_from(file: &File, at: u64) -> std::io::Result<Option<u64>> {
     // SAFETY: plain system call on a descriptor that is open while `file` lives.
     let found = unsafe { libc::lseek(file.as_raw_fd(), at as libc::off_t, libc::SEEK_DATA) };

@@ -1,7 +1,7 @@
 //! Scans the commit log record by record and skips damaged ranges.
 //!
-//! Each record stores its own offset, so the next intact record after damage can be identified reliably: its header, CRC and stored offset
-//! must all be valid.
+//! Each record stores its own offset, so the next intact record after damage can be identified reliably: its header,
+//! CRC and stored offset must all be valid.
 use super::ToolError;
 use super::files::{Part, Parts, read_at};
 use memchr::memmem::Finder;
@@ -9,21 +9,20 @@ use std::fs::File;
 use std::path::PathBuf;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, MAGIC_V1, MAGIC_V2, Record, RecordError};
 
-/// Bytes of one read.
 const READ_BYTES: usize = 1 << 20;
-/// A size above this is taken for damage.
+/// A record that claims a larger size is treated as damaged.
 const RECORD_BYTES_MAX: usize = 256 << 20;
-/// From the start of a record to its magic.
+/// The byte offset of the magic code within a record.
 const MAGIC_AT: usize = 4;
 
-/// What a step of the walk met.
+/// The result of one step of a log scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A whole record: [`Walk::record`].
+    /// An intact record, available from [`Walk::record`].
     Record,
-    /// No record from `at` to `to`, where the next whole one stands.
+    /// A damaged range from `at` to `to`, where the next intact record starts.
     Bad { at: u64, to: u64, what: &'static str },
-    /// Nothing more. `torn` says what stands at the end instead of zeros.
+    /// The end of the log. If the last record is not followed by zeros, `torn` describes the damage.
     End { torn: Option<&'static str> },
 }
 
@@ -32,7 +31,6 @@ enum Look {
     Blank(u64),
     Zeros,
     Bad(&'static str),
-    /// The end of the file.
     FileEnd,
 }
 
@@ -40,9 +38,9 @@ pub(crate) struct Walk<'a> {
     log: &'a Parts,
     check_crc: bool,
     at: u64,
-    /// Length of the record at `at`, once it was met.
+    /// The size of the current record, or 0 if the last step found no record.
     met: usize,
-    /// The open file.
+    /// The segment that is currently open.
     part: Option<Part>,
     file: Option<(PathBuf, File)>,
     buf: Vec<u8>,
@@ -52,7 +50,7 @@ pub(crate) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// From `at`, which is where a record starts, or the start of a file.
+    /// Starts a scan at offset `at`, which must be the start of a record or of a segment.
     pub(crate) fn new(log: &'a Parts, at: u64, check_crc: bool) -> Self {
         const COMMON: &[u8] = &[0xDA, 0xA3, 0x20];
         Walk {
@@ -69,15 +67,15 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Where the walk is: at the record that was met, or at the end.
+    /// Returns the offset of the current record, or the end of the log once the scan has finished.
     pub(crate) fn at(&self) -> u64 {
         self.at
     }
 
-    /// The record that [`Walk::next`] met.
+    /// Returns the record that [`Walk::next`] just found.
     ///
     /// # Panics
-    /// When it met something else.
+    /// Panics if the last step did not find a record.
     pub(crate) fn record(&self) -> Record<'_> {
         let from = (self.at - self.buf_at) as usize;
         match record::parse(&self.buf[from..from + self.met], false) {
@@ -115,7 +113,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Opens the file that holds `at`, or the next one; false behind the last.
+    /// Opens the segment that contains `at`, or else the next segment. Returns false after the last segment.
     fn enter(&mut self) -> Result<bool, ToolError> {
         if self.part.is_some_and(|part| part.start <= self.at && self.at < part.end()) {
             return Ok(true);
@@ -133,13 +131,13 @@ impl<'a> Walk<'a> {
         self.part.expect("entered")
     }
 
-    /// Where the file should end: a file that was cut short still has its place.
+    /// Returns the offset at which the current segment should end, even if its file was truncated.
     fn place_end(&self) -> u64 {
         let part = self.part();
         part.start + part.bytes.max(self.log.file_bytes)
     }
 
-    /// Has at least `need` bytes from `at` in the buffer, or all up to the file's end.
+    /// Returns the bytes from the current offset on: at least `need` bytes, or all up to the end of the file.
     fn load(&mut self, need: usize) -> Result<&[u8], ToolError> {
         let part = self.part();
         if self.at < self.buf_at || self.at > self.buf_at + self.buf.len() as u64 {
@@ -189,10 +187,11 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// To the next whole record; without one the log ends here.
+    /// Skips to the next intact record. If there is none, the log ends at the current offset.
     fn step_over(&mut self, what: &'static str, zeros: bool) -> Result<Step, ToolError> {
         let bad = self.at;
-        let crc = std::mem::replace(&mut self.check_crc, true); // a record of chance must not be taken
+        // Always check CRCs here, to reject bytes that only happen to look like a record.
+        let crc = std::mem::replace(&mut self.check_crc, true);
         let found = self.find_next()?;
         self.check_crc = crc;
         if found {
@@ -220,10 +219,11 @@ impl<'a> Walk<'a> {
                     }
                     self.at = here + (found - MAGIC_AT) as u64 + 1;
                 }
-                // Too near to the front for a head: its first bytes were passed already.
+                // This magic code would belong to a record that starts before the current offset, which was already
+                // checked.
                 None if finder.find(bytes).is_some() => self.at += 1,
                 None if here + seen as u64 >= part.end() => self.at = part.end(),
-                // The last bytes may be a head that goes on in the next read.
+                // Overlap the reads, because a record header may span two of them.
                 None => self.at += seen.saturating_sub(2 * MAGIC_AT).max(1) as u64,
             }
         }

@@ -1,8 +1,8 @@
-//! `uringmq store check|dump|stat|rebuild|replay|export PATH`: inspects the store of a stopped UringMQ or Apache broker, or rebuilds its derived
-//! files.
+//! `uringmq store check|dump|stat|rebuild|replay|export PATH`: inspects the store of a stopped UringMQ or Apache
+//! broker, or rebuilds its derived files.
 //!
-//! The commands use plain blocking reads and hold the store lock, so no broker can use the store meanwhile. Read-only commands take a
-//! shared lock and never write to the store. `rebuild` and `replay` take an exclusive lock.
+//! The commands use plain blocking reads and hold the store lock, so no broker can use the store meanwhile. Read-only
+//! commands take a shared lock and never write to the store. `rebuild` and `replay` take an exclusive lock.
 mod bar;
 mod check;
 mod compacted;
@@ -95,15 +95,16 @@ impl ToolError {
     }
 }
 
-/// Reads a broker's properties file; without one, what a broker does without one.
+/// A function that reads the store configuration from a broker's properties file, or returns the broker's defaults if
+/// given `None`.
 pub type ReadConfig = fn(Option<&Path>) -> Result<StoreConfig, String>;
 
-/// How the outcome is told to the shell.
+/// The exit status for an undamaged store.
 const SOUND: i32 = 0;
 const DAMAGED: i32 = 1;
 const FAILED: i32 = 2;
 
-/// Runs what `args` ask for; the exit code of the process.
+/// Runs the subcommand and returns the exit status.
 pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
     let outcome = match args.what {
         What::Check(args) => check::main(args, read_config),
@@ -115,7 +116,7 @@ pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
     };
     match outcome {
         Ok(status) => status,
-        // `| head` has seen enough.
+        // A reader such as `head` closed the pipe, which is not an error.
         Err(ToolError::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => SOUND,
         Err(e) => {
             eprintln!("uringmq store: {e}");
@@ -131,7 +132,7 @@ fn on_executor<T: Send + 'static, F: Future<Output = Result<T, ToolError>> + 'st
     LocalExecutorBuilder::new(Placement::Unbound).spawn(job).map_err(failed)?.join().map_err(failed)?
 }
 
-/// A store whose lock is held, for reading.
+/// A store whose lock is held for as long as this value lives.
 struct Held {
     root: PathBuf,
     config: Option<StoreConfig>,
@@ -152,7 +153,7 @@ impl Place {
     fn config(&self, read_config: ReadConfig) -> Result<Option<StoreConfig>, ToolError> {
         let Some(file) = &self.config_file else { return Ok(None) };
         let mut config = read_config(Some(file)).map_err(ToolError::Unusable)?;
-        // The store may have been moved.
+        // The store may have been moved, so rebase the default log directory onto the path from the command line.
         let (dirs, inside) = (config.log_dirs(), config.root.join("commitlog"));
         let moved = |dir: &PathBuf| if *dir == inside { self.root.join("commitlog") } else { dir.clone() };
         config.commit_log_dir =
@@ -161,10 +162,11 @@ impl Place {
         Ok(Some(config))
     }
 
-    /// The log's directories must be there: a mistyped path is no sound store.
+    /// Fails if the commit log directories are missing, so that a mistyped path is not reported as an undamaged store.
     fn require_log(&self, held: &Held) -> Result<(), ToolError> {
         let (root, dirs) = (self.root.display(), held.log_dirs());
-        // The recorded paths are not used instead: in a copy of a store they lead to the original's log.
+        // Do not fall back on the directories recorded in the store: in a copied store they point to the original's
+        // log.
         if held.config.is_none() && self.root.join(known_dirs::RECORD).exists() {
             let what = "the commit log is in several directories; pass the broker's properties file with -c";
             return Err(ToolError::Unusable(format!("{root}: {what}")));
@@ -184,7 +186,7 @@ impl Place {
         Ok(held)
     }
 
-    /// Also a store that has its log elsewhere.
+    /// Takes the shared lock without requiring a commit log directory, which a DLedger store may lack.
     fn hold_any_to_read(&self, read_config: ReadConfig) -> Result<Held, ToolError> {
         let config = self.config(read_config)?;
         let held = Held { root: self.root.clone(), config, _lock: lock::lock_to_read(&self.root)? };

@@ -1,8 +1,8 @@
-//! `rebuild`: recreates the consume queues, key index and checkpoint from the commit log alone. It runs the broker's own recovery on the
-//! log with an empty staging directory as the store, then replaces the old files with the new ones.
+//! `rebuild`: recreates the consume queues, key index and checkpoint from the commit log alone. It runs the broker's
+//! own recovery on the log with an empty staging directory as the store, then replaces the old files with the new ones.
 //!
-//! Before the first file moves, the store is marked as running and given an empty checkpoint. A crash during the replacement therefore only
-//! makes the next start rebuild everything.
+//! Before the first file moves, the store is marked as running and given an empty checkpoint. A crash during the
+//! replacement therefore only makes the next start rebuild everything.
 use super::bar::Bar;
 use super::check;
 use super::files::{Parts, has_lights, names, topic_forms};
@@ -20,11 +20,12 @@ use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::open::Opened;
 use uringmq_store::{EXTENSION_DIR, StoreConfig, open};
 
-/// Where the new files grow; a leftover of a rebuild that was broken off is removed.
+/// The staging directory for the new files. Leftovers of an interrupted rebuild are removed first.
 const BESIDE: &str = "rebuild.new";
-/// Where the old ones go until they are removed.
+/// The directory that holds the replaced files until they are deleted.
 const OLD: &str = "rebuild.old";
-/// An extension is not built again: without its units queues filter by the records themselves.
+/// The directories that a rebuild replaces. `consumequeue_ext` is removed but not rebuilt; without it, filters are
+/// evaluated on the records themselves.
 const DERIVED: [&str; 4] = [Form::Plain.dir(), EXTENSION_DIR, Form::Batch.dir(), "index"];
 
 #[derive(Args, Debug)]
@@ -54,7 +55,8 @@ pub(crate) fn main(args: RebuildArgs, read_config: ReadConfig) -> Result<i32, To
     Ok(SOUND)
 }
 
-/// The sizes that the store has now, over Apache's defaults, unless the broker's file says them.
+/// Returns the configuration for the rebuild. Without a broker properties file, file sizes are inferred from the
+/// existing store, falling back on Apache's defaults.
 fn config(held: &Held, log: &Parts, read_config: ReadConfig) -> Result<StoreConfig, ToolError> {
     let mut config = match &held.config {
         Some(config) => config.clone(),
@@ -75,7 +77,7 @@ fn config(held: &Held, log: &Parts, read_config: ReadConfig) -> Result<StoreConf
     };
     config.topic_forms = topic_forms(&held.root)?.unwrap_or_default();
     for topic in names(&held.root.join(Form::Batch.dir()))? {
-        config.topic_forms.entry(topic).or_insert(Form::Batch); // of a topic that is no more
+        config.topic_forms.entry(topic).or_insert(Form::Batch); // The topic may have been deleted.
     }
     config.commit_log_dir = held.log_dirs().pack();
     config.root = held.root.join(BESIDE);
@@ -83,7 +85,7 @@ fn config(held: &Held, log: &Parts, read_config: ReadConfig) -> Result<StoreConf
     Ok(config)
 }
 
-/// The length of the first queue file of this kind that there is.
+/// Returns the file size of the first well-formed consume queue of this kind, if any.
 fn queue_file_bytes(root: &Path, form: Form) -> Result<Option<u64>, ToolError> {
     let dir = root.join(form.dir());
     for topic in names(&dir)? {
@@ -97,7 +99,7 @@ fn queue_file_bytes(root: &Path, form: Form) -> Result<Option<u64>, ToolError> {
     Ok(None)
 }
 
-/// Where the newest whole record of the log starts: damage below it is stepped over.
+/// Returns the offset of the last intact record in the log. The rebuild skips damage below this offset.
 fn last_record(log: &Parts) -> Result<Option<u64>, ToolError> {
     for part in log.parts.iter().rev() {
         let mut walk = Walk::new(log, part.start, true);
@@ -122,7 +124,7 @@ async fn rebuild(held: &Held, config: StoreConfig, last: Option<u64>) -> Result<
         remove_dir(dir)?;
         fs::create_dir(dir).map_err(ToolError::io("create", dir))?;
     }
-    // Recovery judges the log's directories as a start of this store would.
+    // Copy these files so that recovery validates the log directories as it would at a normal startup.
     for name in [known_dirs::RECORD, known_dirs::ACCEPT_LOSS].into_iter().filter(|name| root.join(name).exists()) {
         let copied =
             fs::create_dir_all(beside.join("config")).and_then(|()| fs::copy(root.join(name), beside.join(name)));
@@ -137,7 +139,8 @@ async fn rebuild(held: &Held, config: StoreConfig, last: Option<u64>) -> Result<
             .await?;
     drop(bar);
     let clean = !checkpoint::is_marked_running(&io, root).await?;
-    // After an unclean stop only what was vouched for before is so again: the next start looks at the rest.
+    // After an unclean shutdown, restore the old checkpoint, so that the next startup still verifies everything after
+    // it.
     let vouched = checkpoint::read_or_nothing(&io, if clean { &beside } else { root }).await?;
     checkpoint::mark_running(&io, root).await?;
     checkpoint::write(&io, root, &Checkpoint::default()).await?;

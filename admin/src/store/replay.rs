@@ -1,5 +1,6 @@
-//! `replay`: writes the messages that a killed broker acknowledged from its ring (`asyncFlushAck=MEMORY`) to the commit log, and folds
-//! the journals of its tables. A UringMQ broker does this itself when it starts; the Apache broker knows neither.
+//! `replay`: writes the messages that a killed broker acknowledged from its shared-memory ring (`asyncFlushAck=MEMORY`)
+//! to the commit log, and merges the topic and group journals into their JSON files. UringMQ does both at startup; the
+//! Apache broker reads neither the ring nor the journals.
 use super::{DAMAGED, Place, ReadConfig, SOUND, ToolError, on_executor};
 use clap::Args;
 use std::path::Path;
@@ -29,7 +30,7 @@ pub(crate) fn main(args: ReplayArgs, read_config: ReadConfig) -> Result<i32, Too
     Ok(if replayed.may_have_lost() || folded.contains(&false) { DAMAGED } else { SOUND })
 }
 
-/// Whether the table has all changes of its journal now.
+/// Merges a metadata journal into its JSON file. Returns false if some changes could not be applied.
 fn fold<T: Journaled>(root: &Path) -> Result<bool, ToolError> {
     let root = root.to_owned();
     match on_executor(move || async move { Ok(journal::fold::<_, T>(&GlommioIo::starting(), &root).await?) })? {

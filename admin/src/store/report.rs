@@ -2,15 +2,15 @@
 use serde::Serialize;
 use std::io::{self, Write};
 
-/// Told in full; more are counted.
+/// The maximum number of faults, and of remarks, that are listed. Further faults are only counted.
 const TOLD_MAX: usize = 1000;
 
-/// Something that is wrong, at its place.
+/// An inconsistency in the store, with its location.
 #[derive(Serialize, Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fault {
-    /// Path below the store.
+    /// The file's path, relative to the store root.
     pub(crate) file: String,
-    /// Byte of that file.
+    /// The byte offset within the file.
     pub(crate) at: u64,
     pub(crate) what: String,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Report {
     pub(crate) index_items: u64,
     pub(crate) fault_count: u64,
     pub(crate) faults: Vec<Fault>,
-    /// What is no damage, but worth knowing.
+    /// Informational findings that are not damage.
     pub(crate) remarks: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ impl Report {
         }
     }
 
-    /// A fault, or only a remark when the next start puts it right without loss.
+    /// Records a fault. If `heals` is set, the next broker startup repairs it without loss, so it is only a remark.
     pub(crate) fn found(&mut self, heals: bool, fault: Fault) {
         match heals {
             true => self.remark(format!(

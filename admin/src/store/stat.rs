@@ -29,7 +29,7 @@ pub(crate) struct StatArgs {
 #[derive(Serialize, Default)]
 struct Count {
     messages: u64,
-    /// Of records, whole.
+    /// The total size of the records, including headers and properties.
     bytes: u64,
     oldest_ms: i64,
     newest_ms: i64,
@@ -50,7 +50,7 @@ impl Count {
 struct Queue {
     #[serde(flatten)]
     count: Count,
-    /// Of the messages that are in the log.
+    /// The queue offset of the first message that is still in the log.
     min_offset: i64,
     max_offset: i64,
 }
@@ -72,10 +72,10 @@ struct Stat {
     segment_bytes: u64,
     min_offset: u64,
     end_offset: u64,
-    /// Bytes of the log that hold no record and should.
+    /// The total size of the damaged ranges in the log.
     damaged_bytes: u64,
     index_files: usize,
-    /// Of the queues' extensions.
+    /// The number of `consumequeue_ext` files.
     extension_files: usize,
     #[serde(flatten)]
     count: Count,
@@ -83,7 +83,7 @@ struct Stat {
 }
 
 impl Stat {
-    /// A record in one queue.
+    /// Counts a record for one queue and its topic.
     fn add(&mut self, d: &Dispatch<'_>, queue_id: i32, batch: bool) {
         if !self.topics.contains_key(d.topic) {
             self.topics.insert(d.topic.to_owned(), Topic::default());
@@ -116,7 +116,7 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
     for (index, dir) in log.dirs.iter().enumerate().filter(|_| log.dirs.len() > 1) {
         stat.directories.insert(dir.display().to_string(), log.parts.iter().filter(|part| part.dir == index).count());
     }
-    // What is in a light queue, too, counts there as well, but once in all.
+    // A message also counts for each of its light queues, but only once in the store's total.
     let lights = has_lights(&held.root)?;
     let forms = topic_forms(&held.root)?.unwrap_or_default();
     let mut walk = Walk::new(&log, log.first(), false);
@@ -127,7 +127,7 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
                 let r = walk.record();
                 bar.at(walk.at());
                 let d = dispatch::of_record(&r, PhyOffset(walk.at()), &[]);
-                // Only in a batch queue such a record stands for all of its messages.
+                // A batch record counts as several messages only in a batch consume queue.
                 let batch = d.count.is_some() && forms.get(d.topic) != Some(&Form::Plain);
                 let messages = if batch { d.messages() as u64 } else { 1 };
                 stat.count.add((messages, r.bytes), r.store_timestamp_ms);
@@ -147,7 +147,7 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
     Ok(SOUND)
 }
 
-/// Files of all queues below `dir`.
+/// Counts the files in all `topic/queue` directories under `dir`.
 fn extension_files(dir: &Path) -> Result<usize, ToolError> {
     let mut files = 0;
     for topic in names(dir)? {

@@ -1,7 +1,8 @@
-//! The requests and responses of the calls.
+//! The request and response messages of the gRPC methods.
 use super::*;
 
-/// The response of every call that returns only a status. Any other response can be read as one too.
+/// The response of every method that returns only a status. Any other response also decodes as this type, because all
+/// have their status in field 1.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]

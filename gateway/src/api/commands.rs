@@ -1,4 +1,4 @@
-//! What both ends send on a telemetry stream.
+//! The messages that client and server exchange on a telemetry stream.
 use super::*;
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,5 +1,5 @@
-//! The messages of the protobuf package `apache.rocketmq.v2`, declared for prost, so that a build needs no `protoc`. Fields that nobody
-//! reads here are left out, and skipped on the wire.
+//! The messages of the protobuf package `apache.rocketmq.v2`, declared directly for prost so that a build needs no
+//! `protoc`. Unused fields are omitted, and the decoder skips them.
 mod calls;
 mod commands;
 mod enums;
@@ -12,13 +12,13 @@ pub use types::*;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A method's path is this and its name.
+/// The prefix of every method's HTTP/2 path. The method name follows it.
 pub const SERVICE_PATH: &str = "/apache.rocketmq.v2.MessagingService/";
 
-/// Before each message of a stream: whether it is compressed, and its length.
+/// The size of gRPC's message prefix: a 1-byte compression flag and a 4-byte length.
 pub const PREFIX_BYTES: usize = 5;
 
-/// Appends a message with its prefix.
+/// Appends a message to `out`, uncompressed and with its gRPC length prefix.
 pub fn frame(out: &mut Vec<u8>, message: &impl prost::Message) {
     let bytes = message.encoded_len();
     out.reserve(PREFIX_BYTES + bytes);
@@ -27,7 +27,7 @@ pub fn frame(out: &mut Vec<u8>, message: &impl prost::Message) {
     message.encode_raw(out);
 }
 
-/// The metadata of a call.
+/// The names of the gRPC metadata headers.
 pub mod header {
     pub const CLIENT_ID: &str = "x-mq-client-id";
     pub const LANGUAGE: &str = "x-mq-language";

@@ -1,4 +1,4 @@
-//! The parts of requests and responses.
+//! The protobuf types that requests and responses share.
 use super::*;
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use uringmq_remoting::memory::Pool;
 
-/// Half of one of the broker's pools, so that gRPC clients cannot take the memory that remoting clients need.
+/// A memory budget limited to half of one of the broker's pools, so that gRPC clients cannot starve remoting clients.
 pub struct Budget {
     what: &'static str,
     pool: Arc<Pool>,
@@ -15,7 +15,7 @@ pub struct Budget {
 pub struct Budgets {
     pub requests: Arc<Budget>,
     pub responses: Arc<Budget>,
-    /// Clients, their waiting calls and their receipt handles.
+    /// The budget for long-lived state: clients, their waiting calls and their receipt handles.
     pub held: Arc<Budget>,
 }
 
@@ -39,7 +39,8 @@ impl Budget {
         self.used() > self.limit() / 2
     }
 
-    /// Refuses once the budget is used up by others than the asker, who has `own` bytes. So a largest message passes under any ceiling.
+    /// Fails if the budget is exhausted and other callers hold at least a quarter of it. The caller's `own` bytes alone
+    /// never cause a failure, so a maximum-size message passes under any memory limit.
     pub fn check(&self, own: usize) -> Outcome<()> {
         let (used, limit) = (self.used(), self.limit());
         if used < limit || used.saturating_sub(own) < limit / 4 {
@@ -55,13 +56,13 @@ impl Budget {
         charge
     }
 
-    /// As `charge`, if there is room.
+    /// Like `charge`, but fails if the budget is exhausted.
     pub fn take(self: &Arc<Self>, bytes: usize) -> Outcome<Charge> {
         self.check(0).map(|()| self.charge(bytes))
     }
 }
 
-/// Counts bytes until it is dropped.
+/// A guard that counts bytes against a budget until it is dropped.
 pub struct Charge {
     budget: Arc<Budget>,
     bytes: AtomicUsize,
@@ -74,7 +75,7 @@ impl Charge {
         self.budget.pool.add(bytes);
     }
 
-    /// As `add`, and refuses if that was too much.
+    /// Like `add`, but then fails if the budget is exhausted. The bytes stay charged either way.
     pub fn grow(&self, bytes: usize) -> Outcome<()> {
         self.add(bytes);
         self.budget.check(self.bytes.load(Relaxed))

@@ -1,4 +1,4 @@
-//! Checks the names and times in requests.
+//! Validates the names, durations and filter expressions in requests.
 use super::fault::{Fault, Outcome, refuse};
 use crate::api::{Code, Duration, FilterExpression, FilterType, Resource};
 use std::sync::Once;
@@ -10,7 +10,7 @@ pub const LITE_TOPIC_BYTES_MAX: usize = 64;
 const INVISIBLE_MS_MAX: i64 = 12 * 3_600_000;
 const EXPRESSION_BYTES_MAX: usize = 32 * 1024;
 
-/// A namespace is ignored, as by Apache's proxy.
+/// Returns a resource's name. Its namespace is ignored, as in Apache's proxy.
 fn name_of(resource: &Option<Resource>) -> &str {
     static WARNING: Once = Once::new();
     let Some(resource) = resource else { return "" };
@@ -53,7 +53,7 @@ pub fn lite_topic(name: &str) -> Outcome<&str> {
     }
 }
 
-/// Some clients send an empty one for none.
+/// Validates an optional lite topic name. An empty name counts as absent, because some clients send it that way.
 pub fn optional_lite_topic(name: &Option<String>) -> Outcome<Option<&str>> {
     name.as_deref().filter(|name| !name.is_empty()).map(lite_topic).transpose()
 }
@@ -62,7 +62,7 @@ pub fn invisible_ms(given: &Option<Duration>, least: i64) -> Outcome<i64> {
     match given.as_ref().map_or(0, Duration::ms) {
         ms if (least..=INVISIBLE_MS_MAX).contains(&ms) => Ok(ms),
         ms => {
-            // Programs match on the text of Apache's proxy, which comes first.
+            // Start with the error text of Apache's proxy, because applications match on it.
             let size = if ms < least { "small" } else { "large" };
             let limits = format!("invisible_duration is {ms} ms, not {least} to {INVISIBLE_MS_MAX}");
             refuse(Code::IllegalInvisibleTime, format!("the invisibleTime is too {size}: {limits}"))
@@ -70,7 +70,8 @@ pub fn invisible_ms(given: &Option<Duration>, least: i64) -> Outcome<i64> {
     }
 }
 
-/// The broker compiles an SQL expression when it is first used.
+/// Converts a gRPC filter to a remoting subscription. SQL syntax is not checked here: the broker compiles the
+/// expression on first use.
 pub fn subscription(topic: &str, filter: &Option<FilterExpression>) -> Outcome<SubscriptionData> {
     let (text, is_sql) = filter.as_ref().map_or(("", false), |f| (f.expression.trim(), f.kind() == FilterType::Sql));
     let illegal =

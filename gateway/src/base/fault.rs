@@ -1,4 +1,4 @@
-//! Why a call fails, with the codes of Apache's proxy.
+//! The error type of gRPC calls, with the same status codes as Apache's proxy.
 use crate::api::{Code, Status};
 use uringmq_proto::codes::response as rc;
 
@@ -8,19 +8,21 @@ pub type Outcome<T> = Result<T, Fault>;
 pub struct Fault {
     pub code: Code,
     pub message: String,
-    /// The request was not carried out, so another may be tried without the risk of a duplicate.
+    /// Whether the request is known not to have been executed, so that a retry cannot cause a duplicate.
     pub is_unsent: bool,
 }
 
-/// How a broker's refusals of a user begin. It has the same code for a topic or a group that is closed to all.
+/// The remark prefixes of a broker's authentication and authorization errors. The response code alone is ambiguous,
+/// because it is also used for a topic or group that is disabled for everyone.
 const OF_ACCESS: [&str; 5] =
     ["User:", "username", "check signature", "Authorization", "org.apache.rocketmq.acl.common.AclException"];
 
-/// How the refusals of a slave, or of a broker that is stopping, begin.
+/// The remark prefix with which a slave or a stopping broker rejects a request.
 const NOT_SERVING: &str = "[REJECTREQUEST]";
 
 impl Fault {
-    /// Programs look for the name of the code in the text.
+    /// The error text for an expired receipt handle. It includes the status code's name, because applications search
+    /// for that.
     pub const EXPIRED: &str = "receipt handle is expired (INVALID_RECEIPT_HANDLE)";
 
     pub fn new(code: Code, message: impl Into<String>) -> Self {
@@ -31,7 +33,7 @@ impl Fault {
         Fault::new(Code::InternalServerError, message.to_string())
     }
 
-    /// From a remoting response.
+    /// Maps a remoting error response to a gRPC status.
     pub fn of_response(code: i32, remark: Option<&str>) -> Self {
         let remark = remark.map_or_else(|| format!("response code {code}"), str::to_owned);
         let code = match code {
@@ -55,7 +57,7 @@ impl Fault {
         Fault { is_unsent: remark.starts_with(NOT_SERVING), ..Fault::new(code, remark) }
     }
 
-    /// Whether the client has asked for something wrong, rather than met a server in trouble.
+    /// Whether this is a client error (4xxxx) rather than a server error (5xxxx).
     pub fn is_clients(&self) -> bool {
         (self.code as i32) < Code::InternalError as i32
     }

@@ -1,4 +1,4 @@
-//! Checks a producer's message, and gives it the form that the broker stores.
+//! Validates a gRPC producer's message and converts it to the form that the broker stores.
 use super::check;
 use super::fault::{Fault, Outcome, refuse};
 use super::settings::Broker;
@@ -12,7 +12,7 @@ use uringmq_proto::message::{self, prop, push_property, sys_flag};
 const PROPERTIES_MAX: usize = 128;
 const PROPERTIES_BYTES_MAX: usize = 16 * 1024;
 const GROUP_BYTES_MAX: usize = 63;
-/// Of the message id, the born host and the trace context.
+/// The maximum length of each of the message id, born host and trace context.
 const FIELD_BYTES_MAX: usize = 1024;
 const RECOVERY_MS_MAX: i64 = 3_600_000;
 
@@ -26,7 +26,7 @@ const SETTABLE: [&str; 6] = [
     prop::INNER_MULTI_DISPATCH,
 ];
 
-/// Properties of brokers and clients, which are not user properties.
+/// Whether `key` is a system property of brokers or client libraries rather than a user property.
 pub fn is_reserved(key: &str) -> bool {
     const OF_CLIENTS: &[&str] = &[
         "BUYER_ID",
@@ -43,12 +43,12 @@ pub fn is_reserved(key: &str) -> bool {
         "TTL",
         "ARRIVE_TIME",
     ];
-    // Most user properties have lower-case names.
+    // Fast path: most user properties start with a lower-case letter, and reserved properties do not.
     key.starts_with(|first: char| !first.is_ascii_lowercase())
         && (prop::ALL.contains(&key) || OF_CLIENTS.contains(&key))
 }
 
-/// The type that these encoded properties give a message.
+/// Derives a message's type from its encoded properties.
 pub fn type_of(properties: &str) -> MessageType {
     const BY_RANK: [MessageType; 6] = [
         MessageType::Transaction,
@@ -72,7 +72,7 @@ pub fn type_of(properties: &str) -> MessageType {
 pub struct Incoming<'a> {
     pub id: &'a str,
     pub kind: MessageType,
-    /// Messages with the same one go to the same queue.
+    /// The message group or lite topic. Messages with the same key go to the same queue.
     pub sharding_key: Option<&'a str>,
     pub born_ms: i64,
     pub properties: String,
@@ -117,7 +117,8 @@ fn given(field: &Option<String>) -> Option<&str> {
     field.as_deref().filter(|text| !text.is_empty())
 }
 
-/// Control characters would end a property, and let the rest of the text pass for another.
+/// Validates a text that will be stored in the properties. Control characters are rejected because they include the
+/// property separators and could inject another property.
 fn text<'a>(field: &str, text: &'a str, bytes_max: usize, code: Code) -> Outcome<&'a str> {
     match text {
         _ if text.len() > bytes_max => refuse(code, format!("{field} has {} bytes, limit {bytes_max}", text.len())),
@@ -127,7 +128,7 @@ fn text<'a>(field: &str, text: &'a str, bytes_max: usize, code: Code) -> Outcome
     }
 }
 
-/// The user properties, the tag and the keys.
+/// Validates the user properties, tag and keys, and appends them to `to`.
 fn push_users(message: &Message, system: &SystemProperties, to: &mut String) -> Outcome<()> {
     let (users, tag) = (&message.user_properties, given(&system.tag));
     if users.len() > PROPERTIES_MAX {
@@ -165,7 +166,7 @@ fn push_users(message: &Message, system: &SystemProperties, to: &mut String) -> 
     Ok(())
 }
 
-/// What decides the queue. Returns the sharding key.
+/// Appends the properties that select the queue: message group, lite topic and priority. Returns the sharding key.
 fn push_order<'a>(system: &'a SystemProperties, to: &mut String) -> Outcome<Option<&'a str>> {
     let (group, lite) = (given(&system.message_group), check::optional_lite_topic(&system.lite_topic)?);
     if let Some(group) = group {
@@ -186,7 +187,7 @@ fn push_order<'a>(system: &'a SystemProperties, to: &mut String) -> Outcome<Opti
     Ok(group.or(lite))
 }
 
-/// The delivery time, and what a transaction has.
+/// Validates and appends the delivery time and the transaction properties.
 fn push_times(system: &SystemProperties, delay_max_ms: i64, to: &mut String) -> Outcome<()> {
     if let Some(at_ms) = system.delivery_timestamp.as_ref().map(Timestamp::ms) {
         let delay_ms = at_ms.saturating_sub(now_ms());
@@ -213,7 +214,7 @@ fn push_times(system: &SystemProperties, delay_max_ms: i64, to: &mut String) -> 
     Ok(())
 }
 
-/// Remoting consumers cannot read gzip, so such a body is stored decompressed.
+/// Returns the body after checking its size. A gzip body is decompressed, because remoting consumers cannot read gzip.
 fn plain_body(message: &Message, system: &SystemProperties, bytes_max: usize) -> Outcome<Bytes> {
     let body = match system.body_encoding() {
         Encoding::Gzip => match compressed::inflate(0, &message.body, bytes_max) {

@@ -1,4 +1,4 @@
-//! Settings, errors, memory and the forms of messages; no I/O.
+//! Settings, errors, memory budgets and message conversion. Nothing here does I/O.
 pub mod budget;
 pub mod check;
 pub mod fault;
@@ -9,12 +9,14 @@ pub mod settings;
 
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// No lock of this crate is held across an await, or by a shard.
+/// Locks a mutex, ignoring poisoning. Blocking is acceptable because no such lock is held across an await or taken by a
+/// broker shard.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// For tables that every call reads, so that threads do not wait for each other.
+/// Takes a read lock, ignoring poisoning. Tables that every call reads use an `RwLock`, so that threads do not wait for
+/// each other.
 pub(crate) fn read<T>(table: &RwLock<T>) -> RwLockReadGuard<'_, T> {
     table.read().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Gives a stored message the form that gRPC clients get.
+//! Converts a stored message to the form that gRPC clients receive.
 use super::incoming::{is_reserved, type_of};
 use crate::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, Resource, SystemProperties, Timestamp};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::{compressed, names};
 
-/// A compressed body that would grow beyond this is left to the client.
+/// A body that would be larger than this after decompression is sent to the client still compressed.
 const INFLATED_BYTES_MAX: usize = 16 << 20;
 
 /// The record at the start of `bytes`.
@@ -19,7 +19,8 @@ pub fn record_in(bytes: &[u8]) -> Option<Record<'_>> {
     }
 }
 
-/// `stored` holds the bytes of `record`. A retried message is given under its first `topic`.
+/// Converts `record`, which must have been parsed from `stored`, to a gRPC message. `topic` is the topic shown to the
+/// client, which for a retried message is its original topic.
 pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str, language: u8) -> Message {
     let mut message = Message { topic: Resource::named(topic), ..Message::default() };
     let mut system = SystemProperties {
@@ -65,8 +66,8 @@ pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str, language: u8
     Message { body, system_properties: Some(system), ..message }
 }
 
-/// MD5 is what all clients get from Apache's proxy. Java and Rust clients also take cheaper digests. Clients disagree on
-/// the leading zeros of a CRC, so such a body gets SHA-1.
+/// Computes the body digest. The default is MD5, which Apache's proxy sends to all clients. Java and Rust clients also
+/// accept the cheaper CRC32, but disagree on its leading zeros, so they get SHA-1 if the CRC starts with a zero.
 fn digest_of(body: &[u8], language: u8) -> Digest {
     let (kind, checksum) = match matches!(language_name(language), "JAVA" | "RUST").then(|| crc32fast::hash(body)) {
         Some(crc @ 0x1000_0000..) => (DigestType::Crc32, upper_hex(&crc.to_be_bytes())),
@@ -86,13 +87,14 @@ fn upper_hex(digest: &[u8]) -> String {
 fn origin(record: &Record<'_>, group: &str, id: &str) -> Option<DeadLetterQueue> {
     let property = |name| message::property(record.properties, name);
     let topic = property(prop::DLQ_ORIGIN_TOPIC).or_else(|| property(prop::RETRY_TOPIC))?;
-    // A popped message has its last attempts in the group's retry topic.
+    // A popped message is dead-lettered from the group's POP retry topic, so recover the original topic from that name.
     let first = || topic.strip_prefix(names::RETRY_PREFIX)?.strip_prefix(group)?.strip_prefix(['_', '+']);
     let topic = first().unwrap_or(topic).to_owned();
     Some(DeadLetterQueue { topic, message_id: property(prop::DLQ_ORIGIN_MESSAGE_ID).unwrap_or(id).to_owned() })
 }
 
-/// The protocol has no name for the compressions of remoting producers, and some clients read none of them.
+/// Returns the body, decompressed if possible. The gRPC protocol has no encoding values for the compression formats of
+/// remoting producers, and some clients cannot decode any of them.
 fn body_of(stored: &Bytes, record: &Record<'_>) -> (Bytes, Encoding) {
     if record.sys_flag & sys_flag::COMPRESSED == 0 {
         return (stored.slice_ref(record.body), Encoding::Identity);

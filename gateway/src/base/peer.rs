@@ -1,13 +1,13 @@
-//! One connection to the gRPC port.
+//! The state of one connection to the gRPC port.
 use super::lock;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The most calls in progress on one connection.
+/// The maximum number of concurrent calls on one connection.
 pub const CALLS_MAX: usize = 1024;
-/// A response counts as received if its connection still brings calls this much later.
+/// A response is assumed delivered if a new call arrives on its connection at least this long after it was sent.
 const TRANSIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -20,22 +20,22 @@ struct Activity {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// Between calls, as a proxy closes it. That says nothing about the client.
+    /// Closed by the peer with no call open, as proxies do. The client may still be alive.
     Finished,
-    /// During a call, or with a client's telemetry stream.
+    /// Closed by the peer during a call, or after the connection carried a telemetry stream.
     Broken,
-    /// By the gateway, because the other end did not read or was silent.
+    /// Closed by the gateway, because the peer was idle or did not read its responses.
     Aborted,
 }
 
 pub struct Peer {
-    /// The client's, also behind a load balancer.
+    /// The client's address, taken from the PROXY protocol header if a load balancer sent one.
     pub address: SocketAddr,
-    /// The address that it connected to.
+    /// The local address that the peer connected to.
     pub local: SocketAddr,
     activity: Mutex<Activity>,
     is_used: AtomicBool,
-    /// The unsent pieces of responses, by the period in which they were made.
+    /// The number of unsent response chunks, indexed by the alternating check period in which they were queued.
     unsent: [AtomicUsize; 2],
     period: AtomicUsize,
 }
@@ -63,7 +63,7 @@ impl Peer {
         lock(&self.activity).open_calls -= 1;
     }
 
-    /// The other end has closed the connection.
+    /// Records that the peer has closed the connection.
     pub fn close(&self) {
         let mut activity = lock(&self.activity);
         let is_broken = activity.open_calls > 0 || activity.has_had_telemetry;
@@ -96,12 +96,13 @@ impl Peer {
         self.is_used.store(true, Relaxed);
     }
 
-    /// Whether its client has made a call since this was last asked. Every client sends heartbeats.
+    /// Returns whether the client has made a call since the last check, and resets the flag. Even an otherwise idle
+    /// client sends heartbeats.
     pub fn was_used(&self) -> bool {
         self.is_used.swap(false, Relaxed)
     }
 
-    /// Returns the argument for `note_sent`.
+    /// Counts a queued response chunk. Returns the current period, which must later be passed to `note_sent`.
     pub fn note_unsent(&self) -> usize {
         let period = self.period.load(Relaxed);
         self.unsent[period].fetch_add(1, Relaxed);
@@ -112,7 +113,7 @@ impl Peer {
         self.unsent[period].fetch_sub(1, Relaxed);
     }
 
-    /// Begins a new period. True if a response has waited through the whole of the last one.
+    /// Starts a new check period. Returns true if a response stayed unsent throughout the previous period.
     pub fn is_stalled(&self) -> bool {
         let next = self.period.fetch_xor(1, Relaxed) ^ 1;
         self.unsent[next].load(Relaxed) > 0

@@ -1,4 +1,4 @@
-//! What the gateway is given at its start.
+//! The settings and broker resources that the gateway is started with.
 use std::sync::Arc;
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::memory::Pool;
@@ -11,7 +11,7 @@ pub trait Broker: Send + Sync {
     fn message_bytes_max(&self) -> usize;
     fn delay_max_ms(&self) -> i64;
     fn has_light_queues(&self) -> bool;
-    /// Whether it is a slave in controller mode that has had no connection to a master for some seconds.
+    /// Whether the broker is a slave in controller mode that has had no connection to a master for several seconds.
     fn is_cut_off(&self) -> bool {
         false
     }
@@ -21,20 +21,20 @@ pub struct Settings {
     pub broker: Box<dyn Broker>,
     pub cluster_name: String,
     pub broker_name: String,
-    /// The broker's, as routes have it. Requests for it go through `entrance`.
+    /// The local broker's address as it appears in routes. Requests to it use the in-process `entrance` instead of TCP.
     pub address: String,
     pub entrance: Entrance,
     pub transport: Arc<Transport>,
     pub users: Arc<Keeper>,
-    /// The broker's memory for requests, for responses and for waiting consumers. The gateway takes at most half of each.
+    /// The broker's memory pools for requests, responses and waiting consumers. The gateway uses at most half of each.
     pub pools: [Arc<Pool>; 3],
     pub threads: usize,
-    /// The cores that those may run on.
+    /// The CPUs that the gateway's threads may run on.
     pub cpus: Vec<usize>,
     pub checks_message_type: bool,
-    /// The invisible time of a push consumer's messages.
+    /// The invisible time that the gateway sets, and keeps renewing, for a push consumer's messages.
     pub renewed_invisible_ms: i64,
     pub renew_max_ms: i64,
-    /// The least invisible time of a simple consumer's.
+    /// The minimum invisible time that a simple consumer may request.
     pub invisible_min_ms: i64,
 }

@@ -1,4 +1,4 @@
-//! `SyncLiteSubscription`.
+//! Handles `SyncLiteSubscription`, which changes a client's lite topic subscriptions.
 use super::{Call, Reply};
 use crate::api::{Code, LiteSubscriptionAction, OffsetType, SyncLiteSubscriptionRequest};
 use crate::base::check;
@@ -12,10 +12,12 @@ use uringmq_proto::body::lite::{Action, OffsetOption, SubscriptionChange, Subscr
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
 
-/// Clients keep to the quota themselves, and may be somewhat over one that has just been lowered.
+/// How many lite topics a request may list beyond the quota. Clients enforce the quota themselves, but may exceed it
+/// just after it is lowered.
 const QUOTA_SLACK: usize = 300;
 
-/// A broker without light queues stores a lite message, and never delivers it. Only this broker's settings are known here.
+/// Fails if the local broker hosts the topic but has light queues disabled, because it would store lite messages and
+/// never deliver them. Other brokers' settings are not known here.
 pub fn check_enabled(call: &Call, route: &Route) -> Outcome<()> {
     let settings = &call.cluster.settings;
     match !settings.broker.has_light_queues() && route.groups.iter().any(|group| group.name == settings.broker_name) {

@@ -1,4 +1,5 @@
-//! The calls of the service. Each checks its request and the caller's rights, and then asks brokers.
+//! The handlers of the gRPC methods. Each validates its request, checks the caller's permissions, and then sends
+//! remoting requests to brokers.
 pub mod lite;
 mod popped;
 pub mod receive;
@@ -18,9 +19,10 @@ use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For a call without a deadline.
+/// The maximum timeout for a broker request, and the default for a call without a deadline.
 const PATIENCE_MAX: Duration = Duration::from_secs(30);
-/// A call responds so long before its deadline: the client then gets the reason, and not only a timeout.
+/// Broker requests time out this long before the call's deadline, so that the client gets an error message instead of a
+/// bare timeout.
 const MARGIN: Duration = Duration::from_millis(100);
 
 pub struct Call {
@@ -34,13 +36,13 @@ impl Call {
         self.clients.of(&self.cluster, &self.caller)
     }
 
-    /// How long a broker may take.
+    /// Returns the timeout for a broker request, derived from the call's deadline.
     fn patience(&self) -> Duration {
         self.caller.remaining().map_or(PATIENCE_MAX, |left| left.saturating_sub(MARGIN).clamp(MARGIN, PATIENCE_MAX))
     }
 }
 
-/// An encoded response with its prefix.
+/// An encoded response, including its gRPC length prefix.
 pub struct Reply {
     pub code: Code,
     pub framed: Vec<u8>,
@@ -51,7 +53,7 @@ impl Reply {
         Status::ok().into()
     }
 
-    /// `response` is given the status.
+    /// Encodes the message that `response` builds from `status`.
     fn of<M: Message>(status: Status, response: impl FnOnce(Option<Status>) -> M) -> Self {
         let mut reply = Reply { code: status.code(), framed: Vec::new() };
         frame(&mut reply.framed, &response(Some(status)));
@@ -59,7 +61,7 @@ impl Reply {
     }
 }
 
-/// Every response has its status in the same field.
+/// A status-only reply is valid for every method, because all responses have their status in the same field.
 impl From<Status> for Reply {
     fn from(status: Status) -> Self {
         Reply::of(status, |status| StatusResponse { status })
@@ -72,7 +74,7 @@ impl From<Fault> for Reply {
     }
 }
 
-/// As `join_all`, without its allocation for the single entry that nearly all requests have.
+/// Like `join_all`, but avoids the allocation for a single future, since nearly all requests have one entry.
 async fn each<T, F: Future<Output = T>>(mut all: impl ExactSizeIterator<Item = F>) -> Vec<T> {
     match all.len() {
         1 => vec![all.next().expect("there is one").await],
@@ -80,7 +82,7 @@ async fn each<T, F: Future<Output = T>>(mut all: impl ExactSizeIterator<Item = F
     }
 }
 
-/// The status of a call with one for each entry.
+/// Combines the entries' statuses into the call's status, which is `MultipleResults` if their codes differ.
 fn overall<'a>(entries: impl Iterator<Item = &'a Option<Status>>) -> Status {
     let mut statuses = entries.flatten();
     match statuses.next() {

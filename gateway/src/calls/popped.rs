@@ -1,4 +1,4 @@
-//! Reads the response to a pop.
+//! Parses a broker's POP response into messages and receipt handles.
 use crate::base::fault::{Fault, Outcome};
 use crate::base::outgoing::record_in;
 use crate::clients::client::handle::{self, Handle, Subject};
@@ -11,13 +11,14 @@ use uringmq_proto::receipt::{Receipt, Source};
 use uringmq_proto::record::Record;
 
 pub struct Popped {
-    /// Begins with its record.
+    /// The message's commit log record.
     pub stored: Bytes,
     pub handle: Handle,
     pub queue_offset: i64,
-    /// How often it was delivered before.
+    /// The number of earlier deliveries of the message.
     pub failures: i32,
-    /// This group has not had it before. Any failures are another's, as those of a dead letter.
+    /// Whether this is the first delivery to this group. If so, any `failures` were another group's, as in a dead
+    /// letter.
     is_new: bool,
 }
 
@@ -27,7 +28,8 @@ impl Popped {
     }
 }
 
-/// The value for one queue in `startOffsetInfo` or `orderCountInfo`, whose entries are `MARK QUEUE VALUE`.
+/// Returns one queue's value from `startOffsetInfo` or `orderCountInfo`, whose entries have the form
+/// `RETRY_FLAG QUEUE VALUE`.
 fn info<T: std::str::FromStr>(frame: &Frame, field: &str, source: Source, queue: &str) -> Option<T> {
     let of_queue = |entry: &str| {
         entry.strip_prefix(source.mark())?.strip_prefix(' ')?.strip_prefix(queue)?.strip_prefix(' ')?.parse().ok()
@@ -61,7 +63,7 @@ pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) 
         let (receipt, ordered_failures) = match lite_topic {
             Some(lite) => {
                 let offset = lite_offset(&record, &names::lite_queue(&subject.topic, lite)).ok_or_else(damaged)?;
-                // Here each message has an entry.
+                // For lite topics, `orderCountInfo` has one entry per message, in message order.
                 let entry = frame.head.get("orderCountInfo").and_then(|counts| counts.split(';').nth(all.len()));
                 let count = entry.and_then(|entry| entry.rsplit(' ').next()?.parse().ok());
                 (Receipt { start_offset: offset, queue_offset: offset, ..of_pop }, count)
@@ -87,9 +89,10 @@ pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) 
     Ok(all)
 }
 
-/// The receipt of a message of an ordinary queue, and the count of an ordered pop.
+/// Builds the receipt of a message from an ordinary (non-lite) queue. For an ordered pop, also returns its redelivery
+/// count.
 fn of_queue<'a>(frame: &Frame, record: &Record<'a>, topic: &str, of_pop: &Receipt<'a>) -> (Receipt<'a>, Option<i32>) {
-    // A broker that renames a retried message gives it its receipt.
+    // A broker that rewrites a retried message's topic to the original supplies the receipt in `POP_CK`.
     let given = record.properties.contains(prop::POP_CK).then(|| message::property(record.properties, prop::POP_CK));
     let given = given.flatten().and_then(|text| Receipt::parse(text).ok());
     if let Some(receipt) = given.filter(|receipt| receipt.pop_ms == of_pop.pop_ms) {

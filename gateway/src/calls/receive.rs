@@ -18,32 +18,34 @@ use uringmq_proto::headers::lite::PopLiteMessage;
 use uringmq_proto::headers::pop::PopMessage;
 use uringmq_proto::message::{self, prop};
 
-/// A check point has a bit for each message.
+/// The maximum number of messages per pop, limited by the POP checkpoint's bitmap of one bit per message.
 pub const BATCH_MAX: i32 = 32;
 pub const POLL_MS_MAX: i64 = 20_000;
-/// A poll ends so long before the call's deadline, or after half of the time.
+/// A long poll ends this long before the call's deadline, or halfway to the deadline if that is later.
 const POLL_MARGIN_MS: i64 = 1000;
-/// How much longer than the poll a broker may take.
+/// The time allowed for the broker's response beyond the poll time.
 const LATE_MAX: Duration = Duration::from_secs(10);
-/// Ends the refusal by a broker that takes a `bornTime` of 0 literally.
+/// The remark suffix with which a broker rejects a pop if it takes a `bornTime` of 0 literally.
 const TOO_LATE: &str = "is timeout too much";
 const ATTEMPT_ID_BYTES_MAX: usize = 255;
 const PIECE_BYTES: usize = 64 * 1024;
-/// A waiting call, without its filter.
+/// The estimated memory of a waiting call, excluding its filter.
 const WAITING_BYTES: usize = 4096;
-/// The most messages that are renewed for one client.
+/// The maximum number of unacknowledged, auto-renewed messages per client.
 const RENEWED_MAX: usize = 32_768;
 
-/// The responses of one call: a status, the messages, and the time. Messages are converted only when the connection can take them.
+/// The response stream of one `ReceiveMessage` call: a status, the messages and a delivery timestamp. Messages are
+/// converted only when the connection can accept them.
 pub struct Delivery {
     code: Code,
-    /// The status, until it is taken.
+    /// The encoded status. It is empty once `next_piece` has returned it.
     first: Vec<u8>,
     batch: Option<Batch>,
     given: usize,
 }
 
-/// Messages that are invisible to others. Unless all of them go out, they are given back.
+/// Popped messages that are invisible to other consumers. If the batch is dropped before all are sent, they are made
+/// visible again.
 struct Batch {
     client: Arc<Client>,
     messages: Vec<Popped>,
@@ -83,7 +85,7 @@ impl Delivery {
         !self.first.is_empty() || self.given < self.count()
     }
 
-    /// The next responses with their prefixes.
+    /// Encodes the next chunk of length-prefixed responses.
     pub fn next_piece(&mut self) -> Vec<u8> {
         let mut piece = std::mem::take(&mut self.first);
         if let Some(batch) = &self.batch {
@@ -100,7 +102,7 @@ impl Delivery {
         piece
     }
 
-    /// All of it has gone out.
+    /// Marks the delivery as fully sent, so that dropping it does not make its messages visible again.
     pub fn complete(mut self) {
         self.batch.iter_mut().for_each(|batch| batch.messages.clear());
     }
@@ -124,7 +126,7 @@ fn poll_ms(call: &Call, request: &ReceiveMessageRequest) -> Outcome<i64> {
     }
 }
 
-/// It waits for a failover.
+/// Pops messages. If the master is unavailable, waits for a failover and retries.
 pub async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
     let mut since = None;
     loop {
@@ -164,7 +166,7 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     let target = route.readable(broker).inspect_err(|_| call.cluster.doubt_route(topic))?;
     let group = call.cluster.group(target.address, group_name, false).await?;
     let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, request.batch_size.min(BATCH_MAX));
-    // The broker takes 0 as its own time, so the clocks need not agree.
+    // A UringMQ broker treats 0 as its own current time, so clock skew does not matter.
     let born_ms = 0;
     let lite = PopLiteMessage {
         client_id: &client.id,
@@ -213,7 +215,7 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     let frame = asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.note_fault(topic, target.address, fault))?;
     let subject = Arc::new(Subject { group: group_name.to_owned(), topic: topic.to_owned() });
     let (all, mut attempts_max) = (popped::read(&frame, &subject, target.broker, is_lite)?, group.attempts_max);
-    // A dead letter cannot be taken back, and the limit may have been raised during the poll.
+    // Refresh the retry limit first: it may have been raised during the poll, and dead-lettering cannot be undone.
     if all.iter().any(|popped| popped.has_used(attempts_max)) {
         let current = call.cluster.group(target.address, group_name, true).await;
         attempts_max = current.map_or(attempts_max, |group| group.attempts_max);
@@ -228,8 +230,8 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     Ok(Delivery::new(Reply::ok(), Some(Batch { client, messages, frame })))
 }
 
-/// Settles the messages that the client is not to get: those that have used up their attempts, and those whose tag only has the hash of a
-/// wanted one.
+/// Returns the messages to deliver. Messages that have exhausted their attempts are dead-lettered, and messages that
+/// matched only by a tag hash collision are acknowledged.
 async fn sift(client: &Arc<Client>, all: Vec<Popped>, filter: &SubscriptionData, attempts_max: i32) -> Vec<Popped> {
     let matches = |popped: &Popped| {
         let tag = || message::property(outgoing::record_in(&popped.stored)?.properties, prop::TAGS);

@@ -1,5 +1,6 @@
-//! `QueryRoute` and `QueryAssignment`. Every broker is given under the endpoints that the client has asked with, since this gateway serves
-//! them all. So a client needs to reach nothing else, whatever translates addresses on the way.
+//! Handles `QueryRoute` and `QueryAssignment`. Every broker is advertised under the endpoints in the client's request,
+//! because this gateway proxies all brokers. The client therefore needs no other address, even behind NAT or a load
+//! balancer.
 use super::{Call, Reply};
 use crate::api::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType, Permission,
@@ -12,15 +13,16 @@ use crate::cluster::route::{BrokerGroup, Route};
 use prost::Message;
 use uringmq_security::acl::Actions;
 
-/// They are repeated for every queue.
+/// Limits the encoded size of a request's endpoints, because the response repeats them for every queue.
 const ENDPOINTS_BYTES_MAX: usize = 2048;
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// A push consumer keeps one receive open for each assignment. Those of all its topics leave half of the connection's
-/// calls to acknowledgements and heartbeats.
+/// The maximum number of assignments across all of a client's topics. A push consumer keeps one `ReceiveMessage` call
+/// open per assignment, so this leaves half of the connection's calls for acknowledgements and heartbeats.
 const ASSIGNMENTS_MAX: usize = CALLS_MAX / 2;
-/// For one topic. The receives of all members count against the broker's `popPollingSize`.
+/// The maximum number of assignments per topic and broker. The open receives of all group members count against the
+/// broker's `popPollingSize`.
 const ASSIGNMENTS_OF_BROKER_MAX: usize = 64;
-/// Older clients fail on a type that they do not know.
+/// The message types that all client versions know. Older clients fail on a route that lists an unknown type.
 const KNOWN_TO_ALL: [MessageType; 4] =
     [MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];
 
@@ -38,8 +40,8 @@ fn endpoints_of(call: &Call, given: Option<Endpoints>) -> Outcome<Endpoints> {
     }
 }
 
-/// A client stays with a gateway for as long as it responds. So one whose group has a master that it cannot reach takes
-/// its own address out of the endpoints, if there are others.
+/// Removes this gateway's address from `endpoints` if the local broker cannot reach its master and other addresses
+/// remain. Otherwise the client would keep using this gateway for as long as it responds.
 fn withdraw_if_cut_off(call: &Call, route: &Route, endpoints: &mut Endpoints) {
     let (settings, local) = (&call.cluster.settings, call.caller.peer.local);
     let is_other = |address: &Address| {
@@ -82,7 +84,8 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
         let (read, write) = (group.read_queues, group.write_queues);
         let (both, any) = (read.min(write), read.max(write));
         let one_way = if read > write { Permission::Read } else { Permission::Write };
-        // Only masters are used. A group without one is listed by a slave, so that the route is not empty during a failover.
+        // Only masters are used, but a group without a master is listed under a slave's id, so that the route is not
+        // empty during a failover.
         let Some(broker_id) = group.addresses.keys().next() else { continue };
         for (permission, id, count) in [
             (Permission::ReadWrite, 0, both),
@@ -101,7 +104,8 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
     Ok(Reply::of(Status::ok(), |status| QueryRouteResponse { status, message_queues }))
 }
 
-/// All members of a group get the same queues. A pop takes from any queue of its broker, whichever one the client names.
+/// Returns the same assignments to all members of a group. A pop reads from any queue of its broker, regardless of the
+/// queue that the client names.
 pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> Outcome<Reply> {
     let (topic, group) = (check::topic(&request.topic)?, check::group(&request.group)?);
     call.caller.may_consume(group, topic)?;
@@ -114,7 +118,8 @@ pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> O
     let share = (ASSIGNMENTS_MAX / topics / route.groups.len()).clamp(1, ASSIGNMENTS_OF_BROKER_MAX);
     let mut queues = Vec::new();
     for (brokers, _) in route.masters().filter(|(brokers, _)| brokers.read_queues > 0) {
-        // A client works through the ordered messages of one assignment one by one.
+        // A client processes each assignment's ordered messages sequentially, so ordered groups get several assignments
+        // for parallelism.
         let (id, count) =
             if group.is_ordered && group.lite_parent.is_none() { (0, brokers.read_queues.min(share)) } else { (-1, 1) };
         let any = queue_of(&request.topic, brokers, 0, &endpoints);

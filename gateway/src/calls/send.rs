@@ -1,4 +1,4 @@
-//! `SendMessage`, `EndTransaction` and `RecallMessage`.
+//! Handles `SendMessage`, `EndTransaction` and `RecallMessage`.
 use super::{Call, Reply, each, lite, overall, session};
 use crate::api::{
     Code, EndTransactionRequest, MessageType, RecallMessageRequest, RecallMessageResponse, SendMessageRequest,
@@ -24,10 +24,11 @@ use uringmq_security::acl::Actions;
 
 const MESSAGES_MAX: usize = 1024;
 
-/// Called before a request is decoded: an empty message takes 2 bytes on the wire, and hundreds in memory.
+/// Limits the number of messages in a request before it is decoded, because an empty message takes 2 bytes on the wire
+/// but hundreds in memory.
 pub fn check_count(mut encoded: &[u8]) -> Outcome<()> {
     for _ in 0..=MESSAGES_MAX {
-        // The decoder has the words for a damaged request.
+        // Leave it to the decoder to report a malformed request.
         let Ok((tag, wire_type)) = decode_key(&mut encoded) else { return Ok(()) };
         if skip_field(wire_type, tag, &mut encoded, DecodeContext::default()).is_err() {
             return Ok(());
@@ -48,7 +49,8 @@ fn check_type(call: &Call, topic: &str, route: &Route, kind: MessageType) -> Out
     }
 }
 
-/// Nothing is stored unless all messages are valid. Each is then stored by itself, and has an entry of its own.
+/// Sends the request's messages. Nothing is stored unless all are valid. Each message is then stored separately and
+/// gets its own result entry.
 pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<Reply> {
     let Some(first) = request.messages.first() else { return refuse(Code::MessageCorrupted, "no message to send") };
     let topic = check::topic(&first.topic)?;
@@ -76,8 +78,8 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
     Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), |status| SendMessageResponse { status, entries }))
 }
 
-/// A message without a sharding key goes to another broker if the first cannot be reached. If none can take it, it
-/// waits for a failover.
+/// Sends one message. A message without a sharding key is retried on another broker if the first is unreachable. If no
+/// broker can accept the message, waits for a failover.
 async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, message: &Incoming<'_>) -> SendResultEntry {
     let mut tries = if message.sharding_key.is_some() { 1 } else { route.groups.len() };
     let (mut since, mut newer) = (None, None::<Arc<Route>>);
@@ -121,7 +123,8 @@ fn store<'a>(
     let header = SendMessage {
         producer_group: topic,
         topic,
-        // A missing topic cannot be its own template, so a cached route does not recreate a deleted one.
+        // Name the topic as its own auto-creation template, so that a stale cached route cannot recreate a deleted
+        // topic.
         default_topic: topic,
         default_topic_queue_nums: 4,
         queue_id: target.queue,
@@ -160,7 +163,7 @@ fn entry_of(stored: &Frame, target: &Target<'_>, message: &Incoming<'_>) -> Outc
     })
 }
 
-/// Responds once the broker has stored the outcome.
+/// Commits or rolls back a transaction. Responds only after the broker has stored the outcome.
 pub async fn end_transaction(call: &Call, request: EndTransactionRequest) -> Outcome<Reply> {
     let topic = check::topic(&request.topic)?;
     call.caller.may_use(topic, Actions::PUB)?;
@@ -170,7 +173,7 @@ pub async fn end_transaction(call: &Call, request: EndTransactionRequest) -> Out
     let commit_or_rollback = match request.resolution() {
         TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
         TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
-        // The broker will ask again.
+        // The outcome is still unknown; the broker will check the transaction again.
         TransactionResolution::Unspecified => return Ok(Reply::ok()),
     };
     let header = EndTransaction {

@@ -1,4 +1,4 @@
-//! `Heartbeat` and `NotifyClientTermination`: a client's membership at the brokers of its topics.
+//! Handles `Heartbeat` and `NotifyClientTermination`, and keeps a client registered with the brokers of its topics.
 use super::{Call, Reply, lite};
 use crate::api::{ClientType, Code, HeartbeatRequest, NotifyClientTerminationRequest};
 use crate::base::fault::{Outcome, refuse};
@@ -16,11 +16,12 @@ use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::client::UnregisterClient;
 
-/// Below the 3 s that clients wait: one silent broker must not fail a heartbeat, or the client avoids this gateway.
+/// The timeout for broker requests. It is below the clients' 3 s timeout, because one unresponsive broker must not fail
+/// a heartbeat, or the client would avoid this gateway.
 const BROKER_MAX: Duration = Duration::from_millis(1500);
-/// Of one client.
+/// The maximum number of topics per client.
 pub const TOPICS_MAX: usize = 4096;
-/// What a topic of a role takes beyond its text.
+/// The estimated memory per published or subscribed topic, excluding its filter.
 const TOPIC_BYTES: usize = 512;
 
 pub fn role_bytes(role: &Role) -> usize {
@@ -37,7 +38,8 @@ pub async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Outcome<Reply> {
     register(&client, &role).await.map(|()| Reply::ok())
 }
 
-/// Sends a heartbeat to the masters of the client's topics. One that is away gets the next, so only a refusal of the user is an error.
+/// Sends a heartbeat to the masters of the client's topics. Fails only if a broker denies the user access, since an
+/// unreachable master will get the next heartbeat.
 pub async fn register(client: &Client, role: &Role) -> Outcome<()> {
     let topics = Vec::from_iter(role.published.iter().chain(role.subscriptions.iter().map(|data| &data.topic)));
     let routes = join_all(topics.iter().map(|topic| Box::pin(client.cluster.route(topic)))).await;
@@ -55,7 +57,8 @@ pub async fn register(client: &Client, role: &Role) -> Outcome<()> {
         subscription_data_set: role.subscriptions.clone(),
         ..ConsumerData::default()
     };
-    // Without a stream, the checks of its transactions would be used up and reach nobody.
+    // Join producer groups only while a telemetry stream is open. Otherwise transaction checks would count towards the
+    // broker's limit without reaching the client.
     let checked = if client.commands.is_attached() { Vec::from_iter(&role.published) } else { Vec::new() };
     let body = fastjson::to_vec(&HeartbeatData {
         client_id: client.id.clone(),
@@ -85,13 +88,15 @@ pub fn leave_producer_groups(client: &Client) {
     for address in client.links.addresses() {
         for topic in &role.published {
             let header = UnregisterClient { client_id: &client.id, producer_group: Some(topic), consumer_group: None };
-            // The request is queued at once. If it fails, the membership expires.
+            // `ask` queues the request immediately, so the future can be dropped. If the request fails, the membership
+            // expires anyway.
             drop(client.ask(&address, Request::new(request::UNREGISTER_CLIENT, &header.ext(), BROKER_MAX)));
         }
     }
 }
 
-/// Takes the role from new settings. A producer keeps the topics that it has used, where transactions may be open.
+/// Replaces the client's role after new settings arrive. A producer keeps its earlier topics, because they may have
+/// open transactions.
 pub fn replace_role(client: &Client, mut role: Role) -> Arc<Role> {
     if let Some(old) = client.role().filter(|_| role.group.is_none()) {
         let kept = old.published.difference(&role.published).take(TOPICS_MAX - role.published.len());
@@ -104,7 +109,8 @@ pub fn replace_role(client: &Client, mut role: Role) -> Arc<Role> {
     role
 }
 
-/// Adds a topic that a client uses and its settings do not name. Returns the role if it has changed.
+/// Adds a topic that the client uses but did not list in its settings. Returns the new role, or `None` if the group
+/// differs or the topic limit is reached.
 fn extend(client: &Client, mut role: Role, add: impl FnOnce(&mut Role)) -> Option<Arc<Role>> {
     if let Some(old) = client.role() {
         if old.group != role.group || old.published.len() + old.subscriptions.len() >= TOPICS_MAX {
@@ -119,7 +125,7 @@ fn extend(client: &Client, mut role: Role, add: impl FnOnce(&mut Role)) -> Optio
     Some(role)
 }
 
-/// Makes a producer one that is asked about the transactions of this topic.
+/// Registers the client as a producer of `topic`, so that it receives the topic's transaction checks.
 pub async fn publish(client: &Client, topic: &str) {
     if !client.commands.is_attached() {
         client.expect_stream();
@@ -129,12 +135,12 @@ pub async fn publish(client: &Client, topic: &str) {
     }
     let empty = Role::empty(ClientType::Producer, None, &client.cluster);
     if let Some(role) = extend(client, empty, |role| _ = role.published.insert(topic.to_owned())) {
-        let _ = register(client, &role).await; // the send meets the same refusal
+        let _ = register(client, &role).await; // The send that follows reports the same error.
     }
 }
 
-/// Makes a consumer a member of its group with the next heartbeat. Some name no topics in their settings, and some do not send those
-/// again after a restart of the gateway.
+/// Records a subscription, so that the next heartbeat registers the consumer in its group. Some clients list no topics
+/// in their settings, and some do not resend their settings after a gateway restart.
 pub fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &SubscriptionData) {
     if !client.role().is_some_and(|role| role.subscriptions.iter().any(|known| known.topic == filter.topic)) {
         let empty = Role::empty(kind, Some(group.to_owned()), &client.cluster);
@@ -144,20 +150,22 @@ pub fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &Subscr
 
 pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) -> Outcome<Reply> {
     if let Some(client) = call.clients.remove(&call.caller) {
-        // A task, so that it ends even if the client does not wait.
+        // Spawn a task, so that the cleanup completes even if the client does not wait.
         tokio::spawn(end(client)).await.expect("a panic ends the process");
     }
     Ok(Reply::ok())
 }
 
-/// For a client that is no longer in the table. Closing its links ends its memberships and its waiting pops.
+/// Cleans up after a client that was removed from the client table. Closing its broker connections ends its group
+/// memberships and pending pops.
 pub async fn end(client: Arc<Client>) {
     client.links.close();
     renewal::give_all_back(&client).await;
     if let Some(role) = client.role().filter(|role| role.is_lite()) {
         for (group, data) in role.group.iter().zip(&role.subscriptions) {
             let change = lite::change_of(Action::CompleteRemove, group, &data.topic);
-            let _ = lite::tell_brokers(&client, change, BROKER_MAX).await; // else the subscriptions expire
+            // On failure, the subscriptions expire anyway.
+            let _ = lite::tell_brokers(&client, change, BROKER_MAX).await;
         }
     }
     client.links.close();

@@ -1,4 +1,4 @@
-//! `AckMessage`, `ChangeInvisibleDuration` and `ForwardMessageToDeadLetterQueue`.
+//! Handles `AckMessage`, `ChangeInvisibleDuration` and `ForwardMessageToDeadLetterQueue`.
 use super::{Call, Reply, each, overall};
 use crate::api::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
@@ -11,7 +11,7 @@ use crate::clients::client::handle::{Handle, Subject};
 use std::sync::Arc;
 
 const ENTRIES_MAX: usize = 1024;
-/// An acknowledgement in progress.
+/// The estimated memory of one acknowledgement in progress.
 const ENTRY_BYTES: usize = 2048;
 
 fn subject_of(call: &Call, group: &Option<Resource>, topic: &Option<Resource>) -> Outcome<Arc<Subject>> {
@@ -51,7 +51,8 @@ async fn acknowledge(client: &Arc<Client>, subject: Arc<Subject>, entry: &AckMes
     claim.settle(outcome)
 }
 
-/// Clients take the handle of the response whatever its status, so a failure repeats theirs.
+/// Changes a message's invisible time. A failed response echoes the request's receipt handle, because clients adopt the
+/// returned handle regardless of the status.
 pub async fn change_invisible_duration(call: &Call, request: ChangeInvisibleDurationRequest) -> Outcome<Reply> {
     let changed = change(call, &request).await;
     let (status, receipt_handle) = (status_of(&changed), changed.map_or(request.receipt_handle, |handle| handle.text));

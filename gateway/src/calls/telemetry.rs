@@ -1,4 +1,5 @@
-//! `Telemetry`: the stream on which a client sends its settings, and gets the server's and the commands of brokers.
+//! Handles `Telemetry`, the stream on which a client sends its settings and receives the server's settings and broker
+//! commands.
 use super::{Call, receive, session};
 use crate::api::{
     ClientType, Code, Command, Duration, ExponentialBackoff, Metric, PubSub, Publishing, RetryPolicy, Settings, Status,
@@ -12,7 +13,7 @@ use crate::cluster::group::Group;
 use std::sync::{Arc, Weak};
 use uringmq_security::acl::Actions;
 
-/// One open stream.
+/// The server side of one open telemetry stream.
 pub struct Telemetry {
     call: Call,
     stream: Stream,
@@ -60,7 +61,8 @@ impl Telemetry {
         }
         settings.metric = Some(Metric::default());
         let client = call.client()?;
-        // Some clients fail on a command that comes before the settings, so the stream is attached after them.
+        // Some clients fail on a command that arrives before the settings, so attach the stream only after the settings
+        // are sent.
         session::register(&client, &role).await?;
         let role = session::replace_role(&client, role);
         let budget = &call.cluster.budgets.responses;
@@ -68,7 +70,7 @@ impl Telemetry {
         commands::send(&self.stream, budget, Status::ok(), Some(Command::Settings(Box::new(settings))))?;
         client.commands.attach(self.stream.clone(), call.caller.peer.clone());
         self.client = Arc::downgrade(&client);
-        // Only now can a producer join its groups.
+        // Register again, because a producer joins its groups only once its stream is attached.
         if !role.published.is_empty() {
             session::register(&client, &role).await?;
         }
@@ -114,7 +116,8 @@ fn role_of(call: &Call, settings: &Settings) -> Outcome<Role> {
     Ok(role)
 }
 
-/// As a broker of the first topic has it, or this one.
+/// Fetches the consumer group's configuration from a master of the first subscribed topic, or else from the local
+/// broker. Fails if the group's lite topic binding does not match the client.
 async fn group_of(call: &Call, role: &Role) -> Outcome<Arc<Group>> {
     let (name, first) = (role.group.as_deref().unwrap_or_default(), role.subscriptions.first());
     let route = match first {
@@ -148,7 +151,7 @@ fn complete_consumer(subscription: &mut Subscription, group: &Group) {
     subscription.max_lite_topic_size = Some(check::LITE_TOPIC_BYTES_MAX as i32);
 }
 
-/// Returns how a producer retries a send.
+/// Fills in the server's publishing settings, and returns the producer's retry policy for sends.
 fn complete_producer(call: &Call, publishing: &mut Publishing) -> RetryPolicy {
     let settings = &call.cluster.settings;
     publishing.max_body_size = settings.broker.message_bytes_max() as i32;

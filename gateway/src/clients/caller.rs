@@ -1,5 +1,6 @@
-//! Who makes a call, by its metadata. Brokers judge each request again, by the data that it reaches. The gateway judges the names in a
-//! call as well, because some calls reach no broker, and because another broker sees the gateway's address instead of the client's.
+//! Authenticates and authorizes a caller from the call's metadata. Brokers authorize each request again, based on the
+//! data it accesses. The gateway also checks topic and group names, because some calls reach no broker, and because a
+//! remote broker sees the gateway's address instead of the client's.
 use crate::api::{Code, header};
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::peer::Peer;
@@ -16,7 +17,7 @@ pub struct Caller {
     pub peer: Arc<Peer>,
     pub client_id: String,
     pub language: u8,
-    /// `None` without authentication.
+    /// The authenticated user. `None` if authentication is off or the client's address is on the ACL 1.0 whitelist.
     pub user: Option<Arc<User>>,
     needs_policy: bool,
     deadline: Option<Instant>,
@@ -45,12 +46,13 @@ impl Caller {
         })
     }
 
-    /// Until the client gives up.
+    /// Returns the time left until the call's deadline, if it has one.
     pub fn remaining(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// For a stream, which may outlive its user's password or rights. Its client opens a new one.
+    /// Fails if the user has changed since the call began. A stream may outlive its user's password or permissions;
+    /// after this error the client opens a new stream.
     pub fn check_unchanged(&self, users: &Keeper) -> Outcome<()> {
         match &self.user {
             Some(user) if users.table().user(user.name()) != Some(user) => {
@@ -69,7 +71,8 @@ impl Caller {
         self.check(Kind::Group, group, Actions::SUB)
     }
 
-    /// A group's consumers may use its dead-letter and retry topics.
+    /// Checks the caller's permission on a topic. A group's consumers may also use that group's dead-letter and retry
+    /// topics.
     pub fn may_use(&self, topic: &str, actions: Actions) -> Outcome<()> {
         let owner = topic.strip_prefix(names::DLQ_PREFIX).or_else(|| topic.strip_prefix(names::RETRY_PREFIX));
         self.check(Kind::Topic, topic, actions)
@@ -90,8 +93,9 @@ impl Caller {
     }
 }
 
-/// `authorization` is `MQv2-HMAC-SHA1 Credential=NAME, SignedHeaders=x-mq-date-time, Signature=HEX`. `None`: an address on the
-/// whitelist of ACL 1.0.
+/// Verifies a call's signature and returns its user, or `None` for an address on the ACL 1.0 whitelist.
+///
+/// `authorization` has the form `MQv2-HMAC-SHA1 Credential=NAME, SignedHeaders=x-mq-date-time, Signature=HEX`.
 fn authenticate(
     users: &Keeper,
     peer: &Peer,
@@ -118,15 +122,16 @@ fn authenticate(
     }
 }
 
-/// Remoting signs other text with the same key and hash. Without this check, one recorded remoting request would sign any call. The age of
-/// the date is not checked: clients write their local time and call it UTC.
+/// Whether the signed text looks like a date. Remoting requests are signed with the same key and hash, so without this
+/// check one captured remoting request could authenticate any call. The date's age is not checked, because clients send
+/// their local time labelled as UTC.
 fn is_date(text: &str) -> bool {
     text.len() <= 40
         && text.contains('T')
         && text.bytes().all(|byte| byte.is_ascii_digit() || b"TZ:+-.".contains(&byte))
 }
 
-/// The value of `grpc-timeout`: up to 8 digits, and a unit.
+/// Parses a `grpc-timeout` value: up to 8 digits followed by a unit letter.
 fn timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let count = u64::from(digits.parse::<u32>().ok()?);

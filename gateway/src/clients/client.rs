@@ -1,4 +1,4 @@
-//! What the gateway keeps of one client.
+//! The gateway's state for one gRPC client.
 mod acks;
 pub mod commands;
 mod expiry;
@@ -27,22 +27,22 @@ use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_remoting::local::Party;
 use uringmq_security::acl::User;
 
-/// With a link and a telemetry stream.
+/// The estimated memory of one client, including a broker connection and a telemetry stream.
 const BYTES: usize = 16 * 1024;
 
-/// What a client's settings say that it does.
+/// A client's type, group and topics, as declared in its settings or inferred from its calls.
 pub struct Role {
     pub kind: ClientType,
-    /// The topics of a producer. For the brokers, each is also the name of a producer group.
+    /// A producer's topics. Each topic name is also used as the producer group name on the brokers.
     pub published: BTreeSet<String>,
-    /// Of a consumer.
+    /// The consumer group, or `None` for a producer.
     pub group: Option<String>,
     pub subscriptions: Vec<SubscriptionData>,
     pub charge: Charge,
 }
 
 impl Role {
-    /// Without topics.
+    /// Creates a role without topics.
     pub fn empty(kind: ClientType, group: Option<String>, cluster: &Cluster) -> Self {
         Role {
             kind,
@@ -67,7 +67,7 @@ pub struct Client {
     pub commands: Commands,
     acks: Acks,
     role: Mutex<Option<Arc<Role>>>,
-    /// As of the last call.
+    /// The user who made the client's latest call. Broker requests are signed as this user.
     user: Mutex<Option<Arc<User>>>,
     presence: Mutex<Presence>,
     _charge: Charge,
@@ -109,12 +109,12 @@ impl Client {
         lock(&self.presence).hear(&caller.peer);
     }
 
-    /// Logs a warning later, unless the client has a telemetry stream by then.
+    /// Arranges for a warning to be logged unless the client opens a telemetry stream soon.
     pub fn expect_stream(&self) {
         lock(&self.presence).expect_stream();
     }
 
-    /// Called every second.
+    /// Advances the client's liveness timers. Must be called once per second.
     pub fn tick(&self) {
         let stream = self.commands.peer();
         lock(&self.presence).tick(&self.id, stream.as_deref());
@@ -132,13 +132,13 @@ impl Client {
         *lock(&self.role) = Some(role);
     }
 
-    /// Sends a request at once, signed as this client's user. Gives any response.
+    /// Queues a request immediately, signed as this client's user. The future yields the response, whatever its code.
     pub fn ask(&self, address: &str, request: Request<'_>) -> impl Future<Output = Outcome<Frame>> + use<> {
         let user = lock(&self.user).clone();
         self.links.to(address).ask(request, user.as_deref().map(User::credentials))
     }
 
-    /// As `ask`, for a success. A failure casts doubt on the route of `topic`.
+    /// Like `ask`, but fails on an error response. A failure may invalidate the cached route of `topic`.
     pub fn ask_ok<'a>(
         &'a self,
         topic: &'a str,
@@ -151,7 +151,8 @@ impl Client {
         self.ask(address, request).map(check)
     }
 
-    /// As `ask_ok`, at the master of the named broker. It waits for a failover.
+    /// Like `ask_ok`, but sends to the master of the broker group `broker`. If the master is unavailable, waits for a
+    /// failover and retries.
     pub async fn ask_master(&self, topic: &str, broker: &str, request: Request<'_>) -> Outcome<Frame> {
         let since = Instant::now();
         let left = || request.patience.saturating_sub(since.elapsed());

@@ -1,4 +1,4 @@
-//! The clients that the gateway knows.
+//! The gateway's table of gRPC clients.
 pub mod caller;
 pub mod client;
 pub mod transaction_id;
@@ -16,13 +16,15 @@ pub struct Clients {
     table: RwLock<HashMap<String, Arc<Client>>>,
 }
 
-/// Any client can claim any id, so each user has ids of its own.
+/// Returns the caller's key in the client table. The key includes the user name, because a client can claim any client
+/// id.
 fn key_of(caller: &Caller) -> String {
     [caller.user.as_ref().map_or("", |user| user.name()), &caller.client_id].join("\n")
 }
 
 impl Clients {
-    /// Any call makes its client known: after a restart of the gateway, calls arrive before the settings do.
+    /// Returns the caller's client state, creating it if needed. Any call can create it, because after a gateway
+    /// restart other calls arrive before the client's settings.
     pub fn of(&self, cluster: &Arc<Cluster>, caller: &Caller) -> Outcome<Arc<Client>> {
         let key = key_of(caller);
         let known = |table: &HashMap<_, Arc<Client>>| table.get(&key).inspect(|client| client.hear(caller)).cloned();

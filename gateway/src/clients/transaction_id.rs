@@ -1,10 +1,10 @@
-//! The transaction id that a producer gets. It names the half message, so any gateway can end the transaction at any time, also after a
-//! restart. Clients treat it as opaque text.
+//! The transaction id returned to producers. It encodes the half message's location, so any gateway can end the
+//! transaction, even after a restart. Clients treat it as opaque text.
 use std::fmt;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct TransactionId<'a> {
-    /// In the queue of half messages.
+    /// The half message's queue offset in the half topic.
     pub half_offset: i64,
     pub log_offset: i64,
     pub broker: &'a str,

@@ -1,4 +1,5 @@
-//! Keeps what other servers have said, so that a call rarely waits for them and goes on while they are away.
+//! Caches routes and group configurations, so that calls rarely wait for a lookup and keep working while the servers
+//! are unreachable.
 use crate::base::fault::Outcome;
 use crate::base::{read, write};
 use futures_util::future::BoxFuture;
@@ -8,14 +9,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 
-/// An older value is still used, and fetched again in the background.
+/// A value older than this is still returned, but is refreshed in the background.
 const FRESH: Duration = Duration::from_secs(3);
-/// A value that nobody has asked for in this time may describe a topic or a group that has long changed. Every caller
-/// waits for the new one.
+/// For a value older than this, all callers wait for the refresh, because the topic or group may have changed long ago.
 const STALE: Duration = Duration::from_secs(5);
-/// How long a caller waits for a new value when there is an old one.
+/// How long a caller waits for a refresh before falling back on the cached value.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// A value that nobody has used for so long is dropped.
+/// An entry that is unused for this long is evicted.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
 
 pub struct Cache<T> {
@@ -26,7 +26,7 @@ struct Entry<T> {
     value: Arc<T>,
     asked: Instant,
     is_doubted: bool,
-    /// Set for a stale value. The channel closes when the fetch ends.
+    /// Lets other callers wait for the refresh of a stale value. The channel closes when the refresh ends.
     replacement: Option<watch::Receiver<()>>,
 }
 
@@ -43,7 +43,8 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T: Send + Sync + 'static> Cache<T> {
-    /// `fetch` is given the old value, which stays in use if the servers are in trouble.
+    /// Returns the value for `key`, fetching or refreshing it as needed. `fetch` receives the cached value, if any.
+    /// After a server error the cached value stays in use; a client error evicts it.
     pub async fn get(
         &self,
         key: &str,
@@ -57,7 +58,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
             _ => None,
         };
         if let Some((mut fetch, deadline)) = replacing {
-            let _ = Box::pin(timeout_at(deadline.into(), fetch.changed())).await; // else the old value serves
+            // On timeout, the cached value is used.
+            let _ = Box::pin(timeout_at(deadline.into(), fetch.changed())).await;
         }
         let (in_progress, replacement) = watch::channel(());
         let (old, must_wait) = match write(&self.entries).get_mut(key) {
@@ -71,7 +73,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         };
         let (entries, key, fetching, kept) =
             (self.entries.clone(), Box::<str>::from(key), fetch(old.clone()), old.clone());
-        // A task of its own, so that it ends even if the caller gives up.
+        // Spawn a task, so that the fetch completes even if the caller stops waiting.
         let task = tokio::spawn(async move {
             let _in_progress = in_progress;
             match fetching.await.map(Arc::new) {
@@ -96,7 +98,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         }
     }
 
-    /// The next `get` waits for a new value.
+    /// Invalidates an entry, so that the next `get` waits for a refresh.
     pub fn doubt(&self, key: &str) {
         write(&self.entries).get_mut(key).into_iter().for_each(|entry| entry.is_doubted = true);
     }

@@ -1,19 +1,19 @@
-//! What a consumer group's configuration means for gRPC consumers.
+//! The parts of a consumer group's configuration that apply to gRPC consumers.
 use crate::api::{CustomizedBackoff, Duration, ExponentialBackoff, RetryPolicy, Strategy};
 use uringmq_proto::body::group::{GroupRetryPolicy, RetryPolicyType, SubscriptionGroupConfig};
 
 const LITE_QUOTA_DEFAULT: i32 = 2000;
-/// The delays of a group without a policy of its own, in seconds.
+/// The retry delays, in seconds, for a group without its own retry policy.
 const DELAYS_DEFAULT: [i64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200];
 
 pub struct Group {
     pub is_ordered: bool,
-    /// A message that has failed so often is a dead letter.
+    /// The number of failed deliveries after which a message is dead-lettered.
     pub attempts_max: i32,
     /// The parent topic of a lite group.
     pub lite_parent: Option<String>,
-    /// The most lite topics of one client.
+    /// The maximum number of lite topics that one client may subscribe to.
     pub lite_quota: i32,
     policy: GroupRetryPolicy,
 }
@@ -31,7 +31,8 @@ impl Group {
         }
     }
 
-    /// The client applies it, by changing the invisible time of a message that has failed.
+    /// Returns the retry policy to send to clients. A client applies it by changing the invisible time of a failed
+    /// message.
     pub fn retry_policy(&self) -> RetryPolicy {
         let strategy = match self.policy.kind {
             RetryPolicyType::Exponential => {

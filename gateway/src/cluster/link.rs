@@ -1,4 +1,5 @@
-//! A remoting connection to a broker or a NameServer. It takes requests at once, and connects in the background.
+//! A remoting connection to a broker or NameServer. Requests can be queued immediately, while it connects in the
+//! background.
 use crate::api::Code;
 use crate::base::budget::{Budgets, Charge};
 use crate::base::fault::{Fault, Outcome};
@@ -20,12 +21,12 @@ use uringmq_security::signature::Credentials;
 const READ_BYTES: usize = 8192;
 const RESERVE_BYTES_MAX: usize = 128 * 1024;
 const ROOM_POLL: Duration = Duration::from_millis(5);
-/// A server that sends nothing for this long after a request has timed out may have vanished without closing the
-/// connection. The next request then resolves its name again.
+/// A connection is closed if the server sends nothing for this long after a request timed out, since the server may
+/// have vanished without closing it. The next request resolves the host name again.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const FRAMING: Framing = Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: false };
 
-/// Takes the requests that a broker sends to a client.
+/// A callback for requests that a broker sends to the client, such as transaction checks.
 pub type Listener = Arc<dyn Fn(&Arc<Link>, Frame) + Send + Sync>;
 
 pub struct Request<'a> {
@@ -33,7 +34,7 @@ pub struct Request<'a> {
     pub ext: &'a [(&'a str, Value<'a>)],
     pub body: &'a [u8],
     pub patience: Duration,
-    /// The client's, where the broker keeps it.
+    /// The gRPC client's language code, for requests from which the broker records it.
     pub language: Option<u8>,
 }
 
@@ -43,20 +44,20 @@ impl<'a> Request<'a> {
     }
 }
 
-/// What a server has sent.
+/// A remoting response or request received from a server.
 pub struct Frame {
     pub head: Head,
     pub body: Bytes,
     _charge: Charge,
 }
 
-/// A header in two allocations.
+/// A decoded remoting header. All its extension fields share two allocations.
 pub struct Head {
     pub code: i32,
     pub opaque: i32,
     pub flag: i32,
     pub remark: Option<String>,
-    /// The names and values of the fields, and where each name and its value end.
+    /// The concatenated field names and values. `ends` holds the end positions of each name and value.
     text: String,
     ends: Vec<[usize; 2]>,
 }
@@ -82,7 +83,7 @@ impl Head {
 }
 
 impl Frame {
-    /// Refuses a response that is not a success.
+    /// Converts any response other than `SUCCESS` to an error.
     pub fn ok(self) -> Outcome<Self> {
         match self.head.code {
             response::SUCCESS => Ok(self),
@@ -109,15 +110,15 @@ pub struct Link {
 struct State {
     out: Vec<u8>,
     out_charge: Option<Charge>,
-    /// An idle link keeps no buffer, and a busy one takes the next at about the right size.
+    /// The size of the last write, used to preallocate the next output buffer. An idle link keeps no buffer.
     last_write_bytes: usize,
     /// The pending calls, each with its deadline.
     calls: Calls<(oneshot::Sender<Frame>, Instant)>,
-    /// No request has an earlier one.
+    /// A lower bound on the deadlines of all pending requests.
     first_deadline: Option<Instant>,
     /// When the first request timed out since the server last sent anything.
     overdue_since: Option<Instant>,
-    /// Why it has ended.
+    /// Why the link was closed, or `None` while it is open.
     end: Option<Fault>,
 }
 
@@ -131,7 +132,7 @@ impl Link {
         lock(&self.state).end.is_none()
     }
 
-    /// Fails the requests that wait.
+    /// Closes the link and fails all pending requests.
     pub fn close(&self, why: Fault) {
         let mut state = lock(&self.state);
         let end = Some(state.end.take().unwrap_or(why));
@@ -139,7 +140,7 @@ impl Link {
         self.closed.notify_one();
     }
 
-    /// Queues the request at once, so the future need not keep it.
+    /// Queues the request immediately, so the returned future need not borrow it. The future yields the response.
     pub fn ask(
         self: Arc<Self>,
         request: Request<'_>,
@@ -211,7 +212,8 @@ impl Link {
         self.close(Fault::internal(format!("lost the connection to {}: {error}", self.address)));
     }
 
-    /// One timer serves all requests: a timer for each would cost more than the request.
+    /// Times out pending requests. All requests share one timer, because a timer per request would cost more than the
+    /// request itself.
     async fn expire(&self, is_remote: bool) -> io::Result<std::convert::Infallible> {
         loop {
             let given_up = lock(&self.state).overdue_since.filter(|_| is_remote).map(|since| since + SILENCE_MAX);
@@ -237,7 +239,8 @@ impl Link {
     async fn write(&self, socket: &mut (impl AsyncWrite + Unpin)) -> io::Result<std::convert::Infallible> {
         loop {
             self.has_output.notified().await;
-            // The other calls of the same read get their turn, so that one write serves them all.
+            // Yield so that other calls from the same socket read can queue their requests, and one write sends them
+            // all.
             tokio::task::yield_now().await;
             let (out, _charge) = {
                 let mut state = lock(&self.state);
@@ -265,7 +268,7 @@ impl Link {
                 Decoded::Complete { value: (head, body_start, is_response), bytes } => {
                     let body = buffer.split_to(bytes).freeze().slice(body_start..);
                     if bytes > READ_BYTES {
-                        // Else an idle link would keep the memory of its largest frame.
+                        // Reallocate, so that an idle link does not keep the memory of its largest frame.
                         buffer = BytesMut::from(&buffer[..]);
                     }
                     let _charge = reserved.take().unwrap_or_else(|| self.budgets.responses.charge(bytes));
@@ -274,7 +277,8 @@ impl Link {
                 }
             };
             if need > READ_BYTES && reserved.is_none() {
-                // The broker keeps the rest meanwhile, within its own limits.
+                // Stop reading until the budget has space. Meanwhile the broker buffers the rest of the frame, within
+                // its own limits.
                 while self.budgets.responses.check(0).is_err() {
                     lock(&self.state).overdue_since = None;
                     sleep(ROOM_POLL).await;
@@ -294,7 +298,7 @@ impl Link {
         if is_response {
             let waiting = lock(&self.state).calls.finish(frame.head.opaque);
             if let Some((sender, _)) = waiting {
-                let _ = sender.send(frame); // the caller may have given up
+                let _ = sender.send(frame); // The caller may have stopped waiting.
             }
         } else if let Some(listener) = listener {
             listener(self, frame);

@@ -1,5 +1,6 @@
-//! The connections of one client, or of the gateway itself, by the server's address. Brokers know a client by its connection: they send
-//! transaction checks there, and end its memberships and waiting pops when it closes.
+//! The remoting connections of one client, or of the gateway itself, keyed by server address. Brokers identify a client
+//! by its connection: they send transaction checks on it, and end the client's memberships and pending pops when it
+//! closes.
 use super::link::{Link, Listener};
 use crate::base::budget::Budgets;
 use crate::base::fault::Fault;
@@ -73,7 +74,7 @@ async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result
     if address == settings.address {
         return Ok((Box::new(UnixStream::from_std(settings.entrance.connect(party)?)?), seat));
     }
-    // Routes have IPv6 addresses with brackets or without.
+    // IPv6 addresses in routes may or may not have brackets.
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port): (&str, u16) = parts.ok_or_else(|| io::Error::other("it is not HOST:PORT"))?;
     let tls = settings.transport.client_tls(Purpose::Remoting);

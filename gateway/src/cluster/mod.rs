@@ -1,4 +1,4 @@
-//! The brokers and NameServers, and what the gateway knows of their topics and groups.
+//! Connections to brokers and NameServers, and cached lookups of topic routes and consumer groups.
 mod cache;
 pub mod group;
 pub mod link;
@@ -25,18 +25,18 @@ use uringmq_remoting::local::Party;
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// How long sends avoid a broker that has not responded.
 const AVOIDED: Duration = Duration::from_secs(5);
-/// How long a call waits for a new master, and how often it looks for one.
+/// How long a call waits for a new master, polling the route every `FAILOVER_POLL`.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 const FAILOVER_POLL: Duration = Duration::from_millis(50);
 
 pub struct Cluster {
     pub settings: Arc<Settings>,
     pub budgets: Arc<Budgets>,
-    /// For lookups, which use the broker's own credentials.
+    /// The gateway's own connections for metadata lookups, which are signed with the broker's credentials.
     links: Links,
     routes: Cache<Route>,
     groups: Cache<Group>,
-    /// The index of the one that responded last.
+    /// The index of the NameServer that last returned a route. It is tried first.
     name_server: AtomicUsize,
     avoided: RwLock<Vec<(Box<str>, Instant)>>,
 }
@@ -67,8 +67,8 @@ impl Cluster {
         self.route(topic).await.and_then(|route| check(&route).map(|()| route))
     }
 
-    /// Waits a moment for a failover, and returns the route then. `None` if a call that began to wait at `since`, and has
-    /// the time `left`, is to fail instead.
+    /// Sleeps briefly and returns a refreshed route, for a retry during a failover. Returns `None` if the call should
+    /// fail instead: it has waited too long since `since`, has too little time `left`, or the lookup failed.
     pub async fn await_failover(self: &Arc<Self>, topic: &str, since: Instant, left: Duration) -> Option<Arc<Route>> {
         if since.elapsed() >= FAILOVER_MAX || left <= 4 * FAILOVER_POLL {
             return None;
@@ -82,7 +82,8 @@ impl Cluster {
         self.routes.doubt(topic);
     }
 
-    /// As the broker at this address has it. That may create the group, so the client's rights are checked before.
+    /// Returns a group's configuration from the broker at `address`; `is_fresh` forces a refresh. The lookup may
+    /// auto-create the group, so check the client's permissions first.
     pub async fn group(self: &Arc<Self>, address: &str, name: &str, is_fresh: bool) -> Outcome<Arc<Group>> {
         let key = format!("{address} {name}");
         if is_fresh {
@@ -91,7 +92,8 @@ impl Cluster {
         self.groups.get(&key, |_| Box::pin(self.clone().fetch_group(address.to_owned(), name.to_owned()))).await
     }
 
-    /// Takes note of a failed request about a topic: the master may be another by now.
+    /// Records a failed request. An unreachable broker is avoided for a while, and the topic's route is invalidated if
+    /// the error suggests that it has changed.
     pub fn note_fault(&self, topic: &str, address: &str, fault: &Fault) {
         if fault.is_unsent || fault.code == Code::ProxyTimeout {
             let mut avoided = write(&self.avoided);
@@ -145,7 +147,8 @@ impl Cluster {
         Ok(route)
     }
 
-    /// One that has just restarted may lack a topic, so all are asked before it counts as missing.
+    /// Fetches a topic's route. All NameServers are tried before the topic counts as missing, because a NameServer that
+    /// has just restarted may not know it yet.
     async fn ask_name_servers(&self, topic: &str) -> Outcome<Frame> {
         let (servers, first) = (self.settings.broker.name_servers(), self.name_server.load(Relaxed));
         let mut why = Fault::internal("this broker has no NameServer (namesrvAddr)");
@@ -166,8 +169,8 @@ impl Cluster {
         Err(why)
     }
 
-    /// From this broker if it is a master of the topic, else from the first master that responds. A slave that reaches
-    /// no master uses its own copy.
+    /// Fetches the topic's `message.type` from the local broker if it is a master of the topic, and otherwise from the
+    /// first master that responds. If none responds and the local broker is a slave, its copy is used.
     async fn fetch_type(&self, topic: &str, route: &Route) -> Outcome<Option<MessageType>> {
         let mut addresses = Vec::from_iter(route.groups.iter().filter_map(|group| group.addresses.values().next()));
         addresses.sort_by_key(|address| (**address != self.settings.address, self.is_avoided(address)));

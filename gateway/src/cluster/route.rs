@@ -10,7 +10,7 @@ use uringmq_proto::sharding;
 /// A master and its slaves.
 pub struct BrokerGroup {
     pub name: String,
-    /// By broker id.
+    /// The replicas' addresses by broker id.
     pub addresses: BTreeMap<i64, String>,
     pub read_queues: usize,
     pub write_queues: usize,
@@ -25,12 +25,12 @@ impl BrokerGroup {
 pub struct Route {
     /// Sorted by name.
     pub groups: Vec<BrokerGroup>,
-    /// `None`: the topic takes every type.
+    /// The topic's message type, or `None` if it accepts every type (`MIXED`).
     pub kind: Option<MessageType>,
     turn: AtomicUsize,
 }
 
-/// A queue of a master.
+/// The master and queue that a request is sent to.
 pub struct Target<'a> {
     pub broker: &'a str,
     pub address: &'a str,
@@ -41,7 +41,7 @@ pub fn type_name(kind: MessageType) -> String {
     format!("{kind:?}").to_uppercase()
 }
 
-/// From the attribute `message.type`.
+/// Parses the topic attribute `message.type`. `MIXED` gives `None`, and a missing or unknown value gives `Normal`.
 pub fn type_named(name: Option<&str>) -> Option<MessageType> {
     let known = (MessageType::Normal as i32..).map_while(|number| MessageType::try_from(number).ok());
     let named = known.into_iter().find(|kind| Some(&*type_name(*kind)) == name);
@@ -74,7 +74,7 @@ impl Route {
         self.groups.iter().filter_map(|group| Some((group, group.master()?)))
     }
 
-    /// Whether a failover may be in progress.
+    /// Whether any broker group has no master, which suggests a failover in progress.
     pub fn lacks_master(&self) -> bool {
         self.groups.iter().any(|group| group.master().is_none())
     }
@@ -91,18 +91,20 @@ impl Route {
         }
     }
 
-    /// The queue for a sharding key. Its broker counts even without a master, or a failover would move the key and break its order.
+    /// Returns the queue for a sharding key. Broker groups without a master are still counted, because otherwise a
+    /// failover would remap keys and break their order.
     pub fn queue_of(&self, key: &str) -> Outcome<Target<'_>> {
         nth_queue(self.groups.iter(), |count| sharding::queue_of(key, count))
     }
 
-    /// The next writable queue in turn, of the masters that `is_wanted` takes.
+    /// Picks a writable queue round-robin among the masters whose address `is_wanted` accepts.
     pub fn next_queue(&self, is_wanted: impl Fn(&str) -> bool) -> Outcome<Target<'_>> {
         let groups = self.masters().filter(|(_, address)| is_wanted(address)).map(|(group, _)| group);
         nth_queue(groups, |count| self.next_turn() % count)
     }
 
-    /// Any queue of the named broker, or of the next readable one if none is named.
+    /// Returns a pop target for all queues (id -1) of the named broker. If `broker` is empty, picks a readable broker
+    /// round-robin.
     pub fn readable(&self, broker: &str) -> Outcome<Target<'_>> {
         let groups =
             self.masters().filter(|(group, _)| group.read_queues > 0 && (broker.is_empty() || group.name == broker));

@@ -23,7 +23,7 @@ const NAME_INDEX: usize = 1;
 const NAME_PLAIN: &[u8] = b":authority";
 const NAME_HUFFMAN: &[u8] = b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f";
 
-/// The server's end of an HTTP/2 connection.
+/// Wraps the server side of an HTTP/2 connection and overwrites `:authority` values as they are read.
 pub struct AnyAuthority {
     socket: Stream,
     frames: Frames,
@@ -70,12 +70,12 @@ impl AsyncWrite for AnyAuthority {
     }
 }
 
-/// Finds the header blocks in a sequence of frames, which may be split anywhere.
+/// An incremental scanner that finds the header blocks in HTTP/2 frames. Its input may be split at any byte.
 #[derive(Default)]
 struct Frames {
-    /// The header of the next frame so far, and then the pad length of a padded HEADERS frame.
+    /// The bytes of the next frame header read so far, followed by the pad length for a padded HEADERS frame.
     header: Vec<u8>,
-    /// The unread bytes of the current frame: before its header block, in it, and after it.
+    /// This field and the next two count the current frame's unread bytes before, inside and after its header block.
     before_block: usize,
     in_block: usize,
     after_block: usize,
@@ -100,7 +100,7 @@ impl Frames {
         }
     }
 
-    /// Does nothing until the header is complete.
+    /// Parses the buffered frame header to locate the header block. Does nothing until the frame header is complete.
     fn begin_frame(&mut self) {
         let [high, middle, low, kind, flags, _, _, _, _, ref pad_length @ ..] = self.header[..] else { return };
         let has = |flag: u8| kind == HEADERS && flags & flag != 0;
@@ -119,7 +119,7 @@ impl Frames {
     }
 }
 
-/// Splits off up to `wanted` bytes, and subtracts their number.
+/// Splits up to `wanted` bytes off the front of `bytes`, and reduces `wanted` by the number taken.
 fn take<'a>(bytes: &mut &'a mut [u8], wanted: &mut usize) -> &'a mut [u8] {
     let count = bytes.len().min(*wanted);
     let (taken, rest) = std::mem::take(bytes).split_at_mut(count);
@@ -127,7 +127,7 @@ fn take<'a>(bytes: &mut &'a mut [u8], wanted: &mut usize) -> &'a mut [u8] {
     taken
 }
 
-/// The position in a header field (RFC 7541, sections 5 and 6).
+/// The parser's state within an HPACK header field (RFC 7541, sections 5 and 6).
 #[derive(Clone, Copy, Default)]
 enum Field {
     #[default]
@@ -148,7 +148,7 @@ enum Field {
 
 #[derive(Clone, Copy)]
 enum Integer {
-    /// The index of a whole field, or a table size. No text follows.
+    /// An indexed header field or a dynamic table size update. No string literal follows.
     Alone,
     NameIndex,
     Length {
@@ -159,7 +159,7 @@ enum Integer {
 
 #[derive(Clone, Copy)]
 enum Text {
-    /// `is_authority`: as far as it has been read.
+    /// A field name. `is_authority` is true while the bytes read so far match `:authority`.
     Name {
         is_authority: bool,
     },
@@ -169,7 +169,7 @@ enum Text {
 }
 
 impl Field {
-    /// Consumes the start of `block`, which is not empty.
+    /// Consumes bytes from the front of `block`, which must not be empty, and returns the next state.
     fn advance(self, block: &mut &mut [u8]) -> Field {
         let mut next_byte = || take(block, &mut 1)[0];
         match self {
@@ -232,8 +232,9 @@ impl Integer {
     }
 }
 
-/// Byte `at` of a Huffman text of `length` bytes: `~` as often as it fits, then `X` if that fits, then padding. No
-/// character of an address has a longer code than `~`.
+/// Returns byte `at` of a Huffman-coded filler of `length` bytes: as many `~` as fit, then an `X` if it fits, then
+/// padding. No character in an address has a longer code than `~`, so the decoded filler is no longer than the
+/// original.
 fn huffman_filler(at: usize, length: usize) -> u8 {
     const TILDE: &[u8] = b"1111111111101";
     const X: &[u8] = b"11111100";
@@ -255,7 +256,8 @@ mod tests {
         [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1], &payload].concat()
     }
 
-    /// `value` has 7 bytes.
+    /// Builds frames that carry the 7-byte `value` as `:authority` in several encodings, among decoys that must not
+    /// change.
     fn frames_with(value: &[u8]) -> Vec<u8> {
         let decoy = b"\x41\x03a:1";
         [

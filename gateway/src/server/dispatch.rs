@@ -1,5 +1,5 @@
-//! The table of methods, and the steps that all calls share. A call runs to its end even if its client gives up, since the broker's part
-//! of it cannot be cancelled.
+//! The gRPC method table, and the steps that all calls share. A call runs to completion even if its client cancels it,
+//! because broker requests cannot be cancelled.
 use super::Gateway;
 use super::framing::{Requests, Responses, Unsent, encoding_of};
 use crate::api::{Code, SERVICE_PATH};
@@ -26,10 +26,10 @@ use tonic::Status;
 use tonic::codec::CompressionEncoding;
 use tracing::warn;
 
-/// Of a request other than a send, and of what a send has beside its body.
+/// The maximum request size. A `SendMessage` request may be larger by `maxMessageSize`.
 const REQUEST_BYTES_MAX: usize = 512 * 1024;
 const READ_MAX: Duration = Duration::from_secs(30);
-/// A call in progress, without its request.
+/// The estimated memory of a call in progress, excluding its request.
 const CALL_BYTES: usize = 4096;
 const SEND: &str = "SendMessage";
 const ROUTE: &str = "QueryRoute";
@@ -52,7 +52,8 @@ macro_rules! unary {
     };
 }
 
-/// No released client calls the methods for pulls, and Apache's proxy does not serve them.
+/// The supported methods. The pull methods are omitted: no released client calls them, and Apache's proxy does not
+/// serve them.
 const METHODS: &[(&str, Form)] = &[
     (SEND, unary!(send::send_message, send::check_count)),
     ("AckMessage", unary!(settle::ack_message)),
@@ -73,7 +74,7 @@ fn decode<M: prost::Message + Default>(request: Bytes) -> Outcome<M> {
     M::decode(request).map_err(|error| Fault::new(Code::BadRequest, error.to_string()))
 }
 
-/// A call that has arrived.
+/// The context of one gRPC call in progress.
 struct Exchange {
     gateway: Arc<Gateway>,
     peer: Arc<Peer>,
@@ -88,7 +89,8 @@ impl Drop for Exchange {
     }
 }
 
-/// Starts the task of a call. A response that cannot be sent has nobody to be told to, so that error is dropped.
+/// Spawns the task that serves a call. Errors in sending the response are ignored, because the client is no longer
+/// listening.
 pub(super) fn start(
     gateway: &Arc<Gateway>,
     peer: &Arc<Peer>,
@@ -127,13 +129,14 @@ impl Exchange {
         Responses::begin(respond, &self.gateway.cluster.budgets.responses, &self.peer)
     }
 
-    /// The only request of a call, and what counts it.
+    /// Reads a call's single request message, and returns it with its memory charge.
     async fn read(&self, body: RecvStream) -> Outcome<(Bytes, Arc<Charge>)> {
         let cluster = &self.gateway.cluster;
         let body_bytes_max = if self.method == SEND { cluster.settings.broker.message_bytes_max() } else { 0 };
         let mut requests =
             Requests::new(body, self.encoding, body_bytes_max + REQUEST_BYTES_MAX, &cluster.budgets.requests);
-        // Nearly always it came with its headers, and needs neither a timer nor room in this future.
+        // The request nearly always arrives with the headers and needs no timer. The slow path is boxed to keep this
+        // future small.
         let (read, charge) = match requests.next().now_or_never() {
             Some(read) => (Ok(read), requests.into_charge()),
             None => {
@@ -165,7 +168,7 @@ impl Exchange {
             handler(call, request)?.await
         };
         let reply = served.await.unwrap_or_else(|fault| {
-            // Some clients report only that they have no route.
+            // Log the reason, because some clients report only that they have no route.
             if self.method == ROUTE && fault.code == Code::Unauthorized {
                 warn!(from = %self.peer.address, why = fault.message, "refused a gRPC client");
             }
@@ -183,7 +186,8 @@ impl Exchange {
         respond: SendResponse<Unsent>,
     ) -> Result<(), h2::Error> {
         let received = async {
-            // While it waits, it counts against another budget.
+            // The request's memory charge is dropped here. During the long poll, the call counts against the `held`
+            // budget instead.
             let (call, request) = (call?, decode(self.read(body).await?.0)?);
             receive::receive_message(&call, request).await
         };
@@ -196,7 +200,8 @@ impl Exchange {
         responses.end(None).map(|()| delivery.complete())
     }
 
-    /// The response begins at once, since some clients wait for its headers before they send anything.
+    /// Serves a telemetry stream. The response headers are sent immediately, because some clients wait for them before
+    /// sending anything.
     async fn telemetry(
         self,
         call: Outcome<Call>,
@@ -222,10 +227,10 @@ impl Exchange {
             }
             Ok::<_, h2::Error>(())
         };
-        // The commands end when the listening does.
+        // `speaking` ends after `listening`, which drops the senders of the command channel.
         let (heard, ()) = tokio::try_join!(listening.map(Ok), speaking)?;
         let Err(fault) = heard else { return responses.end(None) };
-        // Clients report a failed stream poorly or not at all.
+        // Log the reason, because clients report a failed stream poorly or not at all.
         warn!(from = %self.peer.address, why = fault.message, "refused a gRPC client's settings");
         let status = match fault.code {
             Code::Unauthorized => Status::unauthenticated(&fault.message),

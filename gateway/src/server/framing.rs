@@ -1,5 +1,5 @@
-//! The requests and responses of one call on its HTTP/2 stream, with their memory counted. Requests pass tonic's decoder as bytes, so its
-//! generic code is compiled once and not for each method.
+//! Reads and writes the gRPC messages of one HTTP/2 stream, with memory accounting. tonic's decoder yields requests as
+//! raw bytes, so that its generic code is compiled once instead of per method.
 use crate::api::Code;
 use crate::base::budget::{Budget, Charge};
 use crate::base::fault::{Fault, Outcome};
@@ -28,7 +28,8 @@ pub fn encoding_of(headers: &HeaderMap) -> Result<Option<CompressionEncoding>, &
 }
 
 struct AsBytes {
-    /// 0 saves an allocation, but tonic's decompression divides by it.
+    /// The growth step of the decode buffer. 0 saves an allocation, but is not allowed with compression, because tonic
+    /// divides by this value.
     growth_bytes: usize,
 }
 
@@ -40,13 +41,13 @@ impl Decoder for AsBytes {
         Ok(Some(from.copy_to_bytes(from.remaining())))
     }
 
-    /// The buffer grows as needed, and an idle stream keeps it.
+    /// Starts with a minimal buffer, because the buffer grows as needed and an idle stream keeps it allocated.
     fn buffer_settings(&self) -> BufferSettings {
         BufferSettings::new(self.growth_bytes, 0)
     }
 }
 
-/// A request's body, which is counted as it arrives.
+/// A request body whose bytes are charged to the memory budget as they arrive.
 struct Counted {
     body: RecvStream,
     charge: Arc<Charge>,
@@ -66,11 +67,12 @@ impl Body for Counted {
     }
 }
 
-/// The messages of a request. Those that were read count against the budget.
+/// The request messages of one call. Messages that have been read count against the memory budget until released.
 pub struct Requests {
     messages: Box<Streaming<Bytes>>,
     charge: Arc<Charge>,
-    /// With compression, the largest message so far. The decoder keeps a buffer of that size.
+    /// The size of the largest decompressed message so far, or `None` without compression. The decoder keeps a buffer
+    /// of that size.
     inflated_bytes: Option<usize>,
 }
 
@@ -88,7 +90,7 @@ impl Requests {
         Requests { messages: Box::new(messages), charge, inflated_bytes: encoding.map(|_| 0) }
     }
 
-    /// `None` once the client has ended or cancelled the stream.
+    /// Returns the next message, or `None` once the client has ended or cancelled the stream.
     pub async fn next(&mut self) -> Outcome<Option<Bytes>> {
         let message = self.messages.message().await.map_err(|status| {
             let code = match status.code() {
@@ -105,19 +107,19 @@ impl Requests {
         Ok(message)
     }
 
-    /// The messages that were read are no longer in memory.
+    /// Releases the memory charge for the messages read so far, except for the decompression buffer.
     pub fn release(&self) {
         self.charge.clear();
         self.charge.add(self.inflated_bytes.unwrap_or(0));
     }
 
-    /// What keeps them counted.
+    /// Returns the memory charge for the messages read, so that it can outlive this reader.
     pub fn into_charge(self) -> Arc<Charge> {
         self.charge
     }
 }
 
-/// A piece of a response. HTTP/2 keeps it until the socket has taken it.
+/// A chunk of a response. h2 holds it, and with it the memory charge, until it is written to the socket.
 pub struct Unsent {
     bytes: std::io::Cursor<Vec<u8>>,
     peer: Arc<Peer>,
@@ -164,14 +166,14 @@ impl<'a> Responses<'a> {
         Ok(Responses { stream: respond.send_response(head, false)?, budget, peer })
     }
 
-    /// Queues whole messages with their prefixes, however much is queued already.
+    /// Queues complete length-prefixed messages, without waiting for flow control.
     pub fn send(&mut self, framed: Vec<u8>) -> Result<(), h2::Error> {
         let (_charge, period) = (self.budget.charge(framed.len()), self.peer.note_unsent());
         self.stream
             .send_data(Unsent { bytes: std::io::Cursor::new(framed), peer: self.peer.clone(), period, _charge }, false)
     }
 
-    /// Waits until the client has room for more than what is queued.
+    /// Waits until the HTTP/2 flow-control window has space beyond the data already queued.
     pub async fn room(&mut self) -> Result<(), h2::Error> {
         if let Poll::Ready(reset) = self.stream.poll_reset(&mut Context::from_waker(Waker::noop())) {
             return Err(reset?.into());

@@ -21,23 +21,23 @@ use uringmq_security::Transport;
 use uringmq_security::transport::HANDSHAKE_MAX;
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
-/// Calls that were cancelled before the gateway saw them. During a pause of this process, every call of a client times
-/// out, and so does each retry. Beyond this h2 closes the connection.
+/// The maximum number of calls cancelled before the gateway accepted them; beyond it, h2 closes the connection. The
+/// limit is high because during a pause of this process, all of a client's calls and their retries time out.
 const CANCELLED_MAX: usize = 4 * CALLS_MAX;
 const METADATA_BYTES_MAX: u32 = 8 * 1024;
 const WINDOW_BYTES: u32 = 1 << 20;
-/// A connection is looked at so often: for responses that it does not read, and for whether it is in use.
+/// How often each connection is checked for unread responses and for idleness.
 const PERIOD: Duration = Duration::from_secs(10);
 const IDLE_PERIODS_MAX: u32 = 12;
 
-/// Hands each connection to the next of `threads`.
+/// Accepts connections until `stop` completes, and distributes them round-robin over `threads`.
 pub(super) async fn accept(
     listener: TcpListener,
     threads: Vec<Handle>,
     gateway: Arc<Gateway>,
     mut stop: BoxFuture<'static, ()>,
 ) {
-    // Dropping the sender tells the connections.
+    // Dropping the sender signals all connections to shut down.
     let (_serving, stopped) = watch::channel(());
     let log_failure = |error: &io::Error| warn!(%error, "failed to accept a gRPC connection");
     let acceptor = Acceptor { listener, pause: ACCEPT_PAUSE, log_failure };
@@ -84,7 +84,7 @@ async fn greet(socket: TcpStream, from: SocketAddr, transport: &Transport) -> io
     Ok((accepted.inspect_err(|error| log_handshake(peer.address, error))?, peer))
 }
 
-/// Clients report a failed handshake only as a timeout.
+/// Logs a failed TLS handshake, because clients report it only as a timeout.
 fn log_handshake(from: SocketAddr, error: &io::Error) {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(rustls::Error::NoCertificatesPresented) => {
@@ -135,7 +135,7 @@ async fn serve(
                 }
                 idle_periods = if peer.was_used() { 0 } else { idle_periods + 1 };
                 is_closing |= idle_periods >= IDLE_PERIODS_MAX;
-                // It has ignored the request to leave, or is dead.
+                // The peer has ignored the GOAWAY, or is dead.
                 if idle_periods > IDLE_PERIODS_MAX {
                     break;
                 }

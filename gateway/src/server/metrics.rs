@@ -16,12 +16,12 @@ pub struct Figures {
     calls: [Stripe; 16],
 }
 
-/// The calls of one thread, by method. Threads share a stripe only if there are more of them than stripes.
+/// One thread's call statistics, by method. Threads share a stripe only if there are more threads than stripes.
 #[derive(Default)]
 #[repr(align(64))]
 struct Stripe(Mutex<BTreeMap<&'static str, Calls>>);
 
-/// Their times, and their numbers by code.
+/// One method's latency histogram and its call counts by status code.
 type Calls = (Buckets, BTreeMap<Code, u64>);
 
 impl Figures {

@@ -22,7 +22,7 @@ use tracing::warn;
 use uringmq_monitor::Watch;
 
 const TICK: Duration = Duration::from_secs(1);
-/// For lookups of host names.
+/// The size of each runtime's blocking pool, which resolves host names.
 const BLOCKING_THREADS_MAX: usize = 4;
 
 struct Gateway {
@@ -31,8 +31,8 @@ struct Gateway {
     figures: metrics::Figures,
 }
 
-/// Serves until the process ends. After `stop` it takes no new connection, and asks clients to leave theirs. Without a socket, it only
-/// tells `watch` that it is down.
+/// Starts the gateway's threads, which run until the process ends. Once `stop` completes, the gateway accepts no new
+/// connections and shuts the open ones down gracefully. Without a socket, it only reports to `watch` that it is down.
 pub fn start(
     settings: Settings,
     socket: Option<TcpListener>,
@@ -62,8 +62,8 @@ pub fn start(
     Ok(())
 }
 
-/// Each thread has a runtime of its own, so the tasks of one connection stay on one thread and run in order. All calls of one read then
-/// share one write.
+/// Starts a thread with its own single-threaded runtime. A connection's tasks then run in order on one thread, so all
+/// calls from one socket read share one write.
 fn start_thread(cpus: CpuSet) -> io::Result<Handle> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .thread_name("grpc-lookup")
@@ -73,7 +73,7 @@ fn start_thread(cpus: CpuSet) -> io::Result<Handle> {
         .build()?;
     let (handle, (pinned, is_pinned)) = (runtime.handle().clone(), std::sync::mpsc::channel());
     std::thread::Builder::new().name("grpc".to_owned()).spawn(move || {
-        let _ = pinned.send(sched_setaffinity(Pid::from_raw(0), &cpus)); // received below
+        let _ = pinned.send(sched_setaffinity(Pid::from_raw(0), &cpus)); // Cannot fail: the receiver waits below.
         runtime.block_on(std::future::pending::<()>());
     })?;
     if let Ok(Err(error)) = is_pinned.recv() {

@@ -1,9 +1,10 @@
-//! Completes a TLS handshake whose server name (SNI) is not a host name. The Go client puts its whole list of endpoints
-//! there. The gateway never uses the name, but rustls 0.23 refuses it; `InvalidSniPolicy` of 0.24 replaces this module.
+//! Completes a TLS handshake whose server name (SNI) is not a valid host name. The Go client puts its whole list of
+//! endpoints there. The gateway never uses the name, but rustls 0.23 rejects it; `InvalidSniPolicy` in 0.24 makes this
+//! module unnecessary.
 //!
-//! For such a connection only, the extension gets a private type, which rustls skips. Its cipher suite has a hash that
-//! restores the type, so the transcript still covers exactly the bytes that were received. That needs TLS 1.3 without a
-//! HelloRetryRequest; any other handshake with such a name fails.
+//! For such a connection only, the SNI extension's type is changed to a private value, which rustls skips. The
+//! connection's cipher suite uses a hash wrapper that restores the type, so the transcript still covers exactly the
+//! bytes received. This needs TLS 1.3 without a HelloRetryRequest; any other handshake with such a name fails.
 use std::io::{self, Cursor};
 use std::sync::{Arc, LazyLock};
 use tokio::io::AsyncReadExt;
@@ -17,15 +18,16 @@ use uringmq_net::tokio::Stream;
 
 // RFC 8446, sections 4.1.2 and 5.1, and RFC 6066, section 3.
 const RECORD_HEADER_BYTES: usize = 5;
-/// A ClientHello's type, length, version and random.
+/// The size of a ClientHello's fixed fields: type, length, version and random.
 const HELLO_FIXED_BYTES: usize = 38;
-/// In the extension: the length of the list, and the type and length of its only name.
+/// The offset of the host name in the SNI extension's data, after the list length, name type and name length.
 const NAME_START: usize = 5;
 const SERVER_NAME: [u8; 2] = [0, 0];
 const KEY_SHARE: [u8; 2] = [0, 51];
 const PRIVATE_TYPE: [u8; 2] = [0xff, 0x5e];
 
-/// `verifier` is that of `config`.
+/// Performs the server-side TLS handshake, tolerating an invalid server name. `verifier` must be the client verifier
+/// that `config` uses.
 pub async fn accept(
     mut socket: Stream,
     mut config: Arc<ServerConfig>,
@@ -35,7 +37,7 @@ pub async fn accept(
     socket.read_exact(&mut record).await?;
     let length = u16::from_be_bytes([record[3], record[4]]);
     (&mut socket).take(length.into()).read_to_end(&mut record).await?;
-    // By `tls.protocols` and `tls.ciphers`.
+    // Use the workaround only if `tls.protocols` and `tls.ciphers` allow its cipher suite.
     let is_allowed = config.crypto_provider().cipher_suites.contains(&SupportedCipherSuite::Tls13(plain_suite()));
     if is_allowed && swap_invalid_name(&mut record[RECORD_HEADER_BYTES..]) {
         config = restoring(&config, verifier, &record[RECORD_HEADER_BYTES..])?;
@@ -44,7 +46,8 @@ pub async fn accept(
     Ok(Box::new(TlsAcceptor::from(config).accept(tokio::io::join(Cursor::new(record).chain(reader), writer)).await?))
 }
 
-/// Exchanges the two types of the extension if its name is invalid. A second call undoes the first.
+/// If the server name is invalid, toggles its extension type between `SERVER_NAME` and `PRIVATE_TYPE` and returns true.
+/// A second call undoes the first.
 fn swap_invalid_name(hello: &mut [u8]) -> bool {
     let Some((at, data)) = extension(hello, &[SERVER_NAME, PRIVATE_TYPE]) else { return false };
     if data.get(NAME_START..).is_none_or(|name| ServerName::try_from(name).is_ok()) {
@@ -68,7 +71,7 @@ fn key_share(hello: &[u8], group: u16) -> Option<&[u8]> {
 /// The position and the data of the first extension that has one of these types.
 fn extension<'a>(hello: &'a [u8], types: &[[u8; 2]]) -> Option<(usize, &'a [u8])> {
     let mut rest = hello.get(HELLO_FIXED_BYTES..).filter(|_| hello[0] == u8::from(HandshakeType::ClientHello))?;
-    // The session id, the cipher suites and the compression methods.
+    // Skip the session id, the cipher suites and the compression methods.
     for length_bytes in [1, 2, 1] {
         vector(&mut rest, length_bytes)?;
     }
@@ -82,7 +85,7 @@ fn extension<'a>(hello: &'a [u8], types: &[[u8; 2]]) -> Option<(usize, &'a [u8])
     }
 }
 
-/// Splits off a length and that many bytes.
+/// Splits a length-prefixed TLS vector off the front of `bytes` and returns its contents.
 fn vector<'a>(bytes: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
     let length = bytes.split_off(..length_bytes)?.iter().fold(0, |sum, byte| (sum << 8) | usize::from(*byte));
     bytes.split_off(..length)
@@ -136,7 +139,7 @@ impl Hash for RestoringHash {
     }
 }
 
-/// Its first message is the ClientHello.
+/// A handshake transcript hash that restores the SNI extension type in the first message, the ClientHello.
 struct Transcript {
     hash: Box<dyn Context>,
     is_empty: bool,

@@ -1,5 +1,5 @@
-//! Lets the first few of a warning or an error pass in each period, and counts the rest. Lines are alike if their messages are, whatever
-//! their fields.
+//! Rate-limits repeated warnings and errors. In each period, the first few lines with the same message are logged and
+//! the rest are only counted. The lines' other fields are not compared.
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "shards only try the lock")]
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
@@ -12,7 +12,7 @@ use uringmq_base::log_limiter::{LogLimiter, WINDOW_MS};
 
 const PERIOD: Duration = Duration::from_millis(WINDOW_MS as u64);
 const PASSED_MAX: u32 = 20;
-/// Further messages of one period are not counted, and pass.
+/// The maximum number of distinct messages tracked per period. Further messages are logged without a limit.
 const MESSAGES_MAX: usize = 1000;
 
 static COUNTS: Mutex<Counts> = Mutex::new(Counts(BTreeMap::new()));
@@ -47,12 +47,12 @@ impl<S: Subscriber> Layer<S> for Gate {
                 let _ = write!(message, "{value:?}");
             }
         });
-        // A shard must not wait, so a line that meets another thread here just passes.
+        // A shard must not block, so if the lock is contended, log the line without counting it.
         COUNTS.try_lock().map_or(true, |mut counts| counts.passes(message))
     }
 }
 
-/// Logs how many lines were withheld, and starts a new period.
+/// Logs how many lines were suppressed, and starts a new period.
 pub fn summarise() {
     let counts = std::mem::take(&mut *COUNTS.lock().expect("a panic ends the process"));
     for (message, times) in counts.withheld() {
@@ -60,7 +60,7 @@ pub fn summarise() {
     }
 }
 
-/// Starts a thread that does so for the life of the process.
+/// Starts a thread that calls `summarise` once per period until the process ends.
 pub fn summarise_periodically() -> std::io::Result<()> {
     let run = || {
         loop {

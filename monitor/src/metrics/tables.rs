@@ -1,12 +1,13 @@
-//! The metrics that a broker's report has the figures for.
+//! Derives metric samples from a broker's report.
 use super::{Metrics, Value, names as m};
 use crate::report::{Report, Subscription};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use uringmq_proto::names::{DLQ_PREFIX, RETRY_PREFIX, retried_topic};
 
-/// The subscriptions that share their labels, in the order of the report, each with its label `topic`. As in Apache's
-/// broker, POP retries have the name of the topic that was popped, which may have a retry topic of either form.
+/// Groups the subscriptions that have the same metric labels, in report order, and returns each set with its `topic`
+/// label. As in the Apache broker, POP retry topics are labelled with the original topic, so its v1 and v2 retry topics
+/// are merged.
 fn by_labels(report: &Report) -> Vec<(&str, Vec<&Subscription>)> {
     let (mut all, mut retries) = (Vec::<(&str, Vec<_>)>::new(), HashMap::new());
     for row in &report.subscriptions {
@@ -21,13 +22,13 @@ fn by_labels(report: &Report) -> Vec<(&str, Vec<&Subscription>)> {
 }
 
 impl Metrics {
-    /// Samples follow the order of the report, so that a limit keeps the important ones.
+    /// Adds the report's samples in report order, so that the series limit keeps the busiest topics and largest lags.
     pub fn add_report(&mut self, report: &Report) {
         let words = ["false", "true"].map(Arc::<str>::from);
         let word = |flag: bool| words[usize::from(flag)].clone();
         for topic in &report.topics {
             let labels: Arc<[_]> = Arc::new([topic.name.clone(), topic.message_type.clone(), word(topic.is_system)]);
-            // A series that starts at 0 shows its first messages as an increase.
+            // Export zero values too, so that Prometheus sees a topic's first messages as an increase.
             self.push(m::MESSAGES_IN, labels.clone(), Value::Number(topic.put.messages as f64));
             self.push(m::BYTES_IN, labels, Value::Number(topic.put.bytes as f64));
             if topic.commits + topic.rollbacks > 0 {

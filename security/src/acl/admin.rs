@@ -1,4 +1,5 @@
-//! The requests that manage users and policies (3001 to 3010), as functions of a table. Remarks are Apache's where it has one.
+//! Applies the `AUTH_*` requests, which manage users and policies, to a user table. Error remarks match Apache's where
+//! it has an equivalent.
 use super::echo;
 use super::policy::{Policy, Resource};
 use super::table::{Table, USERS_MAX, User, policy_index, subject_name};
@@ -9,14 +10,15 @@ use uringmq_proto::body::parse_request;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 
-/// Who asks, and of which broker.
+/// The requester's privileges, and the broker settings that affect a management request.
 pub(super) struct Asker<'a> {
-    /// Also while authentication is off.
+    /// True for a super user, and for everyone while authentication is off.
     pub(super) may_change_supers: bool,
     pub(super) sees_passwords: bool,
-    /// The user that the configuration file defines.
+    /// The name of the user in `innerClientAuthenticationCredentials`, whom requests may not change.
     pub(super) inner: Option<&'a str>,
-    /// mqadmin sends a change to a master and then to its slaves, which may have copied it already.
+    /// A slave accepts a change that is already applied, because mqadmin sends it to the master first, and the slave
+    /// may have replicated it.
     pub(super) is_slave: bool,
 }
 
@@ -28,13 +30,13 @@ fn json(value: Option<impl Serialize>) -> Response {
     Response::ok().body(value.map(|value| serde_json::to_vec(&value).expect("texts and lists")).unwrap_or_default())
 }
 
-/// The parser's message may repeat a password.
+/// Parses the request body. The parser's error text is discarded, because it may contain a password.
 fn body<T: DeserializeOwned>(cmd: &OwnedCommand, what: &str) -> Result<T, Response> {
     let wrong = |_| Response::err(response::SYSTEM_ERROR, format!("the request body is not the JSON of {what}"));
     parse_request(&cmd.body).map_err(wrong)
 }
 
-/// The field, which the body may repeat but not contradict.
+/// Returns the value of `field` from the header or the body. Fails if both are blank or if they differ.
 fn named<'a>(cmd: &'a OwnedCommand, field: &str, in_body: Option<&'a str>) -> Result<&'a str, Response> {
     let [in_header, in_body] = [cmd.get(field), in_body].map(|text| text.filter(|text| !text.trim().is_empty()));
     let invalid = |remark| Response::err(response::INVALID_PARAMETER, remark);
@@ -44,7 +46,7 @@ fn named<'a>(cmd: &'a OwnedCommand, field: &str, in_body: Option<&'a str>) -> Re
     in_header.or(in_body).ok_or_else(|| invalid(format!("The {field} is blank")))
 }
 
-/// The response to a request that only reads; `None` for any other.
+/// Handles a get or list request. Returns `None` for any other request code.
 pub(super) fn read(table: &Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<Option<Response>, Response> {
     let filter = |field| cmd.get(field).unwrap_or_default().trim();
     Ok(Some(match cmd.code {
@@ -118,7 +120,8 @@ fn put_user(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<
         let verb = if creates { "create" } else { "update" };
         return Err(Response::err(response::SYSTEM_ERROR, format!("The super user can only be {verb} by super user")));
     }
-    // `mqadmin copyUser` also sends the users that both brokers have from their files.
+    // Let a super user rewrite a protected user unchanged, because `mqadmin copyUser` also sends the users defined in
+    // both brokers' configuration files.
     if let Some(old) = old.filter(|old| **old != user || !asker.may_change_supers) {
         check_change(old, asker)?;
     }

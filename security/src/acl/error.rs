@@ -1,6 +1,6 @@
-//! The errors of access control. Their texts become remarks, and are Apache's where it has one.
+//! Access control errors. Their texts become response remarks, and match Apache's where it has an equivalent.
 //!
-//! A JSON or YAML parser's message may repeat a password, so no variant keeps such an error as its cause.
+//! A JSON or YAML parser's error may contain a password, so no variant keeps such an error as its source.
 use super::echo;
 use crate::files::Lookalike;
 use std::io;
@@ -127,7 +127,7 @@ fn position(line_and_column: Option<(usize, usize)>) -> String {
     line_and_column.map(|(line, column)| format!(" line {line} column {column}")).unwrap_or_default()
 }
 
-/// Why a file of ACL 1.0 cannot be parsed. It contains no text of the file.
+/// Why an ACL 1.0 file cannot be parsed. The error never quotes the file, which contains secrets.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum YamlError {

@@ -1,6 +1,7 @@
-//! Keeps a broker's table of users current. A change is on disk before it is published, and all shards see it at the same moment.
+//! Loads, updates and persists a broker's user table. A change is saved to disk before it is published, and all shards
+//! see it at the same moment.
 //!
-//! [`Keeper::table`] takes no lock. The other methods block, and belong on a thread that is no shard.
+//! [`Keeper::table`] takes no lock. The methods that load or manage the table block, and must not run on a shard.
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "callers run it outside the shards")]
 use super::admin::{self, Asker};
 use super::echo;
@@ -24,14 +25,16 @@ use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::fastjson;
 use uringmq_proto::settings::security::exposure;
 
-/// In a list of users, the table's version. A request that names the current one gets no body.
+/// The header field that carries the user table's version. An `AUTH_LIST_USER` request with the current version gets a
+/// response without a body.
 pub const VERSION_FIELD: &str = "uringmqVersion";
 const FILE_NAME: &str = "accessControl.json";
 const FORMAT: u32 = 1;
-/// So that each of the two lists fits a frame.
+/// Limits the stored table so that the user list and the policy list each fit in one response frame.
 const FILE_BYTES_MAX: usize = 15 << 20;
 
-/// The response codes of ACL 1.0. Later versions gave these numbers other meanings.
+/// This and the next two constants are ACL 1.0 response codes. Later RocketMQ versions reuse the numbers for other
+/// errors.
 const ACCOUNT_NOT_UPDATED: i32 = 209;
 const ACCOUNT_NOT_DELETED: i32 = 210;
 const WHITE_ADDRESSES_NOT_UPDATED: i32 = 211;
@@ -47,7 +50,7 @@ pub struct Keeper {
     table: ArcSwap<Table>,
     state: Mutex<State>,
     path: PathBuf,
-    /// Set with ACL 1.0.
+    /// The location of the ACL 1.0 files, or `None` if ACL 1.0 is off.
     plain: Option<Place>,
     inner: Option<Credentials>,
     authenticates: bool,
@@ -56,7 +59,7 @@ pub struct Keeper {
 }
 
 struct State {
-    /// Starts from the clock, so that it does not repeat after a restart.
+    /// The table's version. It is seeded from the clock, so that versions do not repeat after a restart.
     version: u128,
     seen: Seen,
 }
@@ -72,7 +75,8 @@ enum Seen {
 }
 
 impl Keeper {
-    /// `dir` is the store's `config` directory, and `home` is Apache's installation, if it is known.
+    /// Loads the users and policies. `dir` is the store's `config` directory, and `home` is the RocketMQ installation
+    /// directory, if known.
     pub fn load(
         security: &SecurityConfig,
         config: &AclConfig,
@@ -147,7 +151,7 @@ impl Keeper {
         self.authorizes
     }
 
-    /// Whether this is ACL 1.0.
+    /// Whether the broker uses ACL 1.0 (`plain_acl.yml`).
     pub fn is_plain(&self) -> bool {
         self.plain.is_some()
     }
@@ -185,7 +189,7 @@ impl Keeper {
         Table::from_infos(&stored.users, &stored.acls).map_err(|source| AclError::InvalidRule { path: path(), source })
     }
 
-    /// Saves and publishes a table of ACL 2.0, unless it is the current one.
+    /// Saves and publishes an ACL 2.0 table, unless it is unchanged.
     fn commit(&self, state: &mut State, table: Table) -> Result<(), AclError> {
         if table == **self.table() {
             return Ok(());
@@ -210,7 +214,7 @@ impl Keeper {
         }
     }
 
-    /// Carries out one of the requests 3001 to 3010.
+    /// Handles an `AUTH_*` request that reads or changes users or policies.
     pub fn manage(&self, cmd: &OwnedCommand, by_super: bool, is_slave: bool) -> Response {
         if self.is_plain() {
             return Response::err(response::SYSTEM_ERROR, "this broker uses ACL 1.0 (aclEnable), which has no users");
@@ -251,14 +255,15 @@ impl Keeper {
     }
 }
 
-/// ACL 1.0.
+/// The methods for ACL 1.0.
 impl Keeper {
     fn publish_plain(&self, mut table: Table) {
         self.add_inner(&mut table);
         self.table.store(Arc::new(table));
     }
 
-    /// Reads the files again if they have changed, and returns whether the table did. Broken files change nothing.
+    /// Reloads the ACL files if they have changed, and returns whether a new table was published. If the files are
+    /// invalid, the old table stays in use.
     pub fn reload(&self) -> bool {
         let Some(place) = &self.plain else { return false };
         let (mut state, now) = (self.state(), place.read());
@@ -271,7 +276,7 @@ impl Keeper {
         }
         state.seen = seen;
         let table = now.and_then(|texts| Files::parse(&texts)?.table()).and_then(|table| {
-            // A file is empty for a moment while an editor saves it.
+            // Reject an empty table, because a file can be briefly empty while an editor saves it.
             let is_empty = table == Table::default();
             if is_empty { Err(AclError::NoAccounts { path: place.main.clone() }) } else { Ok(table) }
         });
@@ -285,7 +290,7 @@ impl Keeper {
         true
     }
 
-    /// Carries out one of the requests 50 to 53.
+    /// Handles an ACL 1.0 request that changes an account or the global whitelist, or `GET_BROKER_CLUSTER_ACL_INFO`.
     pub fn manage_plain(&self, cmd: &OwnedCommand) -> Response {
         let Some(place) = &self.plain else {
             return Response::err(response::SYSTEM_ERROR, "ACL 1.0 is off on this broker (aclEnable)");

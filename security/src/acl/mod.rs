@@ -1,4 +1,4 @@
-//! A broker's users and their policies. ACL 2.0 and ACL 1.0 differ in where these come from, and share one evaluator.
+//! A broker's users and their policies. ACL 2.0 and ACL 1.0 store them differently, but share one evaluator.
 mod admin;
 mod error;
 mod keeper;
@@ -13,7 +13,7 @@ pub use keeper::{Keeper, VERSION_FIELD};
 pub use policy::{Actions, Entry, Kind};
 pub use table::{Caller, Table, User};
 
-/// As much of a client's text as a remark repeats.
+/// Truncates client-supplied text for inclusion in a remark.
 fn echo(text: &str) -> String {
     text.chars().take(300).collect()
 }

@@ -1,4 +1,5 @@
-//! ACL 1.0: the accounts of `plain_acl.yml` as users, and the requests that edit the file (50 to 53). All file access here is blocking.
+//! ACL 1.0: converts the accounts in `plain_acl.yml` to users, and handles the requests that edit the file. All file
+//! access here is blocking.
 #![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use super::error::{AclError, RuleError, YamlError};
 use super::policy::{Actions, Entry, Kind, Policy, Resource};
@@ -18,7 +19,8 @@ use uringmq_proto::names;
 const KEY_CHARS_MIN: usize = 7;
 const DEPTH_MAX: usize = 8;
 
-/// An unknown key is an error: a misspelt `topicPerms` would silently drop a DENY.
+/// The contents of one ACL 1.0 file. Unknown keys are rejected, because a misspelt `topicPerms` would silently drop a
+/// DENY.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Document {
@@ -56,7 +58,8 @@ struct Account {
     group_perms: Option<Vec<String>>,
 }
 
-/// The entries for one permission. What it does not allow is denied, so that a default cannot add to it.
+/// Converts an ACL 1.0 permission to policy entries. Publishing or reading is explicitly denied unless granted, so that
+/// the account's default permission cannot grant it.
 fn entries(resource: &Resource, permission: &str) -> Result<Vec<Entry>, RuleError> {
     let reads = Actions::SUB | Actions::GET;
     let allowed = match permission.replace(' ', "").as_str() {
@@ -66,7 +69,7 @@ fn entries(resource: &Resource, permission: &str) -> Result<Vec<Entry>, RuleErro
         "DENY" => return Ok(vec![Entry::new(resource.clone(), Actions::ALL, false)]),
         other => return Err(RuleError::UnknownPermission(other.to_owned())),
     };
-    // A check for "Sub or Update" must not meet a Deny of Update.
+    // Deny only Pub or the read actions: denying Update too would fail a check for "Sub or Update".
     let denied = [Actions::PUB, reads].into_iter().find(|actions| actions.meets(allowed.complement()));
     let deny = denied.map(|denied| Entry::new(resource.clone(), denied, false));
     Ok(deny.into_iter().chain([Entry::new(resource.clone(), allowed, true)]).collect())
@@ -80,7 +83,7 @@ impl Account {
         let mut user = User::new(Credentials::new(&self.access_key, &self.secret_key), self.admin == Some(true));
         user.white.add(self.white_remote_address.as_deref().unwrap_or_default())?;
         let mut custom = Vec::new();
-        // Every account may write traces and use the tools that only read.
+        // Every account may write traces and use the read-only admin commands.
         let mut default = vec![
             Entry::new(Resource::literal(Kind::Topic, names::TRACE_TOPIC), Actions::PUB, true),
             Entry::new(Resource::all(Kind::Cluster), Actions::GET, true),
@@ -101,7 +104,7 @@ impl Account {
         Ok(user)
     }
 
-    /// Sets what the request names.
+    /// Overwrites the fields that are present in the request.
     fn update(&mut self, cmd: &OwnedCommand) {
         let text = |field| cmd.get(field).map(str::to_owned);
         let list = |field| cmd.get(field).map(items);
@@ -125,14 +128,14 @@ fn items(text: &str) -> Vec<String> {
     text.split(is_separator).map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
-/// Where the files are.
+/// The location of the ACL 1.0 files.
 pub(super) struct Place {
     pub(super) main: PathBuf,
-    /// A directory with more of them.
+    /// A directory with additional ACL files.
     pub(super) more: Option<PathBuf>,
 }
 
-/// Each file with its text, the main one first.
+/// The path and contents of each ACL file, main file first.
 pub(super) type Texts = Vec<(PathBuf, String)>;
 
 impl Place {
@@ -157,7 +160,7 @@ fn find_yaml(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), A
     let failed = |source| AclError::Read { path: dir.to_owned(), source };
     for entry in std::fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
-        // A Kubernetes volume has a second copy of each file in a hidden directory.
+        // Skip hidden entries, because a Kubernetes volume has a second copy of each file in a hidden directory.
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if name.starts_with('.') || name == "tools.yml" {
             continue;
@@ -171,7 +174,7 @@ fn find_yaml(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), A
     Ok(())
 }
 
-/// The kind of fault in the parser's message, without any text of the file.
+/// Classifies the YAML parser's error message, without keeping any text from the file.
 fn fault_of(message: &str) -> YamlError {
     let is_missing = |key: &&str| message.contains(&format!("missing field `{key}`"));
     if message.contains("invalid type: ") || message.contains("invalid value: ") {
@@ -185,7 +188,7 @@ fn fault_of(message: &str) -> YamlError {
     }
 }
 
-/// The parsed files.
+/// The parsed ACL files, main file first.
 #[derive(Clone, Default)]
 pub(super) struct Files(pub(super) Vec<(PathBuf, Document)>);
 
@@ -193,14 +196,14 @@ impl Files {
     pub(super) fn parse(texts: &Texts) -> Result<Self, AclError> {
         let parse = |(path, text): &(PathBuf, String)| {
             let parsed = serde_norway::from_str::<Option<Document>>(text);
-            // The parser's message may repeat a secret.
+            // Do not pass on the parser's message, which may contain a secret.
             let wrong = |error: serde_norway::Error| AclError::Yaml {
                 path: path.clone(),
                 line_and_column: error.location().map(|at| (at.line(), at.column())),
                 source: Lookalike::find(text).map_or_else(|| fault_of(&error.to_string()), YamlError::Lookalike),
             };
             let document = parsed.map_err(wrong)?.unwrap_or_default();
-            // Only comments may be in another encoding, and they are not part of the document.
+            // Invalid UTF-8 is tolerated only in comments, which are not part of the parsed document.
             if text.contains(char::REPLACEMENT_CHARACTER) && document.to_text().contains(char::REPLACEMENT_CHARACTER) {
                 return Err(AclError::NotUtf8 { path: path.clone() });
             }
@@ -228,14 +231,15 @@ impl Files {
         Ok(table)
     }
 
-    /// Carries out request 50, 51 or 53, and returns the indexes of the files to save, in that order.
+    /// Applies a request that updates or deletes an account or sets the global whitelist. Returns the indexes of the
+    /// changed files, in the order in which they must be saved.
     pub(super) fn change(&mut self, cmd: &OwnedCommand) -> Result<Vec<usize>, AclError> {
         let key = cmd.get("accessKey").unwrap_or_default();
         let holders = Vec::from_iter(self.by_precedence().filter(|index| self.0[*index].1.holds(key)));
         let indexes = match (cmd.code, cmd.get("aclFileFullPath").filter(|path| !path.is_empty())) {
             (request::UPDATE_AND_CREATE_ACL_CONFIG, _) => vec![holders.first().copied().unwrap_or(0)],
             (request::DELETE_ACL_CONFIG, _) if holders.is_empty() => return Err(AclError::UnknownAccount),
-            // The ignored copies go first, so that none comes into force if a later file cannot be saved.
+            // Delete the shadowed copies first, so that none takes effect if a later file cannot be saved.
             (request::DELETE_ACL_CONFIG, _) => holders.into_iter().rev().collect(),
             (_, None) => vec![0],
             (_, Some(path)) => {
@@ -283,7 +287,7 @@ impl Document {
         Ok(())
     }
 
-    /// Skips the accounts that the table has from another file.
+    /// Adds this file's whitelist and accounts to `table`, skipping accounts already loaded from another file.
     fn add_to(&self, table: &mut Table) -> Result<(), RuleError> {
         self.global_white_remote_addresses.iter().flatten().try_for_each(|pattern| table.white.add(pattern))?;
         let mut keys = HashSet::new();

@@ -1,4 +1,4 @@
-//! A policy: entries that allow or deny actions on resources, and which of them decides.
+//! Policies: lists of entries that allow or deny actions on resources, and the precedence among those entries.
 use super::error::RuleError;
 use super::wire::EntryInfo;
 use crate::networks::Networks;
@@ -10,11 +10,12 @@ use uringmq_proto::names;
 
 const RESOURCE_BYTES_MAX: usize = 300;
 const SOURCES_MAX: usize = 100;
-/// Literal names are found by binary search, but patterns are tried one by one.
+/// The maximum number of entries per policy. `PATTERNS_MAX` is much lower, because literal names are found by binary
+/// search while patterns are scanned linearly.
 const ENTRIES_MAX: usize = 10_000;
 const PATTERNS_MAX: usize = 200;
 
-/// A set of actions. A check with several passes if one of them is allowed.
+/// A bit set of actions. A check for several actions matches an entry that lists any of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Actions(u8);
 
@@ -95,7 +96,7 @@ impl Resource {
         let kinds = [Kind::Cluster, Kind::Namespace, Kind::Topic, Kind::Group];
         let kind = kinds.into_iter().find(|known| format!("{known:?}").eq_ignore_ascii_case(kind)).ok_or_else(wrong)?;
         let stem = name.strip_suffix('*').unwrap_or(name);
-        // A pattern that can match nothing would make a Deny useless without a sign.
+        // Reject patterns that can never match, because a Deny would silently have no effect.
         if name.is_empty() || stem.len() > RESOURCE_BYTES_MAX || stem.contains(|c: char| c == '*' || c <= ' ') {
             return Err(wrong());
         }
@@ -116,7 +117,7 @@ impl fmt::Display for Resource {
 pub struct Entry {
     pub(super) resource: Resource,
     actions: Actions,
-    /// Empty: any address.
+    /// The client addresses that the entry applies to. An empty list matches any address.
     sources: Networks,
     allows: bool,
 }
@@ -162,18 +163,19 @@ impl Entry {
         }
     }
 
-    /// The most specific entry comes first: a literal name, then the longest prefix, then `*`. Among equals, Deny comes before Allow.
+    /// Returns the sort key for precedence: literal names first, then longer prefixes, then `*`. On a tie, Deny comes
+    /// before Allow.
     fn rank(&self) -> (bool, Kind, Reverse<usize>, &str, bool) {
         let Resource { kind, name, is_prefix } = &self.resource;
         (*is_prefix, *kind, Reverse(name.len()), name, self.allows)
     }
 }
 
-/// Entries in the order of their rank.
+/// A list of entries, sorted by precedence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Policy {
     entries: Vec<Entry>,
-    /// Where the patterns start.
+    /// The number of entries with literal names. The pattern entries follow them.
     literals: usize,
 }
 
@@ -198,12 +200,13 @@ impl Policy {
         &self.entries
     }
 
-    /// The entry that decides, if any applies.
+    /// Returns the matching entry with the highest precedence, if any.
     pub(super) fn decide(&self, kind: Kind, name: &str, actions: Actions, peer: IpAddr) -> Option<&Entry> {
         let (literals, patterns) = self.entries.split_at(self.literals);
         let first = literals.partition_point(|entry| entry.rank() < (false, kind, Reverse(name.len()), name, false));
         let named = literals[first..].iter().take_while(|entry| entry.resource.kind == kind && entry.name() == name);
-        // An empty string points at an unmapped page, where glibc's AVX-512 memcmp takes 100 ns.
+        // Skip the comparison for an empty prefix: its dangling pointer is in an unmapped page, where glibc's AVX-512
+        // `memcmp` takes 100 ns.
         let has_prefix = |prefix: &str| prefix.is_empty() || name.starts_with(prefix);
         let fits = |entry: &&Entry| [kind, Kind::Any].contains(&entry.resource.kind) && has_prefix(entry.name());
         named
@@ -211,7 +214,7 @@ impl Policy {
             .find(|entry| entry.actions.meets(actions) && entry.sources.admits(peer))
     }
 
-    /// Whether this policy surely allows all that `old` did: it only has more entries that allow.
+    /// Whether this policy differs from `old` only by added Allow entries, and so revokes nothing.
     pub(super) fn extends(&self, old: &Policy) -> bool {
         let mut kept = old.entries.iter().peekable();
         self.entries.iter().all(|entry| kept.next_if_eq(&entry).is_some() || entry.allows) && kept.peek().is_none()
@@ -222,7 +225,7 @@ impl Policy {
 mod tests {
     use super::*;
 
-    /// Lines of resource, actions, decision and sources.
+    /// Builds a policy from lines of the form `RESOURCE ACTIONS DECISION SOURCE...`.
     fn policy(lines: &[&str]) -> Result<Policy, RuleError> {
         let entry = |line: &&str| {
             let words = Vec::from_iter(line.split(' ').map(str::to_owned));

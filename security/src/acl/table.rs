@@ -1,4 +1,4 @@
-//! An immutable table of users, which finds out who sent a request.
+//! The immutable user table, which authenticates requests.
 use super::echo;
 use super::error::{AuthError, RuleError};
 use super::policy::{Actions, Entry, Kind, Policy};
@@ -12,7 +12,7 @@ use uringmq_proto::command::Command;
 
 pub(super) const USERS_MAX: usize = 10_000;
 const TEXT_BYTES_MAX: usize = 256;
-/// The entries of the second count only where none of the first applies.
+/// The policy types in order of precedence. `Default` entries apply only if no `Custom` entry matches.
 pub(super) const POLICY_TYPES: [&str; 2] = ["Custom", "Default"];
 
 #[derive(Clone, Debug, PartialEq)]
@@ -38,24 +38,24 @@ impl User {
         self.is_super
     }
 
-    /// For a server that passes this user's requests on.
+    /// Returns the user's credentials, with which a server signs the requests that it forwards for the user.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
-    /// The entry that decides, if any applies.
+    /// Returns the matching policy entry with the highest precedence, if any.
     pub fn decide(&self, kind: Kind, name: &str, actions: Actions, peer: IpAddr) -> Option<&Entry> {
         self.policies.iter().find_map(|policy| policy.decide(kind, name, actions, peer))
     }
 
-    /// Whether this user can surely still do all that `old` could.
+    /// Whether this user is guaranteed to keep all the access that `old` had.
     pub fn extends(&self, old: &User) -> bool {
         let is_same = self.credentials == old.credentials && self.white == old.white && self.is_enabled;
         let has_more = || self.policies.iter().zip(&old.policies).all(|(new, old)| new.extends(old));
         is_same && (self.is_super || (!old.is_super && has_more()))
     }
 
-    /// `old` with what `info` names; or a new user, who needs a password.
+    /// Returns `old` updated with the fields set in `info`. Without `old`, creates a user, which requires a password.
     pub(super) fn from_info(name: &str, info: &UserInfo, old: Option<&User>) -> Result<Self, RuleError> {
         let given = |text: &Option<String>| text.clone().filter(|text| !text.trim().is_empty());
         let password = given(&info.password).or(old.map(|old| old.credentials.secret().to_owned()));
@@ -89,7 +89,7 @@ impl User {
         }
     }
 
-    /// Its entries whose resource contains `filter`; `None` if it has none.
+    /// Returns the user's policy entries whose resource contains `filter`, or `None` if there are none.
     pub(super) fn acl(&self, filter: &str) -> Option<AclInfo> {
         let policy = |(policy, name): (&Policy, &str)| {
             let shown = policy.entries().iter().filter(|entry| entry.resource.to_string().contains(filter));
@@ -101,7 +101,7 @@ impl User {
             .then(|| AclInfo { subject: Some(format!("User:{}", self.name())), policies: Some(policies) })
     }
 
-    /// Adds the entries of `acl` in place of those for the same resources.
+    /// Adds the entries of `acl`, replacing existing entries for the same resources.
     pub(super) fn merge(&mut self, acl: &AclInfo) -> Result<(), RuleError> {
         let mut added = [Vec::new(), Vec::new()];
         for policy in acl.policies.iter().flatten() {
@@ -123,18 +123,18 @@ pub(super) fn policy_index(name: Option<&str>) -> Result<usize, RuleError> {
     found.ok_or_else(|| RuleError::UnknownChoice { field: "policyType", given: name.to_owned(), choices: POLICY_TYPES })
 }
 
-/// The user's name in a subject.
+/// Extracts the name from a subject of the form `User:name`.
 pub(super) fn subject_name(subject: &str) -> Result<&str, RuleError> {
     let name = subject.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("User")).map(|(_, name)| name);
     name.ok_or_else(|| RuleError::InvalidSubject(subject.to_owned()))
 }
 
-/// Who sent a request.
+/// The identity of a request's sender.
 #[derive(Clone, Copy)]
 pub enum Caller<'a> {
-    /// It names no user.
+    /// The request has no access key.
     Anonymous,
-    /// ACL 1.0: an address that may do anything.
+    /// The sender's address is on the ACL 1.0 global whitelist, which grants all permissions.
     WhiteAddress,
     User(&'a Arc<User>),
 }
@@ -186,7 +186,8 @@ impl Table {
         Ok(table)
     }
 
-    /// The caller that a name stands for now. Only for requests that [`Table::identify`] has accepted.
+    /// Looks up a caller by name without checking a signature. Use it only for requests that [`Table::identify`] has
+    /// accepted.
     pub fn caller(&self, name: Option<&str>, peer: IpAddr) -> Caller<'_> {
         if self.white.contains(peer) {
             return Caller::WhiteAddress;
@@ -196,7 +197,7 @@ impl Table {
 
     /// Whether these are the name and password of an enabled super user.
     pub fn is_super_user(&self, given: &Credentials) -> bool {
-        // An unknown name takes the same work.
+        // Compare even for an unknown name, so that timing does not reveal which users exist.
         let user = self.user(given.name());
         user.map_or(given, |user| &user.credentials).matches(given)
             && user.is_some_and(|user| user.is_super && user.is_enabled)
@@ -207,7 +208,7 @@ impl Table {
         self.identify_by(cmd.ext.get(ACCESS_KEY), peer, |credentials| credentials.signed(cmd))
     }
 
-    /// As [`Table::identify`], for any form of signature.
+    /// Like [`Table::identify`], but `signed` verifies the signature, so other protocols can use it.
     #[inline]
     pub fn identify_by(
         &self,
@@ -220,7 +221,7 @@ impl Table {
         }
         let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(Caller::Anonymous) };
         let user = self.user(name);
-        // An unknown name takes the same work and gets the same words, so that names cannot be probed.
+        // An unknown name costs the same work and gets the same error, so that user names cannot be probed.
         let is_signed = user.map_or_else(|| signed(&Credentials::new(name, "")), |user| signed(&user.credentials));
         let Some(user) = user.filter(|user| is_signed || user.white.contains(peer)) else {
             return Err(AuthError::BadSignature { user: echo(name) });

@@ -1,4 +1,5 @@
-//! The address patterns of ACL 1.0, such as `10.0.*.*`, `10.0.0.1-9` and `10.0.0.{1,2}`. CIDR ranges are taken too.
+//! The whitelist address patterns of ACL 1.0, such as `10.0.*.*`, `10.0.0.1-9` and `10.0.0.{1,2}`. CIDR ranges are also
+//! accepted.
 use super::error::RuleError;
 use crate::networks::Networks;
 use std::net::{IpAddr, Ipv6Addr};
@@ -10,11 +11,11 @@ const PATTERNS_MAX: usize = 1000;
 enum Pattern {
     Any,
     Networks(Networks),
-    /// The range of each of the four or eight parts of an address.
+    /// The allowed range of each IPv4 octet or IPv6 segment.
     Parts(Vec<RangeInclusive<u16>>),
 }
 
-/// Empty, it matches no address.
+/// A list of address patterns. An empty list matches no address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct WhiteList(Vec<Pattern>);
 

@@ -1,4 +1,4 @@
-//! The JSON bodies of requests 3001 to 3010. The stored table has the same form.
+//! The JSON bodies of the `AUTH_*` user and ACL requests. The stored table uses the same types.
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]

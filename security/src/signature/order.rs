@@ -2,17 +2,18 @@
 use super::{ACCESS_KEY, SIGNATURE};
 use smallvec::SmallVec;
 
-/// The fields of a send, whose names are single letters and so need no sorting.
+/// A fast path for `SEND_MESSAGE_V2` headers, whose single-letter field names can be ordered without sorting.
 #[derive(Default)]
 pub(super) struct Letters {
-    /// The fields' indexes by rank: the signature, the user, then `a` to `z`.
+    /// Each field's index in the request, by rank: `Signature`, `AccessKey`, then `a` to `z`.
     indexes: [u8; 32],
-    /// A bit for each rank that has a field.
+    /// A bitmap of the ranks that are present in the request.
     ranks: u32,
 }
 
 impl Letters {
-    /// False if a name is of another kind, or comes twice.
+    /// Records the fields' positions. Returns false if a name is duplicated or is not a lower-case letter, `AccessKey`
+    /// or `Signature`.
     #[inline(always)]
     pub(super) fn read<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> bool {
         let mut ranks = 0u32;
@@ -38,7 +39,7 @@ impl Letters {
         (self.ranks & 1 != 0).then_some(self.indexes[0].into())
     }
 
-    /// The indexes of all other fields, by name.
+    /// Returns the indexes of all fields except `Signature`, in name order.
     #[inline(always)]
     pub(super) fn signed(&self) -> impl Iterator<Item = usize> {
         let mut left = self.ranks & !1;
@@ -50,7 +51,8 @@ impl Letters {
     }
 }
 
-/// The first two bytes of a field's name, which decide most comparisons, above the field's index.
+/// A sort key: the first two bytes of a field's name in the top 16 bits, and the field's index in the rest. Two bytes
+/// decide most comparisons.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(u64);
 
@@ -74,7 +76,8 @@ impl Key {
 
 pub(super) type Order = SmallVec<[Key; 24]>;
 
-/// Fills `order` with `count` fields, by name and then by index. Returns whether all names differ.
+/// Fills `order` with the keys of `count` fields, sorted by name and then by index. Returns whether all names are
+/// distinct.
 #[inline]
 pub(super) fn sort_by_name<'a>(order: &mut Order, count: usize, name_of: impl Fn(usize) -> &'a str) -> bool {
     order.reserve(count);

@@ -30,7 +30,8 @@ impl Stream {
         self.socket
     }
 
-    /// False if the peer has closed it. Does not wait, and discards what the peer has sent.
+    /// Returns false if the peer has closed the connection. Does not block, and may discard data that the peer has
+    /// sent.
     pub fn is_open(&mut self) -> bool {
         if self.socket.set_nonblocking(true).is_err() {
             return false;

@@ -1,4 +1,4 @@
-//! Makes certificates: the self-signed one of test mode, and a cluster's authority with those that it signs.
+//! Generates the self-signed certificate for test mode, and a cluster's CA with the certificates that it signs.
 #[doc(hidden)]
 pub use crate::compat::in_certificates::*;
 
@@ -30,19 +30,20 @@ pub struct Pair {
 
 pub struct Cluster {
     pub authority: Pair,
-    /// For servers, on both ends of a connection.
+    /// The servers' certificate, valid for both server and client authentication.
     pub node: Pair,
-    /// For applications. It cannot pass for a node.
+    /// The applications' certificate. It is valid only for client authentication, so it cannot impersonate a server.
     pub client: Pair,
 }
 
-/// A new authority and two certificates, valid for so many days. `hosts` are the names and addresses of the servers.
+/// Generates a CA, a node certificate and a client certificate, valid for `days` days. `hosts` are the servers' names
+/// and addresses.
 pub fn generate_cluster(hosts: &[String], days: u16) -> Result<Cluster, TlsError> {
     let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let params = |name: &str, hosts: &[String]| {
         let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name.push(DnType::CommonName, name);
-        // A day early, for hosts whose clocks are behind.
+        // Backdate the certificate by a day, for hosts whose clocks are behind.
         (params.not_before, params.not_after) = (now - DAY, now + DAY * u32::from(days));
         Ok::<_, TlsError>((params, KeyPair::generate()?))
     };
@@ -66,7 +67,7 @@ pub fn generate_cluster(hosts: &[String], days: u16) -> Result<Cluster, TlsError
     })
 }
 
-/// 192 random bits, as letters and digits that need no quoting.
+/// Generates a secret from 192 random bits. It has only letters and digits, so it needs no quoting.
 pub fn generate_secret() -> Result<String, TlsError> {
     let mut bytes = [0; 24];
     let random = cryptography().secure_random;

@@ -1,4 +1,5 @@
-//! Builds rustls's configurations from the keys, and builds them again when a file changes. Open connections keep the old ones.
+//! Builds the rustls configurations from the TLS settings, and rebuilds them when a certificate or key file changes.
+//! Open connections keep their old configuration.
 #![expect(clippy::disallowed_methods, reason = "runs at startup and on the thread that watches the files")]
 use super::error::TlsError;
 use super::expiry::Validity;
@@ -35,8 +36,8 @@ pub(crate) struct Contexts {
     pub(crate) validities: Vec<Validity>,
 }
 
-/// The current contexts. A thread keeps them current while they are in use. Unless TLS `is_promised`, unusable files only turn it
-/// off. Blocking.
+/// Builds the TLS contexts and starts a thread that reloads them until they are dropped. Unusable files are an error if
+/// TLS is required (`is_promised`); otherwise they only disable TLS. Blocking.
 pub(crate) fn watched(config: &SecurityConfig, is_promised: bool) -> Result<Arc<ArcSwap<Contexts>>, TlsError> {
     let mut seen = contents(config);
     let first = Contexts::build(config).or_else(|why| {
@@ -95,7 +96,7 @@ impl Contexts {
         }
     }
 
-    /// Logs the warnings that are not among `earlier`, and returns all that hold now.
+    /// Logs the certificate validity warnings that are not in `earlier`, and returns all current warnings.
     fn warn_of_expiry(&self, earlier: &[String]) -> Vec<String> {
         let warnings = Vec::from_iter(self.validities.iter().filter_map(Validity::warning));
         warnings.iter().filter(|warning| !earlier.contains(warning)).for_each(|warning| warn!("{warning}"));
@@ -105,7 +106,7 @@ impl Contexts {
     fn build(config: &SecurityConfig) -> Result<Self, TlsError> {
         check(config)?;
         let (mut provider, versions) = (provider(&config.ciphers)?, versions(&config.protocols)?);
-        // The gateway tells the allowed versions from the suites.
+        // Remove the suites of disabled versions, because the gateway infers the allowed TLS versions from the suites.
         provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
         let maker = Maker { provider: Arc::new(provider), versions };
         let own = || identity("tls.server", &config.server_chain, &config.server_key, &config.server_key_password);
@@ -140,7 +141,7 @@ impl Contexts {
     }
 }
 
-/// Refuses settings that would promise more than they give.
+/// Rejects settings that ask for protection but cannot provide it, such as client authentication without a CA file.
 fn check(c: &SecurityConfig) -> Result<(), TlsError> {
     let (requires, has_hosts) = (c.requires_certificates(), !c.node_hosts.is_empty());
     let requirement = match c.client_auth {
@@ -196,7 +197,7 @@ impl Maker {
         let builder = builder.with_protocol_versions(&self.versions).map_err(TlsError::CipherMismatch)?;
         let own = Arc::new(SingleCertAndKey::from(own.clone()));
         let mut config = builder.with_client_cert_verifier(clients).with_cert_resolver(own);
-        // Connections last long, and the cache of sessions has a lock.
+        // Disable session resumption: connections are long-lived, and the session cache takes a lock.
         (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
         Ok(config)
     }

@@ -84,7 +84,7 @@ pub enum TlsError {
     ReloadThread(#[source] io::Error),
 }
 
-/// The path as one word of a shell command.
+/// Quotes a path as a single shell word.
 fn quoted(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }

@@ -1,4 +1,4 @@
-//! When the configured certificates are valid, for warnings and a metric.
+//! The validity periods of the configured certificates, used for expiry warnings and a metric.
 use super::files;
 use super::x509::Certificate;
 use crate::config::SecurityConfig;
@@ -8,7 +8,7 @@ use x509_cert::der::DateTime;
 
 const NOTICE: Duration = Duration::from_secs(14 * 86_400);
 
-/// The period in which the file of one configuration key is usable.
+/// The validity period of the certificate file that one configuration key names.
 pub(crate) struct Validity {
     pub(crate) key: &'static str,
     path: PathBuf,
@@ -17,7 +17,8 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    /// Of each file that is set. A chain needs all its certificates, and a list of authorities only one. Blocking.
+    /// Returns the validity period of each configured file. A chain is valid while all its certificates are, and a CA
+    /// bundle while any is. Blocking.
     pub(super) fn of_files(config: &SecurityConfig) -> Vec<Self> {
         let all = [
             Self::of("tls.server.certPath", &config.server_chain, true),
@@ -36,7 +37,7 @@ impl Validity {
         Some(Validity { key, path: path.to_owned(), not_before, not_after })
     }
 
-    /// What an operator should know at this moment.
+    /// Returns a warning if the certificate has expired, expires soon or is not valid yet.
     pub(super) fn warning(&self) -> Option<String> {
         let Validity { key, path, not_before, not_after } = self;
         let state = match UNIX_EPOCH.elapsed().unwrap_or_default() {

@@ -1,4 +1,5 @@
-//! Reads certificates and private keys as OpenSSL, keytool and editors write them. All of it blocks.
+//! Reads certificates and private keys in the formats that OpenSSL, keytool and text editors produce. All file access
+//! is blocking.
 #![expect(clippy::disallowed_methods, reason = "runs at startup and on the thread that watches the files")]
 use super::error::TlsError;
 use super::provider::{P521Key, cryptography};
@@ -24,20 +25,20 @@ fn read(key: &str, path: &Path) -> Result<Content, TlsError> {
     let bytes = std::fs::read(path).map_err(failed)?;
     match bytes.as_slice() {
         [0xfe, 0xed, 0xfe, 0xed, ..] => Err(TlsError::JavaKeyStore { key: key.to_owned(), path: path.to_owned() }),
-        // A sequence that starts with the version, 3.
+        // A PKCS#12 file is an ASN.1 SEQUENCE that starts with the version number 3.
         [0x30, 0x80, 2, 1, 3, ..] | [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x83, _, _, _, 2, 1, 3, ..] => {
             Err(TlsError::Pkcs12 { key: key.to_owned(), path: path.to_owned() })
         }
         [0x30, ..] if str::from_utf8(&bytes).is_err() => Ok(Content::Der(bytes)),
         _ => {
-            // PEM that was copied out of YAML is indented.
+            // Trim each line, because PEM copied out of a YAML file is indented.
             let text = text_file::decode(&bytes).map_err(failed)?;
             Ok(Content::Pem(text.lines().flat_map(|line| [line.trim(), "\n"]).collect()))
         }
     }
 }
 
-/// The certificates of a file; at least one.
+/// Reads all certificates in a file. Fails if there are none.
 pub(super) fn chain(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Option<Vec<_>> = match read(key, path)? {
         Content::Pem(text) => CertificateDer::pem_slice_iter(text.as_bytes()).map(Result::ok).collect(),
@@ -48,7 +49,8 @@ pub(super) fn chain(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static
         .ok_or_else(|| TlsError::NoCertificates { key: key.to_owned(), path: path.to_owned() })
 }
 
-/// A chain with its key, unless neither is set. `prefix` is the common start of the names of the three settings.
+/// Loads a certificate chain and its private key, or returns `None` if neither path is set. `prefix` is `tls.server` or
+/// `tls.client`, for error messages.
 pub(super) fn identity(
     prefix: &'static str,
     chain_path: &Path,
@@ -128,7 +130,8 @@ fn signing_key(
     if key.public_key.is_some() {
         return Err(unsupported());
     }
-    // Java leaves out the public key. ring needs it, and checks it against the private one.
+    // Java omits the public key from EC private keys. ring needs it, so take it from the certificate; ring checks that
+    // the two match.
     let public_key = certificate.map(Certificate::public_key);
     let whole = EcPrivateKey { private_key: key.private_key, parameters: None, public_key };
     let whole = PrivateKeyDer::Sec1(whole.to_der().map_err(|_| unsupported())?.into());

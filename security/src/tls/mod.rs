@@ -1,4 +1,4 @@
-//! TLS, by rustls.
+//! TLS support, built on rustls.
 pub mod blocking;
 pub mod certificates;
 pub(crate) mod contexts;
@@ -16,6 +16,7 @@ pub use session::Session;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Remoting,
-    /// The HA port. Both ends show their server certificates, so a client's certificate gives no access to the log.
+    /// The HA port. Both ends present their server certificates, so a client certificate gives no access to the commit
+    /// log.
     Replication,
 }

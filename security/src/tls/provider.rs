@@ -12,7 +12,8 @@ use std::sync::OnceLock;
 
 const P521_SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 
-/// The first is that of handshakes. An authority may sign certificates with any of them.
+/// The P-521 signature algorithms. Handshakes use only the first (SHA-512), but a CA may sign certificates with any of
+/// them.
 static P521_VERIFIERS: [&dyn SignatureVerificationAlgorithm; 3] = [
     &P521Verifier { id: alg_id::ECDSA_SHA512, digest: digest::<Sha512> },
     &P521Verifier { id: alg_id::ECDSA_SHA384, digest: digest::<Sha384> },
@@ -61,7 +62,8 @@ impl SignatureVerificationAlgorithm for P521Verifier {
 pub(super) struct P521Key(p521::ecdsa::SigningKey);
 
 impl P521Key {
-    /// `None` unless the scalar has this curve's length. Some tools drop its leading zero byte.
+    /// Returns `None` unless `scalar` is a P-521 private key of 66 bytes, or 65 bytes, since some tools drop a leading
+    /// zero byte.
     pub(super) fn new(scalar: &[u8]) -> Option<Self> {
         p521::ecdsa::SigningKey::from_slice(scalar).ok().filter(|_| scalar.len() > 64).map(P521Key)
     }

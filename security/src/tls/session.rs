@@ -1,8 +1,8 @@
 //! One TLS connection over a non-blocking socket that the caller owns.
 //!
-//! rustls reads 4 KiB at a time, and the usual adapters make a system call for each of them, or keep a buffer for each connection. Here one
-//! large read goes to a buffer of the thread, so an idle connection stays small. After the handshake, reading never writes and writing
-//! never reads, so two tasks can share a session.
+//! rustls reads 4 KiB at a time, and the usual adapters either make a system call per read or keep a buffer per
+//! connection. This module makes one large read into a thread-local buffer, so an idle connection stays small. After
+//! the handshake, reading never writes and writing never reads, so two tasks can share a session.
 use futures_lite::{AsyncRead, AsyncWrite, ready};
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 use std::cell::RefCell;
@@ -20,14 +20,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
 pub struct Session {
     tls: Box<Connection>,
-    /// Received, and not decrypted yet.
+    /// Ciphertext that has been received but not yet decrypted.
     unread: Vec<u8>,
-    /// Of the caller's bytes, how many are encrypted and not sent yet.
+    /// The number of plaintext bytes of the pending write that are encrypted but not yet fully sent.
     taken: usize,
 }
 
 impl Session {
-    /// `received` is what was already read from the socket.
+    /// Creates a server session. `received` holds the bytes already read from the socket.
     pub fn server(config: Arc<ServerConfig>, received: Vec<u8>) -> io::Result<Self> {
         let tls = ServerConnection::new(config).map_err(io::Error::other)?;
         Ok(Session { tls: Box::new(tls.into()), unread: received, taken: 0 })
@@ -38,7 +38,8 @@ impl Session {
         Ok(Session { tls: Box::new(tls.into()), unread: Vec::new(), taken: 0 })
     }
 
-    /// Must be complete before anything is read or written. `InvalidData` means that the peer or its certificate was refused.
+    /// Drives the handshake, which must complete before any read or write. `InvalidData` means that the peer or its
+    /// certificate was rejected.
     pub fn poll_handshake(&mut self, cx: &mut Context<'_>, socket: &mut dyn Socket) -> Poll<io::Result<()>> {
         loop {
             ready!(self.poll_flush(cx, socket))?;
@@ -56,13 +57,13 @@ impl Session {
                 used => drop(self.unread.drain(..used)),
             }
             if let Err(error) = self.tls.process_new_packets() {
-                let _ = self.poll_flush(cx, socket); // the alert, if the socket takes it
+                let _ = self.poll_flush(cx, socket); // Try to send the TLS alert.
                 return Poll::Ready(Err(io::Error::new(ErrorKind::InvalidData, error)));
             }
         }
     }
 
-    /// Fills `buf`, unless the socket runs dry first. 0 is the end of the stream.
+    /// Reads until `buf` is full or the socket has no more data. Returns 0 at the end of the stream.
     pub fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
@@ -90,7 +91,8 @@ impl Session {
         })
     }
 
-    /// Decrypts into `buf` from `got` on, and keeps what does not fit. False once the peer has closed the session.
+    /// Decrypts `input` into `buf` at position `got`, and buffers what does not fit. Returns false once the peer has
+    /// closed the session.
     fn decrypt(&mut self, mut input: &[u8], buf: &mut [u8], got: &mut usize) -> io::Result<bool> {
         while *got < buf.len() {
             match self.tls.reader().read(&mut buf[*got..]) {
@@ -108,7 +110,8 @@ impl Session {
         Ok(true)
     }
 
-    /// Returns how many bytes of `buf` are in the socket. After `Pending`, the next call must have the same bytes.
+    /// Encrypts and sends a prefix of `buf`, and returns its length. After `Pending`, the next call must pass the same
+    /// bytes.
     pub fn poll_write(&mut self, cx: &mut Context<'_>, socket: &mut dyn Socket, buf: &[u8]) -> Poll<io::Result<usize>> {
         if self.taken == 0 {
             self.taken = self.tls.writer().write(buf)?;
@@ -130,7 +133,7 @@ impl Session {
     }
 }
 
-/// A socket as the writer that rustls wants.
+/// Adapts an async socket to `std::io::Write` for rustls, mapping `Pending` to `WouldBlock`.
 struct Polled<'a, 'c> {
     cx: &'a mut Context<'c>,
     socket: &'a mut dyn Socket,

@@ -1,8 +1,8 @@
 //! Verifies the certificates of other servers and of clients.
 //!
-//! A certificate is trusted if its chain leads to the trust file, or if it is itself in that file. A server's must
-//! also be valid for one of the cluster's hosts, if those are listed. It is not compared with the address that was
-//! dialled: routes hold IP addresses, and a master dials no slave.
+//! A certificate is trusted if it chains to a CA in the trust file, or is itself in that file. A server certificate
+//! must also be valid for one of `tls.node.hosts`, if that is set. It is not checked against the address connected to,
+//! because routes hold IP addresses, and a master never connects to a slave.
 use super::error::TlsError;
 use super::files;
 use super::x509::Certificate;
@@ -31,7 +31,7 @@ pub(super) struct Trusted {
 }
 
 impl Trusted {
-    /// `None` if the key is not set. Blocking.
+    /// Reads the trust file, or returns `None` if no path is configured. Blocking.
     pub(super) fn read(key: &'static str, path: &Path) -> Result<Option<Self>, TlsError> {
         if !is_set(path) {
             return Ok(None);
@@ -42,8 +42,9 @@ impl Trusted {
         Ok(Some(Trusted { roots: Arc::new(roots), certificates }))
     }
 
-    /// The verdict on a certificate that is itself in the file; `None` for any other. `openssl req -x509` marks a
-    /// self-signed certificate as an authority, which webpki refuses at the end of a chain.
+    /// Verifies a certificate that is itself in the trust file; returns `None` for any other. This bypasses webpki,
+    /// because `openssl req -x509` marks a self-signed certificate as a CA, which webpki rejects as an end-entity
+    /// certificate.
     fn verify_listed(&self, own: &[u8], usage: ObjectIdentifier, now: UnixTime) -> Option<Result<(), Error>> {
         let own = Certificate::parse(self.certificates.iter().find(|listed| listed[..] == *own)?)?;
         let fault = match now.as_secs() {
@@ -60,10 +61,10 @@ impl Trusted {
 #[error("the peer's certificate is valid for none of the hosts {0} (tls.node.hosts, --tls-hosts)")]
 struct ForeignHost(String);
 
-/// For another server of the cluster, on either end of a connection.
+/// Verifies the certificate of another server in the cluster, on both incoming and outgoing connections.
 #[derive(Debug)]
 pub(super) struct NodeVerifier {
-    /// `None` takes any certificate.
+    /// The trusted certificates. With `None`, any certificate is accepted.
     trusted: Option<Trusted>,
     hosts: Hosts,
     algorithms: WebPkiSupportedAlgorithms,
@@ -88,7 +89,7 @@ impl NodeVerifier {
     }
 }
 
-/// For applications and tools.
+/// Verifies the client certificates of applications and tools.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     trusted: Trusted,
@@ -105,7 +106,7 @@ impl ClientVerifier {
     }
 }
 
-/// The methods that both of rustls's traits have.
+/// Implements the methods that `ServerCertVerifier` and `ClientCertVerifier` have in common.
 macro_rules! verifies_handshakes {
     () => {
         fn verify_tls12_signature(

@@ -29,7 +29,7 @@ impl Certificate {
         self.0.tbs_certificate().subject_public_key_info().subject_public_key.raw_bytes()
     }
 
-    /// A certificate that lists no extended key usage allows all.
+    /// Whether the certificate permits an extended key usage. A certificate without that extension permits every usage.
     pub(super) fn allows(&self, usage: ObjectIdentifier) -> bool {
         let listed = self.0.tbs_certificate().get_extension::<ExtendedKeyUsage>();
         listed.is_ok_and(|listed| listed.is_none_or(|(_, usages)| usages.0.contains(&usage)))

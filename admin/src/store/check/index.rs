@@ -9,17 +9,17 @@ use uringmq_store::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, 
 
 const DEFAULT_SLOTS: u32 = 5_000_000;
 const DEFAULT_ITEMS: u32 = 20_000_000;
-/// Apache's ratio of items to slots, which most who change the numbers keep.
+/// Apache's default ratio of index items to hash slots. It is used to guess the layout of a file with a custom size.
 const ITEMS_PER_SLOT: u64 = 4;
 
 pub(super) struct IndexCheck {
     dir: PathBuf,
-    /// Of files not opened yet, newest first.
+    /// The names and layouts of the index files not opened yet, newest first.
     waiting: Vec<(String, Layout)>,
     open: Option<IndexFile>,
     log_min: u64,
     clean: bool,
-    /// Where the first item leads.
+    /// The commit log offset that the first index item points to.
     begins: Option<u64>,
     unindexed: u64,
 }
@@ -29,11 +29,11 @@ struct IndexFile {
     layout: Layout,
     header: Header,
     reader: BufReader<File>,
-    /// What stands at the cursor, its number, and the one behind it.
+    /// The current item. `number` is its position in the file, and `behind` is the next item.
     item: Option<Item>,
     number: u32,
     behind: Option<Item>,
-    /// Newest item of each slot's chain, of those passed.
+    /// For each hash slot, the number of the newest item scanned so far.
     newest: Vec<u32>,
     last_phy: u64,
 }
@@ -53,7 +53,7 @@ impl IndexFile {
         Ok(Some(Item::decode(&bytes)))
     }
 
-    /// Steps over the item at the cursor, whose place in its chain is checked.
+    /// Checks the current item's link in its hash chain, and advances to the next item.
     fn pass(&mut self, heals: bool, report: &mut Report) -> Result<(), ToolError> {
         let Some(item) = self.item else { return Ok(()) };
         report.index_items += 1;
@@ -74,7 +74,7 @@ impl IndexFile {
         Ok(())
     }
 
-    /// All items are passed: slots and header must agree with them.
+    /// Checks that the hash slots and the header agree with the items. Call it after all items have been scanned.
     fn close(mut self, heals: bool, report: &mut Report) -> Result<(), ToolError> {
         let mut slots = vec![0; self.layout.slots as usize * SLOT_BYTES];
         let file = self.reader.get_mut();
@@ -94,7 +94,8 @@ impl IndexFile {
     }
 }
 
-/// The layout of a file of that length: the configured one, Apache's default, or one of the same ratio.
+/// Finds the layout that matches an index file's size. Tries the configured layout, Apache's default, and then a layout
+/// with the default ratio of items to slots.
 fn layout_of(held: &Held, bytes: u64) -> Option<Layout> {
     let configured = held.config.as_ref().map(|c| Layout { slots: c.index_slots, items: c.index_items });
     let default = Layout { slots: DEFAULT_SLOTS, items: DEFAULT_ITEMS };
@@ -105,7 +106,7 @@ fn layout_of(held: &Held, bytes: u64) -> Option<Layout> {
     [configured, Some(default), similar].into_iter().flatten().find(|layout| layout.file_bytes() == bytes)
 }
 
-/// The layout of the store's newest index file, if it has one of a known layout.
+/// Returns the layout of the newest index file, or `None` if there is no file or its layout is unknown.
 pub(crate) fn index_layout(held: &Held) -> Result<Option<Layout>, ToolError> {
     let dir = held.root.join("index");
     let Some(name) = names(&dir)?.pop() else { return Ok(None) };
@@ -137,7 +138,8 @@ impl IndexCheck {
         Ok(IndexCheck { dir, waiting, open: None, log_min, clean: settled == u64::MAX, begins: None, unindexed: 0 })
     }
 
-    /// Has an item at the cursor, of whatever file; false when there is none left.
+    /// Ensures that there is a current item, opening the next index file if needed. Returns false when no items are
+    /// left.
     fn enter(&mut self, report: &mut Report) -> Result<bool, ToolError> {
         loop {
             if self.open.as_ref().is_some_and(|file| file.item.is_some()) {
@@ -180,7 +182,7 @@ impl IndexCheck {
         Ok(Some(open))
     }
 
-    /// The next record of the log, with the hashes of its keys.
+    /// Checks the index items up to the next log record, which is at offset `phy` and whose keys hash to `hashes`.
     pub(super) fn take(
         &mut self,
         phy: u64,
@@ -195,7 +197,8 @@ impl IndexCheck {
             let (item, number) = (file.item.expect("entered"), file.number);
             self.begins.get_or_insert(item.phy);
             let item_at = file.layout.item_at(number);
-            // One that leads further than those around it would hold them all up.
+            // An item that points beyond both its neighbours is corrupt. Waiting for the log scan to reach it would
+            // block the items after it.
             let astray = file.behind.is_some_and(|behind| behind.phy < item.phy && behind.phy >= file.last_phy);
             if item.phy > phy && !astray {
                 break;
@@ -227,7 +230,7 @@ impl IndexCheck {
         Ok(())
     }
 
-    /// The log is over: so must be the items.
+    /// Reports the items that are still unmatched at the end of the log, and the number of unindexed records.
     pub(super) fn finish(&mut self, report: &mut Report) -> Result<(), ToolError> {
         while self.enter(report)? {
             let file = self.open.as_mut().expect("entered");

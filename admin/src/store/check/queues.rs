@@ -12,44 +12,46 @@ use uringmq_store::consume_queue::extension::place_of;
 use uringmq_store::consume_queue::{Entry, Form};
 use uringmq_store::dispatch::{self, Dispatch};
 
-/// Entries read at once.
+/// The number of entries per read while comparing a queue with the log.
 const WINDOW: u64 = 204;
-/// Entries read at once when a whole file is walked.
+/// The number of entries per read while scanning a whole queue file.
 const WIDE_WINDOW: u64 = 16 * 1024;
-/// Faults of one queue that are kept until it is known whether its topic was made anew.
+/// The maximum number of faults buffered per queue until it is known whether the topic was deleted and recreated.
 const KEPT_MAX: usize = 100;
 
 pub(super) struct Queues {
     root: PathBuf,
     log_min: u64,
     settled_below: u64,
-    /// Of `topics.json`; `None` when it cannot be read.
+    /// The topic names in `topics.json`, or `None` if the file cannot be read.
     topics: Option<HashSet<String>>,
     /// Topics whose queues are batch queues.
     batch: HashSet<String>,
-    /// There are light queues.
+    /// Whether the store has light queues (LMQ).
     lights: bool,
     by_topic: BTreeMap<String, HashMap<u32, Queue>>,
 }
 
 struct Queue {
     form: Form,
-    /// Below the store.
+    /// The queue's directory, relative to the store root.
     dir: String,
     files: Parts,
-    /// `None` in a batch queue.
+    /// The reader of the queue's `consumequeue_ext` files. `None` for a batch queue.
     units: Option<Units>,
-    /// Entries as they were read, from this one on.
+    /// The slot of the first entry in the read buffer `window`.
     window_from: u64,
     window: Vec<u8>,
     first: Option<u64>,
     next: u64,
-    /// Slots of the entries that these have, which are their offsets but in a batch queue.
+    /// `first_slot..next_slot` are the positions of the entries for the queue offsets `first..next`. A slot differs
+    /// from the queue offset only in a batch queue.
     first_slot: u64,
     next_slot: u64,
-    /// Offsets whose entry is not there: from, to, the first one's record and slot.
+    /// The current run of missing entries: first queue offset, end queue offset, and the commit log offset and slot of
+    /// the first missing entry.
     absent: Option<(u64, u64, u64, u64)>,
-    /// Faults with their record's place; dropped when the numbering begins anew.
+    /// Buffered faults, each with its record's commit log offset. They are discarded if the queue offsets restart at 0.
     found: Vec<(u64, Fault)>,
     records: u64,
 }
@@ -80,7 +82,7 @@ impl Queue {
         self.form.entry_bytes() as u64
     }
 
-    /// The bytes of a slot; `None` where no file has it.
+    /// Returns the raw entry in slot `at`, or `None` if no file contains that slot. Reads `window` entries at a time.
     fn entry(&mut self, at: u64, window: u64) -> Result<Option<Vec<u8>>, ToolError> {
         let size = self.entry_bytes();
         let have = self.window.len() as u64 / size;
@@ -98,13 +100,13 @@ impl Queue {
         Ok(self.window.get(from..from + size as usize).map(<[u8]>::to_vec))
     }
 
-    /// The slot in which the entry of a record with this offset is, or would be.
+    /// Returns the slot that holds, or would hold, the entry for a queue offset.
     fn slot_of(&mut self, offset: u64) -> Result<u64, ToolError> {
         if self.form == Form::Plain {
             return Ok(offset);
         }
         let mut slot = self.next_slot;
-        // What comes before leads to records that left with the log's older segments, or to none.
+        // Skip earlier entries. They point into deleted log segments, or to no record.
         while let Some(bytes) = self.entry(slot, WIDE_WINDOW)?
             && self.form.decode(slot, &bytes).is_some_and(|entry| entry.end() <= offset)
         {
@@ -113,12 +115,12 @@ impl Queue {
         Ok(slot)
     }
 
-    /// Offsets that a record takes here.
+    /// Returns how many queue offsets a record occupies in this queue.
     fn messages(&self, d: &Dispatch<'_>) -> u64 {
         if self.form == Form::Batch { d.messages() as u64 } else { 1 }
     }
 
-    /// At the place of slot `at`.
+    /// Creates a fault located at the file and byte of slot `at`.
     fn fault(&self, at: u64, what: String) -> Fault {
         let byte = at * self.entry_bytes();
         let named = self.files.part_of(byte).map(|part| part.start);
@@ -134,7 +136,7 @@ impl Queue {
         }
     }
 
-    /// The run of absent entries is over.
+    /// Ends the current run of missing entries and records it as one fault.
     fn settle_absent(&mut self) {
         if let Some((from, to, phy, slot)) = self.absent.take() {
             let what = match to - from {
@@ -149,7 +151,7 @@ impl Queue {
         }
     }
 
-    /// Compares the entry of a record that is in order.
+    /// Compares a record with its consume queue entry. Records must be passed in queue offset order.
     fn compare(&mut self, d: &Dispatch<'_>) -> Result<(), ToolError> {
         let at = d.queue_offset;
         let slot = self.slot_of(at)?;
@@ -248,7 +250,7 @@ impl Queues {
         if self.batch.contains(topic) { Form::Batch } else { Form::Plain }
     }
 
-    /// The files of all queues of a kind have one length.
+    /// Checks that all consume queue files of the same kind (plain or batch) have the same size.
     fn compare_lengths(&mut self, report: &mut Report) {
         Form::ALL.into_iter().for_each(|form| self.compare_lengths_of(form, report));
     }
@@ -281,7 +283,7 @@ impl Queues {
         Ok(())
     }
 
-    /// The next record of the log.
+    /// Checks the entries of the next log record, in its own queue and in any light queues.
     pub(super) fn take(&mut self, d: &Dispatch<'_>, report: &mut Report) -> Result<(), ToolError> {
         let mut lights = Vec::new();
         if self.lights {
@@ -291,7 +293,7 @@ impl Queues {
         lights.iter().try_for_each(|light| self.take_one(light, report))
     }
 
-    /// The entry that a record has in one queue.
+    /// Checks a record's queue offset and entry in one queue.
     fn take_one(&mut self, d: &Dispatch<'_>, report: &mut Report) -> Result<(), ToolError> {
         if !d.queued {
             return Ok(());
@@ -333,7 +335,7 @@ impl Queues {
         queue.compare(d)
     }
 
-    /// The log ends at `end`: what is left in the queues must lead below it.
+    /// Reports the buffered faults and checks the entries that no record matched. `end` is the end offset of the log.
     pub(super) fn finish(&mut self, end: u64, report: &mut Report) -> Result<(), ToolError> {
         let (log_min, settled_below) = (self.log_min, self.settled_below);
         for (topic, queues) in std::mem::take(&mut self.by_topic) {
@@ -361,7 +363,8 @@ impl Queues {
 }
 
 impl Queue {
-    /// Entries outside of those that records of the log have.
+    /// Checks the entries outside the range that log records matched. Each must be empty, a placeholder, or point below
+    /// `log_min`.
     fn rest(&mut self, log_min: u64, end: u64, settled_below: u64, report: &mut Report) -> Result<(), ToolError> {
         let has = self.first.map(|first| match self.form {
             Form::Plain => first..self.next,

@@ -5,24 +5,24 @@ use std::path::Path;
 use uringmq_store::EXTENSION_DIR;
 use uringmq_store::consume_queue::extension::{EXTENSION_FILE_BYTES_MIN, Read, Unit, place_of};
 
-/// Bytes read at once: at least the largest unit.
+/// The size of one read. It must be at least the size of the largest unit.
 const WINDOW_BYTES: u64 = 2 * EXTENSION_FILE_BYTES_MIN;
 
 pub(super) struct Units {
     files: Parts,
-    /// Bytes as they were read, from this place on.
+    /// The byte offset in the extension files at which the read buffer `window` starts.
     window_from: u64,
     window: Vec<u8>,
 }
 
 impl Units {
-    /// Of a plain queue; without files where it has no extension.
+    /// Lists the extension files of a plain consume queue. The list is empty if the queue has no extension.
     pub(super) fn open(root: &Path, topic: &str, queue: u32) -> Result<Units, ToolError> {
         let files = Parts::list(&root.join(EXTENSION_DIR).join(topic).join(queue.to_string()))?;
         Ok(Units { files, window_from: 0, window: Vec::new() })
     }
 
-    /// tagsCode and store time (ms) of the unit with this address; `None` where none is.
+    /// Returns the `tagsCode` and store time (ms) of the unit at `address`, or `None` if no unit is there.
     pub(super) fn unit(&mut self, address: i64) -> Result<Option<(i64, i64)>, ToolError> {
         let place = place_of(address);
         if let Read::Cut = self.look(place) {

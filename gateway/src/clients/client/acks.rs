@@ -1,5 +1,6 @@
-//! Joins the acknowledgements that a client sends at about the same time. Clients make a call for each message, and a broker would store a
-//! record for each; as a batch, those of one pop take one request and one record.
+//! Batches the acknowledgements that a client sends at about the same time. Clients make one call per message, and the
+//! broker would store one record for each. In a batch, all acknowledgements of one pop need only one request and one
+//! record.
 use super::Client;
 use super::expiry::{self, Acknowledged};
 use crate::base::fault::{Fault, Outcome};
@@ -14,15 +15,15 @@ use uringmq_proto::fastjson;
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Receipt};
 
 pub const SETTLE_MAX: Duration = Duration::from_secs(10);
-/// An acknowledgement searches so many batches, and so many pops of one.
+/// Bounds the linear searches in `add`: both the number of open batches examined and the number of pops per batch.
 const SEARCHED_MAX: usize = 64;
 
-/// For one broker, topic and group.
+/// The pending acknowledgements for one broker, topic and group.
 struct Batch {
     broker: String,
     topic: String,
     group: String,
-    /// With a bit for each acknowledged offset from the pop's first.
+    /// Each pop with a bitmap of its acknowledged offsets, relative to the pop's start offset.
     pops: Vec<(BatchAck, u128)>,
     waiting: Vec<(Acknowledged, oneshot::Sender<Outcome<()>>)>,
 }
@@ -32,13 +33,14 @@ pub struct Acks {
     open: Mutex<Vec<Batch>>,
 }
 
-/// Its bit, if the message can be part of a batch.
+/// Returns the message's bit in its pop's bitmap, or `None` if it cannot be batched because it is ordered or out of the
+/// bitmap's range.
 pub fn bit_of(receipt: &Receipt<'_>) -> Option<u128> {
     let distance = u32::try_from(receipt.queue_offset.checked_sub(receipt.start_offset)?).ok()?;
     1u128.checked_shl(distance).filter(|_| receipt.revive_queue != ORDER_REVIVE_QUEUE)
 }
 
-/// The result comes once the broker has stored the batch.
+/// Adds an acknowledgement to a batch. The receiver yields the result once the broker has responded to the batch.
 pub fn add(
     client: &Arc<Client>,
     topic: &str,
@@ -94,7 +96,7 @@ pub fn add(
     receiver
 }
 
-/// Waits for no timer, only for the calls that have arrived already.
+/// Sends the open batches. It uses no timer, but yields once so that calls that have already arrived can join.
 async fn flush(client: Arc<Client>) {
     tokio::task::yield_now().await;
     let batches = std::mem::take(&mut *lock(&client.acks.open));
@@ -109,6 +111,6 @@ async fn store(client: &Client, batch: Batch) {
     let response = client.ask_master(&batch.topic, &batch.broker, request).await;
     for (message, waiting) in batch.waiting {
         let outcome = response.as_ref().map_err(Fault::clone).and_then(|response| message.check(response));
-        let _ = waiting.send(outcome); // calls are not cancelled
+        let _ = waiting.send(outcome); // Cannot fail, because calls are never cancelled.
     }
 }

@@ -1,4 +1,4 @@
-//! Passes the requests of brokers on to a client's telemetry stream, and its replies back.
+//! Forwards broker requests to a client's telemetry stream, and relays the client's replies.
 use super::Client;
 use crate::api::{
     Code, Command, Message, NotifyUnsubscribeLiteCommand, PrintThreadStackTraceCommand,
@@ -21,12 +21,12 @@ use tracing::debug;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{FLAG_ONEWAY, Response};
 
-/// A broker asks about many open transactions at once.
+/// The capacity of a stream's command queue. It is large because a broker checks many open transactions at once.
 pub const QUEUED_MAX: usize = 4096;
 const QUESTIONS_MAX: usize = 16;
 const REPLY_MAX: Duration = Duration::from_secs(5);
 
-/// Encoded commands with their prefixes.
+/// The sending end of a telemetry stream's queue of encoded, length-prefixed commands.
 pub type Stream = mpsc::Sender<(Vec<u8>, Charge)>;
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub struct Commands {
     /// The newest of the client's streams, and its connection.
     stream: Mutex<Option<(Stream, Arc<Peer>)>>,
     nonce: AtomicU64,
-    /// By nonce.
+    /// The commands that await the client's reply, each identified by its nonce.
     questions: Mutex<VecDeque<(String, oneshot::Sender<TelemetryCommand>)>>,
 }
 
@@ -58,7 +58,7 @@ impl Commands {
         lock(&self.stream).is_some()
     }
 
-    /// False if a newer one has taken its place.
+    /// Detaches `stream`. Returns false if a newer stream has already replaced it.
     pub fn detach(&self, stream: &Stream) -> bool {
         lock(&self.stream).take_if(|(attached, _)| attached.same_channel(stream)).is_some()
     }
@@ -68,7 +68,7 @@ impl Commands {
         if let Some((_, asker)) =
             questions.iter().position(|(known, _)| known == nonce).and_then(|at| questions.remove(at))
         {
-            let _ = asker.send(reply); // it may have given up
+            let _ = asker.send(reply); // The receiver may have timed out.
         }
     }
 }
@@ -104,7 +104,8 @@ pub fn pass_on(client: &Arc<Client>, link: &Arc<Link>, frame: Frame) {
             let lite_topic = frame.head.get("liteTopic").unwrap_or_default().to_owned();
             tell(client, Command::NotifyUnsubscribeLite(NotifyUnsubscribeLiteCommand { lite_topic }))
         }
-        // Such as a change of a group's members, which share all queues here.
+        // Ignore other one-way requests, such as `NOTIFY_CONSUMER_IDS_CHANGED`: gRPC consumers share all queues and do
+        // not rebalance.
         _ if frame.head.flag & FLAG_ONEWAY != 0 => Ok(()),
         _ => return drop(tokio::spawn(answer(client.clone(), link.clone(), frame))),
     };

@@ -1,5 +1,5 @@
-//! Whether a receipt handle has expired. The broker decides: the handle's times are by its clock, and only it knows
-//! whether another gateway renews the message.
+//! Detects expired receipt handles. The broker decides, because a handle's times come from its clock, and only the
+//! broker knows whether another gateway is renewing the message.
 use crate::api::{Code, now_ms};
 use crate::base::fault::{Fault, Outcome};
 use crate::cluster::link::Frame;
@@ -11,12 +11,12 @@ pub fn strict() -> (&'static str, Value<'static>) {
     ("strict", true.into())
 }
 
-/// One message of an acknowledgement.
+/// One message in an acknowledgement request.
 pub struct Acknowledged {
-    /// The index of its pop in a batch.
+    /// The index of the message's pop within the batch.
     pop: usize,
     offset: i64,
-    /// The end of its handle's invisible time.
+    /// When the handle's invisible time ends, in ms since the epoch.
     visible_ms: i64,
 }
 
@@ -26,7 +26,8 @@ impl Acknowledged {
         Acknowledged { pop, offset: receipt.queue_offset, visible_ms }
     }
 
-    /// Reads the successful response to a strict request. Apache's broker gives no verdict, so this clock decides then.
+    /// Fails if the successful response to a `strict` request lists this message as expired. The Apache broker sends no
+    /// such list, so the gateway's clock is used instead.
     pub fn check(&self, response: &Frame) -> Outcome<()> {
         let is_own = |(pop, offset): (&str, &str)| pop.parse() == Ok(self.pop) && offset.parse() == Ok(self.offset);
         let is_expired = match response.head.get("expired") {

@@ -1,4 +1,4 @@
-//! A receipt handle, and the requests that settle its message.
+//! Receipt handles, and the requests that acknowledge, renew or dead-letter a message.
 use super::Client;
 use super::acks::{self, SETTLE_MAX};
 use super::expiry::{self, Acknowledged};
@@ -14,23 +14,24 @@ use uringmq_proto::names;
 use uringmq_proto::receipt::{Receipt, Source};
 
 const BYTES_MAX: usize = 512;
-/// Ends the refusal of a dead letter whose message the broker no longer has. Its queue must still move on.
+/// The remark suffix with which the broker rejects dead-lettering a message that it no longer stores. The message must
+/// still be acknowledged, so that its queue advances.
 const GONE: &str = "the message has expired";
 
-/// Who consumes what.
+/// The consumer group and topic that a receipt handle belongs to.
 pub struct Subject {
     pub group: String,
     pub topic: String,
 }
 
-/// Names one delivery of a message.
+/// A receipt handle, which identifies one delivery of a message.
 #[derive(Clone)]
 pub struct Handle {
     pub subject: Arc<Subject>,
     pub lite_topic: Option<String>,
-    /// The broker's receipt, then the message's offset in the commit log.
+    /// The broker's POP receipt (`extraInfo`), followed by a space and the message's commit log offset.
     pub text: String,
-    /// After a renewal, the pop time of the handle that the client has.
+    /// The pop time of the original handle, which the client still holds. Set only after a renewal.
     pub first_pop_ms: Option<i64>,
 }
 
@@ -47,7 +48,7 @@ impl Handle {
             .map_err(|error| Fault::new(Code::InvalidReceiptHandle, format!("receipt_handle: {error}")))
     }
 
-    /// The receipt, and the topic of its queue.
+    /// Returns the parsed receipt and the topic that stores the message, which may be a POP retry topic.
     fn valid(&self) -> Outcome<(Receipt<'_>, String)> {
         let (receipt, Subject { group, topic }) = (self.receipt()?, &*self.subject);
         let stored_in = match receipt.source {
@@ -88,13 +89,14 @@ impl Handle {
         self.ask(client, receipt.broker_name, request::ACK_MESSAGE, &ext).await
     }
 
-    /// Returns the handle that takes this one's place. With `suspend`, the next delivery does not count as a further attempt.
+    /// Changes the invisible time and returns the replacement handle. With `suspend`, the next delivery does not count
+    /// as another attempt.
     pub async fn change(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
         self.replace(client, invisible_ms, suspend, None).await
     }
 
-    /// A change that the client has not asked for. The broker refuses it if the client has acknowledged or changed the
-    /// message, at whichever gateway.
+    /// Changes the invisible time on the gateway's own initiative. The broker rejects this if the client has already
+    /// acknowledged or changed the message through any gateway.
     pub async fn renew(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
         let first_pop_ms = self.first_pop_ms.unwrap_or(self.receipt()?.pop_ms);
         self.replace(client, invisible_ms, suspend, Some(first_pop_ms)).await
@@ -132,8 +134,8 @@ impl Handle {
         Ok(Handle { text: text_of(&new, self.log_offset(&receipt).unwrap_or(-1)), first_pop_ms, ..self.clone() })
     }
 
-    /// Stores the message as a dead letter, and then acknowledges it. The handle may have expired: clients repeat a
-    /// refused call for ever.
+    /// Stores the message as a dead letter, and then acknowledges it. An expired handle is accepted, because clients
+    /// retry a rejected call forever.
     pub async fn dead_letter(&self, client: &Client) -> Outcome<()> {
         let (receipt, topic) = self.valid()?;
         let Some(offset) = self.log_offset(&receipt).filter(|offset| *offset >= 0) else {

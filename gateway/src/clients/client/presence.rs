@@ -1,16 +1,18 @@
-//! Decides whether a client is still there. Times are counted in the gateway's ticks of a second, so a pause of this
-//! process is not taken for the silence of its clients.
+//! Tracks whether a client is still alive. Time is counted in the gateway's one-second ticks, so that a pause of this
+//! process does not make clients time out.
 use crate::base::peer::Peer;
 use std::sync::Arc;
 use tracing::warn;
 
-/// Clients send a heartbeat every 10 or 30 s.
+/// The timeout, in seconds, for a client that makes no calls. Clients send a heartbeat every 10 or 30 s.
 const SILENT_TICKS_MAX: u32 = 120;
-/// Without any open connection. Some proxies close theirs after each call, so this is longer than between heartbeats.
+/// The timeout, in seconds, for a client without an open connection. It exceeds the heartbeat interval, because some
+/// proxies close the connection after each call.
 const UNCONNECTED_TICKS_MAX: u32 = 40;
-/// The time to reconnect after a connection has broken.
+/// The seconds that a client has to reconnect after its connection breaks.
 const BROKEN_TICKS_MAX: u32 = 10;
-/// A producer's first transaction may overtake its settings, and a client needs a moment to reopen a stream.
+/// The seconds to wait before warning that a transactional producer has no telemetry stream. Its first transaction may
+/// arrive before its settings, and reopening a stream takes a moment.
 const STREAMLESS_TICKS_MAX: u32 = 10;
 
 pub struct Presence {
@@ -18,7 +20,7 @@ pub struct Presence {
     peer: Arc<Peer>,
     silent_ticks: u32,
     unconnected_ticks: u32,
-    /// Since a half message, while there has been no telemetry stream.
+    /// The ticks since the client sent a half message without a telemetry stream. Reset once it has a stream.
     streamless_ticks: Option<u32>,
 }
 
@@ -35,9 +37,10 @@ impl Presence {
         self.streamless_ticks.get_or_insert(0);
     }
 
-    /// `stream` is the connection of the client's telemetry stream.
+    /// Advances the timers by one second. `stream` is the connection that carries the client's telemetry stream.
     pub fn tick(&mut self, client_id: &str, stream: Option<&Peer>) {
-        // Behind a proxy that connection carries no other call, and would be closed as idle.
+        // Behind a proxy, the telemetry connection may carry no other calls. Mark it as used so that it is not closed
+        // as idle.
         if let Some(stream) = stream.filter(|_| self.silent_ticks == 0) {
             stream.note_used();
         }

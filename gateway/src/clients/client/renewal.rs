@@ -1,5 +1,5 @@
-//! Keeps the messages of a push consumer invisible while it works on them. The consumer goes on using the handle that it was given, so
-//! each of those is mapped to the current one.
+//! Keeps a push consumer's messages invisible while it processes them. Each renewal produces a new receipt handle, but
+//! the consumer keeps using the original, so original handles are mapped to current handles.
 use super::Client;
 use super::handle::Handle;
 use crate::api::Code;
@@ -15,24 +15,25 @@ use tokio::sync::OwnedMutexGuard;
 use tracing::debug;
 
 const BYTES_EACH: usize = 512;
-/// A handle is renewed so long before it expires, or after a third of its time.
+/// A handle is renewed this long before it expires, or after a third of its invisible time if that is later.
 const AHEAD_MS: i64 = 10_000;
-/// The invisible time of a message that is given back.
+/// The invisible time set on a message that is released for redelivery.
 const GIVEN_BACK_MS: i64 = 1000;
-/// A broker gets so many of one client's changes at a time.
+/// The maximum number of concurrent `CHANGE_MESSAGE_INVISIBLETIME` requests in one round for a client.
 const AT_ONCE: usize = 64;
 
 struct Renewed {
     handle: Handle,
     delivered: Instant,
-    /// When `handle` arrived. The times in it are by the broker's clock.
+    /// The local time at which `handle` was received. The times inside the handle come from the broker's clock.
     issued: Instant,
-    /// If the message may have been lost with this connection, it is left to expire.
+    /// The connection that the message was sent on. If the message may have been lost with it, renewal stops.
     delivered_on: Arc<Peer>,
     _charge: Charge,
 }
 
-/// Locked during a request about the message; `None` once it is settled.
+/// A message's renewal state. It is locked during any broker request about the message, and `None` once renewal has
+/// ended.
 type Slot = Arc<tokio::sync::Mutex<Option<Renewed>>>;
 
 #[derive(Default)]
@@ -40,7 +41,7 @@ pub struct Renewals {
     by_first_handle: Mutex<HashMap<String, Slot>>,
 }
 
-/// The current handle of a message. Nothing renews it while this exists.
+/// Exclusive access to a message's current receipt handle. The handle is not renewed while the claim exists.
 pub struct Claim<'a> {
     renewals: &'a Renewals,
     given: Handle,
@@ -52,7 +53,7 @@ impl Claim<'_> {
         self.slot.as_deref().and_then(Option::as_ref).map_or(&self.given, |renewed| &renewed.handle)
     }
 
-    /// Ends the renewal, unless the client may try again.
+    /// Stops renewing the message, unless `outcome` is an error that the client may retry. Returns `outcome` unchanged.
     pub fn settle<T>(mut self, outcome: Outcome<T>) -> Outcome<T> {
         let is_final = outcome.as_ref().err().is_none_or(|fault| fault.code == Code::InvalidReceiptHandle);
         if let Some(slot) = self.slot.as_mut().filter(|_| is_final) {
@@ -85,7 +86,7 @@ pub fn begin(client: &Client, handle: Handle, delivered_on: &Arc<Peer>) {
     lock(&client.renewals.by_first_handle).insert(first, Arc::new(Some(renewed).into()));
 }
 
-/// Forgets the handles that have expired, and starts a task for those that soon will.
+/// Drops expired handles, and spawns a task that renews the handles that are about to expire.
 pub fn tick(client: &Arc<Client>) {
     let (settings, now, mut due) = (&client.cluster.settings, Instant::now(), Vec::new());
     let ms_since = |then| now.duration_since(then).as_millis() as i64;
@@ -113,7 +114,7 @@ pub fn tick(client: &Arc<Client>) {
                 let Some(renewed) = guard.as_mut() else { return };
                 match renewed.handle.renew(client, invisible_ms, false).await {
                     Ok(handle) => (renewed.issued, renewed.handle) = (Instant::now(), handle),
-                    // Such as after an acknowledgement at another gateway.
+                    // For example, the message was acknowledged through another gateway.
                     Err(fault) if fault.code == Code::InvalidReceiptHandle => *guard = None,
                     Err(fault) => debug!(client = ?client.id, fault.message, "failed to renew a receipt handle"),
                 }
@@ -123,19 +124,19 @@ pub fn tick(client: &Arc<Client>) {
     });
 }
 
-/// Lets others receive these messages soon. If they `were_seen` by the client, that counts as an attempt.
+/// Releases messages for redelivery after a short delay. The delivery counts as an attempt only if `were_seen` is set.
 pub async fn give_back(client: &Client, handles: Vec<Handle>, were_seen: bool) {
     let give = |handle| async move {
         let claim = client.renewals.claim(handle).await;
         if let Err(fault) = claim.handle().renew(client, GIVEN_BACK_MS, !were_seen).await {
             debug!(client = ?client.id, fault.message, "failed to give a message back; its invisible time will end");
         }
-        let _ = claim.settle(Ok(())); // cannot fail
+        let _ = claim.settle(Ok(())); // Cannot fail, because `settle` returns its argument.
     };
     futures_util::stream::iter(handles).for_each_concurrent(AT_ONCE, give).await;
 }
 
-/// For a client that has ended.
+/// Releases all auto-renewed messages of a terminated client for redelivery.
 pub async fn give_all_back(client: &Client) {
     let (slots, mut handles) = (std::mem::take(&mut *lock(&client.renewals.by_first_handle)), Vec::new());
     for slot in slots.into_values() {
