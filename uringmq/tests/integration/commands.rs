@@ -18,7 +18,8 @@ fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-/// A directory of one test, on the disk that the build lies on (the system's temporary one may be in memory).
+/// A temporary directory for one test. It is on the build's disk, because the system's temporary directory may be in
+/// memory.
 struct Dir(PathBuf, #[expect(dead_code)] tempfile::TempDir);
 
 impl Dir {
@@ -33,13 +34,13 @@ impl Dir {
         path.display().to_string()
     }
 
-    /// A server that is ready, with an empty log in this directory.
+    /// Starts a server and waits until it is ready. Its log goes to an empty file in this directory.
     fn start(&self, command: &mut Command) -> Running {
         Running::spawn(command, self.file("stderr", "").as_ref()).ready().unwrap()
     }
 }
 
-/// Known fault A08.
+/// A missing, unreadable or invalid configuration file must stop the start with an error that names the file.
 #[test]
 fn a_file_that_cannot_be_used_is_named() {
     let dir = Dir::new("files");
@@ -61,7 +62,8 @@ fn a_file_that_cannot_be_used_is_named() {
     assert!(stderr(&output).contains("flag -n: namesrvAddr = 'a:1,b:2'"), "{}", stderr(&output));
 }
 
-/// DLedger mode is not there: a start that left it out in silence would keep one copy where several were asked for.
+/// DLedger mode is not implemented. Ignoring the setting would keep one copy of the data where the user expects
+/// several.
 #[test]
 fn dledger_mode_is_refused_and_says_what_there_is() {
     let dir = Dir::new("dledger");
@@ -78,7 +80,6 @@ fn dledger_mode_is_refused_and_says_what_there_is() {
     }
 }
 
-/// Known fault A08.
 #[test]
 fn the_effective_configuration_does_not_depend_on_the_order_of_flags() {
     let dir = Dir::new("print");
@@ -177,14 +178,14 @@ fn a_port_in_use_is_named() {
     assert!(stderr(&refused).contains(&format!("127.0.0.1:{port}")), "{}", stderr(&refused));
 }
 
-/// The lines of JSON that a bench printed; it ended well.
+/// Runs `uringmq bench` with these arguments, asserts that it succeeds, and returns the JSON lines that it printed.
 fn benched(words: &str) -> Vec<serde_json::Value> {
     let output = run(&["bench"].into_iter().chain(words.split_whitespace()).collect::<Vec<_>>());
     assert_eq!(output.status.code(), Some(0), "{words}: {}{}", stdout(&output), stderr(&output));
     stdout(&output).lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
 }
 
-/// Small, on a real broker, so that none of them rots.
+/// Runs each workload briefly against a real broker, so that a broken workload is noticed.
 #[test]
 fn every_load_of_the_bench_runs() {
     let dir = Dir::new("bench-loads");

@@ -1,4 +1,5 @@
-//! Compaction topics: what consumers get once the log's segments are deleted, after kills, on a new slave and from other stores.
+//! Compaction topics: what consumers get once the log's segments are deleted, after kills, on a new slave and from
+//! other stores.
 use crate::common::{Client, Message, Pair, Pop, Pull, Server, eventually, props, send_ext, uringmq};
 use crate::release::unpack;
 use std::collections::BTreeMap;
@@ -38,27 +39,28 @@ fn is_named(dir: &Path, ending: &str) -> bool {
     files(dir).iter().any(|path| path.to_string_lossy().ends_with(ending))
 }
 
-/// Lets every segment go that holds a message now.
+/// Adds filler messages and caps the commit log's size, so that retention deletes every segment that holds an earlier
+/// message.
 fn begin_expiry(client: &mut Client) {
     (0..4).for_each(|_| drop(client.sent("Filler", 0, "", &vec![7; SEGMENT_BYTES / 2])));
     client.ok(25, &[], format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES).as_bytes());
 }
 
-/// Whether the log begins among the last messages of [`begin_expiry`], and no pass is left to do.
+/// Whether the commit log starts among the filler messages of [`begin_expiry`], and no compaction pass is pending.
 fn is_expired(client: &mut Client, store: &Path) -> bool {
     let (min, max) = client.bounds("Filler", 0);
     let is_compacted = |queue: &PathBuf| !is_named(queue, ".new") && files(queue).len() == 1;
     min > 0 && min >= max - 3 && files(&store.join("compacted").join(TOPIC)).iter().all(is_compacted)
 }
 
-/// Waits until the log has no message of [`TOPIC`] any more, and these are compacted.
+/// Expires all messages of [`TOPIC`] from the commit log, and waits until they are compacted.
 pub fn expire(client: &mut Client, store: &Path) {
     begin_expiry(client);
     assert!(eventually(|| is_expired(client, store)), "{:?}", client.bounds("Filler", 0));
     client.ok(25, &[], b"commitLogBytesMax=0");
 }
 
-/// As a new consumer gets them.
+/// Pulls a whole queue, as a new consumer would. `filter` sets the subscription of each pull.
 fn read_by(client: &mut Client, queue: i32, filter: impl Fn(Pull<'static>) -> Pull<'static>) -> Vec<Message> {
     let (mut at, max) = client.bounds(TOPIC, queue);
     let mut messages = Vec::new();
@@ -82,7 +84,7 @@ pub fn read(client: &mut Client, queue: i32) -> Vec<String> {
     shown(&read_by(client, queue, |pull| pull))
 }
 
-/// Five messages, of which [`NEWEST`] are the newest of their keys.
+/// Sends five messages with three keys. [`NEWEST`] lists the newest message of each key.
 pub fn put_some(client: &mut Client) {
     [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4"), ("a", "5")]
         .iter()
@@ -104,7 +106,8 @@ fn update(client: &mut Client, numbers: std::ops::Range<usize>) {
     }
 }
 
-/// Asserts that a new consumer ends with the newest value of every key after so many updates. Returns how many messages it got.
+/// Asserts that a new consumer ends up with the newest value of every key after `updates` updates. Returns the number
+/// of messages that it received.
 fn check_values(client: &mut Client, updates: usize) -> usize {
     assert!(eventually(|| (0..4).all(|queue| client.bounds(TOPIC, queue) == (0, updates as i64 / 4))));
     let messages: Vec<_> = (0..4).flat_map(|queue| read_by(client, queue, |pull| pull)).collect();
@@ -122,12 +125,13 @@ fn a_new_consumer_gets_the_newest_of_100_000_updates_after_kills_during_compacti
     update(&mut server.client(), 0..100_000);
     begin_expiry(&mut server.client());
     let queues = server.store().join("compacted").join(TOPIC);
-    // A pass writes its run under the first offset of the queue; the copy from the log does that only once.
+    // A compaction pass writes a temporary file named after the queue's first offset. Copying from the commit log uses
+    // that name only once.
     let is_compacting = |queue: &PathBuf| is_named(queue, ".new") && is_named(queue, &format!("/{:020}.tmp", 0));
     let (mut updates, mut kills) = (100_000, 0);
     for attempt in 0.. {
         assert!(attempt < 50, "only {kills} kills came during a pass");
-        // A pass takes milliseconds, so this does not pause.
+        // A compaction pass takes only milliseconds, so poll without sleeping.
         let deadline = Instant::now() + Duration::from_secs(2);
         while Instant::now() < deadline && !files(&queues).iter().any(is_compacting) {}
         server.kill();

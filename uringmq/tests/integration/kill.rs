@@ -1,15 +1,17 @@
-//! A small version of the acceptance test: kill -9 under load, in both flush modes, must lose no acknowledged message. `uringmq bench kill`
-//! does the checking, and is itself tested here against a broker that loses data.
+//! A small version of the acceptance test: kill -9 under load, in both flush modes, must lose no acknowledged message.
+//! `uringmq bench kill` does the checking, and is itself tested here against a broker that loses data.
 use crate::common::{binary, test_dir, uringmq};
 use std::process::Output;
 use uringmq_bench::free_port;
 
-/// Runs `bench kill` on a fresh store; `before` is a shell command that precedes each start of the broker, in the store's directory.
+/// Runs `bench kill` on a fresh store. `before` is a shell command that runs in the test's directory before each start
+/// of the broker.
 fn kill(name: &str, flush: &str, rounds: u32, before: &str) -> Output {
     bench(&["kill"], name, flush, rounds, before)
 }
 
-/// A run without a fault is repeated with longer loads if a busy machine left it too little to judge.
+/// Runs the bench subcommand `what`. If it passes with too few messages or offsets to be meaningful, as on a busy
+/// machine, it is repeated with a longer load.
 fn bench(what: &[&str], name: &str, flush: &str, rounds: u32, before: &str) -> Output {
     let is_conclusive = |output: &Output| {
         !output.status.success() || (summed(output, "offsets_judged") > 0 && summed(output, "acknowledged") > 30)
@@ -50,7 +52,7 @@ fn bench_for(load_ms: u32, what: &[&str], name: &str, flush: &str, rounds: u32, 
     output
 }
 
-/// A number of the last line printed, which sums up.
+/// Reads a number from the JSON summary on the last line of the output.
 fn summed(output: &Output, key: &str) -> u64 {
     let text = String::from_utf8_lossy(&output.stdout);
     let line = text.lines().last().unwrap_or_default();
@@ -86,7 +88,8 @@ fn sync_flush_loses_nothing_acknowledged_to_kill_9() {
     nothing_is_lost("sync", "SYNC_FLUSH");
 }
 
-/// The seed chooses a cut, zeros, garbage and old records behind the last acknowledged one.
+/// This seed covers every kind of damage after the last acknowledged record: truncation, zeros, garbage and stale
+/// records.
 #[test]
 fn nothing_acknowledged_is_lost_when_the_tail_of_the_log_is_torn() {
     let output = bench(&["chaos", "--store", "store", "--json", "--seed", "12"], "chaos", "ASYNC_FLUSH", 5, "");

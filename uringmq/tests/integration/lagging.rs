@@ -1,4 +1,4 @@
-//! What the broker reads from the disk for consumers that are behind.
+//! Tests disk reads for lagging consumers: read amplification and damaged records.
 use crate::common::{Lack, Pop, Pull, Server, skip, uringmq};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::os::fd::AsRawFd;
@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 
 const SETTINGS: &str = "tailCacheBytes=1048576\nmessageIndexEnable=false\nenablePropertyFilter=true";
 
-/// Returns the number of messages and their bytes.
+/// Runs `uringmq bench` on topic `T`, and returns the number of messages and bytes transferred.
 fn bench(server: &Server, words: &str) -> (u64, f64) {
     let broker = server.broker.to_string();
     let output = uringmq()
@@ -27,7 +27,8 @@ fn evict(server: &Server) {
     }
 }
 
-/// `consume` returns the bytes that it was delivered.
+/// Asserts that, with a cold page cache, the broker reads at most `limit` bytes from disk per delivered byte. `consume`
+/// returns the number of bytes delivered.
 fn assert_reads_at_most(server: &Server, what: &str, limit: f64, consume: impl FnOnce() -> f64) {
     let read_bytes = || {
         let counters = std::fs::read_to_string(format!("/proc/{}/io", server.pid())).unwrap_or_default();

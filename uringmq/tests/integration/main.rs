@@ -1,4 +1,5 @@
-//! Tests of the `uringmq` binary: each starts its own server processes. They form one binary, so that shared code is compiled and linked once.
+//! Tests of the `uringmq` binary: each starts its own server processes. They form one binary, so that shared code is
+//! compiled and linked once.
 mod commands;
 mod common;
 mod compaction;

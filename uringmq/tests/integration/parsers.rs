@@ -1,11 +1,12 @@
-//! The properties of the fuzz targets, on seeded mutations of their seeds. `FUZZ_ROUNDS` sets how many.
-#[allow(dead_code)] // the corpus is for cargo-fuzz
+//! Runs the fuzz targets' checks on deterministic mutations of their seed inputs. `FUZZ_ROUNDS` sets the number of
+//! inputs.
+#[allow(dead_code)] // only cargo-fuzz uses the corpus code
 #[path = "../../../fuzz/src/lib.rs"]
 mod fuzz;
 
 use fastrand::Rng;
 
-/// Pieces that mean something to one of the parsers.
+/// Delimiters and boundary values that mutations insert.
 const PIECES: &[&[u8]] = &[
     b"\0",
     b"\x01",

@@ -1,4 +1,5 @@
-//! `asyncFlushAck=MEMORY`: acknowledgement from the ring, and what becomes of the ring after a stop, a kill and a restart of the machine.
+//! Tests `asyncFlushAck=MEMORY`, which acknowledges a send once it is in a shared-memory ring buffer, across a clean
+//! stop, a kill and a simulated reboot.
 use crate::common::{Client, Message, Pair, Process, Pull, Server, eventually, halves, stays, test_dir, uringmq};
 use crate::faults::full_disk::{Disk, Frozen};
 use std::fs::{self, File};
@@ -9,10 +10,10 @@ use tempfile::TempDir;
 
 pub const TOPIC: &str = "Ring";
 pub const BODIES: [&[u8]; 3] = [b"written", b"only in the ring", b"only in the ring, too"];
-/// Of the ring's field `written`.
+/// The byte offset of the `written` watermark in the ring file's header.
 const WRITTEN_AT: u64 = 32;
 
-/// A directory for rings, and the settings that use it.
+/// A shared-memory directory for ring buffers, and the broker settings that use it.
 pub fn ring_dir() -> (TempDir, String) {
     let dir = TempDir::new_in("/dev/shm").unwrap();
     let settings =
@@ -42,7 +43,8 @@ fn store_tool(what: &str, store: &Path) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-/// Kills the broker, and puts its first segment and its ring back to where the write from `from` on had not begun.
+/// Kills the broker, and reverts its first segment and its ring as if nothing from offset `from` on had been written to
+/// disk.
 fn kill_before_write(process: &mut Process, ring: &Path, from: u64) {
     process.kill();
     undo_write(&process.store().join("commitlog/00000000000000000000"), ring, from);
@@ -53,7 +55,7 @@ pub fn undo_write(segment: &Path, ring: &Path, from: u64) {
     uringmq_store::late_writes::wait(segment.parent().unwrap()).unwrap();
     let open = |path: &Path| File::options().read(true).write(true).open(path).unwrap();
     open(segment).write_all_at(&[0; 8192], from % fs::metadata(segment).unwrap().len()).unwrap();
-    // The kill may have come before earlier records were written too.
+    // Never raise the watermark: the kill may have prevented the writes of earlier records too.
     let mut written = [0; 8];
     open(ring).read_exact_at(&mut written, WRITTEN_AT).unwrap();
     open(ring).write_all_at(&from.min(u64::from_le_bytes(written)).to_le_bytes(), WRITTEN_AT).unwrap();
@@ -98,7 +100,7 @@ fn the_repair_report_says_when_the_ring_was_gone() {
 fn a_ring_is_not_replayed_over_a_log_that_has_moved_on() {
     let (mut server, dir) = killed("ring-moved-on");
     let (ring, marker) = (rings(&dir), server.store().join("config/ring.json"));
-    // Without the marker, this broker is one that knows no ring.
+    // Hide `ring.json`, to simulate a broker that does not know about rings and appends to the log.
     let hidden = fs::read(&marker).unwrap();
     fs::remove_file(&marker).unwrap();
     server.settings.clear();
@@ -223,12 +225,13 @@ fn a_slave_confirms_from_its_ring_and_replays_it() {
     kill_before_write(&mut pair.slave, &ring, offset_of(&sent[1].msg_id));
     pair.slave.start();
     assert!(report(&pair.slave).contains("bytes from the ring"), "{}", report(&pair.slave));
-    // Not by a pull: the slave may not have copied the new topic's configuration before its master was killed.
+    // Check with `store dump` instead of a pull: the slave may not have copied the topic's configuration before its
+    // master was killed.
     assert!(pair.slave.stop().success());
     assert_eq!(store_tool("dump", &pair.slave.store()).1.matches(TOPIC).count(), 3);
 }
 
-/// The ring's name records the device number that the store had, so changing the name stands for a remount.
+/// The ring's file name contains the store's device number, so renaming it simulates a remount.
 #[test]
 fn a_ring_is_replayed_unless_both_the_device_and_the_path_have_changed() {
     for (remounted, moved, expected) in [(true, false, "replayed"), (false, true, "replayed"), (true, true, "is gone")]

@@ -1,4 +1,4 @@
-//! Shards that have no work in a batch are not woken for it, and still know its records when they are asked.
+//! A write batch does not wake shards that own none of its queues, yet those shards can still serve its records.
 use crate::common::halves::{end, send_half};
 use crate::common::{Message, Pop, Pull, Server, props};
 
@@ -27,7 +27,7 @@ fn sends_to_one_queue_leave_most_shards_asleep() {
     let key = |n| format!("key-{n}");
     let sent: Vec<_> = (0..SENDS).map(|n| client.sent("Quiet", 0, &props(&[("KEYS", &key(n))]), b"x")).collect();
     let woken: Vec<u64> = sleeps(&server).iter().zip(before).map(|(after, before)| after - before).collect();
-    // Those of the connection, the writer, the queue, and shard 0 with its timers.
+    // Four shards may wake often: the connection's, the writer, the queue's owner, and shard 0 for its timers.
     assert!(woken.len() == SHARDS && woken.iter().filter(|times| **times > SENDS / 2).count() <= 4, "{woken:?}");
 
     let offset = u64::from_str_radix(&sent[sent.len() - 1].msg_id[16..], 16).unwrap().to_string();
@@ -51,7 +51,7 @@ fn a_full_pop_asks_no_further_shard_and_still_fixes_every_start() {
     let begun = std::time::Instant::now();
     (0..SENDS + 5).for_each(|_| assert_eq!(client.pop(&pop).messages.len(), 1));
     let least = sleeps(&server).iter().zip(before).map(|(after, before)| after - before).skip(2).min().unwrap();
-    // A shard's own timers wake it too.
+    // Allow 40 wake-ups per second for the shard's own timers.
     assert!(least < SENDS + begun.elapsed().as_secs() * 40, "{least}");
     assert_eq!(client.pop(&pop).rest, 0);
 }

@@ -1,4 +1,5 @@
-//! Tests `uringmq store` on stores written by the broker: intact stores, stores with one kind of damage each, and a store that is in use.
+//! Tests `uringmq store` on stores written by the broker: intact stores, stores with one kind of damage each, and a
+//! store that is in use.
 
 use crate::common::{Pull, Server, props, test_dir, uringmq};
 use serde_json::Value;
@@ -12,9 +13,9 @@ const TOPIC: &str = "Tools";
 const QUEUES: i32 = 3;
 const MESSAGES: usize = 300;
 const SEGMENT: u64 = 1 << 20;
-/// As the test servers have it: maxHashSlotNum.
+/// The `maxHashSlotNum` that `Server` configures.
 const SLOTS: u64 = 10_000;
-/// From a record's start to its body, both hosts IPv4.
+/// The offset of the body within a record whose born and store hosts are IPv4.
 const BODY_AT: u64 = 88;
 
 fn tool(words: &[&str], root: &Path) -> Output {
@@ -32,7 +33,7 @@ fn lines(output: &Output) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
 }
 
-/// Faults of a check: file, byte and what.
+/// Runs `store check`. Returns its exit code, its faults as `(file, byte offset, description)`, and the whole report.
 fn check(root: &Path) -> (i32, Vec<(String, u64, String)>, Value) {
     let output = tool(&["check", "--json"], root);
     let report = lines(&output).pop().unwrap_or_else(|| panic!("{}", text(&output)));
@@ -43,7 +44,8 @@ fn check(root: &Path) -> (i32, Vec<(String, u64, String)>, Value) {
     (output.status.code().unwrap(), faults, report)
 }
 
-/// Three queues, several segments, keys and tags, a delayed message, a topic that was deleted and one that was made anew.
+/// Writes the test data: messages with keys and tags in three queues and several segments, a delayed message, a deleted
+/// topic and a recreated one.
 fn fill(server: &Server) {
     let mut client = server.client();
     client.must_succeed = true;
@@ -67,7 +69,7 @@ fn settings() -> String {
     format!("mappedFileSizeCommitLog={SEGMENT}\nshards=2\n")
 }
 
-/// A stopped store, made once.
+/// A filled and cleanly stopped store, created once for all tests.
 fn original() -> &'static Path {
     static STORE: OnceLock<PathBuf> = OnceLock::new();
     STORE.get_or_init(|| {
@@ -85,7 +87,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(done.success());
 }
 
-/// A copy of it for one test.
+/// A private copy of the `original` store for one test.
 fn store(name: &str) -> PathBuf {
     let root = test_dir(&format!("store-tools-{name}")).join("store");
     copy(original(), &root);
@@ -113,7 +115,7 @@ fn edit(path: &Path, at: u64, change: impl FnOnce(&mut [u8; 20])) {
     file.write_all_at(&bytes[..read], at).unwrap();
 }
 
-/// Record `n` of the topic's messages: where it starts, its queue and queue offset.
+/// The commit log offset, queue id and queue offset of the topic's `n`th message.
 fn record(root: &Path, n: usize) -> (u64, i64, u64) {
     let output = tool(&["dump", "--key", &format!("key-{n}")], root);
     let line = lines(&output).pop().unwrap_or_else(|| panic!("{}", text(&output)));
@@ -155,9 +157,9 @@ fn a_sound_store_is_called_so_and_nothing_is_written() {
 
 /// One kind of damage to a file.
 enum Damage {
-    /// A bit of this byte.
+    /// Flips one bit of the byte at this offset.
     Flip(u64),
-    /// Twenty bytes from here on.
+    /// Overwrites 20 bytes at this offset.
     Write(u64, [u8; 20]),
     Cut(u64),
     Remove,
@@ -195,7 +197,7 @@ fn each_kind_of_damage_is_told_at_its_place() {
     let entries = stat[0]["topics"][TOPIC]["queues"][queue.to_string()]["max_offset"].as_u64().unwrap();
     let (entry_at, end_at) = (20 * queue_offset, 20 * entries);
     let stray = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0];
-    // The damage, where it is done; the place to be told, and the words.
+    // Each row has the damage and the damaged path, followed by the expected fault's file, byte offset and text.
     let damages = [
         (Flip(log_at + BODY_AT + 9), log_file, log_file, log_at, "body CRC: no record up to offset"),
         (Flip(log_at + 1), log_file, log_file, log_at, "no record up to offset"),
@@ -304,7 +306,8 @@ impl Entries {
         (self.files.len() - 1) * self.file_bytes + self.files.last().expect("a file").len()
     }
 
-    /// An entry of that kind. What is said of a body's place is made true.
+    /// Appends an entry with this magic code. A message entry (magic 1) gets its record's physical offset set to the
+    /// new position.
     fn put(&mut self, magic: i32, body: &[u8]) {
         let bytes = 48 + body.len();
         let last = self.files.last_mut().expect("a file");
@@ -341,7 +344,7 @@ impl Entries {
     }
 }
 
-/// The same records in a DLedger log are exported as from the plain one, with the place that they have there.
+/// Records in a DLedger log are exported exactly as from a plain commit log, apart from their offsets and message ids.
 #[test]
 fn a_dledger_log_is_exported() {
     let root = store("dledger-plain");
@@ -382,13 +385,13 @@ fn a_dledger_log_is_exported() {
     let moved = |line: &Value| {
         let mut line = line.clone();
         for place in ["offset", "msgId"] {
-            line[place] = Value::Null; // it says where the record stands
+            line[place] = Value::Null; // depends on the record's position in the log
         }
         line
     };
     assert_eq!(all[0].iter().map(moved).collect::<Vec<_>>(), plain.iter().map(moved).collect::<Vec<_>>());
 
-    // One entry's head and another one's body are damaged, the end is torn.
+    // Damage one entry's header, another entry's body, and the topic's last message.
     let (first, second) = (all[0][100]["offset"].as_u64().unwrap(), all[0][200]["offset"].as_u64().unwrap());
     let file = |at: u64| (data.join(format!("{:020}", at - at % (1 << 18))), at % (1 << 18));
     let (path, at) = file(first);
@@ -444,7 +447,7 @@ fn derived_files_are_rebuilt_and_the_broker_goes_on() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
     let (status, faults, _) = check(&root);
     assert_eq!((status, faults.as_slice()), (0, &[][..]), "{}", text(&output));
-    // The deleted topic has its queue again: the log does not know of deletions.
+    // Leave the deleted topic out of the comparison, because its records are still in the commit log.
     let after: Vec<_> =
         queue_files(&root).into_iter().filter(|(path, _)| !path.starts_with(root.join("consumequeue/Gone"))).collect();
     assert_eq!(after.len(), before.len());
@@ -478,7 +481,8 @@ fn a_rebuild_steps_over_damage_and_reports_it() {
     assert!(status == 1 && faults.iter().any(|f| f.0 == place && f.1 == 20 * queue_offset), "{faults:#?}");
 }
 
-/// Batch queues and light queues: checked entry by entry, counted by message, built again from the log.
+/// For batch queues and light queues, `check` verifies each entry, `stat` counts messages rather than records, and
+/// `rebuild` restores the files.
 #[test]
 fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
     let more = "enableLmq=true\nenableMultiDispatch=true\nmapperFileSizeBatchConsumeQueue=460\n";
@@ -502,7 +506,7 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
     assert_eq!(stat["topics"]["Batches"]["queues"]["0"]["max_offset"].as_i64(), Some(end));
     assert_eq!(stat["topics"]["%LMQ%a"]["queues"]["0"]["max_offset"].as_i64(), Some(40));
 
-    // One byte of an entry: of its number, of its count.
+    // Corrupt one byte of an entry: first in its base offset, then in its message count.
     let file = store.join("batchconsumequeue/Batches/0/00000000000000000460");
     for at in [46 + 35, 46 * 3 + 37] {
         let bytes = fs::read(&file).unwrap();
@@ -551,7 +555,7 @@ fn units_of_extensions_are_checked_and_a_rebuild_does_without() {
     let (code, faults, report) = check(&store);
     assert_eq!((code, faults.len()), (0, 0), "{report}");
     assert_eq!(lines(&tool(&["stat", "--json"], &store))[0]["extension_files"].as_u64(), Some(1));
-    // The third unit, each 20 bytes long: its length, its tags, its store time.
+    // Corrupt the size, the tags code and the store time of the third 20-byte extension unit in turn.
     let file = store.join("consumequeue_ext/Plain/0/00000000000000000000");
     let bytes = fs::read(&file).unwrap();
     let third = format!("consumequeue/Plain/0/{:020}", 0);

@@ -6,7 +6,7 @@ pub const HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 pub const COMMIT: &str = "8";
 pub const ROLLBACK: &str = "12";
 
-/// What a producer knows of its half: offsets in the half queue and the log.
+/// Identifies a half message to its producer: its offset in the half queue, its commit log offset and its unique key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Half {
     pub offset: i64,
@@ -32,7 +32,7 @@ pub fn try_send_half(
         ("c", "TBW102"),
         ("d", "4"),
         ("e", queue.as_str()),
-        ("f", "4"), // as Java: prepared
+        ("f", "4"), // `sysFlag`: a prepared transaction, as the Java client sets it
         ("g", born.as_str()),
         ("h", "7"),
         ("i", text.as_str()),
@@ -43,7 +43,7 @@ pub fn try_send_half(
     client.call(310, &ext, key.as_bytes())
 }
 
-/// The body is the key.
+/// Sends a half message and asserts success. `key` is both its unique key and its body.
 pub fn send_half(client: &mut Client, topic: &str, queue: i32, group: &str, key: &str, more: &[(&str, &str)]) -> Half {
     let answer = try_send_half(client, topic, queue, group, key, more);
     assert_eq!(answer.code, 0, "{key}: {:?}", answer.remark);
@@ -92,7 +92,8 @@ pub fn join(client: &mut Client, group: &str) {
     client.ok(34, &[], body.as_bytes());
 }
 
-/// The next check that reaches this producer: the half it is about, as its newest copy, and the message in it.
+/// Waits for the next `CHECK_TRANSACTION_STATE`. Returns the position of the half message's newest copy, and the
+/// message.
 pub fn next_check(client: &mut Client) -> (Half, Message) {
     loop {
         let got = client.receive().expect("a check");

@@ -35,12 +35,12 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 pub struct Running {
     child: Child,
     log: PathBuf,
-    /// Its standard output up to and including the ready line.
+    /// The server's standard output up to and including the ready line.
     pub said: String,
 }
 
 impl Running {
-    /// Its standard error is appended to the file `log`.
+    /// Spawns the server and appends its standard error to the file `log`.
     pub fn spawn(command: &mut Command, log: &Path) -> Self {
         let file = std::fs::File::options().create(true).append(true).open(log).expect("the log");
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(file).spawn().expect("the binary");
@@ -56,7 +56,7 @@ impl Running {
             for line in lines.map_while(Result::ok) {
                 said = said + &line + "\n";
                 if line.starts_with("uringmq ready") {
-                    let _ = seen.send(std::mem::take(&mut said)); // it was too late
+                    let _ = seen.send(std::mem::take(&mut said)); // the receiver may have timed out
                 }
             }
         });
@@ -75,7 +75,7 @@ impl Running {
         kill(Pid::from_raw(self.pid() as i32), signal).expect("the process exists");
     }
 
-    /// Sends `signal` and waits for the end: the exit status and the log.
+    /// Sends `signal` and waits for the process to exit. Returns its exit status and its log.
     pub fn stop(mut self, signal: Signal) -> (ExitStatus, String) {
         self.signal(signal);
         let ended = eventually(|| self.child.try_wait().expect("its status").is_some());
@@ -90,7 +90,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _ = self.child.kill(); // it may be gone
+        let _ = self.child.kill(); // the process may have exited already
         let _ = self.child.wait();
     }
 }

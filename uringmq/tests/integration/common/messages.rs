@@ -6,7 +6,7 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::{self, BatchItem};
 use uringmq_proto::record::{self, Found};
 
-/// A message as pulls, key queries and look-ups answer it.
+/// A stored message, as returned by a pull, a key query or a lookup by id.
 #[derive(Clone, Debug)]
 pub struct Message {
     pub topic: String,
@@ -28,7 +28,7 @@ impl Message {
         message::property(&self.properties, name)
     }
 
-    /// All records of a body, their CRCs checked.
+    /// Decodes all records in a response body and verifies their CRCs.
     pub fn all(mut bytes: &[u8]) -> Vec<Message> {
         let mut all = Vec::new();
         while !bytes.is_empty() {
@@ -53,7 +53,7 @@ impl Message {
     }
 }
 
-/// Properties as a message carries them, with the separator behind the last one.
+/// Encodes message properties in wire format, with a separator after the last property.
 pub fn props(pairs: &[(&str, &str)]) -> String {
     let mut text = String::new();
     for (name, value) in pairs {
@@ -62,7 +62,7 @@ pub fn props(pairs: &[(&str, &str)]) -> String {
     text
 }
 
-/// The body of a batch of (body, properties).
+/// Encodes the body of a batch send from `(body, properties)` pairs.
 pub fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (body, properties) in items {
@@ -71,7 +71,7 @@ pub fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
     out
 }
 
-/// Header fields of 310 and 320.
+/// The header fields of `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`.
 pub fn send_ext<'a>(
     topic: &'a str,
     queue: &'a str,
@@ -125,19 +125,19 @@ pub struct Pull<'a> {
     pub count: i32,
     /// The subscription that the pull carries; empty when it relies on its group's heartbeats.
     pub expression: &'a str,
-    /// `TAG`, `SQL92`.
+    /// The expression type: `TAG` or `SQL92`.
     pub kind: &'a str,
-    /// How long it may be held; 0 not at all.
+    /// The long-polling timeout; 0 disables long polling.
     pub suspend_ms: u64,
 }
 
 impl<'a> Pull<'a> {
-    /// One of up to 32 messages, held for a while when there are none.
+    /// A pull of up to 32 messages that waits for up to 15 s if there are none.
     pub fn at(topic: &'a str, queue: i32, offset: i64) -> Self {
         Pull { group: "test-group", topic, queue, offset, count: 32, expression: "*", kind: "TAG", suspend_ms: 15_000 }
     }
 
-    /// Answered at once.
+    /// The same pull without long polling.
     pub fn now(self) -> Self {
         Pull { suspend_ms: 0, ..self }
     }
@@ -162,7 +162,7 @@ pub struct Pulled {
 }
 
 impl Client {
-    /// 17.
+    /// Creates or updates a topic, and asserts success.
     pub fn create_topic(&mut self, topic: &str, queues: i32) {
         let answer = self.try_create_topic(topic, queues);
         assert_eq!(answer.code, 0, "{topic}: {:?}", answer.remark);
@@ -183,12 +183,12 @@ impl Client {
         self.call(17, &ext, b"")
     }
 
-    /// 17, with `queue.type=BatchCQ`.
+    /// Creates a topic with `queue.type=BatchCQ`.
     pub fn create_batch_topic(&mut self, topic: &str, queues: &str) {
         self.create_topic_with(topic, queues, "+queue.type=BatchCQ");
     }
 
-    /// 17, with these attributes.
+    /// Creates or updates a topic with these attributes, and asserts success.
     pub fn create_topic_with(&mut self, topic: &str, queues: &str, attributes: &str) {
         let ext = [
             ("topic", topic),
@@ -204,7 +204,8 @@ impl Client {
         self.ok(17, &ext, b"");
     }
 
-    /// 320 with a key of the batch's own; the first message's offset.
+    /// Sends a batch that has its own unique key, which a `BatchCQ` topic stores as one record. Returns the queue
+    /// offset of the first message.
     pub fn send_inner_batch(&mut self, topic: &str, queue: i32, key: &str, count: usize) -> i64 {
         let (queue, properties) = (queue.to_string(), props(&[("UNIQ_KEY", key), ("TAGS", "T")]));
         let mut ext = send_ext(topic, &queue, &properties, "0");
@@ -216,19 +217,19 @@ impl Client {
         answer.get("queueOffset").and_then(|text| text.parse().ok()).expect("an offset")
     }
 
-    /// 215.
+    /// Sends `DELETE_TOPIC_IN_BROKER` and asserts success.
     pub fn delete_topic(&mut self, topic: &str) {
         self.ok(215, &[("topic", topic)], b"");
     }
 
-    /// 310.
+    /// Sends one message with `SEND_MESSAGE_V2`. Asserts success only if `must_succeed` is set.
     pub fn send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
         let sent = Sent::of(self.call(310, &send_ext(topic, &queue.to_string(), properties, "0"), body));
         assert!(!self.must_succeed || sent.code == 0, "{sent:?}");
         sent
     }
 
-    /// A send whose server may go away meanwhile: then `None`.
+    /// Sends one message. Returns `None` if the connection closes before the response arrives.
     pub fn try_send(&mut self, topic: &str, queue: i32, body: &[u8]) -> Option<Sent> {
         let opaque = self.ask(310, 0, &send_ext(topic, &queue.to_string(), "", "0"), body);
         loop {
@@ -268,7 +269,7 @@ impl Client {
         }
     }
 
-    /// 320.
+    /// Sends `(body, properties)` pairs in one `SEND_BATCH_MESSAGE` request.
     pub fn send_batch(&mut self, topic: &str, queue: i32, items: &[(&[u8], &str)]) -> Sent {
         let mut ext = send_ext(topic, "", "", "0");
         let queue = queue.to_string();
@@ -280,7 +281,7 @@ impl Client {
         Sent::of(self.call(320, &ext, &batch_of(items)))
     }
 
-    /// 11, with the subscription in its header.
+    /// Sends `PULL_MESSAGE` and waits for the response. Asserts success only if `must_succeed` is set.
     pub fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
         let pulled = self.ask_pull(pull);
         let pulled = self.pulled(pulled);
@@ -320,7 +321,7 @@ impl Client {
         }
     }
 
-    /// Pulls on from `offset` until `count` messages have come, as a consumer does: it follows the offset it is given.
+    /// Pulls from `offset` until `count` messages have arrived, following `nextBeginOffset` as a consumer does.
     pub fn pull_all(&mut self, topic: &str, queue: i32, offset: i64, count: usize) -> Vec<Message> {
         let mut all: Vec<Message> = Vec::new();
         let mut pull = Pull::at(topic, queue, offset);
@@ -335,7 +336,7 @@ impl Client {
         all
     }
 
-    /// 30, 31.
+    /// Returns the queue's minimum and maximum offsets.
     pub fn bounds(&mut self, topic: &str, queue: i32) -> (i64, i64) {
         let ext: [(&str, &str); 2] = [("topic", topic), ("queueId", &queue.to_string())];
         let mut ask = |code| {
@@ -345,7 +346,7 @@ impl Client {
         (ask(31), ask(30))
     }
 
-    /// 15.
+    /// Commits a consumer offset with `UPDATE_CONSUMER_OFFSET`.
     pub fn commit(&mut self, group: &str, topic: &str, queue: i32, offset: i64) -> OwnedCommand {
         let (queue, offset) = (queue.to_string(), offset.to_string());
         let ext: [(&str, &str); 4] =
@@ -353,12 +354,12 @@ impl Client {
         self.call(15, &ext, b"")
     }
 
-    /// 14; `None` when nothing is stored.
+    /// The group's offset according to `QUERY_CONSUMER_OFFSET`, or `None` for `QUERY_NOT_FOUND`.
     pub fn committed(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
         self.query_offset(group, topic, queue, &[])
     }
 
-    /// As `committed`, without the 0 that a new group gets.
+    /// Like `committed`, but returns `None` where the broker would default to offset 0 for a new group.
     pub fn stored_offset(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
         self.query_offset(group, topic, queue, &[("setZeroIfNotFound", "false")])
     }
@@ -374,7 +375,7 @@ impl Client {
         }
     }
 
-    /// 29. `boundary` empty: the field is left out.
+    /// Returns the result of `SEARCH_OFFSET_BY_TIMESTAMP`. An empty `boundary` omits the `boundaryType` field.
     pub fn search(&mut self, topic: &str, queue: i32, time_ms: i64, boundary: &str) -> i64 {
         let (queue, time_ms) = (queue.to_string(), time_ms.to_string());
         let mut ext: Vec<(&str, &str)> =
@@ -384,7 +385,7 @@ impl Client {
         answer.get("offset").and_then(|text| text.parse().ok()).expect("an offset")
     }
 
-    /// 12: code and messages. `more` are further header fields, which win.
+    /// Sends `QUERY_MESSAGE`, and returns the response code and the messages. `more` adds or overrides header fields.
     pub fn query(&mut self, topic: &str, key: &str, more: &[(&str, &str)]) -> (i32, Vec<Message>) {
         let end = i64::MAX.to_string();
         let mut ext: Vec<(&str, &str)> = vec![("topic", topic), ("key", key), ("maxNum", "32")];
@@ -398,7 +399,7 @@ impl Client {
         (answer.code, messages)
     }
 
-    /// 46.
+    /// Has the broker validate a subscription expression with `CHECK_CLIENT_CONFIG`.
     pub fn check_subscription(&mut self, topic: &str, (kind, text): (&str, &str)) -> OwnedCommand {
         let body = format!(
             "{{\"clientId\":\"c\",\"group\":\"g\",\"subscriptionData\":{{\"topic\":\"{topic}\",\"subString\":\"{text}\",\"tagsSet\":[],\
@@ -407,7 +408,8 @@ impl Client {
         self.call(46, &[], body.as_bytes())
     }
 
-    /// 34: a consumer of one topic. `from_where` is e.g. `CONSUME_FROM_LAST_OFFSET`.
+    /// Sends the `HEART_BEAT` of a push consumer of one topic. `from_where` is, for example,
+    /// `CONSUME_FROM_LAST_OFFSET`.
     pub fn heartbeat(&mut self, group: &str, topic: &str, expression: (&str, &str), from_where: &str) {
         let (kind, text) = expression;
         let version = next_version();
@@ -436,7 +438,7 @@ impl Client {
     }
 }
 
-/// A subscription's version as clients make it, from the clock; two of one moment differ all the same.
+/// Returns a subscription version. It is the time in ms, as in real clients, but strictly increases with each call.
 fn next_version() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;

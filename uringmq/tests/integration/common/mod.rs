@@ -1,5 +1,5 @@
-//! Shared code for tests of the running binary: a server process per test, a blocking frame-level client, and the most common requests. It
-//! does not depend on the server's internals.
+//! Shared code for tests of the running binary: a server process per test, a blocking frame-level client, and the most
+//! common requests. It does not depend on the server's internals.
 #[path = "../../../../remoting/tests/integration/common/client.rs"]
 mod client;
 pub mod halves;

@@ -4,7 +4,7 @@ use super::skip::{Lack, skip};
 use nix::unistd::geteuid;
 use std::process::Command;
 
-/// Whether this user is root. `purpose` completes "only root may".
+/// Whether this user is root. If not, the skip reason is "only root may" followed by `purpose`.
 #[must_use]
 pub fn root(purpose: &str) -> bool {
     let is_root = geteuid().is_root();
@@ -38,7 +38,8 @@ pub fn permitted(words: &[&str]) -> bool {
     output.status.success()
 }
 
-/// The words of `line`, for [`super::Process::through`], if this user may run a program behind them.
+/// Splits `line` into a command prefix for [`super::Process::through`]. Returns `None` if this user cannot run a
+/// program under that prefix.
 pub fn wrapper(line: &str) -> Option<Vec<String>> {
     let words = Vec::from_iter(line.split(' '));
     permitted(&[&words[..], &["true"]].concat()).then(|| words.into_iter().map(str::to_owned).collect())

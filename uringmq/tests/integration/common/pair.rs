@@ -1,11 +1,12 @@
-//! A master, its slave and a NameServer, each in its own process. Ports stay the same across restarts, as in a real cluster.
+//! A master, its slave and a NameServer, each in its own process. Ports stay the same across restarts, as in a real
+//! cluster.
 use super::client::Client;
 use super::server::{Process, free_port, test_dir};
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 
-/// One of them, at an address that stays.
+/// A server process that keeps its address across restarts.
 pub struct Node {
     process: Process,
     conf: String,
@@ -13,7 +14,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Not started yet.
+    /// Creates the node's directory without starting the process.
     pub fn new(server: &'static str, dir: PathBuf, conf: String, port: u16) -> Self {
         std::fs::create_dir_all(&dir).expect("a directory for the node");
         Node { process: Process::new(server, dir), conf, addr: SocketAddr::from(([127, 0, 0, 1], port)) }
@@ -23,12 +24,12 @@ impl Node {
         self.process.start(&self.conf).unwrap_or_else(|why| panic!("{why}"));
     }
 
-    /// Starts it without waiting until it serves, which it may never do.
+    /// Starts the process without waiting until it is ready, which may never happen.
     pub fn launch(&mut self) {
         self.process.launch(&self.conf);
     }
 
-    /// What the next start reads in place of some lines of the configuration.
+    /// Replaces `before` with `after` in the configuration. The change takes effect at the next start.
     pub fn set(&mut self, before: &str, after: &str) {
         assert!(self.conf.contains(before), "{before} is not in {}", self.conf);
         self.conf = self.conf.replace(before, after);
@@ -60,7 +61,8 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Nothing but the NameServer runs yet. `both` are settings of both brokers, `of_master` of the master alone.
+    /// Configures all three servers and starts only the NameServer. `both` holds settings for both brokers, and
+    /// `of_master` for the master only.
     pub fn new(name: &str, both: &str, of_master: &str) -> Self {
         let dir = test_dir(name);
         let (namesrv, master, slave) = (free_port(), free_port(), free_port());
@@ -96,7 +98,7 @@ impl Drop for Pair {
         if !std::thread::panicking() {
             self.master.kill();
             self.slave.kill();
-            let _ = std::fs::remove_dir_all(&self.dir); // the next run does it
+            let _ = std::fs::remove_dir_all(&self.dir); // the next run removes any leftovers
         }
     }
 }

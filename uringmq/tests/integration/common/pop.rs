@@ -9,25 +9,25 @@ pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
 }
 
-/// 200050.
+/// The parameters of a `POP_MESSAGE` request.
 #[derive(Clone, Copy, Debug)]
 pub struct Pop<'a> {
     pub topic: &'a str,
     pub group: &'a str,
-    /// -1: any.
+    /// The queue id, or -1 for any queue.
     pub queue: i32,
     pub count: i32,
     pub invisible_ms: i64,
     pub poll_ms: i64,
-    /// 0: a new group begins at the first message; 1: at the last.
+    /// Where a new group starts: 0 for the minimum offset, 1 for the maximum offset.
     pub init_mode: i32,
     pub expression: &'a str,
-    /// Of an ordered pop; empty: it is none.
+    /// The attempt id of an ordered pop; empty for an unordered pop.
     pub attempt: &'a str,
 }
 
 impl<'a> Pop<'a> {
-    /// Of any queue, answered at once.
+    /// A pop from any queue, without long polling.
     pub fn of(topic: &'a str, group: &'a str) -> Self {
         Pop {
             topic,
@@ -41,7 +41,7 @@ impl<'a> Pop<'a> {
             attempt: "",
         }
     }
-    /// Held until there is something.
+    /// The same pop, waiting for up to 30 s for messages.
     pub fn held(self) -> Self {
         Pop { poll_ms: 30_000, ..self }
     }
@@ -53,7 +53,7 @@ pub struct Popped {
     pub message: Message,
     pub handle: String,
     pub offset: i64,
-    /// Where an acknowledgement goes.
+    /// The topic to name in the acknowledgement. For a retried message, this is the retry topic.
     pub topic: String,
     pub queue: i32,
 }
@@ -74,7 +74,7 @@ pub struct PopAnswer {
 }
 
 impl PopAnswer {
-    /// Sorted.
+    /// The message bodies, sorted.
     pub fn bodies(&self) -> Vec<String> {
         let mut bodies: Vec<String> = self.messages.iter().map(Popped::body).collect();
         bodies.sort();
@@ -94,7 +94,7 @@ impl PopAnswer {
     }
 }
 
-/// The entries of a response's `msgOffsetInfo`: retry mark, queue id and queue offsets.
+/// The entries of a response's `msgOffsetInfo`: retry flag, queue id and queue offsets.
 pub fn popped_offsets(answer: &OwnedCommand) -> Vec<(String, i32, Vec<i64>)> {
     let parse = |entry: &str| {
         let [mark, queue, offsets] = entry.split(' ').collect::<Vec<_>>()[..] else { panic!("{entry}") };
@@ -105,7 +105,8 @@ pub fn popped_offsets(answer: &OwnedCommand) -> Vec<(String, i32, Vec<i64>)> {
     field.map_or_else(Vec::new, |field| field.split(';').map(parse).collect())
 }
 
-/// The topic that stores a popped message with this retry mark.
+/// The topic that stores a popped message. `mark` is the retry flag: 0 for the topic itself, 1 or 2 for its retry topic
+/// in the V1 or V2 naming.
 pub fn stored_topic(mark: &str, group: &str, topic: &str) -> String {
     match mark {
         "0" => topic.to_owned(),
@@ -114,7 +115,8 @@ pub fn stored_topic(mark: &str, group: &str, topic: &str) -> String {
     }
 }
 
-/// Each message with its handle: its own, or made of the answer's strings as clients do.
+/// Pairs each message with its receipt handle, built from the response's header fields as clients do. If a message has
+/// a `POP_CK` property, the two must match.
 fn handles(answer: &OwnedCommand, group: &str) -> Vec<Popped> {
     let get = |key: &str| answer.get(key).unwrap_or_else(|| panic!("no {key}: {answer:?}"));
     let starts: Vec<Vec<&str>> = get("startOffsetInfo").split(';').map(|part| part.split(' ').collect()).collect();
@@ -191,7 +193,7 @@ impl Client {
         all
     }
 
-    /// 200051.
+    /// Acknowledges a popped message with `ACK_MESSAGE`.
     pub fn ack(&mut self, group: &str, popped: &Popped) -> OwnedCommand {
         let (queue, offset) = (popped.queue.to_string(), popped.offset.to_string());
         let ext = [
@@ -209,7 +211,7 @@ impl Client {
         assert_eq!(answer.code, 0, "{popped:?}: {:?}", answer.remark);
     }
 
-    /// 200053: the message with its new handle.
+    /// Sends `CHANGE_MESSAGE_INVISIBLETIME`, and returns the message with its new receipt handle.
     pub fn change_invisible(&mut self, group: &str, popped: &Popped, invisible_ms: i64) -> Popped {
         let (queue, offset, time) = (popped.queue.to_string(), popped.offset.to_string(), invisible_ms.to_string());
         let ext = [
@@ -233,7 +235,7 @@ impl Client {
         Popped { handle, ..popped.clone() }
     }
 
-    /// 200151: all by one request.
+    /// Acknowledges all these messages with one `BATCH_ACK_MESSAGE` request.
     pub fn batch_ack(&mut self, group: &str, all: &[Popped]) {
         let acks: Vec<String> = all
             .iter()
@@ -252,7 +254,7 @@ impl Client {
         self.ok(200_151, &[], body.as_bytes());
     }
 
-    /// 200055.
+    /// The number of waiting long polls, according to `POLLING_INFO`.
     pub fn polling(&mut self, topic: &str, group: &str, queue: i32) -> i64 {
         let queue = queue.to_string();
         let answer = self.ok(200_055, &[("topic", topic), ("consumerGroup", group), ("queueId", &queue)], b"");

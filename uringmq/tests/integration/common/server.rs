@@ -12,36 +12,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::ThreadId;
 
-/// Topic of the healthy client.
+/// The topic that `Server::check_healthy` sends to and pulls from.
 const HEALTH_TOPIC: &str = "healthy-client";
 
-/// One for a server that may be killed and come back there.
+/// A free port that a server can bind again after it has been killed.
 pub fn free_port() -> u16 {
     uringmq_bench::free_port().expect("a free port")
 }
 
-/// An empty directory of the test's own.
+/// Creates an empty directory for one test. Panics if another test uses the same name.
 pub fn test_dir(name: &str) -> PathBuf {
     static OWNERS: Mutex<BTreeMap<String, ThreadId>> = Mutex::new(BTreeMap::new());
     let me = std::thread::current().id();
     let owner = *OWNERS.lock().expect("nothing panics under this lock").entry(name.to_owned()).or_insert(me);
     assert_eq!(owner, me, "two tests use the directory {name}");
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let _ = std::fs::remove_dir_all(&dir); // of a run before
+    let _ = std::fs::remove_dir_all(&dir); // leftovers of an earlier run
     std::fs::create_dir_all(&dir).expect("a directory for the test");
     dir
 }
 
-/// One `uringmq` process in a directory of its own, with its configuration and its log there. It can be started again on what it left;
-/// it ends with the value.
+/// A `uringmq` process with its own directory for its configuration and log. It can be restarted on its existing files,
+/// and is killed when the value is dropped.
 pub struct Process {
     child: Option<Running>,
-    /// `standalone`, `broker`, `namesrv`, `controller`.
+    /// The subcommand: `standalone`, `broker`, `namesrv` or `controller`.
     server: &'static str,
     pub dir: PathBuf,
-    /// This build, unless a test names another.
+    /// The executable to run; by default, the binary under test.
     pub binary: PathBuf,
-    /// A command line that this one's words are put behind, and that becomes it; none: it is run as it is.
+    /// A wrapper command, such as `unshare`, that precedes the server's command line and must `exec` it. If empty, the
+    /// server runs directly.
     pub through: Vec<String>,
 }
 
@@ -50,18 +51,18 @@ impl Process {
         Process { child: None, server, dir, binary: binary().into(), through: Vec::new() }
     }
 
-    /// Starts it with this configuration and waits until it serves. What went wrong otherwise; it was killed then.
+    /// Starts the process with this configuration and waits until it is ready. On failure, kills it and returns the
+    /// reason.
     pub fn start(&mut self, conf: &str) -> Result<(), String> {
         self.child = Some(self.spawn(conf).ready()?);
         Ok(())
     }
 
-    /// As `start`, without waiting.
+    /// Like `start`, but does not wait until the server is ready.
     pub fn launch(&mut self, conf: &str) {
         self.child = Some(self.spawn(conf));
     }
 
-    /// Its configuration file.
     pub fn conf_path(&self) -> PathBuf {
         self.dir.join("broker.conf")
     }
@@ -83,7 +84,7 @@ impl Process {
         self.dir.join("log")
     }
 
-    /// Everything that it wrote to standard error since the test began.
+    /// Everything that the server has written to standard error since the test began, across restarts.
     pub fn log(&self) -> String {
         read_log(&self.log_path())
     }
@@ -96,41 +97,41 @@ impl Process {
         self.child.as_ref().expect("it runs").pid()
     }
 
-    /// Sends it a signal by its name, such as STOP.
+    /// Sends the process a signal, named without the `SIG` prefix, such as `STOP`.
     pub fn signal(&self, signal: &str) {
         self.child.as_ref().expect("it runs").signal(format!("SIG{signal}").parse().expect("a signal's name"));
     }
 
-    /// kill -9.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub fn kill(&mut self) {
         self.child = None;
     }
 
-    /// SIGTERM; the exit status.
+    /// Stops the process with SIGTERM and returns its exit status.
     pub fn stop(&mut self) -> ExitStatus {
         self.child.take().expect("it runs").stop(Signal::SIGTERM).0
     }
 }
 
-/// `uringmq standalone` on free ports, its files in a directory of its own. Ends with the value.
+/// A `uringmq standalone` process on free ports, with its own directory. It is killed when the value is dropped.
 pub struct Server {
     process: Process,
     pub broker: SocketAddr,
     pub namesrv: SocketAddr,
-    /// Lines of its configuration file; what is changed counts at the next start.
+    /// Additional lines of the configuration file. Changes take effect at the next start.
     pub settings: String,
     health: AtomicU64,
 }
 
 impl Server {
-    /// A fresh store, started. `settings` are lines of its configuration file, over those that every test server has.
+    /// Starts a server on an empty store. `settings` holds configuration lines that override the defaults for tests.
     pub fn start(name: &str, settings: &str) -> Self {
         let mut server = Server::stopped(name, settings);
         server.start_again();
         server
     }
 
-    /// As `start`, but not started yet.
+    /// Like `start`, but leaves the server stopped.
     pub fn stopped(name: &str, settings: &str) -> Self {
         let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
         Server {
@@ -142,12 +143,12 @@ impl Server {
         }
     }
 
-    /// Starts the stopped server on what its store holds now, on new ports.
+    /// Starts the stopped server on its existing store, on new ports.
     pub fn start_again(&mut self) {
         self.try_start().unwrap_or_else(|why| panic!("it does not start: {why}"));
     }
 
-    /// A start that is refused: what it says.
+    /// Asserts that the server fails to start, and returns what that attempt logged.
     pub fn refusal(&mut self) -> String {
         let before = if self.log_path().exists() { self.log().len() } else { 0 };
         self.try_start().expect_err("it starts");
@@ -176,15 +177,15 @@ impl Server {
         Client::connect(self.namesrv)
     }
 
-    /// What every case checks in the end: the process is up and did not panic, and a healthy client on another connection still sends and
-    /// pulls, on both servers.
+    /// Asserts that the process has not panicked, that a new connection can send and pull, and that the NameServer
+    /// responds. `after` names the preceding step in failure messages.
     pub fn check_healthy(&self, after: &str) {
         let log = self.log();
         assert!(!log.contains("panic"), "after {after}: {log}");
         let mut client = self.client();
         client.must_succeed = true;
         let body = format!("healthy {} after {after}", self.health.fetch_add(1, Ordering::Relaxed));
-        let queue = (body.len() % 4) as i32; // any queue will do, and so does any owner
+        let queue = (body.len() % 4) as i32; // any queue on any shard will do
         let sent = client.send(HEALTH_TOPIC, queue, "", body.as_bytes());
         let pulled = client.pull(&Pull::at(HEALTH_TOPIC, queue, sent.queue_offset));
         assert_eq!(pulled.messages.first().map(|m| m.body.as_slice()), Some(body.as_bytes()), "after {after}");
@@ -209,12 +210,13 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
         if !std::thread::panicking() {
-            let _ = std::fs::remove_dir_all(&self.dir); // the next run does it
+            let _ = std::fs::remove_dir_all(&self.dir); // the next run removes any leftovers
         }
     }
 }
 
-/// One server for the tests of a file that run at the same time. It ends with the last of them: a static value never would.
+/// A server shared by the concurrently running tests of a file. It is reference-counted and stops after the last of
+/// those tests, because a static value would never be dropped.
 pub struct Shared {
     name: &'static str,
     settings: &'static str,

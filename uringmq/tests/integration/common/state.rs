@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 
-/// Turns off the periodic copies and saves that would hide a change which is missing from the log.
+/// Disables periodic metadata copies and saves, which would hide that a change is missing from the replicated state
+/// log.
 pub const LOG_ONLY: &str = "slaveTablesPeriodMs=600000\nflushConsumerOffsetInterval=600000\n\
                             flushDelayOffsetInterval=600000\ntransactionOpBatchInterval=600000";
 const ONE_WAY: i32 = 2;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Between two polls. Polling without it takes the processor from the server that is being waited for.
+/// Sleeps between two polls. Busy polling would take CPU time from the server that the test is waiting for.
 pub fn pause() {
     std::thread::sleep(POLL_INTERVAL);
 }
@@ -22,7 +22,7 @@ pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// For conditions that involve several servers, such as an election.
+/// The timeout for conditions that involve several servers, such as an election.
 const CLUSTER_PATIENCE: Duration = Duration::from_secs(90);
 const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -38,7 +38,7 @@ pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Longer than the period of every background task that a test watches.
+/// How long `stays` polls. This exceeds the period of every background task that a test watches.
 const WATCH: Duration = Duration::from_millis(700);
 
 /// Whether `holds` is true at every poll for [`WATCH`]. A slow machine cannot make this false.

@@ -1,5 +1,5 @@
-//! Sends the same requests to UringMQ's controller as to Apache's, whose responses are recorded in `apache-5.5.0.txt`. Codes, header fields
-//! and bodies are compared. Remarks are not, because their wording differs.
+//! Sends the same requests to UringMQ's controller as to Apache's, whose responses are recorded in `apache-5.5.0.txt`.
+//! Codes, header fields and bodies are compared. Remarks are not, because their wording differs.
 use crate::common::{Client, Process, free_port, test_dir};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use uringmq_proto::command::OwnedCommand;
 
-/// Environment: the address of a fresh controller of Apache's, whose answers are to be written.
+/// The environment variable with the address of a fresh Apache controller whose responses are to be recorded.
 const APACHE_KEY: &str = "CONTROLLER_OF_APACHE";
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -30,7 +30,8 @@ struct Talk {
 }
 
 impl Talk {
-    /// Code, fields in their order, body; one line. The controller's own address is `HERE`.
+    /// Renders a response on one line: code, sorted header fields and body. The controller's address is replaced by
+    /// `HERE`.
     fn shown(&self, answer: &OwnedCommand) -> String {
         let fields: BTreeMap<&str, &str> =
             answer.ext.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
@@ -83,7 +84,8 @@ impl Talk {
     }
 }
 
-/// Request, whether ours is meant to differ, and the answer.
+/// Runs `steps.txt` against a controller. For each request, returns its text, whether UringMQ is meant to differ from
+/// Apache, and the response.
 fn talk(addr: SocketAddr) -> Vec<(String, bool, String)> {
     let steps = std::fs::read_to_string(here("steps.txt")).expect("the steps");
     let mut talk = Talk { addr, client: Client::connect(addr), brokers: HashMap::new() };

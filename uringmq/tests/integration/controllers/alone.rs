@@ -30,7 +30,7 @@ impl Alone {
     }
 }
 
-/// Where a broker listens, to hear of its new master.
+/// The port of a simulated broker, which receives `NOTIFY_BROKER_ROLE_CHANGED`.
 struct Ear(TcpListener);
 
 impl Ear {
@@ -53,7 +53,8 @@ impl Ear {
     }
 }
 
-/// Brokers 1 (master), 2 and 3, all in the set; 2 has more of the log than 3.
+/// Registers brokers 1 (the master), 2 and 3, all in the SyncStateSet. Broker 2 has a longer log than broker 3.
+/// `master_ms` is the master's heartbeat timeout.
 fn led(alone: &Alone, addresses: [&str; 3], master_ms: u64) -> (Client, [Client; 3]) {
     let mut client = alone.client();
     let mut brokers = [alone.client(), alone.client(), alone.client()];
@@ -99,17 +100,17 @@ fn a_master_whose_connection_ends_is_followed_by_the_longest_log() {
         }
         assert_eq!(notice.body, br#"{"syncStateSet":[2],"syncStateSetEpoch":3}"#);
     }
-    // A connection of a broker that is no master changes nothing.
+    // Closing a slave's connection triggers no election.
     drop(third);
     until("3 is dead", || state(&mut client, GROUP).not_in_sync_replicas.iter().all(|one| !one.alive));
     assert_eq!(view(&mut client, GROUP), (Some(2), 2, vec![2], 3));
-    // A second connection takes over; the end of the first is no death.
+    // Once the master sends heartbeats on a second connection, closing the first does not mark it as dead.
     let mut again = alone.client();
     beat(&mut again, GROUP, 2, LONG_MS, 200);
     beat(&mut second, "other", 1, LONG_MS, 0);
     drop(second);
     assert!(crate::common::stays(|| view(&mut client, GROUP) == (Some(2), 2, vec![2], 3)));
-    // Nobody of the set is left: no master; and it may come back.
+    // With no live member of the SyncStateSet, the group has no master. The last member can be elected when it returns.
     drop(again);
     until("no master", || view(&mut client, GROUP) == (None, 3, vec![2], 3));
     let mut back = alone.client();
@@ -166,7 +167,8 @@ fn unclean_elections_are_switched_on_at_run_time_and_the_switch_is_kept() {
     assert!(alone.process.stop().success());
 }
 
-/// A leader that comes back in its own term leads at once, and then must not answer from its snapshot alone.
+/// A leader that restarts within its own Raft term leads at once. It must not respond from its snapshot before it has
+/// replayed its log.
 #[test]
 fn the_first_answer_after_a_kill_has_all_that_was_decided() {
     let mut alone = start("controller-first-answer", "controllerSnapshotEntries=30");

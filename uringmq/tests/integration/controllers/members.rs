@@ -1,4 +1,4 @@
-//! Changes of the controllers' members through `uringmq admin`. `failover/replacing.rs` has the same with real brokers.
+//! Changes the controllers' Raft membership through `uringmq admin`. `failover/replacing.rs` does so with real brokers.
 use super::{admin, apply_id, beat, led_by, until};
 use crate::common::{Client, Node, binary, eventually, free_port, test_dir};
 use serde_json::json;
@@ -12,14 +12,14 @@ pub struct Controllers {
     pub dir: PathBuf,
     pub nodes: BTreeMap<u64, Node>,
     pub addrs: BTreeMap<u64, SocketAddr>,
-    /// Settings of all.
+    /// Additional settings for every controller.
     pub more: String,
-    /// The binary of those that start from now on.
+    /// The executable for controllers that are started later.
     pub binary: PathBuf,
 }
 
 impl Controllers {
-    /// None runs yet.
+    /// Creates an empty group without starting a controller.
     pub fn new(name: &str, more: &str) -> Self {
         Controllers {
             dir: test_dir(name),
@@ -37,12 +37,12 @@ impl Controllers {
         all
     }
 
-    /// As `n0-host:port`.
+    /// The `controllerDLegerPeers` entry of controller `n`, such as `n0-host:port`. Allocates its port on first use.
     pub fn peer(&mut self, n: u64) -> String {
         format!("n{n}-{}", self.addrs.entry(n).or_insert_with(|| ([127, 0, 0, 1], free_port()).into()))
     }
 
-    /// Starts one on the files that it has, with these `controllerDLegerPeers`.
+    /// Starts controller `n` on its existing files, with `peers` as its `controllerDLegerPeers`.
     pub fn start(&mut self, n: u64, peers: &[u64]) {
         let peers = Vec::from_iter(peers.iter().map(|peer| self.peer(*peer))).join(";");
         let conf = format!(
@@ -62,7 +62,7 @@ impl Controllers {
         self.nodes.get_mut(&n).expect("it was started").kill();
     }
 
-    /// Waits until these agree on one of them.
+    /// Waits until the controllers `among` agree that one of them is the leader, and returns its number.
     pub fn leader(&self, among: &[u64]) -> u64 {
         among[led_by(&Vec::from_iter(among.iter().map(|n| self.addrs[n])))]
     }
@@ -72,7 +72,8 @@ impl Controllers {
         admin(&format!("{line} -a {} --timeout 60", self.addrs[&n]))
     }
 
-    /// Starts a new controller, and adds it or lets it replace `old`. The first of `peers` is a member.
+    /// Starts controller `new` and adds it to the group, in place of `old` if given. `peers[0]` must be a current
+    /// member.
     pub fn join(&mut self, new: u64, peers: &[u64], old: Option<u64>) {
         self.start(new, &[peers, &[new]].concat());
         let verb = old.map_or("addController".to_owned(), |old| format!("replaceController -i n{old}"));
@@ -80,7 +81,7 @@ impl Controllers {
         self.admin(peers[0], &line).unwrap();
     }
 
-    /// The members by the leader that `n` names. All of them vote.
+    /// Lists the members, as reported by the leader that controller `n` knows. Asserts that all are voters.
     pub fn members(&self, n: u64) -> Vec<u64> {
         let listed = self.admin(n, "getControllerMembers").unwrap();
         let rows = listed.as_array().unwrap();
@@ -116,14 +117,15 @@ fn all_controllers_are_replaced_and_stale_configurations_do_not_undo_it() {
     let row = |n: u64| (listed[n as usize]["leader"] == true, listed[n as usize]["responds"] == true);
     assert_eq!([first, dead, last].map(row), [(true, true), (false, false), (false, true)], "{listed}");
     all.join(3, &[last, first, dead], Some(dead));
-    all.join(4, &[last], Some(first)); // the leader, which keeps running
+    all.join(4, &[last], Some(first)); // replaces the leader, whose process keeps running
     all.join(5, &[3, 4], Some(last));
     assert_eq!(all.members(5), [3, 4, 5]);
     assert!(all.knows(&[3, 4, 5], "group-19"));
     let metadata = Client::connect(all.addrs[&first]).ok(1005, &[], b"");
     assert_eq!((metadata.get("isLeader"), metadata.get("controllerLeaderId")), (Some("false"), None));
 
-    // n3's file names no other member. The removed controllers are back, and one of them missed every change.
+    // The configuration of n3 names no other current member. The removed controllers run again, and one of them missed
+    // every change.
     (0..6).for_each(|n| all.kill(n));
     (0..3).for_each(|n| all.start(n, &[0, 1, 2]));
     all.start(3, &[0, 1, 2, 3]);
@@ -137,7 +139,8 @@ fn all_controllers_are_replaced_and_stale_configurations_do_not_undo_it() {
     let again = format!("addController -p {}", all.peer(dead));
     all.refuses(3, &again, "an id is never used twice");
 
-    // A wiped member finds the others in the log of the one that it knows, and does not wait for removed ones.
+    // A wiped member learns the membership from the log of the only member that it knows, and does not wait for removed
+    // controllers.
     (0..3).for_each(|n| all.kill(n));
     std::fs::remove_dir_all(all.nodes[&5].store()).unwrap();
     all.start(5, &[0, 3, 5]);
@@ -269,7 +272,7 @@ fn the_next_leader_completes_an_interrupted_change() {
     let leader = all.leader(&[0, 1, 2]);
     apply_id(&mut all.client_of_leader(&[leader]), "before", 1, "h:1");
     (0..3).for_each(|n| all.kill(n));
-    // What a leader leaves that dies after the first of a change's two entries.
+    // Simulate a leader that died after the first of a membership change's two log entries, the joint configuration.
     let (stays, goes) = ((leader + 1) % 3, (leader + 2) % 3);
     let (mut journal, found) = Journal::open(&all.nodes[&leader].store().join(format!("uringmq-n{leader}"))).unwrap();
     let last = found.records.iter().rev().find_map(|record| match record {

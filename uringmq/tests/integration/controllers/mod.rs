@@ -1,5 +1,6 @@
-//! Tests of controller processes: three controllers under kills, one controller with simulated brokers, and a comparison with the responses
-//! of Apache's controller. `bench-harness/interop/run-controller` tests with Apache brokers.
+//! Tests of controller processes: three controllers under kills, one controller with simulated brokers, and a
+//! comparison with the responses of Apache's controller. `bench-harness/interop/run-controller` tests with Apache
+//! brokers.
 mod against_apache;
 pub mod alone;
 mod inside;
@@ -15,7 +16,7 @@ use uringmq_proto::fastjson;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Waits until all who answer name the same leader, and it is one of them: its place in `addrs`.
+/// Waits until all controllers in `addrs` report the same leader, which must be one of them. Returns its index.
 pub fn led_by(addrs: &[SocketAddr]) -> usize {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -38,7 +39,7 @@ pub fn led_by(addrs: &[SocketAddr]) -> usize {
     }
 }
 
-/// What `uringmq admin` prints as JSON, or its error. `line` is split at its spaces.
+/// Runs `uringmq admin` with `line` split at spaces. Returns its JSON output, or its standard error if it fails.
 pub fn admin(line: &str) -> Result<serde_json::Value, String> {
     let output = uringmq().arg("admin").args(line.split(' ')).arg("--json").output().expect("the binary");
     match output.status.success() {
@@ -47,7 +48,7 @@ pub fn admin(line: &str) -> Result<serde_json::Value, String> {
     }
 }
 
-/// One heartbeat that counts for ten minutes, on `client`'s connection.
+/// Sends one `BROKER_HEARTBEAT` on `client`'s connection. The broker then counts as alive for `timeout_ms`.
 pub fn beat(client: &mut Client, group: &str, id: i64, timeout_ms: u64, max_offset: u64) {
     let (id, time, offset) = (id.to_string(), timeout_ms.to_string(), max_offset.to_string());
     let fields = [
@@ -82,21 +83,21 @@ pub fn alter(client: &mut Client, group: &str, master: i64, epochs: (i32, i32), 
     client.call(1001, &fields, body.as_bytes()).code
 }
 
-/// What 1006 says of a group.
+/// The state of a broker group, according to `CONTROLLER_GET_SYNC_STATE_DATA`.
 pub fn state(client: &mut Client, group: &str) -> ReplicasInfo {
     let answer = client.ok(1006, &[], format!("[\"{group}\"]").as_bytes());
     let mut info: BrokerReplicasInfo = fastjson::from_slice(&answer.body).expect("a table");
     info.replicas_info_table.remove(group).unwrap_or_else(|| panic!("no group {group}"))
 }
 
-/// Master, its epoch, the set, its epoch.
+/// Returns a group's master id, master epoch, SyncStateSet and SyncStateSet epoch.
 pub fn view(client: &mut Client, group: &str) -> (Option<i64>, i32, Vec<i64>, i32) {
     let info = state(client, group);
     let set = info.in_sync_replicas.iter().map(|one| one.broker_id).collect();
     (info.master_broker_id, info.master_epoch, set, info.sync_state_set_epoch)
 }
 
-/// Waits until `holds`.
+/// Polls until `holds` returns true. Panics with `what` on timeout.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     crate::common::until(what, || holds().then_some(()));
 }

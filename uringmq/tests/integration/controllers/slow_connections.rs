@@ -1,4 +1,4 @@
-//! Controllers between which a connection takes longer to open than Raft waits for a response.
+//! Tests controllers whose connections to each other take longer to open than Raft's request timeout.
 use super::until;
 use crate::common::{Client, Node, free_port, test_dir};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

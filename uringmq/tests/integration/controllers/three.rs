@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 const GROUP: &str = "broker-a";
-/// No heartbeat runs out during a test.
+/// A heartbeat timeout that never expires during a test.
 const LONG_MS: u64 = 600_000;
 
-/// Code, fields, body.
+/// Request code, header fields and body.
 type Request<'a> = (i32, Vec<(&'a str, &'a str)>, &'a [u8]);
 
 struct Three {
@@ -50,7 +50,7 @@ impl Three {
         (0..3).filter(|n| self.all[*n].runs()).map(|n| self.addrs[n]).collect()
     }
 
-    /// Its number, and a client of it.
+    /// Waits for a leader, and returns its index and a client connected to it.
     fn leader(&self) -> (usize, Client) {
         let running = self.running();
         let addr = running[led_by(&running)];
@@ -68,7 +68,8 @@ impl Three {
     }
 }
 
-/// Brokers 1 and 2 in step, known to be alive by every controller that runs; the connections keep them so.
+/// Sends heartbeats for brokers 1 and 2, with equal offsets, to every running controller. The brokers count as alive
+/// while the returned connections are open.
 fn beats(three: &Three) -> Vec<Client> {
     let mut connections = Vec::new();
     for addr in three.running() {
@@ -200,7 +201,7 @@ fn a_restarted_leader_reports_no_leader_until_a_majority_responds() {
     three.no_panic();
 }
 
-/// The state of the snapshot file: a frame of 12 bytes and JSON.
+/// Parses the snapshot file of controller `n`: a 12-byte header followed by JSON.
 fn snapshot(store: &Path, n: usize) -> Option<serde_json::Value> {
     let bytes = std::fs::read(store.join(format!("uringmq-n{n}/snapshot"))).ok()?;
     serde_json::from_slice(&bytes[12..]).ok()
@@ -262,21 +263,22 @@ fn a_wiped_controller_copies_the_log_and_takes_part_again() {
         three.start_one(n);
     };
     let copies = |three: &Three, n: usize| three.all[n].log().matches("copying the newest log").count();
-    // A follower, whose progress the leader remembers; then the leader itself.
+    // First wipe a follower, whose progress the leader remembers, and then the leader itself.
     for wiped in [(leader + 1) % 3, leader] {
         let before = copies(&three, wiped);
         wipe(&mut three, wiped);
         assert!(eventually(|| copies(&three, wiped) > before), "{}", three.all[wiped].log());
         assert!(knows_all(&mut three.leader().1));
     }
-    // The two that were wiped decide alone.
+    // The two wiped controllers form a majority without the third.
     let third = (leader + 2) % 3;
     three.all[third].kill();
     let (_, mut client) = three.leader();
     assert!(knows_all(&mut client));
     apply_id(&mut client, "without-the-third", 1, "127.0.0.1:1");
 
-    // Only one peer has that change now. If that one is down, a wiped controller must not form a majority with the stale third.
+    // After the wipe below, only `keeper` has that change. While it is down, the wiped controller must not form a
+    // majority with the stale third controller.
     let keeper = (leader + 1) % 3;
     three.all[keeper].kill();
     wipe(&mut three, leader);
@@ -311,7 +313,8 @@ fn the_first_election_takes_the_epoch_of_a_heartbeat_that_it_overtook() {
     let broker = [("clusterName", "c"), ("brokerName", GROUP), ("brokerId", "1")];
     let mut electing = three.client(leader);
     electing.ask(1002, 0, &broker, b"");
-    (0..3).for_each(|_| drop(state(&mut client, GROUP))); // as many round trips to the followers as an election takes
+    // Wait for as many round trips to the followers as an election takes.
+    (0..3).for_each(|_| drop(state(&mut client, GROUP)));
     client.ok(904, &[&broker[..], &[("brokerAddr", "127.0.0.1:1"), ("epoch", "7")]].concat(), b"");
     assert_eq!(electing.receive().expect("a response").get("masterEpoch"), Some("8"));
 }

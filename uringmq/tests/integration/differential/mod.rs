@@ -1,9 +1,11 @@
-//! The differential suite. It sends the requests in `cases/*.txt` to UringMQ and, on demand, to the Apache broker. Both sets of responses
-//! are kept in `answers/`. Codes, header fields, bodies and records are compared. Remarks are only shown, because their wording differs.
+//! The differential suite. It sends the requests in `cases/*.txt` to UringMQ and, on demand, to the Apache broker. Both
+//! sets of responses are kept in `answers/`. Codes, header fields, bodies and records are compared. Remarks are only
+//! shown, because their wording differs.
 //!
-//! A case that begins with a line `! reason` is an intended difference, and the responses must then differ. `./test.sh differential` starts
-//! the Apache broker and records its responses again. [`DIFFERENTIAL_BROKER`](BROKER_KEY) and [`DIFFERENTIAL_NAMESRV`](NAMESRV_KEY) select
-//! servers that are already running.
+//! A case that begins with a line `! reason` is an intended difference, and the responses must then differ.
+//! `./test.sh differential` starts the Apache broker and records its responses again.
+//! [`DIFFERENTIAL_BROKER`](BROKER_KEY) and [`DIFFERENTIAL_NAMESRV`](NAMESRV_KEY) select servers that are already
+//! running.
 mod script;
 mod shown;
 
@@ -11,14 +13,14 @@ use crate::common::Server;
 use script::{Case, Servers};
 use std::path::{Path, PathBuf};
 
-/// Environment: the addresses of Apache's broker and NameServer, whose answers are to be written.
+/// The environment variables with the addresses of the Apache broker and NameServer whose responses are to be recorded.
 const BROKER_KEY: &str = "DIFFERENTIAL_BROKER";
 const NAMESRV_KEY: &str = "DIFFERENTIAL_NAMESRV";
 
-/// Environment: areas to run, separated by commas; all without it.
+/// The environment variable that selects case files, as a comma-separated list of names. If it is unset, all run.
 const AREAS_KEY: &str = "DIFFERENTIAL_AREAS";
 
-/// What the servers of both sides are started with.
+/// The broker settings for both UringMQ and Apache.
 const SETTINGS: &str = "brokerName=broker-a\nenablePropertyFilter=true\nenableLmq=true\nenableMultiDispatch=true\n";
 
 fn here() -> PathBuf {
@@ -46,7 +48,7 @@ fn answers(area: &str, side: &str) -> PathBuf {
     here().join(format!("answers/{area}.{side}.txt"))
 }
 
-/// What was written, cut into cases: name and answers.
+/// Reads a file of recorded responses, and returns the name and the responses of each case.
 fn written(path: &Path) -> Vec<(String, String)> {
     let text = std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let cases = text.split("\n== ").filter(|case| !case.trim().is_empty());
@@ -58,7 +60,7 @@ fn written(path: &Path) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Answers without what is only shown.
+/// Removes the remark lines, which start with `#` and are not compared.
 fn judged(answers: &str) -> String {
     answers
         .lines()
@@ -103,7 +105,8 @@ fn so_it_does_with_four_shards() {
     compare(4, false);
 }
 
-/// Ours against Apache's answers as they were written.
+/// Runs all cases against UringMQ and compares the responses with Apache's recorded responses. With `write`, also
+/// records UringMQ's responses.
 fn compare(shards: u16, write: bool) {
     let server = Server::start(&format!("differential-{shards}"), &format!("{SETTINGS}shards={shards}\n"));
     let mut faults = Vec::new();

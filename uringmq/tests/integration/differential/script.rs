@@ -34,7 +34,7 @@ pub struct Case {
     pub area: String,
     pub number: usize,
     pub name: String,
-    /// Why ours differs.
+    /// The reason why UringMQ's responses intentionally differ from Apache's, if they do.
     pub differs: Option<String>,
     commands: Vec<String>,
 }
@@ -60,14 +60,14 @@ pub fn parse(area: &str, text: &str) -> Vec<Case> {
     cases
 }
 
-/// Who is asked.
+/// The servers that a case runs against.
 #[derive(Clone, Copy)]
 pub struct Servers {
     pub broker: SocketAddr,
     pub namesrv: SocketAddr,
 }
 
-/// A run of a case: its connections and what it kept.
+/// The state of a running case: its connections, the variables set by `keep`, and its transcript.
 struct Run {
     servers: Servers,
     names: Names,
@@ -80,7 +80,7 @@ struct Run {
     out: String,
 }
 
-/// Runs a case; its commands and their answers.
+/// Runs a case and returns the transcript of its commands and their responses.
 pub fn run(case: &Case, servers: Servers) -> String {
     let mut run = Run {
         servers,
@@ -160,7 +160,7 @@ impl Run {
     fn call(&mut self, line: &str, code: i32, fields: &[(&str, &str)], body: &[u8]) {
         let client = self.client();
         let opaque = client.ask(code, 0, fields, body);
-        // Requests and notices of the broker in between are passed over.
+        // Skip any requests that the broker sends before the response.
         let answer = loop {
             match client.receive() {
                 Some(got) if got.opaque == opaque && got.flag & 1 != 0 => break Some(got),
@@ -172,7 +172,7 @@ impl Run {
         if let Some(offset) = answer.as_ref().and_then(|answer| answer.get("queueOffset"))
             && [" f=4", " TRAN_MSG:true", " DELAY:"].iter().any(|mark| line.contains(mark))
         {
-            // In a topic of the broker's own, so it depends on the cases before.
+            // Half and delayed messages are stored in a system topic, so their offset depends on earlier cases.
             shown = shown.replace(&format!("queueOffset={offset}"), "queueOffset=OWN");
         }
         self.out += &format!("{line}\n{}", self.names.shortened(&shown));
@@ -269,7 +269,8 @@ impl Run {
         }
     }
 
-    /// The Apache broker commits a pop after it responds, and locks the queue to do so. A pop that meets the lock finds no message.
+    /// The Apache broker commits a pop after it responds, and locks the queue to do so. A pop that meets the lock finds
+    /// no message.
     fn await_pop_commit(&mut self, topic: &str, group: &str) {
         for (mark, queue, offsets) in self.last.as_ref().map(popped_offsets).unwrap_or_default() {
             let (topic, last) = (stored_topic(&mark, group, topic), *offsets.last().expect("an offset"));
@@ -321,7 +322,7 @@ impl Run {
     }
 }
 
-/// Words that are pairs of this kind; the first of both signs in a word decides.
+/// Splits the words whose first `:` or `=` is `sign` into name and value, and ignores the other words.
 fn pairs<'a>(words: &[&'a str], sign: char) -> Vec<(&'a str, &'a str)> {
     let of = |word: &&'a str| {
         let at = word.find([':', '='])?;
@@ -330,7 +331,8 @@ fn pairs<'a>(words: &[&'a str], sign: char) -> Vec<(&'a str, &'a str)> {
     words.iter().filter_map(of).collect()
 }
 
-/// Puts fields over those that are there, takes out what is `-`, adds the others; gives the request code.
+/// Adds or replaces the header fields in `over`; the value `-` removes a field. Returns the request code, which a field
+/// named `code` overrides.
 fn overlaid<'a>(fields: &mut Vec<(&'a str, &'a str)>, over: &[(&'a str, &'a str)], code: i32) -> i32 {
     let mut asked = code;
     for (name, value) in over {

@@ -1,11 +1,12 @@
-//! Renders responses as text that is the same in every run: timestamps, addresses and ids are masked, and object members are sorted.
+//! Renders responses as text that is the same in every run: timestamps, addresses and ids are masked, and object
+//! members are sorted.
 use crate::common::Message;
 use serde_json::Value;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 use uringmq_proto::message;
 
-/// The names of a case's own: `@x` in its text.
+/// Converts between `@x` in a case's text and a name that is unique to that case.
 pub struct Names {
     prefix: String,
 }
@@ -21,7 +22,7 @@ impl Names {
         while let Some(at) = rest.find('@') {
             out += &rest[..at];
             rest = &rest[at + 1..];
-            // `keep NAME @FIELD` is no name.
+            // In `keep NAME @FIELD`, the `@` does not start a name.
             let named = rest.starts_with(|c: char| c.is_ascii_alphabetic()) && !text.starts_with("keep ");
             out += if named { &self.prefix } else { "@" };
         }
@@ -33,11 +34,11 @@ impl Names {
     }
 }
 
-/// Requests whose answers hold records.
+/// The codes of the requests whose response bodies contain message records.
 const RECORDS: [i32; 7] = [11, 361, 12, 33, 200_050, 200_052, 200_070];
-/// Fields that name a place in the log or a moment, different in every run.
+/// Header fields that contain a commit log offset or a timestamp, and so differ in every run.
 const IDS: [&str; 5] = ["msgId", "offsetMsgId", "transactionId", "indexLastUpdatePhyoffset", "recallHandle"];
-/// Members that count what happened before, or for how long.
+/// JSON members that are masked because they depend on earlier cases or on elapsed time.
 const COUNTERS: [&str; 9] = [
     "lmqNum",
     "dataVersion",
@@ -56,11 +57,11 @@ pub fn answer(code: i32, answer: &OwnedCommand) -> String {
         .iter()
         .map(|(name, value)| match IDS.contains(&name.as_str()) && !value.is_empty() && value != "0" {
             true => format!("{name}=ID"),
-            // Counts from the pop to the change.
+            // For an ordered pop, the value includes the time elapsed since the pop.
             false if code == 200_053 && name == "invisibleTime" && answer.get("reviveQid") == Some("999") => {
                 format!("{name}=ANY")
             }
-            // Taken in turns.
+            // Revive queues are assigned round-robin.
             false if name == "reviveQid" && value != "999" => format!("{name}=ANY"),
             false => format!("{name}={}", masked(value)),
         })
@@ -91,7 +92,7 @@ fn body(bytes: &[u8]) -> String {
 
 fn record(message: &Message) -> String {
     let mut properties: Vec<String> = message::properties(&message.properties)
-        // Made of a host's address, which may be of either length.
+        // Generated ids contain an IPv4 or IPv6 host address, so their length varies.
         .map(|(name, value)| {
             if name == "POP_CK" {
                 let mut fields: Vec<&str> = value.split(' ').collect();
@@ -136,7 +137,7 @@ fn json(value: &Value) -> String {
         }
         Value::Array(items) => {
             let mut items: Vec<String> = items.iter().map(json).collect();
-            items.sort(); // most of Apache's come from hash tables
+            items.sort(); // most of Apache's arrays come from hash tables
             format!("[{}]", items.join(","))
         }
         Value::String(text) => format!("{:?}", masked(text)),
@@ -144,7 +145,7 @@ fn json(value: &Value) -> String {
     }
 }
 
-/// Moments (numbers of 13 digits) and addresses of this machine are masked.
+/// Masks timestamps (13-digit numbers) and loopback addresses.
 fn masked(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut digits = String::new();

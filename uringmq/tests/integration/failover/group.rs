@@ -12,7 +12,7 @@ pub const SEGMENT_BYTES: u64 = 1 << 20;
 pub struct Group {
     controller: SocketAddr,
     namesrv: SocketAddr,
-    /// Of its number at the controller it is told nothing: who registers first gets the first one.
+    /// The brokers in start order. The controller assigns their ids in order of registration.
     pub brokers: Vec<Node>,
     /// The controller and the NameServer.
     pub servers: Vec<Node>,
@@ -26,7 +26,7 @@ impl Group {
         Group::start_with(name, count, more, "")
     }
 
-    /// As `start`; `of_all` are settings of every server.
+    /// Like `start`; `of_all` holds settings for every server, including the controller and the NameServer.
     pub fn start_with(name: &str, count: usize, more: &str, of_all: &str) -> Self {
         let dir = test_dir(name);
         let (controller, namesrv) = (free_port(), free_port());
@@ -55,7 +55,7 @@ impl Group {
         group
     }
 
-    /// The same group, to look at from another thread.
+    /// A handle that owns no processes, for querying this group from another thread.
     pub fn observer(&self) -> Group {
         Group {
             controller: self.controller,
@@ -67,7 +67,7 @@ impl Group {
         }
     }
 
-    /// From now on the group is looked at through this controller, which leads.
+    /// Directs later queries to this controller, which must be the leader.
     pub fn ask_at(&mut self, controller: SocketAddr) {
         self.controller = controller;
     }
@@ -111,7 +111,7 @@ impl Group {
         self.info().master_address.map(|address| address.parse().expect("an address"))
     }
 
-    /// Which broker is master, in which epoch.
+    /// The master's index in `brokers` and its epoch, if the group has a master.
     pub fn try_master(&self) -> Option<(usize, i32)> {
         let info = self.info();
         let address: SocketAddr = info.master_address?.parse().expect("an address");
@@ -123,7 +123,7 @@ impl Group {
         until("a master", || self.try_master())
     }
 
-    /// The number of a broker at the controller.
+    /// The broker id that the controller assigned to `brokers[index]`.
     pub fn id_of(&self, index: usize) -> i64 {
         let info = self.info();
         let address = self.brokers[index].addr.to_string();
@@ -144,13 +144,13 @@ impl Group {
         self.info().in_sync_replicas.iter().map(|one| one.broker_id).collect()
     }
 
-    /// Waits until the SyncStateSet is this.
+    /// Waits until the SyncStateSet consists of exactly these broker ids.
     pub fn in_sync(&self, ids: &[i64]) {
         let wanted: BTreeSet<i64> = ids.iter().copied().collect();
         until(&format!("SyncStateSet {wanted:?}"), || (self.set() == wanted).then_some(()));
     }
 
-    /// Connected to the master once it serves as such.
+    /// Waits until the elected broker reports that it is the master, and returns a client connected to it.
     pub fn client_of_master(&self) -> Client {
         until("a master that serves", || {
             let mut client = Client::try_connect(self.master_address()?)?;
@@ -161,7 +161,7 @@ impl Group {
         })
     }
 
-    /// What 1007 says: epoch, beginning, end.
+    /// A broker's epochs as `(epoch, start offset, end offset)`, according to `GET_BROKER_EPOCH_CACHE`.
     pub fn epochs(&self, index: usize) -> Vec<(i32, i64, i64)> {
         let cache = self.epoch_cache(index).expect("it serves");
         cache.epoch_list.iter().map(|one| (one.epoch, one.start_offset, one.end_offset)).collect()
@@ -175,12 +175,13 @@ impl Group {
         Some(fastjson::from_slice(&answer.body).expect("epochs"))
     }
 
-    /// Where a broker's log ends.
+    /// The maximum offset of a broker's commit log.
     pub fn written(&self, index: usize) -> u64 {
         until("a broker that serves", || self.epoch_cache(index)).max_offset as u64
     }
 
-    /// All brokers' logs become the same, to the byte, and nothing is sent meanwhile.
+    /// Waits until all commit logs end at the same offset, and asserts that they are byte-identical. No client may send
+    /// meanwhile.
     pub fn same_logs(&self) {
         let (master, _) = self.master();
         let is_everywhere = |end: &u64| (0..self.brokers.len()).all(|index| self.written(index) == *end);
@@ -195,7 +196,8 @@ impl Group {
         }
     }
 
-    /// What a power cut does to a log that was not synced: a broker that does not run loses its log from `from` on.
+    /// Simulates the loss of unsynced data in a power failure: zeroes a stopped broker's last segment from offset
+    /// `from`.
     pub fn lose_end(&self, index: usize, from: u64) {
         let name = format!("commitlog/{:020}", from - from % SEGMENT_BYTES);
         let path = self.brokers[index].store().join(name);
@@ -218,7 +220,7 @@ impl Drop for Group {
     fn drop(&mut self) {
         if let Some(dir) = self.dir.take().filter(|_| !std::thread::panicking()) {
             self.brokers.iter_mut().for_each(|broker| broker.kill());
-            let _ = std::fs::remove_dir_all(dir); // the next run does it
+            let _ = std::fs::remove_dir_all(dir); // the next run removes any leftovers
         }
     }
 }

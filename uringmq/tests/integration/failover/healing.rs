@@ -1,4 +1,5 @@
-//! Replicas repair each other's logs, and one that has fallen behind retention starts afresh.
+//! Replicas repair each other's commit logs, and a replica that has fallen behind the master's retention starts with an
+//! empty log.
 use super::group::{Group, SEGMENT_BYTES};
 use super::old_routes::start;
 use super::{TOPIC, served};
@@ -10,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use uringmq_proto::codes::request::UPDATE_BROKER_CONFIG;
 
 const COUNT: usize = 300;
-/// Offsets within a record.
+/// Byte offsets that fall inside a record's size field, magic code and body.
 const SIZE: u64 = 1;
 const MAGIC: u64 = 5;
 const BODY: u64 = 100;
@@ -47,7 +48,8 @@ fn metric(broker: &Process, name: &str) -> usize {
     Http::of(broker).metric(&format!("uringmq_replication_{name}"), &[]).expect(name) as usize
 }
 
-/// A pull fails while a replica that may have the record is away.
+/// Asserts that a broker serves all `messages`. Retries, because a pull of a damaged record fails while a replica that
+/// may have an intact copy is down.
 fn assert_all_served(group: &Group, index: usize, messages: &[Message]) {
     let (mut client, mut bodies, mut next) = (group.brokers[index].client(), Vec::new(), 0);
     until("the end of the queue", || {
@@ -62,7 +64,8 @@ fn assert_all_served(group: &Group, index: usize, messages: &[Message]) {
 #[test]
 fn a_hundred_damaged_places_are_repaired_by_reads_and_by_the_scrub() {
     let (mut group, messages) = filled("healing-hundred", 3, 6);
-    // 40 places in heads, 20 in properties and 20 in bodies. Then 20 more, in a second copy of those bodies.
+    // Damage 40 record headers, 20 property strings and 20 bodies. The same 20 bodies are also damaged on a second
+    // replica.
     for n in 0..80 {
         let message = &messages[(n + 20) % 80 * 3];
         let within = match n {
@@ -183,7 +186,7 @@ fn without_a_controller_a_slave_that_falls_behind_retention_is_disconnected() {
     let mut client = pair.master.client();
     client.sent(TOPIC, 0, "", b"first");
     until("the slave's copy", || (pair.slave.client().bounds(TOPIC, 0).1 == 1).then_some(()));
-    // The slave would need a minute for these.
+    // The throttled slave would need a minute to copy these messages.
     (0..30).for_each(|_| drop(client.sent(TOPIC, 0, "", &vec![0; 500_000])));
     expire(&mut client, &pair.master.store());
     until("both errors", || {

@@ -2,15 +2,15 @@
 use crate::common::needs;
 use std::process::Command;
 
-/// A second local address in there.
+/// A second local address inside the test's network namespace.
 pub const OTHER_ADDRESS: &str = "192.0.2.1";
 
 pub fn run(words: &[&str]) {
     assert!(Command::new(words[0]).args(&words[1..]).status().unwrap().success(), "{words:?}");
 }
 
-/// Whether this is the run of `test` in network and mount namespaces of its own. If not, that run has passed or was
-/// skipped when this returns.
+/// Returns true inside the test's own network and mount namespaces. Otherwise reruns `test` in such namespaces, and
+/// returns false once that run has passed or been skipped.
 pub fn is_isolated(test: &str) -> bool {
     const INSIDE: &str = "URINGMQ_TEST_ISOLATED";
     if std::env::var_os(INSIDE).is_some() {

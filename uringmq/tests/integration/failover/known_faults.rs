@@ -1,4 +1,5 @@
-//! Known replication faults (H* in `docs/known-faults.md`) in controller mode, which uses a different frame format.
+//! Regression tests for replication faults known from RocketMQ deployments, in controller mode, which has its own frame
+//! format.
 use super::group::Group;
 use super::{FLUSH_SLAVE_TIMEOUT, QUEUES, TOPIC};
 use crate::common::{Client, until};
@@ -12,7 +13,7 @@ fn status(client: &mut Client) -> HaRuntimeInfo {
     fastjson::from_slice(&client.ok(907, &[], b"").body).expect("a status")
 }
 
-/// A replica that shook hands with the master, as number 2.
+/// Connects to the master's replication port and completes the handshake as broker 2.
 fn replica(master: SocketAddr) -> TcpStream {
     let mut replica = TcpStream::connect((master.ip(), master.port() + 1)).expect("the port for slaves");
     let hello = Handshake { from_last_file: false, learner: false, broker_id: 2 };
@@ -29,7 +30,7 @@ fn report(replica: &mut TcpStream, offset: i64) {
     replica.write_all(&frame).expect("sent");
 }
 
-/// The end of the connection, whatever was sent before.
+/// Discards incoming data until the connection ends. Returns whether the master closed or reset it.
 fn dropped(replica: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
     loop {
@@ -42,7 +43,7 @@ fn dropped(replica: &mut TcpStream) -> bool {
     }
 }
 
-/// H01: a replica that reports more than the master has makes it take later sends for replicated.
+/// A replica that reports an offset beyond the master's log must not make later sends count as replicated.
 #[test]
 fn what_a_replica_cannot_have_counts_for_nothing() {
     let group = Group::start("failover-h01", 1, "inSyncReplicas=2\nslaveTimeout=300");
@@ -71,7 +72,7 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
     group.no_panic();
 }
 
-/// H03: an idle pair loses its connection every haHousekeepingInterval.
+/// An idle replication connection must not be closed every `haHousekeepingInterval`.
 #[test]
 fn an_idle_pair_stays_connected() {
     let group = Group::start("failover-h03", 2, "haSendHeartbeatInterval=100\nhaHousekeepingInterval=4000");

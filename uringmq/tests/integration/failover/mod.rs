@@ -1,5 +1,5 @@
-//! Tests brokers in controller mode with UringMQ's controller and NameServer: which broker is master, what survives a failover, and what
-//! happens to a log tail that only the former master has.
+//! Tests brokers in controller mode with UringMQ's controller and NameServer: which broker is master, what survives a
+//! failover, and what happens to a log tail that only the former master has.
 pub mod group;
 mod healing;
 pub mod isolated;
@@ -23,10 +23,10 @@ const QUEUES: i32 = 4;
 const FLUSH_SLAVE_TIMEOUT: i32 = 12;
 const SYSTEM_ERROR: i32 = 1;
 pub const ALL_ACK: &str = "allAckInSyncStateSet=true";
-/// A dead member stays in the SyncStateSet.
+/// Settings that keep a dead member in the SyncStateSet.
 const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000\nshrinkSyncStateSetOnDisconnect=false";
 
-/// What is served of a queue, from its first message to its last.
+/// Pulls the bodies of all readable messages in a queue.
 fn served(client: &mut Client, queue: i32) -> Vec<Vec<u8>> {
     let (min, max) = client.bounds(TOPIC, queue);
     let mut all = Vec::new();
@@ -38,7 +38,7 @@ fn served(client: &mut Client, queue: i32) -> Vec<Vec<u8>> {
     all
 }
 
-/// Sends to whoever is master until it is told to end; the bodies that were acknowledged with code 0, by queue, in order.
+/// Sends to the current master until `end` is set. Returns the successfully sent bodies by queue, in send order.
 fn send_on(group: &Group, end: &AtomicBool, acknowledged: &AtomicUsize) -> BTreeMap<i32, Vec<Vec<u8>>> {
     let mut all: BTreeMap<i32, Vec<Vec<u8>>> = BTreeMap::new();
     let (mut n, mut client) = (0, None);
@@ -55,7 +55,7 @@ fn send_on(group: &Group, end: &AtomicBool, acknowledged: &AtomicUsize) -> BTree
                 all.entry(queue).or_default().push(body);
                 acknowledged.fetch_add(1, Ordering::Relaxed);
             }
-            Some(sent) if sent.code == FLUSH_SLAVE_TIMEOUT => {} // stored, and not promised
+            Some(sent) if sent.code == FLUSH_SLAVE_TIMEOUT => {} // stored, but may be lost in a failover
             _ => {
                 client = None;
                 std::thread::sleep(Duration::from_millis(20));
@@ -65,7 +65,7 @@ fn send_on(group: &Group, end: &AtomicBool, acknowledged: &AtomicUsize) -> BTree
     all
 }
 
-/// Every one of `wanted` is in `served`, in this order.
+/// Asserts that `wanted` is a subsequence of `served`.
 fn in_order(wanted: &[Vec<u8>], served: &[Vec<u8>], queue: i32) {
     let mut rest = served.iter();
     for body in wanted {
@@ -195,8 +195,8 @@ fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() 
     group.no_panic();
 }
 
-/// Two brokers with one log; then the master is killed and loses the last message of it, and no controller notices. Which one it is, in which
-/// epoch it was master.
+/// Kills the master of two in-sync brokers while the controller is down, and erases the last message from its log.
+/// Returns that master's index and epoch.
 fn master_loses_its_end_unnoticed(group: &mut Group) -> (usize, i32) {
     group.in_sync(&[1, 2]);
     let mut client = group.client_of_master();
@@ -250,7 +250,7 @@ fn a_master_that_lost_its_end_unnoticed_can_be_made_to_lead_in_a_new_epoch() {
     group.no_panic();
 }
 
-/// Without a controller nobody is elected, and the master goes on.
+/// While the controller is down, there is no election and the master keeps serving.
 #[test]
 fn a_master_serves_while_the_controller_is_away_and_stays_master() {
     let mut group = Group::start("failover-without", 2, ALL_ACK);
@@ -267,7 +267,7 @@ fn a_master_serves_while_the_controller_is_away_and_stays_master() {
     client.sent(TOPIC, 0, "", b"after");
     assert_eq!(group.master(), before);
     assert_eq!((0..QUEUES).map(|queue| served(&mut client, queue).len()).sum::<usize>(), 41);
-    // And it still fails over under the controller that came back.
+    // Failover still works with the restarted controller.
     group.brokers[before.0].kill();
     until("another master", || group.try_master().filter(|(new, _)| *new != before.0));
     let mut client = group.client_of_master();

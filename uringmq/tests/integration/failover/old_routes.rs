@@ -16,7 +16,7 @@ use uringmq_proto::codes::response::{GO_AWAY, NO_PERMISSION, SYSTEM_BUSY};
 
 const READERS: GroupQueue<'_> = GroupQueue { group: "test-group", topic: TOPIC, queue: 0 };
 
-/// The first broker is the master.
+/// Starts an in-sync group whose first broker is the master, and creates the test topic.
 pub(super) fn start(name: &str, brokers: usize, more: &str) -> Group {
     let group = Group::start(name, brokers, &format!("{PROM}{ALL_ACK}\n{more}"));
     group.in_sync(&Vec::from_iter(1..=brokers as i64));
@@ -28,7 +28,8 @@ pub(super) fn start(name: &str, brokers: usize, more: &str) -> Group {
 fn a_slave_forwards_every_kind_of_write() {
     let group = start("forward-kinds", 2, "slaveReadEnable=false\nmessageDelayLevel=1s");
     let (master, slave) = (&mut group.brokers[0].client(), &mut group.brokers[1].client());
-    // The master learns the subscription from a heartbeat that is older than the link.
+    // The master must learn the subscription from a heartbeat that the slave received before it began to forward this
+    // client's requests.
     slave.heartbeat(READERS.group, TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
     let held = slave.ask_pull(&Pull::at(TOPIC, 0, 0).of(""));
     group.brokers[1].client().ask(SEND_MESSAGE_V2, 2, &send_ext(TOPIC, "0", "", "0"), b"one-way");
@@ -97,7 +98,7 @@ fn a_request_takes_one_hop_at_most_and_fails_without_a_master() {
     assert_eq!(slave.send(TOPIC, 0, "", b"x").code, SYSTEM_BUSY);
 }
 
-/// Sends numbers in windows of eight, on one connection. Returns those that were acknowledged. Sends may fail only
+/// Sends numbered messages on one connection, eight at a time, and returns the acknowledged bodies. Sends may fail only
 /// just after a slow response, because brokers limit their waits and the machine may be overloaded.
 fn send_until(mut client: Client, queue: usize, is_over: &AtomicBool) -> Vec<Vec<u8>> {
     let mut last_slow = None;

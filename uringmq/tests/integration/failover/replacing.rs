@@ -8,7 +8,7 @@ use crate::controllers::members::Controllers;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const SCANS: &str = "scanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500";
-/// Ends the sender of a test that has failed.
+/// Bounds the number of sends, so that the sender also stops in a failed test.
 const SENDS_MAX: usize = 100_000;
 
 /// Sends to the master during `work`, and every send must succeed. Returns the bodies, which are in queue 0.
@@ -45,7 +45,7 @@ fn start(name: &str, count: usize, more: &str) -> Group {
     group
 }
 
-/// Kills the master, and returns its place once another broker has taken over.
+/// Kills the master, waits until another broker has taken over, and returns the index of the killed broker.
 fn fail_over(group: &mut Group) -> usize {
     let (old, _) = group.master();
     group.brokers[old].kill();
@@ -163,7 +163,7 @@ fn every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again() {
     let alive = || all.admin(next, &format!("getSyncStateSet -b {NAME}")).unwrap()[0]["alive"] == true;
     until("a heartbeat at the next leader", || alive().then_some(()));
 
-    // With one connection for the whole name, one of two leaders would miss the broker.
+    // If the broker had only one connection per host name, one of two successive leaders would miss its heartbeats.
     all.start(first, &[0, 1, 2]);
     all.leader(&[0, 1, 2]);
     all.kill(next);

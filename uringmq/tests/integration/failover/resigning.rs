@@ -20,7 +20,7 @@ fn start(name: &str, of_master: &str) -> Group {
     group
 }
 
-/// The client keeps the former master's address.
+/// Asserts that another broker becomes master, and that sends to the former master's address succeed again.
 fn assert_replaced(group: &Group, fault: &str) {
     let (begun, mut client) = (Instant::now(), group.brokers[0].client());
     client.ask(SEND_MESSAGE_V2, 0, &send_ext(TOPIC, "1", "", "0"), b"in flight");

@@ -4,7 +4,8 @@ use super::{ALL_ACK, TOPIC, served};
 use crate::common::state::count_in_log;
 use crate::common::{stays, until};
 
-/// All servers are killed, and the second broker loses an acknowledged message. It and the controller start again.
+/// Kills the controller and all brokers, and erases an acknowledged message from the second broker's log. Then restarts
+/// only the controller and that broker.
 fn short_member_starts_first(name: &str) -> Group {
     let mut group = Group::start(name, 3, ALL_ACK);
     group.in_sync(&[1, 2, 3]);
@@ -43,7 +44,8 @@ fn a_member_is_not_elected_after_an_unclean_stop_until_logs_can_be_compared() {
     group.no_panic();
 }
 
-/// Apache's controller would elect the short member unasked.
+/// The test forces the election of the member with the shorter log, which Apache's controller would elect
+/// automatically.
 #[test]
 fn confirmed_messages_are_truncated_only_when_an_operator_allows_it() {
     let mut group = short_member_starts_first("failover-confirmed");
@@ -60,7 +62,7 @@ fn confirmed_messages_are_truncated_only_when_an_operator_allows_it() {
     group.in_sync(&[2, 3]);
     assert_eq!(group.written(2), group.written(1));
 
-    // The new master's snapshot is confirmed too.
+    // The new master's state snapshot is confirmed data too, so truncating it also needs permission.
     group.brokers[1].client().ok(25, &[], b"slaveTruncateBytesMax=1000000");
     group.controller().ok(1009, &[], b"enableElectUncleanMaster=true");
     group.elect(0);

@@ -1,4 +1,4 @@
-//! Topic names, command-line flags and admin requests: A01, A08.
+//! Tests topic name validation, command-line flags and the latency statistics of the send path.
 use crate::common::{Client, Pull, Server, Shared, test_dir, uringmq};
 use std::path::Path;
 use std::process::Output;
@@ -10,7 +10,7 @@ static SERVER: Shared = Shared::new("faults-admin", "shards=2\nbrokerClusterName
 fn a01_creating_and_sending_know_one_rule_for_names() {
     let server = SERVER.lease();
     let mut client = server.client();
-    client.create_topic("ordinary", 1); // the table is on disk from here on
+    client.create_topic("ordinary", 1); // ensures that `topics.json` exists
     let table = || std::fs::read(server.store().join("config/topics.json")).expect("the table");
     let name = |bytes: usize| "n".repeat(bytes);
     let mut refused: Vec<String> = [
@@ -41,7 +41,7 @@ fn a01_creating_and_sending_know_one_rule_for_names() {
         assert_eq!(client.pull_all(topic, 0, sent.queue_offset, 1)[0].topic, topic);
         assert!(String::from_utf8_lossy(&table()).contains(&format!("\"{topic}\"")), "{topic} is not in the table");
     }
-    // The same by sending alone.
+    // The longest name also works for an automatically created topic.
     let auto = "m".repeat(127);
     let sent = client.sent(&auto, 0, "", b"x");
     assert_eq!(client.pull_all(&auto, 0, sent.queue_offset, 1).len(), 1);
@@ -146,7 +146,8 @@ fn a08_files_that_are_none() {
     }
 }
 
-/// How often the stage was passed, as code 28 tells.
+/// The sample count of a latency stage in `GET_BROKER_RUNTIME_INFO`. If `reset` is `true`, the request also resets the
+/// statistics.
 fn passed(client: &mut Client, stage: &str, reset: &str) -> u64 {
     let answer = client.ok(28, &[("resetStages", reset)], b"");
     let figures: KvTable = body::parse(&answer.body).expect("a table");
@@ -161,7 +162,7 @@ fn the_stages_of_a_message_are_counted_and_begin_anew() {
     let mut client = server.client();
     client.create_topic("Staged", 1);
     let mut consumer = server.client();
-    // A message may be faster than the pull that was asked for before it, and then wakes nobody.
+    // A send may overtake the pull that was issued before it and then wakes no held pull, so retry.
     let woken = (0..1000).find(|n| {
         let opaque = consumer.ask_pull(&Pull::at("Staged", 0, *n));
         client.send_many("Staged", 0, "", 1);

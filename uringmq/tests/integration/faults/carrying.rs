@@ -12,8 +12,8 @@ const TOPIC: &str = "Waits";
 const MIB: u64 = 1 << 20;
 const CEILING: u64 = 256 * MIB;
 const HOUR_MS: i64 = 3_600_000;
-/// Retention runs often, and deletes nothing until a test gives it a reason. Every delay level but the first is 1 h.
-/// No step of the clock expires a client.
+/// Retention runs often, but deletes nothing until a test sets a limit. Every delay level but the first is 1 h. The
+/// client timeout is longer than any clock step.
 const SETTINGS: &str = "mappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0\n\
                         deleteWhen=;\ndiskMaxUsedSpaceRatio=95\ncleanFileForciblyEnable=false\n\
                         recallMessageEnable=true\nmessageDelayLevel=1s 1h 1h\ntransactionTimeOut=360000000\n\
@@ -51,19 +51,19 @@ fn log_range(client: &mut Client) -> Range<u64> {
     number("commitLogMinOffset")..number("commitLogMaxOffset")
 }
 
-/// Sends other traffic.
+/// Sends at least `bytes` of filler messages to an unrelated topic.
 fn fill(client: &mut Client, bytes: u64) {
     let body = vec![7; 200_000];
     (0..bytes.div_ceil(body.len() as u64)).for_each(|_| drop(client.sent("Filler", 0, "", &body)));
 }
 
-/// For less than 1 MiB of waiting messages.
+/// Makes retention delete all current segments. The size limits suit less than 1 MiB of pending messages.
 fn turn_over(client: &mut Client) {
     turn_over_within(client, 3 * MIB, 5 * MIB);
 }
 
-/// Limits the log, and sends other traffic until all that it holds now is deleted. Then lifts the limit.
-/// The traffic pauses while the log is larger than `bytes_max`.
+/// Caps the commit log at `limit` bytes and sends filler until all current segments are deleted, then lifts the cap.
+/// The filler pauses while the log is larger than `bytes_max`.
 fn turn_over_within(client: &mut Client, limit: u64, bytes_max: u64) {
     let before = log_range(client);
     limit_log(client, limit);
@@ -80,14 +80,14 @@ fn turn_over_within(client: &mut Client, limit: u64, bytes_max: u64) {
     limit_log(client, 0);
 }
 
-/// Returns its recall handle. The body is the key.
+/// Sends a timer message whose unique key and body are `key`, and returns its recall handle.
 fn send_timer(client: &mut Client, key: &str, due_ms: i64) -> String {
     let text = props(&[("UNIQ_KEY", key), ("TIMER_DELIVER_MS", &due_ms.to_string())]);
     let answer = client.ok(310, &send_ext(TOPIC, "0", &text, "0"), key.as_bytes());
     answer.get("recallHandle").expect("a handle").to_owned()
 }
 
-/// Their bodies are their numbers.
+/// Sends `count` timer messages whose bodies are their sequence numbers.
 fn send_timers(client: &mut Client, count: usize, due_ms: i64) {
     client.send_many(TOPIC, 0, &props(&[("TIMER_DELIVER_MS", &due_ms.to_string())]), count);
 }
@@ -96,7 +96,7 @@ fn send_delayed(client: &mut Client, key: &str) {
     client.sent(TOPIC, 0, &props(&[("UNIQ_KEY", key), ("DELAY", "2")]), key.as_bytes());
 }
 
-/// The group fails a message with this body, which then waits for an hour.
+/// Sends a message with the body `key`, and has `group` send it back for a retry in one hour.
 fn fail_once(client: &mut Client, group: &str, key: &str) {
     let offset = client.sent("Failed", 0, &props(&[("UNIQ_KEY", key)]), key.as_bytes()).queue_offset;
     client.heartbeat(group, "Failed", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
@@ -130,7 +130,8 @@ fn assert_metric(server: &Server, name: &str, kind: &str, want: f64) {
     assert!(eventually(|| value() == Some(want)), "{name} of {kind} is {:?}", value());
 }
 
-/// A restart within the second of a clean stop has the same effect as this step of the clock.
+/// Setting the clock back simulates a restart within the same second as a clean stop: the new timer is due before the
+/// saved read time.
 #[test]
 fn a_timer_before_the_saved_read_time_survives_a_kill() {
     let (mut server, clock, _) = start("behind-saved", "timerFlushIntervalMs=3600000");
@@ -203,7 +204,8 @@ fn delayed_messages_and_retries_keep_their_time_and_order() {
     clock.set(3600).expect("set");
     let retry = receives(&mut client, "%RETRY%g", ["retry"]);
     assert_eq!((retry.reconsume_times, retry.prop("RETRY_TOPIC")), (1, Some("Failed")));
-    // This one stays in its level, and becomes due with the same step of the clock as the others.
+    // This message is not carried forward but stays in its delay level's queue. The same clock step makes it and the
+    // carried messages due.
     send_delayed(&mut client, "1500");
     clock.set(3 * 3600).expect("set");
     let first = receives(&mut client, TOPIC, 0..=1500);
@@ -235,7 +237,7 @@ fn half_messages_are_ended_by_their_expired_offsets() {
     let mut client = kill_and_start(&mut server);
     assert_eq!(try_end(&mut client, "q", &open, COMMIT, false).remark.as_deref(), Some("The producer group wrong"));
     end(&mut client, "p", &committed, COMMIT);
-    try_end(&mut client, "p", &committed, COMMIT, false); // a repetition
+    try_end(&mut client, "p", &committed, COMMIT, false); // a duplicate commit must not deliver again
     let mut producer = server.client();
     join(&mut producer, "p");
     set(&mut client, "transactionTimeOut=1\ntransactionCheckMax=100000");
@@ -303,7 +305,7 @@ fn assert_under_ceiling(server: &Server) {
     assert!(peak_kib << 10 < CEILING);
 }
 
-/// The timers alone are larger than `commitLogBytesMax`.
+/// Expires the whole commit log three times while pending timers alone exceed `commitLogBytesMax`.
 fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
     let settings = format!("shards=2\nmemoryLimitBytes={CEILING}\nmappedFileSizeCommitLog={segment_bytes}");
     let (mut server, clock, mut client) = start(&format!("{thousands}k"), &settings);
@@ -321,7 +323,7 @@ fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
         stays(|| log_range(&mut client) == log).then_some(())
     });
     assert_under_ceiling(&server);
-    // The caches could still have deleted records.
+    // Restart, so that the caches cannot serve records of deleted segments.
     let mut client = kill_and_start(&mut server);
     clock.set(11 * 3600).expect("set");
     receives(&mut client, TOPIC, (0..thousands).flat_map(|_| 0..1000));
@@ -360,7 +362,8 @@ fn only_a_full_disk_drops_waiting_messages_and_reports_them() {
     comes_to_wait(&mut client, TOPIC, 0);
 }
 
-/// The master carries its messages forward, and then its slave is promoted.
+/// The master copies its pending messages out of expiring segments, and then its slave is promoted. With
+/// `slave_expires`, the slave deletes its old segments too.
 fn fail_over(name: &str, slave_expires: bool) {
     let mut pair = Pair::new(name, SETTINGS, "");
     pair.master.start();

@@ -1,5 +1,5 @@
-//! Steps the wall clock while delayed messages are pending. A preloaded library shifts only the broker's view of the time, so nothing else
-//! on the machine is affected.
+//! Steps the wall clock while delayed messages are pending. A preloaded library shifts only the broker's view of the
+//! time, so nothing else on the machine is affected.
 use crate::common::{Client, Message, Pull, Server, props};
 use std::time::{Duration, Instant};
 use uringmq_bench::Clock;
@@ -17,7 +17,7 @@ fn send(client: &mut Client, topic: &str, property: &str, value: &str, body: &st
     client.sent(topic, 0, &props(&[("UNIQ_KEY", body), (property, value)]), body.as_bytes());
 }
 
-/// What came to a topic so far, and is to be this.
+/// Waits until the topic has `want.len()` messages, asserts that their bodies are `want`, and returns them.
 fn comes(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
     let began = Instant::now();
     let (mut all, mut pull) = (Vec::<Message>::new(), Pull::at(topic, 0, 0).now());
@@ -38,7 +38,7 @@ fn a_clock_that_is_set_holds_up_nobody(name: &str, settings: &str) {
     let mut client = server.client();
     client.create_topic("timed", 1);
     client.create_topic("level", 1);
-    // Set forward: what is due by the new time comes, what is not does not.
+    // Clock set forward: only the messages that are due at the new time are delivered.
     send(&mut client, "timed", "TIMER_DELAY_SEC", "60", "a minute");
     send(&mut client, "timed", "TIMER_DELAY_SEC", "300", "five minutes");
     send(&mut client, "level", "DELAY", "5", "a minute");
@@ -46,14 +46,15 @@ fn a_clock_that_is_set_holds_up_nobody(name: &str, settings: &str) {
     clock.set(120).expect("set");
     comes(&mut client, "timed", &["a minute"]);
     comes(&mut client, "level", &["a minute"]);
-    // Set back: a timer keeps its time, a level never waits longer than it says, and what is sent now has the new time.
+    // Clock set back: a timer keeps its absolute due time, a delay level never waits longer than its delay, and new
+    // messages use the new time.
     send(&mut client, "timed", "TIMER_DELAY_MS", "1500", "before");
     send(&mut client, "level", "DELAY", "4", "at once"); // 30 s
     clock.set(0).expect("set");
     comes(&mut client, "level", &["a minute", "at once"]);
     send(&mut client, "timed", "TIMER_DELAY_MS", "2500", "after");
     comes(&mut client, "timed", &["a minute", "after"]);
-    // And forward again, over all that waits.
+    // Clock set forward again, past all pending messages.
     clock.set(400).expect("set");
     comes(&mut client, "timed", &["a minute", "after", "before", "five minutes"]);
     send(&mut client, "timed", "TIMER_DELAY_MS", "700", "last");

@@ -1,10 +1,12 @@
-//! Configuration files as operators write and mount them, the servers' diagnostics about their keys, and changes at run time.
+//! Configuration files as operators write and mount them, the servers' diagnostics about their keys, and changes at run
+//! time.
 use crate::common::{Client, Node, Pop, Server, free_port, needs, test_dir, uringmq};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// `SERVER -p` on a file with these bytes: success, standard output, standard error.
+/// Runs `uringmq SERVER -p` on a configuration file with these bytes. Returns whether it succeeded, its standard output
+/// and its standard error.
 fn print(dir: &Path, server: &str, bytes: impl AsRef<[u8]>) -> (bool, String, String) {
     fs::write(dir.join("my.conf"), bytes).unwrap();
     let mut command = uringmq();
@@ -117,7 +119,8 @@ fn print_marks_state_and_source_and_ignored_keys_warn_unless_at_their_default() 
     }
 }
 
-/// A server, its requests to change and to show the configuration, a switch that is on by default, and a key that names a path.
+/// For each server: its subcommand, the request codes that update and get its configuration, a boolean key that
+/// defaults to true, and a key that holds a path.
 const SERVERS: [(&str, i32, i32, &str, &str); 3] = [
     ("broker", 25, 26, "traceOn", "operationLogPath"),
     ("namesrv", 318, 319, "enableTopicList", "kvConfigPath"),
@@ -145,7 +148,7 @@ fn an_update_keeps_the_mode_owner_links_and_comments_of_the_file() {
         std::os::unix::fs::symlink(&target, node.conf_path()).unwrap();
         node.start();
         fs::set_permissions(&target, fs::Permissions::from_mode(0o600)).unwrap();
-        let _ = std::os::unix::fs::chown(&target, Some(1234), Some(1234)); // only root may
+        let _ = std::os::unix::fs::chown(&target, Some(1234), Some(1234)); // fails unless run as root
         fs::hard_link(&target, &twin).unwrap();
         let about = || fs::metadata(&target).map(|it| (it.ino(), it.mode(), it.uid(), it.gid())).unwrap();
         let (before, text) = (about(), fs::read_to_string(&target).unwrap());

@@ -1,5 +1,6 @@
-//! Durability properties that kill -9 cannot test: log writes bypass the page cache, and no acknowledgement precedes its write or, under
-//! SYNC_FLUSH, its sync. The tests inspect the real process under load: its open files and what its writer recorded.
+//! Durability properties that kill -9 cannot test: log writes bypass the page cache, and no acknowledgement precedes
+//! its write or, under SYNC_FLUSH, its sync. The tests inspect the real process under load: its open files and what its
+//! writer recorded.
 use crate::common::{Client, Server, props, test_dir};
 use std::collections::HashMap;
 use std::path::Path;
@@ -8,13 +9,13 @@ const TOPIC: &str = "Durable";
 const QUEUES: i32 = 4;
 const CLIENTS: u64 = 12;
 const SENDS: u64 = 60;
-/// As every test server has it.
+/// The `mappedFileSizeCommitLog` that `Server` configures by default.
 const SEGMENT_BYTES: u64 = 8 << 20;
 
-/// One line of `operationLogPath`.
+/// A write, sync or acknowledgement: one line of the file at `operationLogPath`.
 struct Op {
     kind: String,
-    /// Position in the log; for acknowledgements too.
+    /// The absolute commit log offset of the I/O operation or of the acknowledged record.
     at: u64,
     bytes: u64,
     segment: u64,
@@ -38,7 +39,7 @@ fn operations(path: &Path) -> Vec<Op> {
     text.lines().map(operation).collect()
 }
 
-/// How many writes began while another was under way; panics over two that have a byte of the log in common.
+/// Counts the writes that started while another was in flight. Panics if two concurrent writes overlap in the log.
 fn beside_each_other(ops: &[Op]) -> usize {
     let (mut under_way, mut beside): (Vec<(u64, u64)>, _) = (Vec::new(), 0);
     for op in ops {
@@ -59,11 +60,14 @@ fn beside_each_other(ops: &[Op]) -> usize {
     beside
 }
 
-/// The acknowledged records by position, each with its kind; panics over one that ran ahead of what it stands on.
+/// Maps the offset of each acknowledged record to the kind of acknowledgement. Panics if a record was acknowledged
+/// before it was written or, for `AckedDurable`, before it was synced.
 fn judge(ops: &[Op]) -> HashMap<u64, String> {
-    let mut written: Vec<(u64, u64, usize)> = Vec::new(); // from, to, when it was complete
-    let mut syncs: HashMap<u64, Vec<(usize, usize)>> = HashMap::new(); // by segment: submitted, complete
-    // A write that syncs says both of its sync right behind its end, perhaps while another sync is under way.
+    let mut written: Vec<(u64, u64, usize)> = Vec::new(); // start offset, end offset, index of the `WriteEnd`
+    // By segment: the indexes of each `SyncStart` and its `SyncEnd`.
+    let mut syncs: HashMap<u64, Vec<(usize, usize)>> = HashMap::new();
+    // A synchronous write logs `SyncStart` and `SyncEnd` right after its `WriteEnd`, possibly while another sync is in
+    // flight. So the pending syncs of a segment form a stack.
     let mut submitted: HashMap<u64, Vec<usize>> = HashMap::new();
     let mut acked = HashMap::new();
     for (now, op) in ops.iter().enumerate() {
@@ -93,12 +97,13 @@ fn judge(ops: &[Op]) -> HashMap<u64, String> {
     acked
 }
 
-/// The position in the log that a message id ends with.
+/// The commit log offset in the last 16 hex digits of a message id.
 fn position(msg_id: &str) -> u64 {
     u64::from_str_radix(&msg_id[msg_id.len() - 16..], 16).expect("a message id")
 }
 
-/// Sends of many sizes, every third with WAIT=false; the positions acknowledged, and whether they waited.
+/// Sends messages of varying size, every third with `WAIT=false`. Returns the commit log offset of each, and whether it
+/// had `WAIT=true`.
 fn load(mut client: Client, seed: u64, body_bytes_max: u64) -> Vec<(u64, bool)> {
     let waits = [props(&[("WAIT", "true")]), props(&[("WAIT", "false")])];
     let mut acknowledged = Vec::new();
@@ -134,7 +139,7 @@ fn acknowledgements_follow_their_writes(flush: &str, shards: u32) {
     let settings = format!("flushDiskType={flush}\nshards={shards}\noperationLogPath={}", log.display());
     let mut server = Server::start(&format!("durability-{flush}-{shards}"), &settings);
     server.client().create_topic(TOPIC, QUEUES);
-    // A few bodies together must be enough for a second write beside the first.
+    // A few bodies together must be large enough to start a second, concurrent write.
     let most = if flush == "SYNC_FLUSH" { 60_000 } else { 180_000 };
     let acknowledged: Vec<(u64, bool)> = std::thread::scope(|scope| {
         let loads: Vec<_> = (0..CLIENTS).map(|seed| (server.client(), seed)).collect();

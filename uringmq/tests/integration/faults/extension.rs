@@ -1,4 +1,5 @@
-//! Consume queue extensions (`enableConsumeQueueExt`) and filter bitmaps (`enableCalcFilterBitMap`) must not change what consumers read.
+//! Consume queue extensions (`enableConsumeQueueExt`) and filter bitmaps (`enableCalcFilterBitMap`) must not change
+//! what consumers read.
 use crate::common::{Client, Message, Pull, Server, props, uringmq};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +13,7 @@ fn bodies(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|m| String::from_utf8(m.body.clone()).expect("text")).collect()
 }
 
-/// Numbers as bodies and as property `n`, with tags.
+/// Sends each number as the body and as property `n`, tagged `even` or `odd`.
 fn send(client: &mut Client, queue: i32, numbers: std::ops::Range<i32>) {
     for n in numbers {
         let text = n.to_string();
@@ -21,13 +22,14 @@ fn send(client: &mut Client, queue: i32, numbers: std::ops::Range<i32>) {
     }
 }
 
-/// What the broker tells of the first entries of queue 0 to `group` (321).
+/// The `QUERY_CONSUME_QUEUE` response for the first 50 entries of queue 0, evaluated with the filter of `group`.
 pub fn told(client: &mut Client, group: &str) -> serde_json::Value {
     let ext = [("topic", TOPIC), ("queueId", "0"), ("index", "0"), ("count", "50"), ("consumerGroup", group)];
     serde_json::from_slice(&client.ok(321, &ext, b"").body).expect("JSON")
 }
 
-/// Subscribes, and waits until messages are stored later than the filter is born.
+/// Registers an SQL92 subscription and waits until the clock has passed the filter's `bornTime`, so that its bitmap
+/// applies to later messages.
 pub fn subscribe(client: &mut Client, group: &str, text: &str) {
     client.heartbeat(group, TOPIC, ("SQL92", text), FROM_FIRST);
     let begun = Instant::now();
@@ -43,12 +45,12 @@ pub fn subscribe(client: &mut Client, group: &str, text: &str) {
     }
 }
 
-/// Everything that the group is given of a queue.
+/// The bodies that the group receives from a queue with its registered subscription.
 fn given(client: &mut Client, group: &str, queue: i32) -> Vec<String> {
     given_to(client, Pull { group, ..Pull::at(TOPIC, queue, 0).of("") })
 }
 
-/// Everything that a pull and those that follow it are given.
+/// Repeats `pull` up to the end of the queue, and returns all bodies.
 fn given_to(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
     let (mut pull, mut all) = (Pull { count: 100, ..pull.now() }, Vec::new());
     loop {
@@ -77,7 +79,8 @@ fn check_store(server: &Server) {
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
 }
 
-/// In every round: the group's own messages, those of a tag, those of a text that no group registered.
+/// Checks three kinds of pull on each queue: by the group's registered filter, by tag, and by an unregistered SQL92
+/// expression.
 fn check_reads(client: &mut Client, count: i32) {
     for queue in 0..3 {
         assert_eq!(given(client, "first", queue), numbers(0..3), "queue {queue}");
@@ -89,7 +92,7 @@ fn check_reads(client: &mut Client, count: i32) {
     }
 }
 
-/// The first message of `Delayed`, once it is there.
+/// Waits for the first message of the topic `Delayed` and returns its body.
 fn delivered(client: &mut Client) -> Vec<u8> {
     let begun = Instant::now();
     loop {
@@ -107,7 +110,7 @@ fn pulls_ask_the_bit_maps_first_and_miss_nothing() {
         let mut server = Server::start(&format!("faults-extension-{shards}"), &format!("{ON}\nshards={shards}"));
         let mut client = server.client();
         client.create_topic(TOPIC, 3);
-        send(&mut client, 0, 0..1); // so that 321 has something to tell
+        send(&mut client, 0, 0..1); // `subscribe` needs a non-empty queue for `QUERY_CONSUME_QUEUE`
         subscribe(&mut client, "first", "n < 3");
         send(&mut client, 0, 1..100);
         (1..3).for_each(|queue| send(&mut client, queue, 0..100));
@@ -117,12 +120,12 @@ fn pulls_ask_the_bit_maps_first_and_miss_nothing() {
         let data = &told(&mut client, "first")["queueData"];
         assert!(data[0]["bitMap"].is_null() && data[1]["bitMap"].as_str().expect("bits").contains('1'), "{data}");
         assert_eq!((&data[2]["eval"], &data[3]["eval"]), (&true.into(), &false.into()), "{data}");
-        // A later filter finds what was stored before it.
+        // A filter also matches messages that were stored before it was registered.
         subscribe(&mut client, "later", "n > 97");
         assert_eq!(given(&mut client, "later", 1), numbers(98..100));
         subscribe(&mut client, "later", "n > 98");
         assert_eq!(given(&mut client, "later", 1), numbers(99..100), "another expression than its bits say");
-        // A clean stop, and a kill.
+        // Restart after a clean stop, and then after a kill.
         for (round, count) in [(0, 110), (1, 120)] {
             match round {
                 0 => assert!(server.stop().success()),
@@ -167,7 +170,8 @@ fn a_store_with_extensions_is_read_without_them_too() {
     check_reads(&mut client, 70);
     let found = delivered(&mut client);
     assert!(found == b"later" && sent.elapsed() >= Duration::from_secs(3), "{:?}", sent.elapsed());
-    // Without the units all is found all the same, if more of it is given to clients.
+    // Without the extension files, every match is still delivered, but a tag pull may also return non-matching
+    // messages.
     server.kill();
     std::fs::remove_dir_all(server.store().join("consumequeue_ext")).expect("the extensions");
     server.start_again();
@@ -181,7 +185,7 @@ fn a_store_with_extensions_is_read_without_them_too() {
     server.check_healthy("lost extensions");
 }
 
-/// A delayed message whose unit is lost is due when its record says.
+/// If a delayed message's consume queue extension entry is lost, its due time comes from its commit log record.
 #[test]
 fn a_delayed_message_without_its_unit_is_not_early() {
     let mut server = Server::start("faults-extension-delay", &format!("{ON}\nshards=2\nmessageDelayLevel=1s 8s"));

@@ -4,9 +4,9 @@ use Kind::{Bool, Int, Long, Text};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
     Bool,
 }
@@ -16,18 +16,18 @@ pub struct Field {
     pub name: &'static str,
     pub kind: Kind,
     pub required: bool,
-    /// A value that can be read; empty when the field is left out.
+    /// A valid value; empty if the valid request omits the field.
     pub good: &'static str,
 }
 
-/// What a request's body is.
+/// The format of a request's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takes {
-    /// A message, or nothing.
+    /// A message payload, or no body.
     Bytes,
-    /// A JSON object; the request means nothing without.
+    /// A JSON object, which is required unless `may_be_bare` is set.
     Object,
-    /// Lines of a properties file, so that nearly every text is one.
+    /// A properties file, so almost any text is valid.
     Lines,
 }
 
@@ -35,28 +35,28 @@ pub enum Takes {
 pub struct Request {
     pub code: i32,
     pub fields: &'static [Field],
-    /// What it carries when only its header is tried.
+    /// A valid body, sent while the header fields are tested.
     pub body: &'static str,
     pub takes: Takes,
-    /// No body at all is a meaning, too.
+    /// Whether the request is also valid without a body.
     pub may_be_bare: bool,
-    /// Values that are right and would end what the other cases need.
+    /// `(field, value)` pairs that are not tried, because they are valid but would block the test.
     pub spared: &'static [(&'static str, &'static str)],
 }
 
 impl Request {
-    /// Header fields that can be read, as a client sends them.
+    /// The header fields of a valid request.
     pub fn good(&self) -> Vec<(&'static str, &'static str)> {
         self.fields.iter().filter(|f| !f.good.is_empty()).map(|f| (f.name, f.good)).collect()
     }
 }
 
-/// A field that must be there.
+/// A required field.
 const fn must(name: &'static str, kind: Kind, good: &'static str) -> Field {
     Field { name, kind, required: true, good }
 }
 
-/// A field that may be absent.
+/// An optional field.
 const fn may(name: &'static str, kind: Kind, good: &'static str) -> Field {
     Field { name, kind, required: false, good }
 }
@@ -130,7 +130,7 @@ const PULL: &[Field] = &[
     may("maxMsgBytes", Int, ""),
     may("requestSource", Int, ""),
 ];
-/// Pops that would wait until the end of time are right, and nobody answers them before.
+/// The maximum `pollTime` is valid, so the broker would hold the request and the test would get no response.
 const FOREVER: &[(&str, &str)] = &[("pollTime", "9223372036854775807")];
 const QUEUE: [Field; 2] = [must("topic", Text, "P"), must("queueId", Int, "0")];
 
@@ -379,7 +379,7 @@ pub const BROKER: &[Request] = &[
     head(345, &[must("topic", Text, "P"), must("group", Text, "g")]),
     head(315, &[must("statsName", Text, "TOPIC_PUT_NUMS"), must("statsKey", Text, "P")]),
     head(31000, &[may("topic", Text, "P"), may("consumerGroup", Text, "g"), may("nodeOnly", Bool, "false")]),
-    // An unknown key is a warning, so that this sets nothing.
+    // An unknown key only causes a warning, so this body changes no setting.
     Request { takes: Takes::Lines, ..with_body(25, "someUnknownKey=1") },
     head(26, &[]),
     head(28, &[]),
@@ -428,7 +428,7 @@ pub const BROKER: &[Request] = &[
         ],
     ),
     head(223, &[must("topic", Text, "P"), must("group", Text, "g"), may("clientAddr", Text, "")]),
-    // Trying the second field makes the user, so that later requests get one answer.
+    // Testing the second field creates the user, so that later requests get consistent responses.
     Request {
         fields: &[may("username", Text, "u"), may("bname", Text, "")],
         ..with_body(3001, "{\"password\":\"p\"}")
@@ -474,7 +474,7 @@ pub const NAMESRV: &[Request] = &[
     head(101, &[must("namespace", Text, "n"), must("key", Text, "k")]),
     head(102, &[must("namespace", Text, "n"), must("key", Text, "k")]),
     head(219, &[must("namespace", Text, "n")]),
-    // No body is a registration's refreshment.
+    // `REGISTER_BROKER` without a body refreshes a registration.
     Request { fields: REGISTERED, may_be_bare: true, ..with_body(103, "{}") },
     head(104, &BROKER_OF),
     Request { fields: &BROKER_OF, ..with_body(322, "{\"counter\":1,\"stateVersion\":0,\"timestamp\":1}") },

@@ -1,4 +1,4 @@
-//! Filters: L01, L02, L03, F07. The `filter` crate tests expression evaluation; these tests cover how the broker applies it.
+//! Tests how the broker applies tag and SQL92 filters. The `filter` crate tests expression evaluation.
 use crate::common::{Client, Message, Pull, Server, Shared, props};
 
 static SERVER: Shared = Shared::new("faults-filter", "shards=2\nenablePropertyFilter=true\nfilterSupportRetry=true");
@@ -65,7 +65,8 @@ fn l01_bad_expressions_are_refused_when_they_are_checked() {
         let checked = client.check_subscription("Checked", (kind, bad));
         let remark = checked.remark.unwrap_or_default();
         assert!(checked.code == 23 && remark.contains(why), "{bad}: {} {remark}", checked.code);
-        // A push consumer that goes on all the same is told with each pull, and no broker thread is lost to it.
+        // A push consumer that subscribes anyway gets `FILTER_DATA_NOT_EXIST` for each pull, and the broker keeps
+        // running.
         client.heartbeat("L01", "Checked", (kind, bad), FROM_FIRST);
         let pulled = client.pull(&Pull { group: "L01", ..Pull::at("Checked", 0, 0).of("") });
         assert_eq!(pulled.code, 27, "{bad}: {}", pulled.remark);
@@ -78,7 +79,8 @@ fn l01_bad_expressions_are_refused_when_they_are_checked() {
     server.check_healthy("L01");
 }
 
-/// Two tags with one hash, and odd texts.
+/// `Aa` and `BB` have the same hash, so the broker returns both and leaves the exact match to the client. Also covers
+/// unusual tag expressions.
 #[test]
 fn l02_tags_of_one_hash_reach_the_client_and_the_offset_moves_on() {
     let server = SERVER.lease();
@@ -102,7 +104,8 @@ fn l02_tags_of_one_hash_reach_the_client_and_the_offset_moves_on() {
     server.check_healthy("L02");
 }
 
-/// By the pull's own text and by the group's heartbeat, hot and, after a restart, from the disk; with every number of shards.
+/// Covers expressions from the pull header and from the group's heartbeat, with 1, 2 and 4 shards. "Hot" reads come
+/// from the cache, and "cold" reads from disk after a restart.
 #[test]
 fn expressions_choose_by_properties_hot_and_cold() {
     for shards in [1, 2, 4] {
@@ -137,7 +140,7 @@ fn expressions_choose_by_properties_hot_and_cold() {
     }
 }
 
-/// F07: the offset only moves forward and the one match far away is found.
+/// `nextBeginOffset` must advance with every pull, so that a single match far into the queue is found.
 #[test]
 fn f07_a_rare_match_is_found_by_following_the_offset() {
     let server = SERVER.lease();
@@ -159,7 +162,7 @@ fn f07_a_rare_match_is_found_by_following_the_offset() {
     server.check_healthy("F07");
 }
 
-/// A held pull is answered by the first message that matches and passes over those before it.
+/// A held pull skips non-matching messages and returns when the first match arrives.
 #[test]
 fn a_held_pull_waits_for_a_match() {
     let server = SERVER.lease();
@@ -175,7 +178,8 @@ fn a_held_pull_waits_for_a_match() {
         for n in [1, 2, 3, 6, 7] {
             client.sent("Held", queue, &props(&[("n", &n.to_string())]), n.to_string().as_bytes());
         }
-        // The first ones may have been there before the pull: it is told of them and goes on behind.
+        // If non-matching messages arrive before the pull, it gets `PULL_RETRY_IMMEDIATELY` and is repeated from the
+        // next offset.
         let pulled = loop {
             let pulled = puller.pulled(asked);
             if pulled.code != 20 {
@@ -191,7 +195,7 @@ fn a_held_pull_waits_for_a_match() {
     server.check_healthy("held pulls");
 }
 
-/// `filterSupportRetry`: a retried message is asked what the group asks of its first topic.
+/// With `filterSupportRetry`, a retried message is filtered by the group's subscription to its original topic.
 #[test]
 fn retried_messages_are_filtered_where_that_is_on() {
     let server = SERVER.lease();

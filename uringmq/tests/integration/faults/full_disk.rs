@@ -1,5 +1,5 @@
-//! A full disk: sends are rejected with a clear remark, whether or not they wait for the flush. Reads continue, and the broker recovers
-//! automatically. Before rejecting sends it removes the oldest segments, unless that is disabled.
+//! A full disk: sends are rejected with a clear remark, whether or not they wait for the flush. Reads continue, and the
+//! broker recovers automatically. Before rejecting sends it removes the oldest segments, unless that is disabled.
 use crate::common::{Pull, Server, eventually, needs, props, test_dir};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,10 +7,10 @@ use std::process::Command;
 const DISK_BYTES: u64 = 64 << 20;
 const BALLAST_BYTES: usize = 24 << 20;
 const BODY_BYTES: usize = 256 << 10;
-/// More than the disk can hold.
+/// Enough messages to overflow the disk.
 const SENDS_MAX: usize = 400;
 
-/// A small ext4 of its own, unmounted with the value.
+/// A small loop-mounted ext4 filesystem, which is unmounted when the value is dropped.
 pub struct Disk(pub PathBuf);
 
 impl Disk {
@@ -19,12 +19,12 @@ impl Disk {
         Disk::keeping(dir, 0)
     }
 
-    /// One of which this percentage is kept for root.
+    /// Mounts a disk with `percent` of its blocks reserved for root.
     fn keeping(dir: &Path, percent: u8) -> Option<Self> {
         Disk::formatted(dir, &["-m", &percent.to_string()])
     }
 
-    /// With these options of `mkfs.ext4`.
+    /// Mounts a disk that is formatted with these `mkfs.ext4` options. Returns `None` if the test is skipped.
     pub fn formatted(dir: &Path, options: &[&str]) -> Option<Self> {
         if !(needs::root("mount an ext4 image") && needs::tools(&["mkfs.ext4", "umount", "fsfreeze"])) {
             return None;
@@ -64,7 +64,8 @@ fn fills_refuses_and_heals(flush: &str) {
     let Some(disk) = Disk::mount(&dir) else { return };
     let ballast = disk.0.join("ballast");
     std::fs::write(&ballast, vec![1; BALLAST_BYTES]).expect("room for the ballast");
-    // Retention would refuse by its ratio before the disk is really full.
+    // Keep the periodic disk check from running: it would reject sends by the usage ratio before the disk is really
+    // full.
     let settings = format!(
         "storePathRootDir={}\nflushDiskType={flush}\nshards=2\ncleanResourceInterval=600000",
         disk.0.join("store").display()
@@ -121,7 +122,7 @@ fn on_small_disk(name: &str, settings: &str) -> Option<(Server, Disk)> {
     on_disk(name, 0, settings)
 }
 
-/// One of which this percentage is kept for root.
+/// Like `on_small_disk`, with `kept_percent` of the disk's blocks reserved for root.
 fn on_disk(name: &str, kept_percent: u8, settings: &str) -> Option<(Server, Disk)> {
     let disk = Disk::keeping(&test_dir(&format!("full-disk-{name}")), kept_percent)?;
     let settings = format!(
@@ -131,7 +132,8 @@ fn on_disk(name: &str, kept_percent: u8, settings: &str) -> Option<(Server, Disk
     Some((Server::start(&format!("full-disk-server-{name}"), &settings), disk))
 }
 
-/// Sends until `count` are stored. One that meets the moment in which a segment is being removed may be sent again, as clients do.
+/// Sends until `count` messages are stored. Like a real client, it retries sends that are rejected while a segment is
+/// being deleted.
 fn send_all(server: &Server, count: usize, body: &[u8]) {
     let mut client = server.client();
     let mut refusals = 0;
@@ -148,7 +150,7 @@ fn send_all(server: &Server, count: usize, body: &[u8]) {
     }
 }
 
-/// More is sent than the disk holds: the oldest segments go, the newest messages are there.
+/// Sends more than the disk holds, and asserts that the oldest segments are deleted and the newest message is readable.
 fn makes_room(name: &str, settings: &str) {
     let Some((server, disk)) = on_small_disk(name, settings) else { return };
     let body = vec![7; BODY_BYTES];
@@ -174,7 +176,8 @@ fn the_oldest_segment_goes_when_the_next_one_cannot_be_made() {
     makes_room("enospc", "cleanFileForciblyEnable=true\ncleanResourceInterval=600000\ndeleteCommitLogFilesInterval=0");
 }
 
-/// Most of the disk is kept for root: a broker that took that for used would remove its oldest segments as on a disk that is nearly full.
+/// Half of the disk is reserved for root. A broker that counted those blocks as used would consider the disk nearly
+/// full and delete its oldest segments.
 #[test]
 fn what_is_kept_for_root_is_not_used() {
     let settings = "cleanFileForciblyEnable=true\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0";
@@ -190,7 +193,7 @@ fn what_is_kept_for_root_is_not_used() {
         percent.expect("a percentage")
     };
     let mut seen = Vec::new();
-    // The next segment may be made between two looks.
+    // Retry, because the next segment may be allocated between the broker's measurement and that of `df`.
     let agrees = (0..1000).any(|_| {
         let told = client.ok(28, &[], b"");
         let table: serde_json::Value = serde_json::from_slice(&told.body).expect("code 28");
@@ -207,7 +210,7 @@ fn what_is_kept_for_root_is_not_used() {
 
 #[test]
 fn a_watermark_in_bytes_refuses_and_early_topics_go_first() {
-    let free = 50 << 20; // of 64 MiB, and the filesystem takes its part
+    let free = 50 << 20; // the disk has 64 MiB, less filesystem overhead
     let settings = format!(
         "cleanResourceInterval=100\ndiskFullFreeBytes={free}\ndiskRefuseEarlyTopics=Early\ndiskRefuseEarlyRatio=10"
     );
@@ -244,7 +247,7 @@ fn the_log_is_kept_below_its_size() {
     server.client().create_topic("Full", 1);
     send_all(&server, 60, &vec![7; BODY_BYTES]);
     let mut client = server.client();
-    // 15 segments were written, four may stay; three messages fit in one.
+    // The size limit allows four segments, and each holds three messages.
     let kept = eventually(|| {
         let (min, max) = client.bounds("Full", 0);
         max - min <= 12
@@ -255,19 +258,19 @@ fn the_log_is_kept_below_its_size() {
     server.check_healthy("a limit of the log's size");
 }
 
-/// Takes all that is left, down to the last block.
+/// Fills the disk to the last block with a ballast file, and returns the file's path.
 fn fill(disk: &Disk) -> PathBuf {
     let ballast = disk.0.join("ballast");
     for bytes in [1 << 20, 4096] {
         let open = std::fs::File::options().create(true).append(true).open(&ballast);
         let mut file = open.expect("the ballast");
         while std::io::Write::write_all(&mut file, &vec![1; bytes]).is_ok() {}
-        let _ = file.sync_all(); // what was taken stays taken
+        let _ = file.sync_all(); // the sync may fail on the full disk
     }
     ballast
 }
 
-/// A start for which there is no room: not for the entries it builds again, not for a table, not for the mark that it runs.
+/// The broker must start without free space for rebuilt consume queue entries, metadata files or the `abort` file.
 fn starts_on_a_full_disk(clean: bool) {
     let name = format!("start-{clean}");
     let Some((mut server, disk)) = on_small_disk(&name, "cleanResourceInterval=600000\ncleanFileForciblyEnable=false")
@@ -291,8 +294,9 @@ fn starts_on_a_full_disk(clean: bool) {
         server.kill();
     }
     let count = if clean { 300 } else { 200 };
-    // Without their files, queues need room for all entries.
-    let _ = std::fs::remove_dir_all(disk.0.join("store/consumequeue/Full/2")); // a killed broker may not have written it yet
+    // Delete a queue's files, so that rebuilding its entries needs disk space.
+    // A killed broker may not have created the directory yet.
+    let _ = std::fs::remove_dir_all(disk.0.join("store/consumequeue/Full/2"));
     let ballast = fill(&disk);
     let mut large = 0;
     for round in 0..2 {

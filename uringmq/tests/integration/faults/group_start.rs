@@ -46,7 +46,7 @@ fn a_queue_that_was_never_written_starts_at_zero() {
     assert_eq!((client.stored_offset("g", "T", 0), client.committed("g", "Missing", 0)), (None, None));
 }
 
-/// A new group that pops starts at the last message of a queue.
+/// Starts a server on which a new POP group with `initMode` 1 begins at the last message of a queue.
 fn start(name: &str) -> Server {
     Server::start(name, &format!("{SETTINGS}\ninitPopOffsetByCheckMsgInMem=false"))
 }

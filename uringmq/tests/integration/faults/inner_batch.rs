@@ -1,21 +1,21 @@
-//! Topics with queue.type=BatchCQ: multi-message records keep their offsets and are delivered whole. This holds across shutdowns, kill -9
-//! and the loss of queue files, which are rebuilt from the log.
+//! Topics with queue.type=BatchCQ: multi-message records keep their offsets and are delivered whole. This holds across
+//! shutdowns, kill -9 and the loss of queue files, which are rebuilt from the log.
 use crate::common::{Client, Message, Pop, Pull, Sent, Server, batch_of, props, send_ext};
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "Batches";
-/// Ten entries a file.
+/// A batch consume queue file holds ten entries.
 const SETTINGS: &str =
     "mapperFileSizeBatchConsumeQueue=460\nmappedFileSizeConsumeQueue=400\nflushConsumerOffsetInterval=100";
 const ILLEGAL: i32 = 13;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What was stored in a queue: each record's first offset and number of messages.
+/// The records stored in a queue: the first queue offset and the message count of each.
 type Stored = Vec<(i64, usize)>;
 
-/// Batches of 1 to 7 messages, and messages alone between them.
+/// Appends `records` records: batches of 1 to 7 messages, with a single message as every fourth record.
 fn fill(client: &mut Client, queue: i32, stored: &mut Stored, records: usize) {
     for _ in 0..records {
         let next = stored.last().map_or(0, |(at, count)| at + *count as i64);
@@ -42,7 +42,7 @@ fn read_all(client: &mut Client, topic: &str, queue: i32) -> Vec<Message> {
         let pulled = client.pull(&pull);
         match pulled.code {
             0 => {}
-            20 | 21 => all.clear(), // more has been removed meanwhile
+            20 | 21 => all.clear(), // retention has deleted more records meanwhile
             _ => panic!("{pulled:?}"),
         }
         all.extend(pulled.messages);
@@ -111,7 +111,8 @@ fn batches_survive_kill_9() {
     survives(false, 2);
 }
 
-/// After kill -9 and after a stop: all queues of one kind gone while those of the other stand, and single files gone, cut and zeroed.
+/// After a kill and after a clean stop, removes all batch queues or all plain queues, or deletes, truncates or zeroes a
+/// single file.
 #[test]
 fn lost_and_damaged_queue_files_are_built_again() {
     for shards in [1, 2] {
@@ -143,7 +144,8 @@ fn lost_and_damaged_queue_files_are_built_again() {
                 match clean {
                     true => assert!(server.stop().success()),
                     false => {
-                        // What is synced comes by the checkpoint, not by the walk.
+                        // Stop cleanly first, so that recovery takes the synced entries from the checkpoint instead of
+                        // scanning the log for them.
                         assert!(server.stop().success());
                         server.start_again();
                         client = server.client();
@@ -151,7 +153,7 @@ fn lost_and_damaged_queue_files_are_built_again() {
                         server.kill();
                     }
                 }
-                // The last file of a queue may be lost after a stop only: then it is known where the queue ended.
+                // Zero a queue's last file only after a clean stop, which records where the queue ended.
                 if clean || n != 4 {
                     damage(&server.store());
                 }
@@ -181,7 +183,8 @@ fn last_file(store: &Path) -> PathBuf {
     queue_files(store).pop().expect("a file")
 }
 
-/// Old segments go: the queue begins at a record that is there, whole, also after the next start.
+/// After retention deletes old segments, the minimum offset is the start of an existing batch record, also after a
+/// restart.
 #[test]
 fn a_queue_begins_at_a_whole_record_when_old_segments_go() {
     for shards in [1, 2] {
@@ -223,7 +226,7 @@ fn a_queue_begins_at_a_whole_record_when_old_segments_go() {
     }
 }
 
-/// A topic deleted and made again, with queues of the other kind, begins at 0 and has nothing of before, kill -9 or not.
+/// A topic that is recreated with the other queue type starts at offset 0 without old messages, even after kill -9.
 #[test]
 fn a_deleted_topic_may_come_back_with_the_other_kind_of_queues() {
     for shards in [1, 2] {
@@ -254,7 +257,7 @@ fn a_deleted_topic_may_come_back_with_the_other_kind_of_queues() {
     }
 }
 
-/// A group that pops advances by records, and gets one that it does not acknowledge again, whole.
+/// POP advances by whole batch records, and redelivers an unacknowledged record as a whole.
 #[test]
 fn pops_advance_by_whole_records() {
     for shards in [1, 2] {

@@ -1,5 +1,5 @@
-//! Kills a broker on a slow disk, so that its last writes are still in flight when the next broker process starts. They must not overwrite
-//! what the new process writes.
+//! Kills a broker on a slow disk, so that its last writes are still in flight when the next broker process starts. They
+//! must not overwrite what the new process writes.
 use crate::common::{Client, Lack, Server, send_ext, skip};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
@@ -7,15 +7,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const TOPIC: &str = "Late";
-/// Of the disk, for the broker that will be killed: its writes are under way for seconds.
+/// The write bandwidth of the broker that will be killed. It keeps that broker's writes in flight for seconds.
 const SLOW_BYTES_PER_S: u64 = 512 << 10;
 const BODY_BYTES: usize = 250 << 10;
 const CLIENTS: usize = 4;
-/// Longer than all of them are under way.
+/// Long enough for all throttled writes to complete.
 const ALL_ARRIVED: Duration = Duration::from_secs(3);
 const SENDS_AFTER: usize = 2000;
 
-/// A control group whose writes to one disk are throttled; gone with the value, when its processes are.
+/// A control group whose writes to one disk are throttled. Dropping the value removes the group if it has no processes
+/// left.
 struct Slow(PathBuf);
 
 impl Slow {
@@ -46,7 +47,8 @@ impl Drop for Slow {
     }
 }
 
-/// Sends that get no answer in time: the broker is killed over them. The first goes alone, what comes meanwhile is one long write.
+/// Starts sends that are still being written when the broker is killed. The first is written alone, and the others are
+/// batched into one long write.
 fn leave_under_way(clients: &mut [Client]) {
     let ext = send_ext(TOPIC, "0", "", "0");
     for client in clients {
@@ -77,7 +79,7 @@ fn writes_of_a_killed_broker_do_not_arrive_over_those_of_the_next() {
     for (number, message) in pulled.iter().enumerate() {
         assert_eq!(message.body, number.to_string().as_bytes());
     }
-    // Not from the memory of the last few: a new start reads the log, and says what it finds.
+    // Restart, so that the messages come from disk instead of the tail cache, and recovery reports any damage.
     server.kill();
     server.start_again();
     let mut client = server.client();

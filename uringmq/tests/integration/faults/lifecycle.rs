@@ -4,7 +4,7 @@ use crate::common::{Client, Message, Pair, Pull, Server, eventually, props, send
 
 const TOPIC_NOT_EXIST: i32 = 17;
 const OFFSET_MOVED: i32 = 21;
-/// Only the saves that a request waits for happen in the first 10 s.
+/// No periodic save runs in the first 10 s, so only state that a request persisted before its response survives a kill.
 pub const SETTINGS: &str = "shards=4\nflushConsumerOffsetInterval=3600000";
 
 pub fn kill_and_start(server: &mut Server) -> Client {
@@ -36,7 +36,7 @@ fn send_keyed(client: &mut Client, key: &str) -> Message {
     message
 }
 
-/// By key, by unique key and by offset id.
+/// Whether the message is found by key, by unique key and by commit log offset.
 fn found(client: &mut Client, message: &Message) -> [bool; 3] {
     let codes = [
         client.query("T", message.prop("KEYS").unwrap(), &[]).0,
@@ -65,7 +65,7 @@ fn queries_find_no_message_of_a_deleted_topic() {
     };
     check(client);
     check(kill_and_start(&mut server));
-    // Earlier releases wrote only deletedTopics.json.
+    // Simulate a store from an earlier release, which has only `deletedTopics.json`.
     server.kill();
     std::fs::remove_file(server.store().join("config/generations.json")).unwrap();
     let _ = std::fs::remove_file(server.store().join("config/generations.json.bak"));

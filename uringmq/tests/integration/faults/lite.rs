@@ -1,4 +1,5 @@
-//! Lite topics: order and offsets across shutdowns and kill -9 with any number of shards, long-polling pops, expiry, cleanup and limits.
+//! Lite topics: order and offsets across shutdowns and kill -9 with any number of shards, long-polling pops, expiry,
+//! cleanup and limits.
 use super::clock;
 use super::restart::{wait_for_end, wait_for_persist};
 use crate::common::lite::{self, Who};
@@ -12,13 +13,13 @@ pub const SETTINGS: &str = "enableLmq=true\nenableMultiDispatch=true\nflushConsu
 const PATIENCE: Duration = Duration::from_secs(60);
 pub const ME: Who<'_> = ("P", "g", "me");
 const OTHER: Who<'_> = ("P", "g", "other");
-/// As many as make every shard an owner.
+/// Enough lite topics for every shard to own one.
 const LITES: &str = "a,b,c,d";
 const AN_HOUR: &str = "3600000";
 const HELD: &str = "50000";
 const NOTHING: i32 = 210;
 
-/// Makes the parent topic and its group.
+/// Creates the parent topic and a group that is bound to it.
 pub fn prepare(server: &Server) -> Client {
     let mut client = server.client();
     client.create_topic_with("P", "1", "+message.type=LITE,+lite.topic.expiration=10");
@@ -36,7 +37,7 @@ pub fn of_lite(lite: &str) -> String {
     props(&[("__LITE_TOPIC", lite)])
 }
 
-/// Sends the message that is to get this offset to each of `lites`.
+/// Sends one message to each of the comma-separated `lites`, and waits until it is readable at `offset`.
 pub fn send(client: &mut Client, lites: &str, offset: i64) {
     for lite in lites.split(',') {
         client.sent("P", 0, &of_lite(lite), format!("{lite}{offset}").as_bytes());
@@ -56,7 +57,7 @@ fn pop(client: &mut Client, who: Who<'_>, poll: &str) -> OwnedCommand {
     client.call(200_070, &lite::pop_ext(who, "32", AN_HOUR, poll), b"")
 }
 
-/// Acknowledges all of a pop; the bodies.
+/// Acknowledges all messages of a pop response and returns their bodies.
 fn ack(client: &mut Client, popped: &OwnedCommand) -> Vec<String> {
     assert_eq!(popped.code, 0, "{popped:?}");
     let one = |message: &Message| {
@@ -67,7 +68,7 @@ fn ack(client: &mut Client, popped: &OwnedCommand) -> Vec<String> {
     Message::all(&popped.body).iter().map(one).collect()
 }
 
-/// Pops and acknowledges these and no more; by lite topic, each in the order in which it came.
+/// Pops and acknowledges exactly the `expected` bodies, which are listed by lite topic and then in delivery order.
 pub fn consume(client: &mut Client, expected: &[&str]) {
     let mut bodies = Vec::new();
     while bodies.len() < expected.len() {
@@ -91,7 +92,8 @@ fn wait_for_count(client: &mut Client, member: &str, count: usize) {
     }
 }
 
-/// Until all offsets so far are on disk: the second save begins after them.
+/// Waits until all offsets committed so far are on disk. Of two saves, only the second is sure to start after those
+/// commits.
 fn wait_for_save(server: &Server, client: &mut Client) {
     for mark in [777_777_001, 777_777_002] {
         client.commit("g", "P", 0, mark);
@@ -179,7 +181,7 @@ fn a_pop_waits_for_a_subscription_a_message_or_an_acknowledgement() {
         let (server, mut client) = start("held", shards, "popPollingSize=0");
         let mut waiter = server.client();
         let mut woken_by = |client: &mut Client, event: &dyn Fn(&mut Client)| {
-            // One of two is told that the other waits.
+            // Send two pops. `POLLING_FULL` for one proves that the other is being held.
             (0..2).for_each(|_| _ = waiter.ask(200_070, 0, &lite::pop_ext(ME, "1", AN_HOUR, HELD), b""));
             assert_eq!(waiter.receive().expect("an answer").code, 209);
             event(client);
@@ -378,7 +380,7 @@ fn a_subscriber_gets_a_lite_topic_from_its_start_however_old_that_is() {
     consume(&mut client, &["a0", "a1", "a2"]);
 }
 
-/// Each kind has a lite topic of its own, so that none finds a queue that another has created.
+/// Each kind of pending message has its own lite topic, so that none relies on a queue that another has created.
 #[test]
 fn waiting_messages_reach_lite_topics_that_a_restart_has_forgotten() {
     use crate::common::halves;
@@ -387,7 +389,7 @@ fn waiting_messages_reach_lite_topics_that_a_restart_has_forgotten() {
     client.send_many("P", 0, &props(&[("__LITE_TOPIC", "timer"), ("TIMER_DELAY_MS", "1000")]), 40);
     client.send_many("P", 0, &props(&[("__LITE_TOPIC", "level"), ("DELAY", "1")]), 40);
     assert!(server.stop().success());
-    std::thread::sleep(Duration::from_secs(2)); // so that they are due as one batch
+    std::thread::sleep(Duration::from_secs(2)); // so that all messages become due in one batch
     server.settings = server.settings.replace("timerStopDequeue=true", "");
     server.start_again();
     let mut client = server.client();

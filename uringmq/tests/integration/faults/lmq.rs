@@ -1,4 +1,5 @@
-//! Light queues (LMQ): messages appear in them as well as in their own queues, with gapless offsets, across shutdowns and kill -9; S14.
+//! Light queues (LMQ): messages appear in them as well as in their own queues, with gapless offsets, across shutdowns
+//! and kill -9.
 use crate::common::{Client, Pop, Pull, Server, props, uringmq};
 use std::time::{Duration, Instant};
 use uringmq_proto::message::parse_offset_id;
@@ -8,7 +9,7 @@ const SETTINGS: &str =
 const PATIENCE: Duration = Duration::from_secs(60);
 const ILLEGAL: i32 = 13;
 
-/// In these light queues, too.
+/// The properties that dispatch a message to these comma-separated light queues.
 fn in_lights(lights: &str) -> String {
     props(&[("INNER_MULTI_DISPATCH", lights), ("TAGS", "T")])
 }
@@ -21,7 +22,7 @@ fn wait_for_end(client: &mut Client, light: &str, end: i64) {
     }
 }
 
-/// Every light queue's bodies, in its order.
+/// Asserts that each light queue holds exactly the expected bodies, in order.
 fn check(client: &mut Client, expected: &[(&str, &Vec<String>)]) {
     for (light, bodies) in expected {
         wait_for_end(client, light, bodies.len() as i64);
@@ -99,7 +100,8 @@ fn light_queues_survive_kill_9() {
     survives(false, 2);
 }
 
-/// All queue files gone, after kill -9 and after a stop: the light queues come from the log, as all others do, and go on where they were.
+/// If all consume queue files are lost, after a kill or a clean stop, light queues are rebuilt from the commit log and
+/// keep their offsets.
 #[test]
 fn light_queues_are_built_again_from_the_log() {
     for shards in [1, 2] {
@@ -125,7 +127,7 @@ fn light_queues_are_built_again_from_the_log() {
     }
 }
 
-/// A reader that is there before the first message is woken by it.
+/// A held pull on a light queue that does not exist yet is woken by its first message.
 #[test]
 fn a_reader_waits_for_a_light_queue_that_is_not_there_yet() {
     for shards in [1, 2] {
@@ -143,7 +145,7 @@ fn a_reader_waits_for_a_light_queue_that_is_not_there_yet() {
     }
 }
 
-/// S14: no name leads out of its directory or makes one that the next start stumbles over.
+/// A light queue's name must not escape the consume queue directory, or create a directory that breaks the next start.
 #[test]
 fn names_that_are_no_light_queues_are_refused() {
     let mut server = Server::start("lmq-names", &format!("{SETTINGS}\nshards=2"));
@@ -225,7 +227,7 @@ fn any_safe_file_name_works_over_restarts_and_a_rebuild() {
     server.check_healthy("the names of rocketmq-mqtt");
 }
 
-/// Without the two switches the property is one like any other.
+/// Unless both `enableLmq` and `enableMultiDispatch` are set, `INNER_MULTI_DISPATCH` is an ordinary property.
 #[test]
 fn nothing_happens_where_light_queues_are_off() {
     let server = Server::start("lmq-off", "enableLmq=true\nshards=2");
@@ -257,7 +259,7 @@ fn the_quota_says_how_many_there_are() {
     server.check_healthy("the quota of light queues");
 }
 
-/// A message that waits for its time is in its light queues when it comes, also over a kill.
+/// A delayed message enters its light queues when it is delivered, even if the broker was killed in between.
 #[test]
 fn delayed_messages_come_into_light_queues_late() {
     for shards in [1, 2] {
@@ -287,7 +289,8 @@ fn a_timer_message_that_is_due_on_arrival_enters_its_light_queues() {
     assert_eq!(client.pull_all("%LMQ%a", 0, 0, 1)[0].body, b"due");
 }
 
-/// What is half is in no light queue until it is committed, nor ever when it is rolled back; over kill -9, the numbers have no gaps.
+/// A half message enters its light queues only on commit, and never after a rollback. Their offsets stay gapless across
+/// kill -9.
 #[test]
 fn a_half_message_comes_into_light_queues_once_it_is_committed() {
     let mut server = Server::start("lmq-half", &format!("{SETTINGS}\nshards=2\nflushDiskType=SYNC_FLUSH"));

@@ -8,7 +8,7 @@ use uringmq_proto::codes::request;
 use uringmq_store::lock::GUARD;
 
 const TOPIC: &str = "Spread";
-/// Three fit into a segment.
+/// Three messages of this size fit into a segment.
 const BODY_BYTES: usize = 300 << 10;
 
 fn settings(dirs: &[PathBuf; 2], more: &str) -> String {
@@ -36,7 +36,7 @@ fn on_two_disks(name: &str, more: &str) -> Option<(Server, [PathBuf; 2], [Disk; 
     Some((server, dirs, [a, b]))
 }
 
-/// Leaves so many bytes free on the disk.
+/// Writes a ballast file that leaves `free_bytes` free on the disk, and returns its path.
 fn fill_up(disk: &Disk, free_bytes: u64) -> PathBuf {
     let found = nix::sys::statvfs::statvfs(&disk.0).unwrap();
     let ballast = disk.0.join("lost+found/ballast");
@@ -77,7 +77,7 @@ fn ratios(server: &Server, dirs: &[PathBuf; 2]) -> [f64; 3] {
     [String::new(), format!("_{}", dirs[0].display()), format!("_{}", dirs[1].display())].map(ratio)
 }
 
-/// Exit status and output.
+/// Runs a command, and returns its exit code and its standard output followed by its standard error.
 fn run(command: &mut std::process::Command) -> (i32, String) {
     let output = command.output().unwrap();
     (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())

@@ -1,4 +1,5 @@
-//! Broker startup in awkward environments: low resource limits, unusual devices and filesystems, a seccomp profile, and ports in use.
+//! Broker startup in awkward environments: low resource limits, unusual devices and filesystems, a seccomp profile, and
+//! ports in use.
 use super::full_disk::Disk;
 use crate::common::{Client, Lack, Node, Process, Pull, Server, eventually, free_port, needs, skip, test_dir, uringmq};
 use std::collections::BTreeSet;
@@ -12,8 +13,8 @@ fn machine_allows_locked_memory(kib: u32) -> bool {
     Command::new("prlimit").args([&format!("--memlock={}", kib << 10), "true"]).output().unwrap().status.success()
 }
 
-/// A server under a locked-memory limit, without the capabilities that lift it. The kernel counts by real user id, so each gets an
-/// id of its own; the effective one stays root's, for the files. `None` if the test is skipped.
+/// A server under a locked-memory limit, without the capabilities that lift it. The kernel counts by real user id, so
+/// each gets an id of its own; the effective one stays root's, for the files. `None` if the test is skipped.
 fn with_locked_memory(name: &str, settings: &str, kib: u32) -> Option<Server> {
     if !(needs::root("change its real user id") && needs::tools(&["prlimit", "setpriv"])) {
         return None;
@@ -71,13 +72,14 @@ fn the_advised_locked_memory_registers_the_buffers() {
     assert_eq!(rings_with_buffers(&server), 0);
     let log = server.log();
     let advised = log.split_once("ulimit -l ").and_then(|(_, rest)| rest.split(',').next()?.parse().ok()).expect(&log);
-    // Where the limit cannot be raised, root's exemption from it shows what registration takes.
+    // If the limit cannot be raised that far, run as root, which is exempt from it, to check that the buffers are
+    // registered.
     let limited =
         machine_allows_locked_memory(advised).then(|| with_locked_memory("machines-advised", "shards=1", advised));
     let mut server = limited.flatten().unwrap_or_else(|| Server::stopped("machines-advised", "shards=1"));
     server.start_again();
     if !server.log().contains("locked-memory") {
-        // The kernel leaves the line out while a ring is busy.
+        // The kernel omits the `UserBufs` line from `fdinfo` while a ring is busy.
         assert!(eventually(|| rings_with_buffers(&server) == 3), "{}", server.log());
     }
     assert!(advised > 3 * 4096, "4 MiB for each ring");
@@ -100,7 +102,7 @@ fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
     }
     assert!(server.stop().success());
     server.start_again();
-    // After a start every pull reads its queue's file.
+    // After a restart, every pull has to read its consume queue file.
     let mut client = server.client();
     client.pull(&Pull::at("Wide", 0, 0));
     (0..QUEUES).for_each(|queue| _ = client.ask_pull(&Pull::at("Wide", queue, 0)));

@@ -1,6 +1,6 @@
-//! Black-box tests of the running binary for faults known from brokers of this kind. Each test names its cases by id; see
-//! `docs/known-faults.md`. After each case, [`Server::check_healthy`] checks that the process is still running and that a well-behaved
-//! client on another connection can still send and pull.
+//! Black-box regression tests of the running binary for faults known from RocketMQ deployments. After each case,
+//! [`Server::check_healthy`] checks that the process is still running and that a well-behaved client on another
+//! connection can still send and pull.
 //!
 //! [`Server::check_healthy`]: crate::common::Server::check_healthy
 mod admin;

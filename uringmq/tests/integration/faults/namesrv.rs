@@ -1,5 +1,5 @@
-//! The NameServer, and clients that disconnect: N01, N03, N05. The NameServer's own crate tests the many event orderings; these tests check
-//! that the real process behaves the same way.
+//! Tests broker registration at the NameServer, and repeated unregistration of clients and brokers. The NameServer's
+//! own crate tests the many event orderings; these tests check that the real process behaves the same way.
 use crate::common::{Client, Shared};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
@@ -47,7 +47,7 @@ fn n01_the_end_of_an_old_connection_leaves_a_newer_registration() {
         register(&mut old, &broker, old_id, "10.1.1.1:1", 1, &[&topic, "second"]);
         register(&mut new, &broker, new_id, "10.1.1.1:1", 2, &[&topic, "second"]);
         drop(old);
-        // The close is seen before these requests are, or while they are answered; the route stays through all of it.
+        // The NameServer handles the close before or during these queries. The route must exist throughout.
         for _ in 0..300 {
             let route = route(&mut watcher, &topic);
             assert!(route.is_some_and(|route| route.contains("10.1.1.1:1")), "{old_id} {new_id}: the route is gone");
@@ -102,11 +102,11 @@ fn n05_unregistering_twice_is_harmless() {
     ] {
         leave(&mut client, id, producer, consumer);
     }
-    // It may come back.
+    // An unregistered client can register again.
     client.heartbeat("n05", "N05", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
     let members = client.ok(38, &[("consumerGroup", "n05")], b"");
     assert!(String::from_utf8_lossy(&members.body).contains("client-of-n05"));
-    // The name server's counterpart.
+    // A repeated `UNREGISTER_BROKER` at the NameServer is harmless too.
     let mut namesrv = server.namesrv_client();
     let ext = [("brokerName", "n05"), ("brokerAddr", "10.5.5.5:1"), ("clusterName", "strange"), ("brokerId", "0")];
     (0..2).for_each(|_| drop(namesrv.ok(104, &ext, b"")));

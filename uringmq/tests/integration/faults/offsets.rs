@@ -1,4 +1,4 @@
-//! Queue and consumer offsets: F01, F02, F03, F05, F06, F07. Uses three shards, so that queue owners and connections are on different
+//! Tests queue offsets and consumer offsets. Uses three shards, so that queue owners and connections are on different
 //! shards.
 use crate::common::{Client, Message, Pull, Server, Shared, props};
 use std::time::{Duration, Instant};
@@ -48,7 +48,7 @@ fn f01_a_question_about_offsets_changes_none() {
     server.check_healthy("F01");
 }
 
-/// Pulls around both ends of a queue: the code and the next offset of each.
+/// Pulls at and beyond both ends of a queue, and checks each response code and next offset.
 fn pull_around(client: &mut Client, topic: &str, (min, max): (i64, i64)) {
     let mut ask = |offset| {
         let pulled = client.pull(&Pull::at(topic, 0, offset).now());
@@ -75,7 +75,7 @@ fn f02_pulls_beyond_the_ends() {
     client.send_many("Ends", 0, "", 20);
     client.pull_all("Ends", 0, 0, 20);
     pull_around(&mut client, "Ends", (0, 20));
-    // At the end a pull is held until something comes.
+    // A pull at the maximum offset is held until a message arrives.
     let mut waiting = server.client();
     let held = waiting.ask_pull(&Pull { suspend_ms: 50_000, ..Pull::at("Ends", 0, 20) });
     client.sent("Ends", 0, "", b"something new");
@@ -85,7 +85,7 @@ fn f02_pulls_beyond_the_ends() {
     server.check_healthy("F02");
 }
 
-/// What searches by time must answer, by the store times of the queue's messages.
+/// Checks `SEARCH_OFFSET_BY_TIMESTAMP` around each message's store time and at extreme times, for both boundary types.
 fn search_around(client: &mut Client, topic: &str, messages: &[Message]) {
     let (first, last) = (&messages[0], &messages[messages.len() - 1]);
     let times: Vec<i64> = messages.iter().map(|m| m.store_timestamp_ms).collect();
@@ -113,7 +113,7 @@ fn f03_searches_by_time() {
     (0..12).for_each(|n: u32| drop(client.sent("Times", 0, "", n.to_string().as_bytes())));
     let all = client.pull_all("Times", 0, 0, 12);
     search_around(&mut client, "Times", &all);
-    // A reset to now, or to the end, leaves nothing behind.
+    // An offset reset to the present or to the end of the queue leaves no lag.
     for time in [i64::MAX, -1, all[11].store_timestamp_ms + 1] {
         let group = format!("f03-{time}");
         create_group(&mut client, &group);
@@ -133,7 +133,7 @@ fn f03_searches_by_time() {
     server.check_healthy("F03");
 }
 
-/// Lags of a group on the queues of a topic on which it committed, from 208.
+/// The group's lag on each queue where its offset is not 0, according to `GET_CONSUME_STATS`.
 fn lags(client: &mut Client, group: &str, topic: &str) -> Vec<i64> {
     let answer = client.ok(208, &[("consumerGroup", group), ("topic", topic)], b"");
     let stats: ConsumeStats = body::parse(&answer.body).expect("statistics");
@@ -168,14 +168,14 @@ fn f05_a_topic_made_anew_begins_at_0() {
         let end = client.bounds("Anew", 0).1;
         let held = waiting.ask_pull(&pull(end));
         client.delete_topic("Anew");
-        let answer = waiting.pulled(held); // held for longer than the client waits
+        let answer = waiting.pulled(held); // times out unless the deletion wakes the pull
         assert!(answer.code != 0 && answer.messages.is_empty(), "{answer:?}");
     }
     server.check_healthy("F05");
 }
 
-/// The same where the table of topics was lost, or is another's: the offsets of a topic that nobody knows are not those of the next one of
-/// its name.
+/// If `topics.json` was lost or replaced, offsets can exist for an unknown topic. They must not apply to a new topic of
+/// that name.
 #[test]
 fn f05_offsets_of_an_unknown_topic_go_when_it_is_made() {
     let mut server = Server::start("faults-offsets-ghost", "shards=3\nflushConsumerOffsetInterval=100");
@@ -203,7 +203,8 @@ fn f05_offsets_of_an_unknown_topic_go_when_it_is_made() {
 
 const START_MODES: [&str; 3] = ["CONSUME_FROM_LAST_OFFSET", "CONSUME_FROM_FIRST_OFFSET", "CONSUME_FROM_TIMESTAMP"];
 
-/// As in Java, whose clients depend on it: 0 as long as the first message is there, whatever the start mode; else nothing is known.
+/// A new group's offset is 0 while the queue's first message exists, whatever its start mode, and otherwise not found.
+/// Clients depend on this behaviour of the Apache broker.
 #[test]
 fn f06_a_new_group_on_a_small_topic() {
     let server = SERVER.lease();
@@ -222,14 +223,15 @@ fn f06_a_new_group_on_a_small_topic() {
     server.check_healthy("F06");
 }
 
-/// F02, F03 and F06 on a queue whose first messages are gone with their segment.
+/// Checks out-of-range pulls, searches by time and a new group's offset on a queue whose first segment has been
+/// deleted.
 #[test]
 fn f02_f03_f06_on_a_queue_whose_head_is_gone() {
     let server = Server::start("faults-offsets-head", "shards=3\ncleanResourceInterval=200");
     let mut client = server.client();
     client.create_topic("Head", 2);
     let body = vec![b'x'; 900 << 10];
-    (0..14).for_each(|_| drop(client.sent("Head", 0, "", &body))); // 8 MiB a segment
+    (0..14).for_each(|_| drop(client.sent("Head", 0, "", &body))); // a segment has 8 MiB
     client.pull_all("Head", 0, 0, 14);
     client.ok(25, &[], b"fileReservedTime=0");
     let until = Instant::now() + Duration::from_secs(40);
@@ -269,7 +271,7 @@ fn f07_next_offsets_lead_on_to_a_rare_match() {
         let pulled = client.pull(&pull);
         let range = pull.offset..pulled.next;
         if pulled.code == code::PULL_NOT_FOUND && pull.offset <= at {
-            continue; // the queue follows the log
+            continue; // dispatch to the consume queue may lag behind the log
         }
         assert!(pulled.next > pull.offset, "it goes nowhere from {}: {pulled:?}", pull.offset);
         assert!(matches!(pulled.code, 0 | code::PULL_RETRY_IMMEDIATELY), "{pulled:?}");

@@ -1,5 +1,6 @@
-//! POP consumption: acknowledged messages are not redelivered and unacknowledged ones are, across shards, restarts and kill -9. Also covers
-//! O01, O02, O05, O07, and the strings and receipt handles that clients depend on.
+//! POP consumption: acknowledged messages are not redelivered and unacknowledged ones are, across shards, restarts and
+//! kill -9. Also covers invalid parameters, long retry topic names, the in-flight threshold, and the header fields and
+//! receipt handles that clients depend on.
 use crate::common::{Client, Pop, Popped, Server, eventually, props};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ fn start(name: &str, settings: &str) -> Server {
     Server::start(name, &format!("{SETTINGS}\n{settings}"))
 }
 
-/// Sends `count` messages over the queues of a topic; their bodies.
+/// Sends `count` messages round-robin to a topic's queues, and returns their bodies.
 fn send(client: &mut Client, topic: &str, queues: i32, count: usize) -> BTreeSet<String> {
     (0..count)
         .map(|number| {
@@ -26,12 +27,12 @@ fn bodies(popped: &[Popped]) -> BTreeSet<String> {
     popped.iter().map(Popped::body).collect()
 }
 
-/// Messages of a retry topic's queue.
+/// The number of messages in the group's POP retry topic for `topic`.
 fn retried(client: &mut Client, group: &str, topic: &str) -> i64 {
     client.bounds(&format!("%RETRY%{group}_{topic}"), 0).1
 }
 
-/// Half of what is popped is acknowledged; the other half comes back once, as retries, and nothing else does.
+/// Acknowledges half of the popped messages, and asserts that exactly the other half is redelivered, once, as retries.
 fn unacked_come_back(name: &str, settings: &str) {
     let server = start(name, settings);
     let mut client = server.client();
@@ -57,12 +58,12 @@ fn unacked_come_back(name: &str, settings: &str) {
             (first_ms, was.message.born_timestamp_ms)
         );
     }
-    // By the name of their first topic, as well as by that of the retry topic.
+    // An acknowledgement may name either the original topic or the retry topic.
     for (number, popped) in second.iter().enumerate() {
         let topic = if number % 2 == 0 { popped.topic.clone() } else { "popped".to_owned() };
         client.acked("g", &Popped { topic, ..popped.clone() });
     }
-    // One more message bounds the wait: what was to come back would have by then.
+    // Let a sentinel message expire. Any wrongly revived message would be redelivered before it.
     client.sent("popped", 0, "", b"last");
     let last = client.pop_all(&pop, 1);
     let again = client.pop_all(&pop, 1);
@@ -86,7 +87,8 @@ fn unacked_come_back_on_four_shards() {
     unacked_come_back("pop-4", "shards=4");
 }
 
-/// Two groups, and two clients of one, each get their share; a filter's strangers are passed over.
+/// Groups consume independently, and two clients of one group get each message once between them. Messages that do not
+/// match the filter are skipped.
 #[test]
 fn groups_share_nothing_and_members_share_all() {
     let server = start("pop-groups", "shards=2");
@@ -114,7 +116,8 @@ fn groups_share_nothing_and_members_share_all() {
     server.check_healthy("groups");
 }
 
-/// O01.
+/// A pop with an out-of-range count, invisible time or queue id, or with an invalid topic, filter or group, is
+/// rejected.
 #[test]
 fn odd_requests_are_refused() {
     let server = start("pop-odd", "shards=2");
@@ -152,7 +155,7 @@ fn switched_off_timers_refuse_pops() {
     server.check_healthy("no timers");
 }
 
-/// A held pop is answered when a message comes, whichever queue it comes to, and one of those that wait gets it.
+/// A message to any queue completes exactly one of the held pops.
 #[test]
 fn a_held_pop_is_answered_by_the_next_message() {
     let server = start("pop-held", "shards=4");
@@ -173,7 +176,7 @@ fn a_held_pop_is_answered_by_the_next_message() {
     }
     all.sort();
     assert_eq!((all, sender.polling("held", "g", -1)), (vec!["m0".into(), "m1".into(), "m2".into()], 0));
-    // One whose connection goes away takes nothing with it.
+    // A held pop whose connection has closed must not consume the next message.
     let mut gone = server.client();
     gone.ask_pop(&pop.held());
     assert!(eventually(|| sender.polling("held", "g", -1) == 1));
@@ -204,7 +207,7 @@ fn more_waiters_than_allowed_are_told() {
     server.check_healthy("too many waiters");
 }
 
-/// A notification is answered when there is something, and takes nothing.
+/// A `NOTIFICATION` request is held until a message arrives, and does not consume it.
 #[test]
 fn a_notification_waits_and_takes_nothing() {
     let server = start("pop-notify", "shards=2");
@@ -226,7 +229,8 @@ fn a_notification_waits_and_takes_nothing() {
     server.check_healthy("notifications");
 }
 
-/// A longer time keeps a message away, a shorter one brings it earlier, each once; the new handle is the one that counts.
+/// A longer invisible time postpones redelivery, and a shorter one causes a single earlier redelivery. The new receipt
+/// handle acknowledges the message.
 #[test]
 fn the_invisible_time_of_one_message_is_changed() {
     let server = start("pop-change", "shards=2");
@@ -243,7 +247,7 @@ fn the_invisible_time_of_one_message_is_changed() {
     assert_eq!(second[0].body(), "m001");
     client.acked("g", &second[0]);
     client.acked("g", &longer);
-    // What was to come back in the first time would have before this one does.
+    // Let a sentinel message expire. A message revived at its original invisible time would be redelivered before it.
     client.sent("changed", 0, "", b"last");
     let last = client.pop_all(&pop, 1);
     assert_eq!((last[0].body(), client.pop_all(&pop, 1)[0].body()), ("last".to_owned(), "last".to_owned()));
@@ -267,7 +271,7 @@ fn one_request_acknowledges_many() {
     server.check_healthy("batch acknowledgements");
 }
 
-/// O05: a retry topic of the longest names, by either naming.
+/// Retries must work for the longest topic and group names, with both the V1 and V2 retry topic names.
 #[test]
 fn the_longest_names_are_retried() {
     for (v2, joint) in [("false", '_'), ("true", '+')] {
@@ -288,7 +292,8 @@ fn the_longest_names_are_retried() {
     }
 }
 
-/// O02: between every step the broker is stopped or killed. All that was not acknowledged comes back, nothing that was does.
+/// Stops or kills the broker between all steps. Every unacknowledged message must be redelivered, and no acknowledged
+/// one.
 fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     let mut server = start(name, settings);
     let again = |server: &mut Server| {
@@ -306,7 +311,7 @@ fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     let mut first = client.pop_all(&pop, 30);
     again(&mut server);
     let mut client = server.client();
-    // What is popped is invisible after a restart too.
+    // Popped messages stay invisible after a restart.
     first.extend(client.pop_all(&pop, 60 - first.len()));
     assert_eq!((bodies(&first), first.len()), (sent, 60), "each once");
     let (acked, left): (Vec<Popped>, Vec<Popped>) = first.into_iter().partition(|popped| popped.offset % 3 != 0);
@@ -350,7 +355,8 @@ fn kills_lose_and_repeat_nothing_on_four_shards() {
     restarts_lose_and_repeat_nothing("pop-kill-4", "shards=4", true);
 }
 
-/// In order, over a restart: what is given blocks its queue until it is settled, and comes again first.
+/// An ordered pop blocks its queue until its messages are acknowledged or expire. Expired messages are redelivered
+/// first, also after a restart.
 #[test]
 fn ordered_pops_keep_the_order_over_a_restart() {
     let mut server = start("pop-order", "shards=2");
@@ -362,7 +368,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     let first = client.pop(&pop).messages;
     assert_eq!(bodies(&first), ["m001", "m003"]);
     assert_eq!(client.pop(&Pop { attempt: "two", ..pop }).code, 210);
-    // O06: the answer was lost, the same attempt asks again.
+    // A pop that is repeated with the same attempt id, as after a lost response, must return the same messages.
     for _ in 0..100 {
         let again = client.pop(&pop);
         assert_eq!((bodies(&again.messages), again.counts.as_str()), (bodies(&first), "0 1 0"));
@@ -381,7 +387,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     answer.messages.iter().for_each(|popped| client.acked("g", popped));
     let rest = client.pop(&Pop { attempt: "three", count: 32, ..pop }).messages;
     assert_eq!(bodies(&rest), ["m007", "m009", "m011"]);
-    // An acknowledgement wakes who waits.
+    // Acknowledging the batch unblocks the queue and wakes a held pop.
     let mut waiter = server.client();
     let opaque = waiter.ask_pop(&Pop { attempt: "four", ..pop }.held());
     client.sent("ordered", 1, "", b"more");
@@ -391,7 +397,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     server.check_healthy("ordered pops");
 }
 
-/// A reset moves a pop group too, back and forth.
+/// An offset reset also applies to a POP group.
 #[test]
 fn a_reset_moves_a_pop_group() {
     let server = start("pop-reset", "shards=2");
@@ -414,8 +420,9 @@ fn a_reset_moves_a_pop_group() {
     server.check_healthy("a reset");
 }
 
-/// O07: with as many messages in hand as the threshold allows the group gets no more, and at once more when it acknowledges one, as well while it
-/// waits; what is visible again is in hand no more, and a start begins with nothing in hand.
+/// A group that exceeds `popInflightMessageThreshold` gets no more messages until it acknowledges some, which also
+/// wakes a held pop. Messages whose invisible time has expired do not count as in flight, and the group can continue
+/// after a restart.
 fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
     let limits = "enablePopMessageThreshold=true\npopInflightMessageThreshold=1";
     let mut server = start(name, &format!("{settings}\n{limits}"));
@@ -430,7 +437,7 @@ fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
         assert_eq!((refused.code, refused.rest), (210, 10), "what is left is counted");
     }
     assert_eq!(client.pop(&Pop { group: "h", ..pop }).messages.len(), 2, "another group has hands of its own");
-    // Twice the same is one acknowledgement.
+    // A duplicate acknowledgement counts only once.
     client.acked("g", &first[0]);
     client.acked("g", &first[0]);
     let second = client.pop(&pop).messages;
@@ -443,7 +450,7 @@ fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
     let third = waiter.popped(opaque, "g").messages;
     assert_eq!(third.len(), 2, "an acknowledgement wakes who waits for room");
     [&second[1], &third[0], &third[1]].into_iter().for_each(|popped| client.acked("g", popped));
-    // Nobody acknowledges these: their time alone makes room, for the waiter too.
+    // These messages are never acknowledged. Their expiry alone must lower the in-flight count and wake the held pop.
     let left = client.pop(&Pop { invisible_ms: 1500, ..pop }).messages;
     let opaque = waiter.ask_pop(&pop.held());
     let fourth = waiter.popped(opaque, "g").messages;
@@ -453,7 +460,7 @@ fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
     let mut client = server.client();
     let mut seen: BTreeSet<String> = [first, second, third, fourth.clone()].concat().iter().map(Popped::body).collect();
     fourth.iter().for_each(|popped| client.acked("g", popped));
-    // All that is left: two that were never popped, two that come back.
+    // Two messages remain that were never popped, and two that are redelivered.
     while seen.len() < sent.len() {
         let popped = client.pop(&pop.held()).messages;
         popped.iter().for_each(|popped| client.acked("g", popped));
@@ -473,7 +480,8 @@ fn the_threshold_limits_what_is_in_hand_on_four_shards() {
     the_threshold_limits_what_is_in_hand("pop-limit-4", "shards=4");
 }
 
-/// Messages with a priority are in the queue of that number, and pops take the highest queue first, across shards and a kill.
+/// A message is stored in the queue whose id is its priority, and pops read the highest queue first, across shards and
+/// a kill.
 fn priorities_come_first(name: &str, settings: &str) {
     let mut server = start(name, settings);
     let mut client = server.client();

@@ -1,4 +1,4 @@
-//! Malformed frames, headers and bodies: P01, P03, P04, P06, P08.
+//! Tests how the broker and the NameServer handle malformed frames, headers and bodies.
 use super::fields::{BROKER, Kind, NAMESRV, Request, Takes};
 use crate::common::{Client, Lease, Server, Shared, frame_of_parts, json_frame};
 use std::net::SocketAddr;
@@ -6,17 +6,17 @@ use uringmq_proto::command::OwnedCommand;
 
 static SERVER: Shared = Shared::new("faults-protocol", "shards=2");
 
-/// Both servers' requests, each with the address that serves them.
+/// The addresses of the broker and the NameServer, each with its table of requests.
 fn both(server: &Server) -> [(SocketAddr, &'static [Request]); 2] {
     [(server.broker, BROKER), (server.namesrv, NAMESRV)]
 }
 
-/// What the requests of the tables are about; message 0 of queue 0 exists, and can be pulled.
+/// Creates the topic `P`, which the request tables refer to, with a readable message in queue 0.
 fn make_topic(server: &Server) {
     let mut client = server.client();
     client.create_topic("P", 4);
     let sent = client.sent("P", 0, "", b"something");
-    // Other tests may have sent more since.
+    // Other tests on the shared server may have sent more messages, so check only the code.
     assert_eq!(client.pull(&crate::common::Pull::at("P", 0, sent.queue_offset)).code, 0);
 }
 
@@ -26,14 +26,14 @@ fn with_topic() -> Lease {
     server
 }
 
-/// For requests that would be in each other's way.
+/// A dedicated server, for a test whose requests would interfere with other tests.
 fn own_server(name: &str) -> Server {
     let server = Server::start(name, "shards=2");
     make_topic(&server);
     server
 }
 
-/// A remark for people: there, short, and nothing that a crash left.
+/// Asserts that the response has a short, non-empty remark without traces of a panic or an exception.
 fn check_remark(answer: &OwnedCommand, of: &str) {
     let remark = answer.remark.as_deref().unwrap_or_default();
     assert!(!remark.trim().is_empty() && remark.len() < 1000, "{of}: {answer:?}");
@@ -112,7 +112,7 @@ fn p03_opaque_is_echoed_and_long_values_work() {
             let answer = client.receive().expect("an answer");
             assert_eq!((answer.opaque, answer.code, answer.flag), (opaque, 0, 1), "{:?}", answer.remark);
         }
-        // A value that is used: it is too long to be a topic, and that is said.
+        // A long value in a field that the broker reads, here the topic name, is rejected with a remark.
         let mut client = Client::speaking(server.broker, binary);
         let answer =
             client.call(17, &[("topic", &long), ("readQueueNums", "1"), ("writeQueueNums", "1"), ("perm", "6")], b"");
@@ -135,7 +135,8 @@ fn p04_other_protocols_are_closed_at_once_and_named() {
     ];
     for (addr, _) in both(&server) {
         for (named, greeting) in cases {
-            // The client sends no more and keeps its side open: the server has nothing to wait for.
+            // The client sends nothing more and keeps the socket open, so the server must close it based on these bytes
+            // alone.
             let mut stranger = Client::connect(addr);
             stranger.raw(greeting);
             assert_eq!(stranger.receive(), None, "{named} on {addr}");
@@ -146,7 +147,7 @@ fn p04_other_protocols_are_closed_at_once_and_named() {
     server.check_healthy("P04");
 }
 
-/// Many strangers that hold their sockets open leave no memory behind.
+/// HTTP/2 clients that keep their rejected sockets open must not hold memory in the server.
 #[test]
 fn p04_nothing_is_kept_for_other_protocols() {
     let server = Server::start("faults-protocol-memory", "shards=2");
@@ -160,7 +161,7 @@ fn p04_nothing_is_kept_for_other_protocols() {
         held.push(stranger);
     }
     let grown = resident_kib(&server).saturating_sub(before);
-    // A frame as long as the greeting claims would have 1.3 GB.
+    // Read as a frame length, the HTTP/2 preface announces 1.3 GB.
     assert!(grown < 32 << 10, "{grown} KiB for 400 connections");
     let lines = server.log().lines().filter(|line| line.contains("HTTP/2")).count();
     assert!((1..=400).contains(&lines), "{lines} lines for 400 connections");
@@ -173,7 +174,6 @@ fn resident_kib(server: &Server) -> u64 {
     line.split_whitespace().nth(1).and_then(|text| text.parse().ok()).expect("a number")
 }
 
-/// The tables of this test name every request that is served, and no other.
 /// The code field of a binary header has 16 bits.
 const BINARY_CODE_MAX: i32 = 65_535;
 
@@ -208,7 +208,7 @@ fn p06_bodies_that_are_none_get_an_answer() {
                         if answer.code != 0 {
                             check_remark(&answer, &of);
                         }
-                        // With its header right, nothing but the body is amiss.
+                        // With a valid header, an invalid body alone must cause an error.
                         let header_right = !ext.is_empty() || request.fields.is_empty();
                         let amiss = match request.takes {
                             Takes::Object => body != b"{}" && !(body.is_empty() && request.may_be_bare),
@@ -221,7 +221,7 @@ fn p06_bodies_that_are_none_get_an_answer() {
             }
         }
     }
-    // An object without what it must have is refused too.
+    // A JSON object without its required members is rejected too.
     let mut client = server.client();
     for code in [34, 41, 42, 18, 200, 225, 400, 401] {
         let answer = client.call(code, &[], b"{}");
@@ -248,7 +248,7 @@ fn p08_fields_that_are_missing_or_unreadable_are_named() {
     server.check_healthy("P08");
 }
 
-/// One request with each of its fields missing, unreadable and extreme.
+/// Sends a request with each of its fields in turn missing, unparsable, empty and set to extreme values.
 fn try_fields(client: &mut Client, request: &Request, binary: bool) {
     let code = request.code;
     let bare = client.call(code, &[], request.body.as_bytes());
@@ -278,7 +278,7 @@ fn try_fields(client: &mut Client, request: &Request, binary: bool) {
             Kind::Long => &["abc", "9223372036854775808", "0x10", " "],
         };
         unreadable.iter().for_each(|value| must_name(&with(name, Some(value)), value));
-        // The binary header cannot say "there, but empty": that is absent.
+        // In a binary header, an empty value counts as an absent field.
         let empty = with(name, Some(""));
         match (field.kind, binary) {
             (Kind::Text, _) => {}

@@ -1,4 +1,4 @@
-//! Message queries by key: S01, S03, S04, S05.
+//! Tests message queries by key: hash collisions, extreme parameters, multiple keys and duplicate unique keys.
 use crate::common::{Client, Message, Shared, props};
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ static SERVER: Shared = Shared::new("faults-query", "shards=2");
 
 const UNIQUE: (&str, &str) = ("_UNIQUE_KEY_QUERY", "true");
 
-/// Asks until `count` messages are found: the index follows the log, a send's answer does not wait for it.
+/// Repeats a query until it finds `count` messages, because the response to a send does not wait for the index.
 fn found(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)], count: usize) -> Vec<Message> {
     let until = Instant::now() + Duration::from_secs(30);
     loop {
@@ -49,7 +49,8 @@ fn s03_counts_and_times_at_their_limits_are_no_error() {
     let text = props(&[("KEYS", "many")]);
     (0..100).for_each(|n: u32| drop(client.sent("Limits", 1, &text, n.to_string().as_bytes())));
     client.sent("Limits", 1, &props(&[("KEYS", "last")]), b"last");
-    let last = found(&mut client, "Limits", "last", &[], 1).remove(0); // from here on the index has them all
+    // Once the last message is indexed, all earlier messages are too.
+    let last = found(&mut client, "Limits", "last", &[], 1).remove(0);
     for (max, least, most) in [("-1", 0, 0), ("-2147483648", 0, 0), ("0", 0, 0), ("1", 1, 1), ("2147483647", 1, 64)] {
         let (code, messages) = client.query("Limits", "many", &[("maxNum", max)]);
         assert!(matches!(code, 0 | 22) && (least..=most).contains(&messages.len()), "{max}: {code} {}", messages.len());

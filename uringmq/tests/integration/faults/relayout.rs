@@ -107,7 +107,8 @@ fn a_pop_fits_a_frame_and_leaves_the_rest_visible() {
     }
 }
 
-/// Leaves a plain, a delayed, a timer and a half message, offsets, and popped messages; then restarts with `change` over `before`.
+/// Stores plain, delayed, timer, half and popped messages and a consumer offset under the settings `before`. Then
+/// restarts with `change` applied, and asserts that all of them still take effect.
 fn nothing_is_hidden(name: &str, before: &str, change: &str) {
     let base = "messageDelayLevel=1s 2s 1h\nbrokerName=broker-a";
     let (mut server, clock) = clock::start(&format!("relayout-{name}"), &format!("{base}\n{before}"));
@@ -121,7 +122,7 @@ fn nothing_is_hidden(name: &str, before: &str, change: &str) {
     // Each pop takes the next revive queue.
     let pop = Pop { count: 1, invisible_ms: 3_600_000, ..Pop::of("Plain", "g") };
     let mut popped = client.pop_all(&pop, 4);
-    popped[1].handle += " 987654"; // as Apache's proxy sends it
+    popped[1].handle += " 987654"; // Apache's proxy appends a field to the handle
     let half = send_half(&mut client, "Timed", 0, "p", "half", &[("TIMER_DELAY_SEC", "3600")]);
     assert_eq!(client.commit("g", "Delayed", 0, 1).code, 0);
     assert!(server.stop().success());

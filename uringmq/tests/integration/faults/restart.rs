@@ -6,20 +6,20 @@ use uringmq_proto::body::group::SubscriptionGroupConfig;
 
 const SETTINGS: &str =
     "shards=3\nmessageDelayLevel=1s 2s 3s\nflushConsumerOffsetInterval=100\nflushDelayOffsetInterval=100";
-/// A message of the longest level comes after 3 s; a starved machine may need far longer.
+/// The longest delay level is 3 s, but an overloaded machine may need far longer to deliver.
 const DELIVERY_MAX: Duration = Duration::from_secs(60);
 
-/// Waits until `queue` of `topic` ends at `end`.
+/// Waits until the queue's maximum offset is at least `end`.
 pub fn wait_for_end(client: &mut Client, topic: &str, queue: i32, end: i64) {
     let began = Instant::now();
     while client.bounds(topic, queue).1 < end {
         assert!(began.elapsed() < DELIVERY_MAX, "queue {queue} of {topic} ends at {:?}", client.bounds(topic, queue));
         let ahead = Pull { suspend_ms: 1000, ..Pull::at(topic, queue, end - 1) };
-        client.pull(&ahead); // held until the next arrival, or a second
+        client.pull(&ahead); // waits up to 1 s for a new message
     }
 }
 
-/// Waits until the offset stands in the table on disk, which a kill leaves as it is.
+/// Waits until the file `config/<table>` contains `text`, so that the value survives a kill.
 pub fn wait_for_persist(server: &Server, table: &str, text: &str) {
     let began = Instant::now();
     let path = server.store().join("config").join(table);
@@ -87,7 +87,8 @@ fn what_was_known_survives_kill_9() {
     survives(false);
 }
 
-/// Code 316 throws away what lies in the store of topics that no table knows; it stays away when all queues are built again from the log.
+/// `CLEAN_UNUSED_TOPIC` deletes the queues of topics that are not in `topics.json`. They must not reappear when all
+/// queues are rebuilt from the commit log.
 #[test]
 fn queues_of_unknown_topics_are_cleaned_for_good() {
     let mut server = Server::start("restart-unknown", SETTINGS);

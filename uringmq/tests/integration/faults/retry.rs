@@ -1,10 +1,10 @@
-//! Consumer retries and delayed messages: R01, R03, S11.
+//! Tests consumer retries, dead letters and delay levels.
 use crate::common::{Client, Message, Pull, Server, Shared, props, send_ext};
 use std::time::{Duration, Instant};
 
 static SERVER: Shared = Shared::new("faults-retry", "shards=2\nenablePropertyFilter=true");
 
-/// Stores a message that was tried `times` times already; the message as it is stored.
+/// Sends a message with `reconsumeTimes` set to `times`, and returns it as stored.
 fn tried(client: &mut Client, topic: &str, properties: &str, times: &str) -> Message {
     let answer = client.ok(310, &send_ext(topic, "0", properties, times), b"undigested");
     let offset = answer.get("queueOffset").and_then(|text| text.parse().ok()).expect("an offset");
@@ -24,7 +24,8 @@ pub fn send_back(client: &mut Client, message: &Message, group: &str, level: &st
     client.ok(36, &ext, b"");
 }
 
-/// The last failure leads to the dead letters at once, whatever the level: level 18 would take two hours.
+/// After its last attempt, a message goes to the dead-letter queue at once. The requested delay level 18 would take two
+/// hours.
 #[test]
 fn r01_dead_letters_are_not_delayed() {
     let server = SERVER.lease();
@@ -61,9 +62,9 @@ fn r03_what_a_filter_let_through_comes_back() {
     {
         client.heartbeat(group, "Filtered", expression, "CONSUME_FROM_FIRST_OFFSET");
         let message = tried(&mut client, "Filtered", &props(&[("TAGS", "TagA"), ("a", "6")]), "0");
-        send_back(&mut client, &message, group, "1", "16"); // level 1 is a second
+        send_back(&mut client, &message, group, "1", "16"); // delay level 1 is 1 s
         let retry = format!("%RETRY%{group}");
-        // By the group's own subscription, as a push consumer pulls.
+        // Pull with the group's registered subscription, as a push consumer does.
         let own = Pull { group, ..Pull::at(&retry, 0, 0).of("") };
         let pulled = client.pull(&own);
         assert_eq!((pulled.code, pulled.messages.len()), (0, 1), "{group}: {pulled:?}");
@@ -73,14 +74,14 @@ fn r03_what_a_filter_let_through_comes_back() {
             (back.prop("TAGS"), back.prop("a"), back.prop("RETRY_TOPIC")),
             (Some("TagA"), Some("6"), Some("Filtered"))
         );
-        // And by the tag itself.
+        // A pull with an explicit tag expression also finds the retry.
         let tagged = client.pull(&Pull { group, ..Pull::at(&retry, 0, 0).of("TagA") });
         assert_eq!((tagged.code, tagged.messages.len()), (0, 1), "{group}: {tagged:?}");
     }
     server.check_healthy("R03");
 }
 
-/// Waits for a message with this body at or behind `from`; its offset.
+/// Waits for a message with this body at or after offset `from`, and returns its queue offset.
 fn comes(client: &mut Client, topic: &str, from: i64, body: &[u8]) -> i64 {
     let began = Instant::now();
     let mut at = from;
@@ -94,7 +95,8 @@ fn comes(client: &mut Client, topic: &str, from: i64, body: &[u8]) -> i64 {
     }
 }
 
-/// What just fits is larger once it is delayed or sent back; neither may stop what waits behind it, nor fill the log.
+/// A message just under `maxMessageSize` grows when it is delayed or sent back. It must neither block its delay level
+/// nor be copied in an endless loop.
 #[test]
 fn s11_what_just_fits_blocks_no_level() {
     let mut server =
@@ -118,7 +120,7 @@ fn s11_what_just_fits_blocks_no_level() {
     let (_, delivered) = client.bounds("Large", 0);
     assert_eq!(delivered, stored + 1, "each that was accepted is delivered, once");
 
-    // And sent back.
+    // The same holds for a large message that a consumer sends back.
     let group = "S11";
     client.heartbeat(group, "Large", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
     let large = client.pull(&Pull::at("Large", 0, 0)).messages.remove(0);
@@ -132,12 +134,12 @@ fn s11_what_just_fits_blocks_no_level() {
     let mut client = server.client();
     client.sent("Large", 0, &small, b"small after a restart");
     let at = comes(&mut client, "Large", delivered, b"small after a restart");
-    // Progress is saved now and then: what was delivered before the kill may come once more.
+    // Delay offsets are saved periodically, so messages delivered before the kill may be delivered once more.
     assert!(at <= 2 * (delivered + 1), "nothing goes round: offset {at} of {delivered}");
     server.check_healthy("S11");
 }
 
-/// As many levels as are configured, with their times; what asks for more gets the last.
+/// `messageDelayLevel` sets the number of levels and their delays. A higher level is clamped to the last one.
 #[test]
 fn custom_delay_levels() {
     let server = Server::start("faults-retry-levels", "shards=2\nmessageDelayLevel=1s 9s 5s");
@@ -160,7 +162,8 @@ fn custom_delay_levels() {
     server.check_healthy("custom levels");
 }
 
-/// They are kept and told. A send-back goes by the table of levels all the same, as with Apache's remoting broker.
+/// A group's retry policy is persisted and reported. `CONSUMER_SEND_MSG_BACK` still uses the delay levels, as in the
+/// Apache broker.
 #[test]
 fn retry_policies_of_groups_are_kept() {
     let mut server = Server::start("faults-retry-policies", "shards=2\nmessageDelayLevel=1s 1s 1s 1s");
@@ -193,7 +196,7 @@ fn retry_policies_of_groups_are_kept() {
     for (group, _) in policies {
         client.heartbeat(group, "Policies", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
         let message = tried(&mut client, "Policies", "", "0");
-        send_back(&mut client, &message, group, "0", "16"); // an hour by its policy
+        send_back(&mut client, &message, group, "0", "16"); // the policy would delay this by an hour
         comes(&mut client, &format!("%RETRY%{group}"), 0, b"undigested");
     }
     server.check_healthy("retry policies");

@@ -3,7 +3,8 @@ use super::clock;
 use crate::common::halves::{self, COMMIT, Half};
 use crate::common::{Pop, Process, Server, free_port, props, test_dir, uringmq};
 
-/// Each asks for a protection that it would not give, and what the refusal names.
+/// Configuration lines that ask for security but would not provide it, each with the text that the startup error must
+/// contain.
 const SECURITY: [(&str, &str); 9] = [
     ("AclEnable=true", "line 1: AclEnable"),
     ("tls.server.mode=\"enforcing\" # always", "line 1: tls.server.mode"),

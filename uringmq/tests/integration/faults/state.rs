@@ -1,4 +1,4 @@
-//! Tables in `config/` that were damaged while the broker was stopped: A10, D03, and bit flips in data at rest.
+//! Tests metadata files in `config/` that were corrupted or edited while the broker was stopped.
 use crate::common::{Client, Pull, Server, props};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 const SETTINGS: &str =
     "shards=2\nmessageDelayLevel=1s 2s\nflushConsumerOffsetInterval=100\nflushDelayOffsetInterval=100";
-/// A message of a level comes after seconds; a starved machine may need far longer.
+/// The delay levels take seconds, but an overloaded machine may need far longer to deliver.
 const DELIVERY_MAX: Duration = Duration::from_secs(60);
 
-/// A table, and a text in it that still makes a table when its first byte's lowest bit flips.
+/// Each metadata file, with a string in it whose first byte can have its lowest bit flipped without making the file
+/// unparsable.
 const TABLES: [(&str, &str); 4] = [
     ("topics.json", "Kept"),
     ("subscriptionGroup.json", "kept-group"),
@@ -22,7 +23,7 @@ fn table(server: &Server, name: &str) -> PathBuf {
 }
 
 fn copy_all(from: &Path, to: &Path) {
-    let _ = std::fs::remove_dir_all(to); // of the case before
+    let _ = std::fs::remove_dir_all(to); // leftovers of the previous case
     let copied = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(copied.expect("cp").success());
 }
@@ -32,7 +33,7 @@ fn find(text: &[u8], needle: &str) -> usize {
     found.unwrap_or_else(|| panic!("no {needle} in {}", String::from_utf8_lossy(text)))
 }
 
-/// As the disk would: another content, and the file's time is the same.
+/// Simulates disk corruption: flips one bit of a file and keeps its modification time.
 fn flip(path: &Path, at: usize) {
     let modified = std::fs::metadata(path).and_then(|m| m.modified()).expect("a time");
     let mut text = std::fs::read(path).expect("a table");
@@ -50,7 +51,7 @@ fn wait_for_persist(server: &Server, name: &str, text: &str) {
     }
 }
 
-/// Sends a message of level 1 and waits until it is there.
+/// Sends a message with delay level 1 and waits for its delivery.
 fn delayed_message_comes(client: &mut Client, body: &[u8]) {
     let end = client.bounds("Kept", 1).1;
     client.sent("Kept", 1, &props(&[("DELAY", "1")]), body);
@@ -61,12 +62,13 @@ fn delayed_message_comes(client: &mut Client, body: &[u8]) {
         if pulled.messages.iter().any(|m| m.body == body) {
             return;
         }
-        at += pulled.messages.len() as i64; // older ones may come once more
+        at += pulled.messages.len() as i64; // older messages may be redelivered
         assert!(began.elapsed() < DELIVERY_MAX, "{} did not come", String::from_utf8_lossy(body));
     }
 }
 
-/// Two of each, one saved after the other, so that backups know the first.
+/// Saves two successive versions of each metadata file, so that the `.bak` files hold the first. Returns the stopped
+/// server and a copy of its `config` directory.
 fn prepared(name: &str) -> (Server, PathBuf) {
     let mut server = Server::start(name, SETTINGS);
     let mut client = server.client();
@@ -85,7 +87,8 @@ fn prepared(name: &str) -> (Server, PathBuf) {
     (server, saved)
 }
 
-/// Whichever of the two tables was taken: nothing is new, and nothing of the first is lost.
+/// Asserts that the broker has the state of either the main files or their backups, and still delivers delayed
+/// messages.
 fn check(server: &Server, what: &str) {
     let mut client = server.client();
     let topics = String::from_utf8(client.ok(21, &[], b"").body).expect("JSON");
@@ -124,7 +127,7 @@ fn a10_a_damaged_table_gives_way_to_its_backup() {
         check(&server, what);
         server.kill();
     }
-    // A backup that is bad, and one that is newer, are nothing to a good table.
+    // An intact main file is used even if its backup is corrupt or newer.
     copy_all(&saved, &config);
     for (n, (name, _)) in TABLES.iter().enumerate() {
         std::fs::write(config.join(format!("{name}.bak")), ["{", "{}"][n % 2]).expect("written");
@@ -162,7 +165,7 @@ fn a10_with_both_bad_it_refuses_and_names_the_table() {
     let mut client = server.client();
     assert_eq!(client.stored_offset("kept-group", "Kept", 0), None, "the offsets are gone, as the operator said");
     client.create_topic("Kept", 2);
-    // Without the delay offsets, both may be delivered once more behind the old ones.
+    // Without the delay offsets, both delayed messages may be delivered again, so check only the old copies.
     let messages = client.pull(&Pull::at("Kept", 1, 0).now()).messages;
     let old =
         messages.iter().filter(|message| message.store_timestamp_ms < restarted_ms).map(|message| message.queue_offset);
@@ -177,7 +180,7 @@ fn a_table_that_was_edited_is_used_and_told() {
     let path = table(&server, "consumerOffset.json");
     let text = std::fs::read_to_string(&path).expect("a table");
     assert!(text.contains("43"), "{text}");
-    std::fs::write(&path, text.replace("43", "17")).expect("written"); // as long as before, and of another time
+    std::fs::write(&path, text.replace("43", "17")).expect("written"); // same length, but a new modification time
     server.start_again();
     assert_eq!(server.client().committed("kept-group", "Kept", 0), Some(17));
     let log = server.log();
@@ -185,7 +188,7 @@ fn a_table_that_was_edited_is_used_and_told() {
     check_offset_survives(&mut server);
 }
 
-/// And what it said is ours from the next save on.
+/// Asserts that once the broker has saved the edited file itself, the next start loads it without a warning.
 fn check_offset_survives(server: &mut Server) {
     assert_eq!(server.client().commit("kept-group", "Kept", 0, 18).code, 0);
     assert!(server.stop().success());

@@ -1,13 +1,14 @@
-//! Static topics: a logical queue made of several physical queues, across kill -9 and from any of four shards. Requests for data on another
-//! broker are forwarded to it.
+//! Static topics: a logical queue made of several physical queues, across kill -9 and from any of four shards. Requests
+//! for data on another broker are forwarded to it.
 use crate::common::{Client, Pair, Pull, Server, eventually, now_ms};
 
 const NOT_LEADER: i32 = 501;
 const OFFSET_MOVED: i32 = 21;
-/// Whose pulls made it.
+/// The group that `Pull::at` uses. Its first pull creates it.
 const GROUP: &str = "test-group";
 
-/// 513 with the items of each logical queue: (broker, physical queue, logical offset, its end or -1).
+/// Sends `UPDATE_AND_CREATE_STATIC_TOPIC` and returns the response code. Each logical queue is a list of mapping items:
+/// broker name, physical queue id, first logical offset, and physical end offset or -1.
 pub fn create(client: &mut Client, topic: &str, epoch: i64, queues: &[&[(&str, i32, i64, i64)]]) -> i32 {
     let hosted: Vec<String> = queues
         .iter()
@@ -53,7 +54,7 @@ fn bounds(client: &mut Client, topic: &str) -> (Option<i64>, Option<i64>) {
     (offset(client, 31, &ext), offset(client, 30, &ext))
 }
 
-/// What a pull of logical queue 0 gives: its code, where it goes on, the bodies.
+/// Pulls logical queue 0, and returns the response code, the next offset and the bodies.
 fn pull(client: &mut Client, topic: &str, from: i64) -> (i32, i64, Vec<String>) {
     let pulled = client.pull(&Pull::at(topic, 0, from));
     let bodies = pulled.messages.iter().map(|m| String::from_utf8_lossy(&m.body).into_owned()).collect();
@@ -77,7 +78,7 @@ fn survives(shards: usize) {
         assert_eq!((sent.queue_id, sent.queue_offset), (0, n), "the client is told of the logical queue");
     }
     assert!(eventually(|| pull(&mut client, topic, 0).2.len() == 5));
-    // The queue goes on as another physical one, from offset 100.
+    // Remap logical queue 0 to another physical queue, starting at logical offset 100.
     let moved: &[&[(&str, i32, i64, i64)]] =
         &[&[("broker-a", 3, 0, 5), ("broker-a", 5, 100, -1)], &[("broker-a", 6, 0, -1)]];
     assert_eq!(create(&mut client, topic, 2, moved), 0);
@@ -124,7 +125,8 @@ fn static_topics_survive_kill_9_on_four_shards() {
     survives(4);
 }
 
-/// A queue that moved from one broker to another: who leads it now answers for all of it.
+/// After a logical queue has moved to another broker, that broker also serves the offsets that are stored on the old
+/// one.
 #[test]
 fn an_older_part_is_asked_of_the_broker_that_has_it() {
     let mut pair = Pair::new("static-two", "flushConsumerOffsetInterval=100", "");
@@ -171,7 +173,8 @@ fn an_older_part_is_asked_of_the_broker_that_has_it() {
         let of_a = earliest(&mut a, "3", &[("lo", "false")]);
         assert!(of_a.is_some() && earliest(&mut b, "0", &[]) == of_a, "{of_a:?}");
         if round == 0 {
-            // Without it the newer part is served, and of the older one it is said why not.
+            // While the old broker is down, new offsets are still served, and pulls of old offsets fail with a remark
+            // that names it.
             assert!(pair.master.stop().success());
             let pulled = b.pull(&Pull::at(topic, 0, 0));
             assert!(pulled.code == 1 && pulled.remark.contains("broker broker-a"), "{pulled:?}");

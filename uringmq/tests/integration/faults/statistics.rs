@@ -1,11 +1,12 @@
-//! The figures that operators see equal the load, wherever its connections and queues are among three shards.
+//! The broker's statistics match the load, however connections and queues are spread over three shards.
 use super::retry::send_back;
 use crate::common::{Client, Message, Pop, Pull, Server};
 use serde_json::Value;
 use uringmq_proto::body;
 use uringmq_proto::body::stats::{BrokerStatsData, ConsumeStats, TopicStatsTable};
 
-/// The day's sum, which the hour's must equal; `None` if the broker has no such series.
+/// The daily sum from `VIEW_BROKER_STATS_DATA`, or `None` if the series does not exist. Asserts that the hourly sum is
+/// equal.
 fn sum(client: &mut Client, name: &str, key: &str) -> Option<i64> {
     let answer = client.call(315, &[("statsName", name), ("statsKey", key)], b"");
     let data: BrokerStatsData = (answer.code == 0).then(|| body::parse(&answer.body).unwrap())?;
@@ -78,7 +79,7 @@ fn rates_and_send_times_follow_the_load() {
     let topic: TopicStatsTable = body::parse(&client.ok(202, &[("topic", "T")], b"").body).unwrap();
     let asked = client.ok(208, &[("consumerGroup", "test-group"), ("topic", "T")], b"");
     let group: ConsumeStats = body::parse(&asked.body).unwrap();
-    // A rate covers from 10 to 60 s.
+    // A rate is averaged over a window of 10 to 60 s.
     for rate in [topic.topic_put_tps, group.consume_tps] {
         assert!((100.0 / 60.0..=100.0 / 10.0).contains(&rate), "{rate}");
     }

@@ -1,4 +1,4 @@
-//! What the broker stores, and that reads store nothing: S07, S08, S09, S12, S14, S15, S16.
+//! Tests the storage of batches and malformed properties, recovery from damaged files, and that reads create no queues.
 use crate::common::{Client, Pull, Server, Shared, props};
 use std::path::{Path, PathBuf};
 use uringmq_proto::codes::response as code;
@@ -21,7 +21,7 @@ fn s07_batch_properties_without_their_last_separator() {
     assert_eq!(got, [&b"ended"[..], b"open", b"only"]);
     assert!(pulled.messages.iter().all(|m| m.prop("TAGS") == Some("TagX")), "{pulled:?}");
     assert!(pulled.messages[..2].iter().all(|m| m.prop("K") == Some("v")), "{pulled:?}");
-    // The same in a single send, to which the broker adds properties of its own.
+    // A single send may lack the last separator too. The broker appends its own properties to it.
     client.sent("Unended", 0, open, b"single");
     let single = client.pull_all("Unended", 0, 5, 1).remove(0);
     assert_eq!((single.prop("TAGS"), single.prop("K")), (Some("TagX"), Some("v")), "{}", single.properties);
@@ -51,7 +51,7 @@ fn s08_properties_that_should_be_numbers() {
         ("odd", "v\u{2}\u{1}\u{2}\u{2}", false),
         ("", "v", false),
     ] {
-        // A tag behind the odd one shows that what follows is still read.
+        // The tag after the malformed property shows that later properties are still parsed.
         let text = format!("{name}\u{1}{value}\u{2}TAGS\u{1}Behind\u{2}");
         let sent = client.send("Odd", 0, &text, text.as_bytes());
         assert_eq!(sent.code, if refused { code::MESSAGE_ILLEGAL } else { 0 }, "{text:?}: {}", sent.remark);
@@ -70,7 +70,7 @@ fn s08_properties_that_should_be_numbers() {
     server.check_healthy("S08");
 }
 
-/// The `n`th body of a batch: 0 to `most` bytes that tell whose they are.
+/// The `n`th body of batch `seed`: 0 to `most` bytes that repeat both numbers.
 fn mixed(seed: usize, n: usize, most: usize) -> Vec<u8> {
     let bytes = if n % 7 == 3 { 0 } else { (seed * 7919 + n * 104_729) % (most + 1) };
     format!("{seed}/{n} ").bytes().cycle().take(bytes).collect()
@@ -121,7 +121,7 @@ fn s09_batches_between_singles() {
     server.check_healthy("S09");
 }
 
-/// Files of a queue in their order.
+/// The consume queue files of a topic's queue 0, sorted by offset.
 fn queue_files(store: &Path, topic: &str) -> Vec<PathBuf> {
     let dir = store.join("consumequeue").join(topic).join("0");
     let mut files: Vec<PathBuf> =
@@ -135,7 +135,7 @@ fn s12_damaged_queue_files_are_made_again() {
     let mut server = Server::start("faults-store-queues", "shards=2\nmappedFileSizeConsumeQueue=2000");
     let mut client = server.client();
     client.create_topic("Damaged", 1);
-    client.send_many("Damaged", 0, "", 250); // 100 entries a file
+    client.send_many("Damaged", 0, "", 250); // a queue file holds 100 entries
     let truncate = |file: &Path, bytes: u64| {
         std::fs::File::options().write(true).open(file).and_then(|file| file.set_len(bytes)).expect("truncated");
     };
@@ -185,10 +185,11 @@ fn s14_light_queue_names_lead_to_no_directory() {
     client.create_topic("Plain", 1);
     let before = names_below(&server.dir.join("store/consumequeue"));
     let long = "%LMQ%".to_owned() + &"x".repeat(300);
-    // Light queues are off here, so what asks for them is a property like any other; where they are on: `lmq.rs`.
+    // Light queues are disabled here, so `INNER_MULTI_DISPATCH` is an ordinary property. `lmq.rs` tests the enabled
+    // case.
     for name in ["%LMQ%a/1", "%LMQ%../../x", "%LMQ%", "%LMQ%a,%LMQ%a", &long] {
         client.sent("Plain", 0, &props(&[("INNER_MULTI_DISPATCH", name)]), b"to light queues");
-        // As a topic of its own it is a name like any other.
+        // When used as a topic, the name is subject to the ordinary rules for topic names.
         let made = client.try_create_topic(name, 1);
         assert_eq!(made.code == 0, !name.contains(['/', ',', '.']) && name.len() < 128, "{name}: {:?}", made.remark);
     }
@@ -202,13 +203,14 @@ fn s14_light_queue_names_lead_to_no_directory() {
     server.check_healthy("S14");
 }
 
-/// The file of the log that holds `at`, and where in it.
+/// The segment file that holds commit log offset `at`, and the position within that file.
 fn in_log(store: &Path, at: u64) -> (PathBuf, u64) {
-    const SEGMENT_BYTES: u64 = 8 << 20; // as every test server has it
+    const SEGMENT_BYTES: u64 = 8 << 20; // the default of `Server`
     (store.join("commitlog").join(format!("{:020}", at - at % SEGMENT_BYTES)), at % SEGMENT_BYTES)
 }
 
-/// The last record of a killed broker's log is damaged: the log is cut there, and what is stored afterwards is not missed.
+/// If the last record is damaged after a kill, recovery truncates the log there. Messages that are sent afterwards must
+/// all be readable.
 #[test]
 fn s15_what_follows_a_damaged_tail_is_kept() {
     let mut server = Server::start("faults-store-tail", "shards=2");
@@ -252,7 +254,7 @@ fn s15_what_follows_a_damaged_tail_is_kept() {
     server.check_healthy("S15");
 }
 
-/// Names below a directory of the store, at any depth.
+/// The names of all files and directories under `dir`, recursively.
 fn names_below(dir: &Path) -> Vec<String> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -279,7 +281,7 @@ fn s16_questions_about_unknown_topics_make_nothing() {
         let pulled = client.pull(&Pull::at(&topic, 0, n).of("*"));
         assert_eq!(pulled.code, code::TOPIC_NOT_EXIST, "{pulled:?}");
     }
-    // An empty queue of a known topic, and a queue that it has not.
+    // Pull from an empty queue of a known topic, and from queue ids that the topic does not have.
     for queue in [3, 4, 1000, -1, i32::MAX] {
         let pulled = client.pull(&Pull { suspend_ms: 100, ..Pull::at("Known", queue, 0) });
         let wanted = if queue == 3 { code::PULL_NOT_FOUND } else { code::INVALID_PARAMETER };
@@ -295,7 +297,8 @@ fn s16_questions_about_unknown_topics_make_nothing() {
     server.check_healthy("S16");
 }
 
-/// 29 to 32: "no such topic", by its code or by an empty answer that says nothing is there.
+/// Sends an offset or store-time query for an unknown topic. The response must be `TOPIC_NOT_EXIST`, or success with 0
+/// or -1.
 fn ask_about(client: &mut Client, code: i32, topic: &str) {
     let ext = [("topic", topic), ("queueId", "0"), ("timestamp", "1")];
     let answer = client.call(code, &ext, b"");
@@ -315,7 +318,7 @@ fn s16_a_topic_deleted_under_a_waiting_pull_is_gone() {
     client.create_topic("Leaving", 2);
     client.sent("Leaving", 0, "", b"x");
     assert_eq!(client.pull_all("Leaving", 0, 0, 1).len(), 1);
-    // Held for longer than this client waits for an answer.
+    // The suspend time exceeds the client's timeout, so the deletion must wake these pulls.
     let ask = |(queue, at)| Pull { suspend_ms: 600_000, ..Pull::at("Leaving", queue, at) };
     let mut open: Vec<i32> = [(0, 1), (1, 0)].map(|place| waiting.ask_pull(&ask(place))).to_vec();
     client.delete_topic("Leaving");

@@ -1,5 +1,5 @@
-//! Timer messages: D01, D04, D06, D08, and the guarantees to producers. Messages are never delivered early, arrive in order of due time,
-//! and survive restarts and kill -9. An undeliverable message never blocks others.
+//! Tests timer messages, their limits and recalls. Messages are never delivered early, arrive in order of due time, and
+//! survive restarts and kill -9. An undeliverable message never blocks others.
 use crate::common::{Client, Message, Pull, Server, eventually, props};
 use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::command::OwnedCommand;
@@ -33,7 +33,7 @@ fn try_send(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)]) 
     client.call(310, &ext, key.as_bytes())
 }
 
-/// Sends a message whose body is its key; its recall handle.
+/// Sends a message whose unique key and body are `key`, and returns its recall handle, if any.
 fn send(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)]) -> Option<String> {
     let answer = try_send(client, topic, key, more);
     assert_eq!(answer.code, 0, "{key}: {:?}", answer.remark);
@@ -45,13 +45,13 @@ fn keys(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
 }
 
-/// Everything in a queue now.
+/// All messages currently in the topic's queue 0.
 fn all(client: &mut Client, topic: &str) -> Vec<Message> {
     let max = client.bounds(topic, 0).1;
     client.pull_all(topic, 0, 0, max as usize)
 }
 
-/// Waits for `count` messages of a topic that had none.
+/// Pulls queue 0 from its start until at least `count` messages have arrived.
 fn wait_for(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
     let (mut all, mut pull) = (Vec::new(), Pull::at(topic, 0, 0));
     while all.len() < count {
@@ -63,11 +63,12 @@ fn wait_for(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
     all
 }
 
-/// The time before which a delivered message would be early, by its own properties and the copy that waited.
+/// The earliest permitted delivery time of a timer message. `waited` is its record in the timer topic, and `out_ms` is
+/// the start of its slot.
 fn due_ms(waited: &Message, delivered: &Message, out_ms: i64) -> i64 {
     let number = |name| waited.prop(name).map(|text| text.parse::<i64>().expect("a number"));
     match (number("TIMER_DELAY_SEC"), number("TIMER_DELAY_MS"), number("TIMER_DELIVER_MS")) {
-        // The delay counts from when it was sent, a moment before it was stored; its slot tells the rest.
+        // The delay starts shortly before the store time, so cap the estimate at the end of the message's slot.
         (Some(sec), ..) => (waited.store_timestamp_ms + sec * 1000).min(out_ms + 1000),
         (None, Some(ms), _) => (waited.store_timestamp_ms + ms).min(out_ms + 1000),
         (None, None, at) => at.unwrap_or_else(|| panic!("no time: {delivered:?}")),
@@ -89,14 +90,14 @@ fn check_times(client: &mut Client, delivered: &[Message]) {
     }
 }
 
-/// Request 61: how many wait for a topic.
+/// The number of pending timer messages of a topic, according to `GET_TIMER_METRICS`.
 fn waiting(client: &mut Client, topic: &str) -> i64 {
     let body = client.ok(61, &[], b"").body;
     let table: uringmq_proto::body::timer::TimerMetrics = uringmq_proto::fastjson::from_slice(&body).expect("a table");
     table.timing_count.get(topic).map_or(0, |metric| metric.count)
 }
 
-/// A delivered message can be pulled a moment before it is counted out.
+/// Waits until the topic has `want` pending timers. A delivered message can be pulled shortly before the count drops.
 pub fn comes_to_wait(client: &mut Client, topic: &str, want: i64) {
     let came = eventually(|| waiting(client, topic) == want);
     assert!(came, "{topic}: {} wait, not {want}", waiting(client, topic));
@@ -139,7 +140,8 @@ fn each_message_comes_at_its_time_on_four_shards() {
     each_comes_at_its_time("timers-4", "shards=4");
 }
 
-/// D01, D08: on the running broker, and nothing of it stays behind.
+/// An unparsable or too long delay is rejected, and must not overflow into the past. A time in the past is delivered at
+/// once. Neither is stored in the timer topic.
 #[test]
 fn odd_times_are_refused_or_past() {
     let server = Server::start("timers-odd", "shards=2");
@@ -175,16 +177,16 @@ fn odd_times_are_refused_or_past() {
     }
     assert_eq!(client.bounds("odd", 0), (0, stored), "what is past is there at once");
     assert_eq!(client.bounds(TIMER, 0), (0, 0));
-    // D04: nobody writes the timer topic itself, and no batch gets there.
+    // Clients cannot send to the timer topic directly, and a batch item never becomes a timer.
     assert_ne!(try_send(&mut client, TIMER, "forged", &[("REAL_TOPIC", "odd"), ("REAL_QID", "0")]).code, 0);
     let in_batch = props(&[("TIMER_DELAY_SEC", "1")]);
     let batch = client.send_batch("odd", 0, &[(b"x", &in_batch)]);
     assert_eq!((batch.code, client.bounds(TIMER, 0)), (0, (0, 0)), "an item of a batch is an ordinary message");
-    // A level beats all three.
+    // A delay level takes precedence over the three timer properties.
     let level = try_send(&mut client, "odd", "level", &[("DELAY", "1"), ("TIMER_DELAY_SEC", "x")]);
     assert_eq!((level.code, level.get("recallHandle")), (0, None));
     assert_eq!(client.bounds("SCHEDULE_TOPIC_XXXX", 0), (0, 1));
-    // D08: the one limit, which the refusals name, is the longest delay that is taken.
+    // The limit that the rejections name is exactly the longest accepted delay, in seconds or in milliseconds.
     for (n, (name, value)) in
         [("TIMER_DELAY_SEC", "259199"), ("TIMER_DELAY_SEC", "259200"), ("TIMER_DELAY_MS", "259200000")]
             .iter()
@@ -213,7 +215,7 @@ fn switched_off_timers_are_refused() {
     server.check_healthy("no timers");
 }
 
-/// D06.
+/// Also checks that repeated and invalid recalls leave the count of pending timers at 0.
 #[test]
 fn a_recalled_message_does_not_come() {
     let server = Server::start("timers-recall", &format!("shards=2\n{RECALLS}"));
@@ -245,17 +247,17 @@ fn a_recalled_message_does_not_come() {
         let answer = call(&mut client, topic, &handle);
         assert_eq!((answer.code, answer.remark.as_deref()), (code, Some(remark)));
     }
-    // One that nobody sent: it takes back nothing.
+    // Recalling a message that was never sent succeeds and has no effect.
     assert_eq!(call(&mut client, "recalled", &made("recalled", &broker, soon)).code, 0);
     let delivered = wait_for(&mut client, "recalled", 1);
     assert_eq!(keys(&delivered), ["stays"]);
-    // The first one of a later slot comes when all of the earlier is done.
+    // A message in a later slot is delivered only after the recalled message's slot has been fully processed.
     send(&mut client, "recalled", "later", &[("TIMER_DELAY_MS", "1500")]);
     let pulled = client.pull(&Pull::at("recalled", 0, 1));
     assert_eq!(keys(&pulled.messages), ["later"]);
     assert_eq!(call(&mut client, "recalled", &handle).code, 604, "it is too late");
     comes_to_wait(&mut client, "recalled", 0);
-    // And it stays so while the slots are done, one after the other.
+    // The count stays at 0 while further slots are processed.
     let until_ms = now_ms() + 2500;
     while now_ms() < until_ms {
         assert_eq!(waiting(&mut client, "recalled"), 0);
@@ -276,7 +278,8 @@ fn recalls_are_off_by_default() {
     server.check_healthy("a forbidden recall");
 }
 
-/// What waited comes after a stop and after a kill, due before or after; what was delivered before a clean stop does not come again.
+/// Pending timers survive a clean stop and a kill, whether they become due during or after the restart. Messages
+/// delivered before a clean stop are not delivered again.
 #[test]
 fn what_waits_survives_restarts_and_kills() {
     for (name, settings) in [("timers-again-1", "shards=1"), ("timers-again-2", "shards=2\nflushDiskType=SYNC_FLUSH")] {
@@ -301,7 +304,7 @@ fn what_waits_survives_restarts_and_kills() {
         check_times(&mut client, &delivered);
         let done = delivered.iter().filter(|message| message.body == b"done").count();
         assert_eq!(done, 1, "a clean stop forgot nothing");
-        // Without the wheel the timer log tells what waits.
+        // If the timer wheel file is lost, the pending timers are recovered from the timer log.
         server.stop();
         std::fs::remove_file(server.store().join("timerwheel")).expect("a wheel");
         server.start_again();
@@ -315,7 +318,7 @@ fn what_waits_survives_restarts_and_kills() {
     }
 }
 
-/// Everything of a topic up to the message `key`.
+/// Pulls queue 0 from its start until the last message received has the body `key`.
 fn wait_until(client: &mut Client, topic: &str, key: &str) -> Vec<Message> {
     let (mut all, mut pull) = (Vec::<Message>::new(), Pull::at(topic, 0, 0));
     while all.last().is_none_or(|last| last.body != key.as_bytes()) {
@@ -327,7 +330,7 @@ fn wait_until(client: &mut Client, topic: &str, key: &str) -> Vec<Message> {
     all
 }
 
-/// Kills while messages are sent and delivered: each acknowledged one comes, none early.
+/// Kills the broker while timers are being delivered. Every acknowledged message must arrive, and none early.
 #[test]
 fn no_acknowledged_message_is_lost_by_kills() {
     let mut server = Server::start("timers-kills", "shards=2\ntimerFlushIntervalMs=100");
@@ -353,7 +356,7 @@ fn no_acknowledged_message_is_lost_by_kills() {
     server.check_healthy("kills");
 }
 
-/// D04: one that cannot be delivered is stepped over.
+/// A timer message whose topic has been deleted is skipped.
 #[test]
 fn a_message_without_a_topic_holds_up_nobody() {
     let server = Server::start("timers-poison", "shards=2\ntimerStopDequeue=true");
@@ -375,7 +378,8 @@ fn a_message_without_a_topic_holds_up_nobody() {
     server.check_healthy("a poison message");
 }
 
-/// D04 for a delay level.
+/// A delayed message whose topic has been deleted must not block its level, and clients cannot send to system topics
+/// directly.
 #[test]
 fn a_delayed_message_without_a_topic_stops_no_level() {
     let server = Server::start("timers-level-poison", "shards=2");
@@ -418,7 +422,7 @@ fn a_full_slot_takes_no_more() {
     let mut client = server.client();
     client.create_topic("full", 1);
     let deliver = (now_ms() + 3_600_000).to_string();
-    // The wheel learns of each a moment after it was stored.
+    // A message enters the timer wheel shortly after it is stored, so more than the limit may be accepted.
     let mut taken = 0;
     let refused = loop {
         let answer = try_send(&mut client, "full", &taken.to_string(), &[("TIMER_DELIVER_MS", &deliver)]);
@@ -440,7 +444,7 @@ fn a_full_slot_takes_no_more() {
     server.check_healthy("a full slot");
 }
 
-/// 60: progress as Apache's slaves read it.
+/// The `timercheck` file and the `GET_TIMER_CHECK_POINT` response have the binary layout that Apache slaves read.
 #[test]
 fn progress_is_told_in_apaches_bytes() {
     let mut server = Server::start("timers-check", "shards=1\ntimerFlushIntervalMs=50");
@@ -467,13 +471,14 @@ fn progress_is_told_in_apaches_bytes() {
     server.check_healthy("progress");
 }
 
-/// A figure of code 28.
+/// A numeric value from `GET_BROKER_RUNTIME_INFO`.
 pub fn figure(client: &mut Client, key: &str) -> i64 {
     let info: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).expect("a table");
     info["table"][key].as_str().and_then(|text| text.parse().ok()).unwrap_or_else(|| panic!("no number {key}: {info}"))
 }
 
-/// However many wait, a start reads what came after the last save only; what waits is counted while the broker serves.
+/// Startup scans only the timer log entries after the last checkpoint, however many timers are pending. They are
+/// counted in the background.
 #[test]
 fn a_start_does_not_read_what_waits() {
     let mut server = Server::start("timers-many", "shards=2\ntimerFlushIntervalMs=100");
@@ -501,7 +506,7 @@ fn a_start_does_not_read_what_waits() {
     let walked = figure(&mut client, "timerStartWalked");
     assert!((0..=40).contains(&walked), "{walked} units read, and 20 came after the clean stop");
     comes_to_wait(&mut client, "many", 620);
-    // The table of what waits is made anew.
+    // If the `timermetrics` file is lost, the counts of pending timers are rebuilt.
     server.stop();
     for end in ["", ".bak", ".sum"] {
         drop(std::fs::remove_file(server.store().join(format!("config/timermetrics{end}"))));

@@ -1,4 +1,5 @@
-//! Transactions: T01, T03, T04, and the guarantees to producers: all or nothing, and only once, across restarts and kill -9.
+//! Tests transactional messages and their checks. A message is delivered once if it is committed and never otherwise,
+//! across restarts and kill -9.
 use crate::common::halves::{
     COMMIT, HALF, Half, ROLLBACK, end, end_ext, join, next_check, send_half, try_end, try_send_half,
 };
@@ -6,13 +7,13 @@ use crate::common::{Client, Message, Pull, Server, props, stays};
 
 pub const OP: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const ASIDE: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
-/// Checks come soon, and three are enough.
+/// Settings under which half messages are checked quickly, and discarded after three checks.
 const QUICK: &str = "transactionTimeOut=500\ntransactionCheckInterval=300\ntransactionCheckMax=3\ntransactionOpBatchInterval=100\n\
                      flushConsumerOffsetInterval=1000";
-/// Nobody is asked while a test looks.
+/// Settings under which no transaction is checked during a test.
 const SLOW: &str = "transactionTimeOut=3600000\ntransactionOpBatchInterval=100";
 
-/// Reads checks until `key` was asked for `times` times; all keys in the order of asking.
+/// Reads check requests until `key` has been checked `times` times. Returns the keys of all checks, in order.
 fn checks_until(client: &mut Client, key: &str, times: usize) -> Vec<String> {
     let mut asked: Vec<String> = Vec::new();
     while asked.iter().filter(|of| *of == key).count() < times {
@@ -21,7 +22,7 @@ fn checks_until(client: &mut Client, key: &str, times: usize) -> Vec<String> {
     asked
 }
 
-/// Everything in a queue now.
+/// All messages currently in a queue.
 fn all(client: &mut Client, topic: &str, queue: i32) -> Vec<Message> {
     let max = client.bounds(topic, queue).1;
     client.pull_all(topic, queue, 0, max as usize)
@@ -31,7 +32,7 @@ fn keys(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|m| String::from_utf8(m.body.clone()).expect("a key")).collect()
 }
 
-/// Waits until so many halves were set aside. The first one makes the topic.
+/// Waits for `count` discarded half messages in `TRANS_CHECK_MAX_TIME_TOPIC`, which is created with the first of them.
 fn aside(client: &mut Client, count: usize) -> Vec<Message> {
     let (mut all, mut pull) = (Vec::new(), Pull::at(ASIDE, 0, 0));
     for _ in 0..1000 {
@@ -41,14 +42,15 @@ fn aside(client: &mut Client, count: usize) -> Vec<Message> {
             return all;
         }
         match pulled.code {
-            17 => drop(client.pull(&Pull { suspend_ms: 100, ..Pull::at("Pause", 0, 0) })), // held for a while
+            // `TOPIC_NOT_EXIST`: wait 100 ms with a pull of an empty topic.
+            17 => drop(client.pull(&Pull { suspend_ms: 100, ..Pull::at("Pause", 0, 0) })),
             _ => pull.offset = pulled.next,
         }
     }
     panic!("only {} of {count} were set aside", all.len());
 }
 
-/// Waits until op messages name so many halves.
+/// Waits until op messages mark `count` half messages as ended, and returns their queue offsets.
 fn await_ops(client: &mut Client, count: usize) -> Vec<i64> {
     let (mut named, mut pull) = (Vec::new(), Pull::at(OP, 0, 0));
     while named.len() < count {
@@ -142,11 +144,11 @@ fn an_end_that_names_no_half_changes_nothing() {
         let remark = answer.remark.unwrap_or_default();
         assert!(answer.code == 1 && remark.contains(want), "{group} {named:?} {how}: {} {remark}", answer.code);
     }
-    // Not known yet: no answer at all. The next answer on this connection is the next question's.
+    // `END_TRANSACTION` with the outcome "unknown" gets no response, so the next response belongs to the next request.
     let numbers = [half.offset.to_string(), half.phy.to_string()];
     client.ask(37, 0, &end_ext("p", &half, "0", "false", &numbers), b"");
     assert_eq!(client.bounds("Bad", 0), (0, 1));
-    // A commit and its repetition, and a rollback that comes too late.
+    // Commit, commit again, and then roll back. Only the first request takes effect.
     for how in [COMMIT, COMMIT, ROLLBACK] {
         end(&mut client, "p", &half, how);
     }
@@ -177,7 +179,7 @@ fn halves_are_refused_where_they_are_switched_off_or_in_a_batch() {
     server.check_healthy("refused halves");
 }
 
-/// The commit is what is delayed, not the half.
+/// The delay starts at the commit, not when the half message is stored.
 #[test]
 fn a_committed_half_keeps_its_delay() {
     let server = Server::start("faults-transactions-delay", SLOW);
@@ -193,7 +195,8 @@ fn a_committed_half_keeps_its_delay() {
     server.check_healthy("delayed transactions");
 }
 
-/// Waiting for an immune half costs none of its checks; then it is checked as often as is said, set aside, and may be resumed.
+/// The check immunity time does not use up a half message's checks. After `transactionCheckMax` checks the message is
+/// discarded, and `RESUME_CHECK_HALF_MESSAGE` restores it.
 #[test]
 fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
     let server = Server::start("faults-transactions-immune", QUICK);
@@ -214,7 +217,7 @@ fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
         assert_eq!((half.key.as_str(), message.topic.as_str(), message.queue_id), ("k", "Immune", 0));
         assert_eq!(message.prop("TRANSACTION_CHECK_TIMES"), Some(times.to_string().as_str()));
         assert!(message.store_timestamp_ms - born > 3000, "checked while immune");
-        // Too late for the producer itself by now; this is no answer to the check.
+        // After the immunity time, a commit that is not a response to a check gets `ILLEGAL_OPERATION`.
         let late = try_end(&mut client, "p", &half, COMMIT, false);
         assert_eq!(late.code, 604, "{:?}", late.remark);
     }
@@ -225,7 +228,8 @@ fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
     for bad in ["", "x", &id[..30], &format!("{}{:016X}", &id[..16], 0)] {
         assert_eq!(client.call(323, &[("topic", "Immune"), ("msgId", bad)], b"").code, 1, "{bad}");
     }
-    client.ok(25, &[], b"transactionCheckMax=1000"); // it must not be set aside again before the commit
+    // Keep the resumed message from being discarded again before the commit.
+    client.ok(25, &[], b"transactionCheckMax=1000");
     client.ok(323, &[("topic", "Immune"), ("msgId", &id)], b"");
     let (half, message) = next_check(&mut producer);
     assert_eq!(message.prop("TRANSACTION_CHECK_TIMES"), Some("1"));
@@ -234,10 +238,10 @@ fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
     server.check_healthy("T01");
 }
 
-/// Bad halves stop nobody.
+/// Half messages with invalid properties or no live producer must not block the checks of later ones.
 #[test]
 fn t03_bad_halves_are_set_aside_and_the_good_ones_are_checked() {
-    // The limit is lowered only after the commits, so that no good half message is set aside first.
+    // The check limit is lowered only after the commits, so that no valid half message is discarded first.
     let server = Server::start("faults-transactions-odd", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
     let (mut client, mut producer) = (server.client(), server.client());
     client.create_topic("Odd", 1);
@@ -270,7 +274,7 @@ fn t03_bad_halves_are_set_aside_and_the_good_ones_are_checked() {
     client.ok(25, &[], b"transactionCheckMax=3");
     let mut silent = server.client();
     join(&mut silent, "nobody-is-there");
-    // Those of whom nobody said anything are set aside in the end: none was lost.
+    // Every unresolved half message ends up in the discard topic; none is lost.
     client.create_topic("Pause", 1);
     let mut aside = keys(&aside(&mut client, 8));
     aside.sort_unstable();
@@ -278,10 +282,11 @@ fn t03_bad_halves_are_set_aside_and_the_good_ones_are_checked() {
     server.check_healthy("T03");
 }
 
-/// After a clean stop, and after kill -9 once the op messages are written, nobody is asked about what is over.
+/// Ended transactions are not checked after a clean stop, or after kill -9 once their op messages are written.
 #[test]
 fn t04_what_is_over_is_not_checked_after_a_restart() {
-    let settings = QUICK.replace("TimeOut=500", "TimeOut=3000"); // not one is slow to be ended
+    // Leave enough time to end each transaction before its first check.
+    let settings = QUICK.replace("TimeOut=500", "TimeOut=3000");
     let mut server = Server::start("faults-transactions-over", &format!("{settings}\nshards=2"));
     for (round, kill) in [false, true, true].into_iter().enumerate() {
         let mut client = server.client();
@@ -310,7 +315,8 @@ fn t04_what_is_over_is_not_checked_after_a_restart() {
     server.check_healthy("T04");
 }
 
-/// A half that is checked goes on as a copy; whichever copy is ended, it is over, and stored once.
+/// Each check stores a new copy of the half message. Ending any copy ends the transaction, and a commit delivers the
+/// message once.
 #[test]
 fn any_copy_of_a_half_ends_it_once() {
     let server = Server::start("faults-transactions-copies", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
@@ -331,20 +337,20 @@ fn any_copy_of_a_half_ends_it_once() {
             _ => {}
         }
     }
-    // By the offsets of the send's answer, by those of a check, and both.
+    // End the transactions by the offsets from the send response, and one of them also by the offsets from a check.
     end(&mut client, "p", &first, COMMIT);
     end(&mut client, "p", &copies[0], COMMIT);
     end(&mut client, "p", &newest, COMMIT);
     end(&mut client, "p", &never, ROLLBACK);
     end(&mut client, "p", &never, COMMIT);
-    // A check may have been on its way. From the next one of the marker on, it is alone.
+    // Skip checks that were already in flight. After that, only the marker may be checked.
     checks_until(&mut producer, "marker", 2);
     assert_eq!(checks_until(&mut producer, "marker", 3), ["marker"; 3]);
     assert_eq!(keys(&all(&mut client, "Copies", 0)), ["first", "newest"]);
     server.check_healthy("ended copies");
 }
 
-/// kill -9 while halves are put back over and over: each is still one half, and none is lost.
+/// Kills the broker while checks keep copying half messages. No transaction may be lost or duplicated.
 #[test]
 fn open_halves_survive_kill_nine_as_one() {
     let mut server = Server::start(
@@ -358,7 +364,7 @@ fn open_halves_survive_kill_nine_as_one() {
     for _ in 0..3 {
         let mut producer = server.client();
         join(&mut producer, "p");
-        checks_until(&mut producer, "k7", 2); // and is killed in the middle of a pass
+        checks_until(&mut producer, "k7", 2); // so that the kill interrupts a round of checks
         server.kill();
         server.start_again();
     }
@@ -385,7 +391,7 @@ fn open_halves_survive_kill_nine_as_one() {
     server.check_healthy("killed transactions");
 }
 
-/// Any live producer of the group is asked, and what it says counts.
+/// Any live producer of the group can receive the check and end the transaction.
 #[test]
 fn another_producer_of_the_group_is_asked() {
     let server = Server::start("faults-transactions-group", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
@@ -413,7 +419,7 @@ fn a_check_that_reaches_nobody_does_not_count() {
     let (mut client, mut present, mut late) = (server.client(), server.client(), server.client());
     client.create_topic("Absent", 1);
     client.create_topic("Pause", 1);
-    // Its born time is years ago, as from a producer whose clock is wrong.
+    // This message's born time is years in the past, as from a producer with a wrong clock.
     client.sent("Absent", 0, &props(&[("UNIQ_KEY", "k"), ("TRAN_MSG", "true"), ("PGROUP", "p")]), b"k");
     assert!(stays(|| client.bounds(HALF, 0).1 <= 1), "it is copied although nobody can be asked");
     join(&mut present, "q");

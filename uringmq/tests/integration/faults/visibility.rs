@@ -28,7 +28,7 @@ const LIGHT_QUEUES: &str = "shards=4\nenableLmq=true\nenableMultiDispatch=true";
 /// Whether a read finds a message, given its topic and a name that is both its key and its new light queue.
 type Read = fn(&mut Client, &str, &Sent, &str) -> bool;
 
-/// Each with the topic that it reads.
+/// Each kind of read, with the name of the topic that it is tested on.
 const READS: [(&str, Read); 11] = [
     ("Pull", |reader, topic, sent, _| reader.pull(&Pull::at(topic, sent.queue_id, sent.queue_offset).now()).code == 0),
     ("Pop", |reader, topic, _, _| reader.pop(&Pop { invisible_ms: 600_000, ..Pop::of(topic, "g") }).code == 0),

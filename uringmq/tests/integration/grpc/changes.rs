@@ -29,7 +29,7 @@ fn the_first_receive_after_a_pause_follows_the_groups_new_order() {
     let (server, grpc) = serve("grpc-now-ordered", "", &["t:FIFO"]);
     create_group(&server, json!({"groupName": "g", "consumeMessageOrderly": true}));
     ["0", "1"].into_iter().for_each(|text| drop(grpc.send(&in_order(text))));
-    // The pause is the input: any call for the group would refresh it.
+    // Sleep instead of polling, because any call for the group would refresh the gateway's cached group configuration.
     std::thread::sleep(std::time::Duration::from_secs(6));
     let one = ReceiveMessageRequest { batch_size: 1, ..ask("g", "t") };
     assert_eq!(body(&grpc.receive_all(&one, 1)[0]), "0");

@@ -1,4 +1,4 @@
-//! Several brokers behind one gateway, failovers, and kill -9 under load.
+//! Tests a gateway in front of several brokers, during failovers, and with kill -9 under load.
 use super::relay::Relay;
 use super::*;
 use crate::common::test_dir;
@@ -30,7 +30,7 @@ fn a_queue_of_another_broker_is_served_and_a_dead_broker_is_avoided() {
             assert_eq!((&system(&got).store_host, grpc.ack("g", &got)), (&broker.addr.to_string(), Code::Ok));
         }
     }
-    // Without a NameServer the route stays as it is.
+    // With the NameServers down, the gateway's cached route keeps listing the dead broker.
     names.iter_mut().for_each(|node| node.kill());
     brokers[1].kill();
     assert!(eventually(|| grpc.try_receive(&of(&queues[2])).0.message.starts_with("cannot connect")));
@@ -87,8 +87,8 @@ fn a_server_that_vanishes_without_closing_its_connection_is_connected_again() {
     }
 }
 
-/// Sends from several threads while `work` runs, to whichever port `port` names. `work` is given the number of acknowledged messages so
-/// far. Returns their ids.
+/// Sends from several threads to the current value of `port` while `work` runs. `work` gets a function that counts the
+/// acknowledged messages. Returns the ids of those messages.
 fn under_load(port: &Mutex<SocketAddr>, work: impl FnOnce(&dyn Fn() -> usize)) -> BTreeSet<String> {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
@@ -221,7 +221,7 @@ fn a_gateway_holds_an_acknowledgement_while_the_route_has_no_master() {
     group.servers[0].kill();
     group.brokers[0].kill();
     assert!(eventually(|| std::net::TcpStream::connect(group.brokers[0].addr).is_err()));
-    // The first call renews the route.
+    // The first call refreshes the cached route, so the second sees a route without a master.
     for _ in 0..2 {
         let begun = std::time::Instant::now();
         assert_ne!(grpc.ack("g", &received[0]), Code::Ok);

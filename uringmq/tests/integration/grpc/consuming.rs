@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 #[test]
 fn settings_come_back_with_the_groups_order_and_retry_policy() {
     let (server, grpc) = serve("grpc-settings", "maxMessageSize=5000", &["t"]);
-    // It has received, so it is known without settings.
+    // This client has called `ReceiveMessage`, so the gateway knows its type although it sent no settings.
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
     server.client().ok(203, &[("consumerGroup", "g")], b"");
     let grpc = Grpc::connect(&server);
@@ -82,7 +82,7 @@ fn a_message_that_has_used_up_its_attempts_is_a_dead_letter() {
         assert!(grpc.receive(&ask("twice", "t")).is_empty());
         !grpc.route("%DLQ%twice").message_queues.is_empty()
     }));
-    // A reader gets it once, however few attempts it allows.
+    // A group that reads the dead-letter topic gets the message, even if it allows no retries.
     create_group(&server, json!({"groupName": "reader", "retryMaxTimes": 0}));
     let dead = grpc.receive_all(&ask("reader", "%DLQ%twice"), 1).remove(0);
     assert_eq!(system(&dead).dead_letter_queue, Some(DeadLetterQueue { topic: "t".into(), message_id: id }));
@@ -115,7 +115,7 @@ fn acknowledgements_that_arrive_together_settle_their_own_messages_only() {
     (0..20).for_each(|nth| drop(grpc.send(&message("t", &nth.to_string(), |_| {}))));
     grpc.receive_all(&ask("g", "t"), 20);
     let brief = ReceiveMessageRequest { invisible_duration: Some(Duration::of_ms(5000)), ..ask("acks", "t") };
-    // The second round is of the retry topic.
+    // In the second round, the messages come from the retry topic.
     for (count, kept) in [(20, &["7", "12", "19"][..]), (3, &["12"])] {
         let entry = |got: &Message| AckMessageEntry {
             receipt_handle: system(got).receipt_handle().to_owned(),
@@ -180,7 +180,7 @@ fn a_long_poll_gets_a_new_message_and_a_cancelled_one_gives_it_back() {
     assert_eq!(body(&wait(read_delivery(stream)).1[0]), "awaited");
 
     drop(hold());
-    // Once this is back, the gateway has seen the cancellation.
+    // Once this call returns, the gateway has seen the cancellation.
     grpc.route("t");
     grpc.send(&message("t", "unseen", |_| {}));
     assert!(eventually(|| server.client().polling("t", "g", -1) == 0));
@@ -256,7 +256,7 @@ fn an_ordered_push_consumer_of_1024_queues_has_calls_left_and_reaches_every_queu
     assert_eq!((body(&got[0]), grpc.ack("o", &got[0])), ("last", Code::Ok));
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
 
-    // The assignments of many topics share the connection.
+    // All of a client's topics share one connection's streams, so more topics mean fewer assignments per topic.
     (1..32).for_each(|nth| server.client().create_topic(&format!("t{nth}"), 1));
     for topic in (1..32).map(|nth| format!("t{nth}")) {
         grpc.await_route(&topic, 1);

@@ -1,4 +1,4 @@
-//! Users, TLS and the memory ceiling on the gRPC port.
+//! Tests access control, TLS and the memory limit on the gRPC port.
 use super::*;
 use crate::operating::Http;
 use crate::security::{add_user, secured};
@@ -8,7 +8,7 @@ fn signing(server: &Process, name: &str, secret: &str) -> Grpc {
     Grpc::through(port_of(server), &Transport::for_client(Some(Credentials::new(name, secret)), true).unwrap())
 }
 
-/// The status of each method that reaches a topic or a group.
+/// Calls each gRPC method that accesses a topic or a group, and returns its name and status code.
 fn every_method(grpc: &Grpc, handle: &str) -> Vec<(&'static str, Code)> {
     let (topic, group, receipt_handle) = (|| Resource::named("t"), || Resource::named("g"), handle.to_owned());
     let entries = vec![AckMessageEntry { receipt_handle: receipt_handle.clone(), ..Default::default() }];

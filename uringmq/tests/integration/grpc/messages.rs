@@ -1,4 +1,4 @@
-//! Sends of every type, and messages between the two protocols.
+//! Tests gRPC sends of every message type, and messages that cross between gRPC and remoting clients.
 use super::*;
 use crate::common::{Pull, props, send_ext};
 use std::io::Write;
@@ -134,7 +134,7 @@ fn a_delayed_message_comes_at_its_time_unless_it_is_recalled() {
     let response: RecallMessageResponse = grpc.call("RecallMessage", &request);
     assert_eq!((response.status.unwrap().code(), response.message_id), (Code::Ok, recalled.message_id));
     let got = grpc.receive_all(&ask("g", "t"), 1).remove(0);
-    // The wheel's precision is a second.
+    // The timer wheel's precision is 1 s.
     assert!(now_ms() >= due_ms - 1000);
     let s = system(&got);
     assert_eq!(
@@ -194,7 +194,7 @@ fn the_higher_priority_comes_first() {
     for priority in [0, 7] {
         grpc.send(&message("t", "x", |s| s.priority = Some(priority)));
     }
-    // Both are in their queues once another group has them.
+    // Receiving both messages with another group ensures that they are in their queues.
     grpc.receive_all(&ask("g", "t"), 2);
     let one = ReceiveMessageRequest { batch_size: 1, ..ask("late", "t") };
     assert_eq!([(); 2].map(|()| system(&grpc.receive_all(&one, 1)[0]).priority), [Some(7), Some(0)]);

@@ -1,4 +1,5 @@
-//! The gRPC gateway, by a plain client of the protocol. `bench-harness/interop/grpc` has the official clients.
+//! Tests the gRPC gateway with a minimal protocol client. `bench-harness/interop/grpc` tests it with the official
+//! clients.
 mod changes;
 mod cluster;
 mod consuming;
@@ -28,7 +29,7 @@ fn wait<T>(work: impl Future<Output = T>) -> T {
     RUNTIME.block_on(async { tokio::time::timeout(std::time::Duration::from_secs(90), work).await.expect("in time") })
 }
 
-/// Of its last start.
+/// The gRPC address that the server logged at its most recent start.
 fn port_of(server: &Process) -> SocketAddr {
     let find =
         || server.log().lines().rev().find_map(|line| line.split_once("gRPC port is open addr=")?.1.parse().ok());
@@ -60,7 +61,7 @@ fn body(message: &Message) -> &str {
     std::str::from_utf8(&message.body).unwrap()
 }
 
-/// A simple consumer's request, which does not wait.
+/// A simple consumer's receive request, without long polling.
 fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         group: Resource::named(group),
@@ -72,7 +73,7 @@ fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
     }
 }
 
-/// A push consumer's request, which does not wait.
+/// A push consumer's receive request, with automatic renewal and without long polling.
 fn ask_renewed(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest { auto_renew: true, ..ask(group, topic) }
 }
@@ -118,7 +119,7 @@ impl Grpc {
         wait(self.0.call(method, request)).unwrap()
     }
 
-    /// Of the first response.
+    /// Calls a method and returns the status of its first response message.
     #[track_caller]
     fn status(&self, method: &str, request: &impl prost::Message) -> Status {
         let first = wait(async { self.0.start(method, request).await?.next::<StatusResponse>().await });
@@ -155,7 +156,7 @@ impl Grpc {
         messages
     }
 
-    /// Polls until it has so many.
+    /// Receives until `count` messages have arrived, and asserts that there are no extra ones.
     #[track_caller]
     fn receive_all(&self, request: &ReceiveMessageRequest, count: usize) -> Vec<Message> {
         let (request, mut all) =
@@ -213,7 +214,7 @@ impl Grpc {
         other
     }
 
-    /// The open stream, and the server's first command.
+    /// Opens a telemetry stream and sends `settings`. Returns the stream and the server's first command.
     fn telemetry(&self, settings: Settings) -> (Stream, TelemetryCommand) {
         let mut stream = wait(self.0.open("Telemetry")).unwrap();
         stream
@@ -224,7 +225,7 @@ impl Grpc {
     }
 }
 
-/// Checks the order of the responses: a status, the messages, the time.
+/// Reads a `ReceiveMessage` stream, and asserts its order: the status, the messages, and the delivery timestamp.
 async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
     let mut contents = Vec::new();
     while let Some(ReceiveMessageResponse { content }) = stream.next().await.unwrap() {
@@ -239,7 +240,8 @@ async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
     (status.clone(), messages.iter().map(message).collect())
 }
 
-/// A server with topics of two queues, each given as `name` or `name:TYPE`. The group `g` has begun on each.
+/// Starts a server with two-queue topics, each given as `name` or `name:TYPE`. Group `g` receives once from each, which
+/// fixes its start offsets.
 fn serve(name: &str, more: &str, topics: &[&str]) -> (Server, Grpc) {
     let server = Server::start(name, &format!("{ON}{more}"));
     let grpc = Grpc::connect(&server);

@@ -1,4 +1,4 @@
-//! The port itself: who opens it, what it does with bad calls, its metrics and its load generator.
+//! Tests the gRPC listener: its defaults, routes, invalid calls, metrics and the load generator.
 use super::*;
 use crate::common::{free_port, test_dir, uringmq};
 use crate::operating::Http;
@@ -93,7 +93,7 @@ fn a_refusal_that_comes_before_the_request_is_sent_can_be_read() {
     let mut nameless = grpc.clone();
     nameless.0.metadata.remove(header::CLIENT_ID);
     let mut stream = wait(nameless.0.open("QueryRoute")).unwrap();
-    // Behind these responses on the same connection, the refusal and the reset of its stream have arrived.
+    // After these round trips on the same connection, the rejection and the reset of its stream have arrived.
     (0..3).for_each(|_| drop(grpc.route("t")));
     stream.send(&QueryRouteRequest::default(), true).unwrap();
     let refusal = wait(stream.next::<StatusResponse>()).unwrap().unwrap();

@@ -6,7 +6,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Dropping it closes its connections.
+/// A TCP proxy that can withhold the server's responses. Dropping it closes its connections.
 pub struct Relay {
     pub address: SocketAddr,
     loss: watch::Sender<()>,
@@ -26,7 +26,7 @@ impl Relay {
         Relay { address, loss, task }
     }
 
-    /// On the connections that are open now.
+    /// Stops forwarding responses on all currently open connections, without closing them.
     pub fn lose_responses(&self) {
         self.loss.send_replace(());
     }

@@ -1,19 +1,19 @@
-//! The renewal of a push consumer's messages, with several gateways and changing connections.
+//! Tests the automatic renewal of a push consumer's receipt handles, with several gateways and changing connections.
 use super::relay::Relay;
 use super::*;
 use crate::operating::Http;
 use crate::several::master;
 use serde_json::json;
 
-/// A renewal may be 8 s late.
+/// Long enough that a message stays invisible even if its renewal is 8 s late.
 const INVISIBLE_MS: i64 = 12_000;
 
 fn renewed(server: &Server) -> usize {
     Http::of(server).metric("uringmq_grpc_renewed_messages", &[]).unwrap() as usize
 }
 
-/// Waits until the broker has redelivered what became visible within an invisible time from now. A message of the topic
-/// `witness` shows that.
+/// Waits until the broker has redelivered every message that becomes visible within `INVISIBLE_MS`. It does so by
+/// waiting for a later redelivery on the topic `witness`.
 fn outlast_invisible_time(grpc: &Grpc) {
     grpc.send(&message("witness", "x", |_| {}));
     let invisible_duration = Some(Duration::of_ms(INVISIBLE_MS + 2000));

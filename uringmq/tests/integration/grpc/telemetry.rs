@@ -15,11 +15,11 @@ fn checks_are_not_used_up_while_a_producer_has_no_stream() {
     assert!(eventually(|| !is_member()));
     grpc.send(&half("open"));
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
-    // That takes many check intervals.
+    // Many check intervals pass before this warning is logged.
     assert!(eventually(|| server.log().contains(WARNING)));
     assert!(!server.log().contains("discarding half message"), "{}", server.log());
 
-    // Settings need not name the topics that their producer has used.
+    // The check must arrive even if the producer's settings do not list the topic that it sent to.
     let (mut stream, _) = grpc.telemetry(publishing("other"));
     let asked: TelemetryCommand = wait(stream.next()).unwrap().unwrap();
     let Some(Command::RecoverOrphanedTransaction(check)) = asked.command else { panic!("{asked:?}") };

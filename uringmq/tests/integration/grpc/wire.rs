@@ -1,4 +1,4 @@
-//! What real clients do below the calls: in TLS, in HTTP/2 and in gRPC's framing.
+//! Tests the transport-level behaviour of real clients: TLS, HTTP/2 and gRPC framing.
 use super::*;
 use crate::common::needs;
 use flate2::read::{GzEncoder, ZlibEncoder};
@@ -19,7 +19,7 @@ const LIST: &str = "127.0.0.1:8081;127.0.0.1:8082";
 /// A connection that sends frames which h2's client would not.
 struct Frames(TcpStream);
 
-/// An HPACK field that does not enter the table.
+/// Encodes an HPACK literal header field that is not added to the dynamic table.
 fn field(name: &str, value: &str) -> Vec<u8> {
     [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
 }
@@ -38,7 +38,7 @@ impl Frames {
         self.0.write_all(&[&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()).unwrap();
     }
 
-    /// `authority` is an encoded field.
+    /// Writes the frames of a `SendMessage` call. `authority` is the HPACK-encoded `:authority` field.
     fn start_send(&mut self, stream: u32, authority: &[u8]) {
         let path = format!("{SERVICE_PATH}SendMessage");
         let others = [(":method", "POST"), (":scheme", "http"), (":path", &path), (header::CLIENT_ID, "c")];
@@ -67,14 +67,15 @@ impl Frames {
 
 #[test]
 fn a_list_of_endpoints_is_accepted_as_the_authority() {
-    /// In Huffman code, `::::::::` and then `;`.
+    /// The HPACK Huffman codes of `::::::::` and, below, of `;`.
     const COLONS: &[u8] = b"\xb9\x72\xe5\xcb\x97\x2e\x5c";
     const SEMICOLON: u8 = 0xfb;
     const NEWEST_OF_TABLE: u8 = 0xbe;
     let (server, _) = serve("grpc-authority", "", &["t"]);
     let mut frames = Frames::connect(&server);
     assert_eq!(frames.send(1, &field(":authority", LIST)), Status::ok());
-    // As Go sends it: in Huffman code, and then by its index. The lengths cover every padding of the filler.
+    // Send the authority as the Go client does: first Huffman-coded, then by its table index. The lengths cover every
+    // padding of the value that the gateway substitutes.
     for (semicolons, stream) in (0..13).zip((3..).step_by(4)) {
         let value = [COLONS, &vec![SEMICOLON; semicolons]].concat();
         let first = [&[0x41, 0x80 | value.len() as u8], &value[..]].concat();
@@ -93,7 +94,7 @@ fn a_list_of_endpoints_is_accepted_as_the_server_name_within_the_tls_settings() 
     {
         let server = Server::start("grpc-server-name", &format!("{ON}{settings}"));
         let words = ["s_client", "-alpn", "h2", "-servername", LIST, "-connect", &port_of(&server).to_string()];
-        // As Go: a key share for the first group only.
+        // Like the Go client, send a key share for the first group only.
         let groups = ["-groups", "X25519:P-256:P-384"];
         let output = std::process::Command::new("openssl").args(words).args(groups).output().unwrap();
         let shown = String::from_utf8_lossy(&output.stdout);

@@ -1,4 +1,5 @@
-//! Probes of the limits of tables and of a send, and of the properties that the broker adds to it.
+//! Tests runtime changes of the limits on topics, groups, queues and sends, and of the properties that the broker adds
+//! to a message.
 use super::Key;
 use crate::common::{Client, Pair, Pop, Pull, Server, eventually, send_ext, stays};
 use crate::faults::full_disk::Frozen;
@@ -69,7 +70,7 @@ fn queue_count(key: &Key) {
     assert_eq!(light(&mut client).code, 0);
 }
 
-/// A batch of 1,000 at one message a second leaves nothing for the rest of the test, on whichever shard.
+/// At a limit of one message per second, a batch of 1,000 exhausts the quota on all shards for the rest of the test.
 fn is_limited(key: &Key, value: &str, other_topic_code: i32) {
     let server = Server::start(&key.dir(), "shards=2");
     let (mut client, mut other, batch) = (server.client(), server.client(), vec![(&b"x"[..], ""); 1000]);
@@ -99,11 +100,12 @@ fn message_size(key: &Key) {
     key.set(&mut client, "1048576");
     client.sent("Large", 0, "", &body);
     assert!(client.pull_all("Large", 0, 0, 1)[0].body == body);
-    // Beyond Apache's frame limit. The topic is new, so the request also passes through the control shard.
+    // This message exceeds Apache's frame limit. The topic is new, so the request also passes through the control
+    // shard.
     key.set(&mut client, "134217728");
     client.sent("Huge", 0, "", &huge);
     assert!(server.stop().success());
-    server.start_again(); // with 65536 again
+    server.start_again(); // `maxMessageSize` is 65536 again
     let mut client = server.client();
     assert!(client.pull_all("Huge", 0, 0, 1)[0].body == huge);
     assert!(client.pop_all(&Pop::of("Huge", "g"), 1)[0].message.body == huge);
@@ -153,7 +155,7 @@ fn flush_timeout(key: &Key) {
     let frozen = Frozen::of(&disk);
     let waiting = std::thread::spawn(move || (client.send("Frozen", 0, "", b"late"), client));
     assert!(stays(|| !waiting.is_finished()));
-    // Its response may wait for the disk, behind the store's own file operations.
+    // Do not wait for the response yet: the update may block behind the store's operations on the frozen disk.
     let update = admin.ask(25, 0, &[], b"syncFlushTimeout=500");
     assert!(eventually(|| waiting.is_finished()), "no response from a frozen disk");
     drop(frozen);

@@ -1,5 +1,5 @@
-//! Verifies every configuration key that is declared to take effect immediately. Each probe observes a running server, changes one key by
-//! request, and observes the difference without a restart.
+//! Verifies every configuration key that is declared to take effect immediately. Each probe observes a running server,
+//! changes one key by request, and observes the difference without a restart.
 use crate::common::{Client, Process, test_dir};
 use crate::faults::full_disk::Disk;
 use std::cell::Cell;
@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use uringmq_proto::settings::key::Effect;
 use uringmq_proto::settings::listed::Listed;
 
-/// The request that changes a server's configuration.
+/// The code of the request that updates the configuration, for each kind of server.
 const BROKER: i32 = 25;
 const NAMESRV: i32 = 318;
 const CONTROLLER: i32 = 1009;
 
-/// The key that a probe is about.
+/// The configuration key under test.
 pub struct Key {
     name: &'static str,
     request: i32,
@@ -31,7 +31,8 @@ impl Key {
         format!("immediate-{}-{}", self.request, self.name)
     }
 
-    /// A filesystem of the probe's own. `None` if the probe is skipped, and then it need not change its key.
+    /// Mounts a small filesystem for the probe. Returns `None` if the probe is skipped, in which case it need not set
+    /// its key.
     pub fn disk(&self) -> Option<Disk> {
         let disk = Disk::mount(&test_dir(&format!("{}-disk", self.dir())));
         if disk.is_none() {
@@ -47,7 +48,7 @@ impl Key {
     }
 }
 
-/// Each server logs an update of its configuration as information, after applying it.
+/// Probes `logLevel`. Every server logs "configuration updated" at INFO level after it has applied an update.
 fn follows_log_level(key: &Key, server: &Process, client: &mut Client) {
     let updates = || server.log().matches("configuration updated").count();
     key.set(client, "warn");
@@ -57,7 +58,7 @@ fn follows_log_level(key: &Key, server: &Process, client: &mut Client) {
     assert_eq!(updates(), 1);
 }
 
-/// Makes a test of each `function => "key"`, and lists the keys in `KEYS`.
+/// Generates a test for each `function => "key"` entry, and lists the keys in `KEYS`.
 macro_rules! probes {
     ($request:ident: $($probe:ident => $key:literal,)*) => {
         pub const KEYS: &[&str] = &[$($key),*];

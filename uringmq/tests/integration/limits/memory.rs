@@ -1,5 +1,6 @@
-//! Clients that stall or flood, under the smallest ceiling: 4 MiB for requests being read, 6 for responses, 4 for sends, and 2 each for
-//! requests in progress and held ones.
+//! Tests clients that stall or flood the broker under the smallest `memoryLimitBytes`. That limit allows 4 MiB for
+//! partly read requests, 6 MiB for responses, 4 MiB for sends, and 2 MiB each for requests in progress and held
+//! requests.
 use crate::common::state::GroupQueue;
 use crate::common::{Client, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, send_ext, stays};
 use std::io::Write;
@@ -8,13 +9,14 @@ use uringmq_proto::command::OwnedCommand;
 const SMALLEST: &str = "memoryLimitBytes=33554432\nshards=2";
 const MIB: usize = 1 << 20;
 
-/// A figure `memory.NAME` of the runtime info.
+/// The value `memory.<name>` from `GET_BROKER_RUNTIME_INFO`.
 fn memory(client: &mut Client, name: &str) -> usize {
     let info: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).unwrap();
     info["table"][format!("memory.{name}")].as_str().unwrap().parse().unwrap()
 }
 
-/// Other shards tell of their part in steps of 64 KiB.
+/// Waits until a memory pool is nearly empty. It may not reach 0, because other shards report their usage in steps of
+/// 64 KiB.
 fn is_freed(client: &mut Client, name: &str) -> bool {
     eventually(|| memory(client, name) <= 128 << 10)
 }
@@ -29,7 +31,8 @@ fn is_busy(answer: &OwnedCommand, resource: &str) -> bool {
     answer.code == 2 && answer.remark.as_ref().is_some_and(|remark| remark.contains(resource))
 }
 
-/// 24 consumers ask for 16 MiB each in this way and read nothing.
+/// 24 consumers each request 16 MiB with `ask` and never read the responses. The broker must close stalled connections
+/// and keep its memory bounded.
 fn stalled_consumers(name: &str, ask: impl Fn(&mut Client, usize, i64)) {
     let server = Server::start(name, SMALLEST);
     let (mut healthy, body) = (server.client(), vec![7; MIB]);
@@ -109,7 +112,8 @@ fn producers_that_stop_in_a_frame_keep_nobody_waiting() {
 fn frames_that_together_exceed_the_memory_all_arrive() {
     let server = Server::start("limits-many-frames", "memoryLimitBytes=33554432\nshards=1");
     server.client().create_topic("Large", 1);
-    // A sender that this machine stops for too long is closed, and one that finds the disk behind is refused.
+    // Retry: the broker closes a sender that the machine stalls for too long, and rejects sends while the disk is
+    // behind.
     let send =
         || eventually(|| server.client().try_send("Large", 0, &vec![4; 2 * MIB]).is_some_and(|sent| sent.code == 0));
     std::thread::scope(|scope| {
@@ -141,7 +145,8 @@ fn stuck_master(name: &str, settings: &str) -> (Pair, Client) {
     (pair, client)
 }
 
-/// Sends `count` messages of 256 KiB and other requests behind them on one connection.
+/// Floods a stalled master with `count` messages of 256 KiB. The excess must get `SYSTEM_BUSY` naming `resource`, while
+/// other requests on that connection still succeed.
 fn flood(name: &str, settings: &str, count: usize, resource: &str) {
     let (pair, mut client) = stuck_master(name, settings);
     (0..count).for_each(|_| _ = client.ask(310, 0, &send_ext("Flood", "0", "", "0"), &vec![6; MIB / 4]));
@@ -150,7 +155,7 @@ fn flood(name: &str, settings: &str, count: usize, resource: &str) {
         std::iter::from_fn(|| client.receive().filter(|answer| answer.opaque != marker)).collect();
     assert!(!refused.is_empty() && refused.iter().all(|answer| is_busy(answer, resource)), "{:?}", refused.first());
     client.heartbeat("g", "Flood", ("TAG", "*"), "CONSUME_FROM_LAST_OFFSET");
-    // The response to a commit would wait for the slave.
+    // Commit one-way, because the response to a commit would wait for the paused slave.
     GroupQueue { group: "g", topic: "Flood", queue: 0 }.commit_one_way(&mut client, 1);
     assert!(eventually(|| client.committed("g", "Flood", 0) == Some(1)));
     assert_eq!(client.pull(&Pull::at("Flood", 0, 0)).code, 0);
@@ -190,7 +195,7 @@ fn the_connection_that_holds_the_most_pulls_is_refused_first() {
 #[test]
 fn connections_beyond_the_limit_are_closed() {
     let server = Server::start("limits-connections", "maxConnections=4");
-    // The broker's own connection to its NameServer is one of them.
+    // The broker's connection to the NameServer in the same process counts toward the limit.
     let mut clients = [(); 4].map(|()| server.client());
     let served = clients.each_mut().map(|client| (client.ask(26, 0, &[], b""), client.receive().is_some()).1);
     assert_eq!(served, [true, true, true, false]);

@@ -1,4 +1,4 @@
-//! The memory ceiling, overload, and tables that grow. `uringmq bench limits` has the figures.
+//! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them.
 mod memory;
 pub mod tables;
 

@@ -1,4 +1,5 @@
-//! Large tables: their journals, their registration in parts, the responses that list them, and a slave's copies.
+//! Tests large topic and group tables: their journals, split registration with the NameServer, list responses, and
+//! copying to a slave.
 use crate::common::{Client, Pair, Server, binary, eventually};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -41,7 +42,7 @@ fn journals(server: &Server) -> [bool; 2] {
     ["topics.json.journal", "subscriptionGroup.json.journal"].map(|file| config(server, file).exists())
 }
 
-/// Makes both tables large enough for a journal, and changes them in every way.
+/// Grows the topic and group tables until changes are journaled, and then applies every kind of change.
 pub fn change_tables(client: &mut Client) {
     create_topics(client, &names("T", 300, 3));
     create_groups(client, &names("g", 300, 3));
@@ -62,7 +63,7 @@ pub fn has_journaled_changes(server: &Server) -> bool {
 /// A server that was killed with changes of every kind in both journals.
 fn killed(name: &str) -> Server {
     let mut server = Server::stopped(name, "shards=2");
-    // A fold may come just before the kill.
+    // Retry, because the broker may merge the journals into the JSON files just before the kill.
     let has_journals = (0..10).any(|_| {
         let _ = fs::remove_dir_all(server.store());
         server.start_again();
@@ -90,7 +91,7 @@ fn verify_files(server: &Server) {
     verify_tables(&parse(&text("topics.json")).unwrap(), &parse(&text("subscriptionGroup.json")).unwrap());
 }
 
-/// Starts the server, which must serve the changes of [`change_tables`] and fold its journals.
+/// Starts the server, which must serve the changes of [`change_tables`] and merge its journals into the JSON files.
 pub fn verify(server: &mut Server) {
     server.start_again();
     let mut client = server.client();
@@ -166,7 +167,7 @@ fn a_table_is_registered_in_parts_and_known_topics_follow_a_change_of_permission
     assert!(eventually(|| all_have(4)));
 }
 
-/// Long names bring the responses beyond a frame with fewer entries.
+/// Long names make the tables exceed the frame size limit with fewer entries.
 #[test]
 fn tables_beyond_a_frame_are_listed_and_copied() {
     const COUNT: usize = 26_000;

@@ -1,4 +1,4 @@
-//! `uringmq admin` where it needs more than one server, and the rest of the command line that operators use.
+//! Tests `uringmq admin` against running servers, and other commands and flags that operators use.
 use super::{admin, try_admin};
 use crate::common::{Pull, Running, Server, eventually, free_port, test_dir, uringmq};
 use crate::failover::group::{Group, NAME};

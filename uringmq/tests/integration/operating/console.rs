@@ -1,4 +1,4 @@
-//! Who may call the console's API, and what it finds.
+//! Tests access control for the web console's API, and its diagnosis of consumer groups.
 use super::{Http, admin};
 use crate::common::{Client, Pull, Server, eventually};
 use crate::faults::retry::send_back;
@@ -9,7 +9,7 @@ use uringmq_security::Transport;
 
 pub const PAGE: &str = "X-Requested-With: uringmq";
 
-/// The header of the session, or the status of the refusal.
+/// Logs in to the console. Returns the session's `Authorization` header, or the HTTP status on failure.
 pub fn log_in(http: &Http, user: &str, password: &str) -> Result<String, u16> {
     let (status, body) = http.call("POST /api/login", &[PAGE], &format!("user={user}&password={password}"));
     let body: Value = serde_json::from_str(&body).unwrap();
@@ -22,7 +22,7 @@ fn result(http: &Http, path: &str) -> Value {
     serde_json::from_str::<Value>(&body).unwrap()["result"].take()
 }
 
-/// Group `g` gets a dead letter; the form that resends it.
+/// Creates a dead letter for group `g`, and returns the form body for `POST /api/resend` that resends it.
 pub fn bury(server: &Server, client: &mut Client) -> String {
     client.create_topic("T", 1);
     client.sent("T", 0, "", b"secret body");

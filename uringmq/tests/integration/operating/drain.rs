@@ -1,4 +1,4 @@
-//! `uringmq admin drain`.
+//! Tests `uringmq admin drain`, which stops sends to a broker and reports when it is safe to shut down.
 use super::{admin, try_admin};
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::json_of;

@@ -1,4 +1,5 @@
-//! A group's lag, in every place that reports it, and what retention removes of it.
+//! Tests that metrics, `uringmq admin`, the console and the statistics requests agree on a group's lag, and that
+//! expired unconsumed messages are reported.
 use super::{Http, admin};
 use crate::common::lite::pop_ext;
 use crate::common::{Client, Pop, Pull, Server, eventually, now_ms, props};
@@ -28,7 +29,8 @@ fn assert_lag(server: &Server, expected: [i64; 2]) {
     assert_lag_in(server, "queues", expected);
 }
 
-/// `table` is the part of `admin lag` that is compared.
+/// Asserts that every source reports `expected` as the lag and in-flight count of `g`. `table` selects the part of the
+/// `admin lag` output to compare.
 #[track_caller]
 fn assert_lag_in(server: &Server, table: &str, expected: [i64; 2]) {
     let of_rows = |rows: &Value| {
@@ -119,7 +121,7 @@ fn messages_that_expire_unconsumed_are_logged_and_counted() {
     client.create_topic("Filler", 1);
     client.ok(352, &[("group", "current")], b"");
     let body = vec![7; 400_000];
-    // Two in each of two segments.
+    // Fill two segments with two messages each.
     for _ in 0..4 {
         client.sent("T", 0, &props(&[("INNER_MULTI_DISPATCH", "%LMQ%a")]), &body);
     }
@@ -131,7 +133,7 @@ fn messages_that_expire_unconsumed_are_logged_and_counted() {
         client.sent("Filler", 0, "", &body);
     }
     assert!(eventually(|| client.bounds("T", 0) == (4, 4)), "{}", server.log());
-    // The popped message is still owed.
+    // The popped but unacknowledged message outlives its segment and still counts as lag.
     assert_lag(&server, [1, 1]);
     let http = Http::of(&server);
     let expired = |group| http.metric("uringmq_consumer_expired_messages_total", &[("consumer_group", group)]);

@@ -1,4 +1,4 @@
-//! The log's format, and its summaries.
+//! Tests the JSON log format and the summarizing of repeated warnings.
 use crate::common::{Pair, Server, eventually};
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! `/metrics`, `/healthz` and `/readyz` of the three servers.
+//! Tests `/metrics`, `/healthz` and `/readyz` of the broker, the NameServer and the controller.
 use super::{Http, PROM};
 use crate::common::halves::{COMMIT, ROLLBACK, end, send_half};
 use crate::common::{Node, Pair, Pop, Pull, Server, eventually, free_port, test_dir};
@@ -166,7 +166,7 @@ fn a_port_in_use_only_warns() {
     server.check_healthy("a port in use");
 }
 
-/// With `UPDATE=1` the table is written.
+/// With `UPDATE=1`, regenerates the table in `docs/monitoring.md` instead of checking it.
 #[test]
 fn the_manual_lists_the_metrics() {
     const MARK: &str = "<!-- The rest is generated: UPDATE=1 cargo test --test integration lists_the_metrics -->\n";

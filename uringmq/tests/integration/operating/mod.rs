@@ -1,5 +1,5 @@
-//! What operators use: the HTTP port, `uringmq admin` and the log. `bench-harness/interop/operations` adds a browser, promtool, mqadmin
-//! and Apache's broker.
+//! Tests the operator interfaces: the HTTP port, `uringmq admin` and the log. `bench-harness/interop/operations` adds
+//! tests with a browser, promtool, mqadmin and the Apache broker.
 mod admin;
 pub mod console;
 mod drain;
@@ -20,14 +20,14 @@ use uringmq_security::tls::blocking::Stream;
 
 pub const PROM: &str = "metricsExporterType=PROM\nmetricsPromExporterHost=127.0.0.1\nmetricsPromExporterPort=0\n";
 
-/// A server's HTTP port.
+/// A minimal client for a server's HTTP port.
 pub struct Http {
     addr: SocketAddr,
     transport: Arc<Transport>,
 }
 
 impl Http {
-    /// Of its last start.
+    /// A client for the HTTP address that the server logged at its most recent start.
     pub fn of(server: &Process) -> Self {
         let find =
             || server.log().lines().rev().find_map(|line| line.split_once("HTTP port is open addr=")?.1.parse().ok());
@@ -35,7 +35,7 @@ impl Http {
         Http { addr: find().unwrap(), transport: Arc::default() }
     }
 
-    /// The status and the body. `headers` may replace Host.
+    /// Sends a request such as `GET /path`, and returns the status and the body. `headers` may override `Host`.
     pub fn call(&self, line: &str, headers: &[&str], body: &str) -> (u16, String) {
         let socket = TcpStream::connect(self.addr).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -71,7 +71,7 @@ impl Http {
     }
 }
 
-/// `line` is split at its spaces.
+/// Runs `uringmq admin` with `line` split at spaces.
 fn try_admin(namesrv: SocketAddr, line: &str) -> Output {
     uringmq().arg("admin").args(line.split(' ')).args(["-n", &namesrv.to_string()]).output().unwrap()
 }

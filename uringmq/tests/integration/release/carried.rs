@@ -1,5 +1,5 @@
-//! A killed broker's store with what format 3 added: waiting and popped messages that have outlived their segments,
-//! the generation of a recreated topic, and a reset that no consumer has taken.
+//! Tests a killed broker's store with the additions of format 3: pending and popped messages that have outlived their
+//! segments, the generation of a recreated topic, and an offset reset that no consumer has seen yet.
 use super::store::{HOUR_S, expect, send_named};
 use super::{End, NOTES, check_store, export, fixtures, read_notes, rewind_clock, unpack, write_notes, writer};
 use crate::common::halves::{self, COMMIT, Half};

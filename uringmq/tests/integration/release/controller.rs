@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 const ALIVE_MS: u64 = 600_000;
-/// Changes between two snapshots, while `write` wants one.
+/// Values of `controllerSnapshotEntries` that do and do not trigger a snapshot during a test.
 const SNAPSHOT_EARLY: u64 = 4;
 const SNAPSHOT_NEVER: u64 = 1000;
 
-/// Starts it, and returns a connection on which broker 1 of both groups is alive.
+/// Starts the controller, and returns a connection that keeps broker 1 of both groups alive.
 fn start(process: &mut Process, snapshot_entries: u64) -> Client {
     let addr = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let conf = format!(
@@ -31,7 +31,7 @@ fn address(id: i64) -> String {
     format!("127.0.0.1:{id}")
 }
 
-/// Three brokers, of which 1 is master and 1 and 2 are in sync.
+/// Registers three brokers, with broker 1 as master and brokers 1 and 2 in the SyncStateSet.
 fn form(client: &mut Client, group: &str) {
     for id in 1..=3 {
         apply_id(client, group, id, &address(id));

@@ -1,5 +1,5 @@
-//! A killed broker's store with the files that format 2 added: table journals, users and policies, a ring, compacted
-//! messages, `keptQueueEnds.json` and a commit log in two directories.
+//! Tests a killed broker's store with the files that format 2 added: metadata journals, users and policies, the
+//! shared-memory ring buffer, compacted messages, `keptQueueEnds.json` and a commit log in two directories.
 use super::{End, check_store, export, fixtures, rewind_clock, unpack, write_notes, writer};
 use crate::common::{Client, Server};
 use crate::compaction::{self, SEGMENT_BYTES};
@@ -16,7 +16,7 @@ use uringmq_security::signature::Credentials;
 
 const NAME: &str = "store-features";
 const LOG_DIRS: [&str; 2] = ["store/commitlog", "second-log"];
-/// The copy of the ring in the fixture.
+/// The name of the fixture's copy of the shared-memory ring buffer.
 const RING: &str = "ring";
 const KEPT_ENDS: &str = "store/config/keptQueueEnds.json";
 const EXPIRED_QUEUES: &str = "store/consumequeue/Expired";
@@ -39,7 +39,7 @@ fn as_super_user() -> impl Sized {
     Client::log_in(Transport::for_client(Some(Credentials::new("root", "root-s3cret")), false).unwrap())
 }
 
-/// Each of these needs a segment of its own.
+/// Two bodies that are too large to share a segment.
 fn spread_bodies() -> [Vec<u8>; 2] {
     [1, 2].map(|byte| vec![byte; SEGMENT_BYTES / 2])
 }
@@ -49,7 +49,7 @@ fn segment_of(server: &Server, offset: u64) -> PathBuf {
     LOG_DIRS.iter().map(|dir| server.dir.join(dir).join(&name)).find(|path| path.exists()).expect("a segment")
 }
 
-/// Writes a user, and messages that then leave the log.
+/// Creates a user, sends messages, and expires them from the commit log.
 fn write_history(server: &mut Server) {
     server.start_again();
     let mut client = server.client();
@@ -89,7 +89,7 @@ fn write(server: &mut Server, rings: &TempDir) {
     ring::undo_write(&segment_of(server, sent[1]), &ring, sent[1]);
     fs::copy(&ring, server.dir.join(RING)).unwrap();
     fs::remove_file(ring).unwrap();
-    // This is what a crash leaves between the removal of the queue's old files and the creation of the new one.
+    // Simulate a crash between the removal of the queue's old files and the creation of the new one.
     fs::remove_dir_all(server.dir.join(EXPIRED_QUEUES)).unwrap();
     fs::rename(kept_ends, server.dir.join(KEPT_ENDS)).unwrap();
     write_notes(server, json!({}));
@@ -154,7 +154,7 @@ fn a_released_store_with_every_feature_opens_whole() {
 #[test]
 fn a_newly_written_store_with_every_feature_passes_the_same_checks() {
     let _login = as_super_user();
-    // The broker may fold its journals just before the kill.
+    // Retry, because the broker may merge its journals into the JSON files just before the kill.
     let written = (0..10).find_map(|_| {
         let (mut server, rings) = stopped("release-new-features");
         let this_build = std::mem::replace(&mut server.binary, writer());

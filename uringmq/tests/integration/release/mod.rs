@@ -1,4 +1,5 @@
-//! Every later build must open all data stored by a release. `tests/fixtures/README.md` describes the fixtures and how to add one.
+//! Every later build must open all data stored by a release. `tests/fixtures/README.md` describes the fixtures and how
+//! to add one.
 //!
 //! Each submodule for stored data has a `write`, which fills a directory through a server, and a `verify`, which checks
 //! that this build serves all of that data. `verify` runs on every fixture and on what this build writes, which keeps
@@ -19,10 +20,10 @@ use uringmq_bench::Clock;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 const NEWEST_FORMAT: u32 = 4;
-/// What clients remember of a store: when it was written, and the handles of what they left open.
+/// The fixture's file of client-side state: the time of writing, and the handles of open transactions and pops.
 const NOTES: &str = "notes.json";
 
-/// Environment: a released binary that writes instead of this build, and the directory that receives its fixtures.
+/// The environment variables for generating fixtures: the released binary that writes them, and the output directory.
 const WRITER_KEY: &str = "FIXTURE_WRITER";
 const OUTPUT_KEY: &str = "FIXTURE_OUTPUT";
 
@@ -53,12 +54,12 @@ fn writer() -> PathBuf {
     std::env::var_os(WRITER_KEY).map_or_else(|| binary().into(), PathBuf::from)
 }
 
-/// `None` unless fixtures are being made.
+/// The directory for new fixtures, or `None` if none are being generated.
 fn output_dir() -> Option<PathBuf> {
     std::env::var_os(OUTPUT_KEY).map(PathBuf::from)
 }
 
-/// The files of this name, one of each format from `first_format` on.
+/// The paths of the fixture `file` in every format from `first_format` to the newest.
 fn fixtures(first_format: u32, file: &str) -> Vec<PathBuf> {
     (first_format..=NEWEST_FORMAT).map(|format| format!("{FIXTURES}/format-{format}/{file}").into()).collect()
 }
@@ -72,7 +73,7 @@ fn read_notes(server: &Process) -> Value {
     serde_json::from_slice(&std::fs::read(server.dir.join(NOTES)).expect("the notes")).expect("JSON")
 }
 
-/// Sets the server's clock to the moment after the writer's end, so that no result depends on the age of the fixture.
+/// Sets the server's clock to just after the fixture was written, so that no result depends on the fixture's age.
 /// Returns the clock and its shift in seconds.
 fn rewind_clock(server: &mut Process) -> (Clock, i64) {
     let shift_s = (read_notes(server)["writtenMs"].as_i64().expect("a time") - now_ms()) / 1000 + 1;
@@ -96,7 +97,8 @@ fn tar(dir: &Path, action: &str, archive: &Path, more: &[&str]) {
     assert!(output.status.success(), "{}: {}", archive.display(), String::from_utf8_lossy(&output.stderr));
 }
 
-/// The files keep their modification times, by which the broker tells a table that was edited from one that decayed.
+/// Unpacks a fixture and preserves modification times, which the broker uses to distinguish an edited metadata file
+/// from a corrupted one.
 pub fn unpack(archive: &Path, into: &Path) {
     tar(into, "-xzf", archive, &["--no-same-owner", "--warning=no-timestamp"]);
 }

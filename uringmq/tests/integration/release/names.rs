@@ -23,7 +23,7 @@ fn record(file: &str, observe: impl FnOnce(&Path) -> Names) {
     }
 }
 
-/// What the fixtures called `file` have and `now` lacks.
+/// Lists the names that are in a released fixture `file` but not in `now`.
 fn missing(file: &str, now: &Names) -> Vec<String> {
     let released = String::from_iter(fixtures(2, file).iter().map(|path| fs::read_to_string(path).expect(file)));
     assert!(!released.is_empty(), "{file}");
@@ -74,7 +74,7 @@ fn keys(binary: &Path) -> Names {
 /// A server with a topic `T`, and a group `g` that lags and has a dead letter.
 struct Site {
     http: Http,
-    /// The form that resends the dead letter.
+    /// The form body for `POST /api/resend` that resends the dead letter.
     resend: String,
     message_id: String,
     _server: Server,

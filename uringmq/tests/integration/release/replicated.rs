@@ -1,5 +1,5 @@
-//! A killed slave's store with what format 4 added: a saved position in the state log, and changes of every kind that
-//! only the log has.
+//! Tests a killed slave's store with the additions of format 4: a saved position in the state log, and state changes of
+//! every kind that exist only in that log.
 use super::store::{HOUR_S, expect, send_named};
 use super::{NOTES, export, fixtures, rewind_clock, unpack, write_notes, writer};
 use crate::common::state::{LOG_ONLY, assert_success};

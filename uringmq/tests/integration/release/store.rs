@@ -5,7 +5,7 @@ use crate::common::{Client, Message, Pop, Popped, Server, props};
 use crate::faults::restart::{wait_for_end, wait_for_persist};
 use serde_json::{Value, json};
 
-/// Small files, so that the log and the queues span several. Whatever waits, waits for an hour.
+/// Files are small, so that the commit log and the queues span several. All pending messages are due in one hour.
 const SETTINGS: &str = "storePathRootDir=store\nbrokerName=broker-a\nshards=2\nmappedFileSizeCommitLog=32768\n\
     mappedFileSizeConsumeQueue=400\nmapperFileSizeBatchConsumeQueue=460\nmappedFileSizeTimerLog=4096\nmaxHashSlotNum=100\n\
     maxIndexNum=400\nmessageDelayLevel=1s 1h\nflushConsumerOffsetInterval=100\ntransactionTimeOut=3600000\n\
@@ -14,7 +14,7 @@ pub(super) const HOUR_S: i64 = 3600;
 const GROUP: &str = "readers";
 const PRODUCERS: &str = "producers";
 const KV: [(&str, &str); 2] = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "Plain")];
-/// In each of the two queues of `Plain`.
+/// The number of messages in each of the two queues of the topic `Plain`.
 const PLAIN_COUNT: usize = 40;
 
 fn plain(queue: i32, number: usize) -> (String, String) {
@@ -39,14 +39,15 @@ fn bodies(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
 }
 
-/// Waits until queue 0 of `topic` is as long as `want`; it must hold exactly that.
+/// Waits until queue 0 of `topic` has `want.len()` messages, and asserts that their bodies are exactly `want`.
 pub(super) fn expect(client: &mut Client, topic: &str, want: &[&str]) {
     wait_for_end(client, topic, 0, want.len() as i64);
     assert_eq!(client.bounds(topic, 0), (0, want.len() as i64), "{topic}");
     assert_eq!(bodies(&client.pull_all(topic, 0, 0, want.len())), want, "{topic}");
 }
 
-/// What is finished before a clean stop, so that a later kill repeats none of it.
+/// Writes metadata and completed deliveries. A clean stop follows, so that a later kill repeats none of those
+/// deliveries.
 fn write_history(server: &Server) {
     let mut client = server.client();
     client.create_topic("Plain", 2);
@@ -90,7 +91,7 @@ fn write(server: &mut Server, end: End) {
     let popped = client.pop(&Pop { count: 3, invisible_ms: HOUR_S * 1000, ..Pop::of("Popped", GROUP) });
     assert_eq!(popped.bodies(), ["abandoned", "acknowledged", "in-flight"]);
     client.acked(GROUP, &popped.messages[0]);
-    send_plain(&mut client, PLAIN_COUNT / 2..PLAIN_COUNT); // after a kill only the log has these
+    send_plain(&mut client, PLAIN_COUNT / 2..PLAIN_COUNT); // After a kill, these messages exist only in the commit log.
     end.apply(server);
 
     write_notes(server, json!({"openHalf": [open.offset, open.phy], "handle": popped.messages[1].handle}));
@@ -123,7 +124,8 @@ fn verify(server: &mut Server) {
     let mut client = server.client();
     verify_tables_and_plain_messages(server, &mut client);
 
-    // Nothing comes early or twice, and clients finish what they began with the release.
+    // No message is delivered early or twice, and clients can finish the transactions and pops that they began with the
+    // old release.
     expect(&mut client, "Delayed", &["delivered"]);
     expect(&mut client, "Timed", &["delivered"]);
     let open = Half { offset: number(&notes["openHalf"][0]), phy: number(&notes["openHalf"][1]), key: "open".into() };
@@ -135,7 +137,7 @@ fn verify(server: &mut Server) {
     let handle = notes["handle"].as_str().expect("a handle").to_owned();
     client.acked(GROUP, &Popped { handle, offset: 1, ..unread.messages[0].clone() });
 
-    // All that waits comes when it is due.
+    // Advance the clock: every pending message must be delivered or checked.
     let mut producer = server.client();
     halves::join(&mut producer, PRODUCERS);
     clock.set(shift_s + HOUR_S + 10).expect("set");

@@ -6,7 +6,7 @@ fn lists(client: &mut Client, name: &str) -> [bool; 2] {
     [21, 201].map(|code| String::from_utf8_lossy(&client.ok(code, &[], b"").body).contains(&format!("\"{name}\"")))
 }
 
-/// A topic and a group.
+/// Creates a topic and a consumer group with the same name.
 fn create(client: &mut Client, name: &str) {
     client.create_topic(name, 2);
     client.ok(200, &[], format!(r#"{{"groupName":"{name}"}}"#).as_bytes());

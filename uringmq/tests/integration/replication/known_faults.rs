@@ -1,11 +1,11 @@
-//! Known replication faults (H* in `docs/known-faults.md`), tested with raw connections to the HA port.
+//! Regression tests for replication faults known from RocketMQ deployments, using raw connections to the HA port.
 use super::{FLUSH_SLAVE_TIMEOUT, TOPIC, WAITING, number, number_of, until};
 use crate::common::{Client, Pair, props, send_ext};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Two copies wanted, and no slave of ours.
+/// Settings for a master that requires two replicas, for tests that start no real slave.
 const ALONE: &str = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300";
 
 fn ha_port(pair: &Pair) -> SocketAddr {
@@ -16,7 +16,7 @@ fn report(slave: &mut TcpStream, offset: i64) -> std::io::Result<()> {
     slave.write_all(&offset.to_be_bytes())
 }
 
-/// The end of the connection, whatever was sent before.
+/// Discards incoming data until the connection ends. Returns whether the master closed or reset it.
 fn dropped(slave: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
     loop {
@@ -34,7 +34,7 @@ fn unacknowledged(client: &mut Client, what: &str) {
     assert_eq!(sent.code, FLUSH_SLAVE_TIMEOUT, "{what}: {sent:?}");
 }
 
-/// H01: a replica that reports more than the master has makes it take later sends for replicated.
+/// A replica that reports an offset beyond the master's log must not make later sends count as replicated.
 #[test]
 fn what_a_replica_cannot_have_counts_for_nothing() {
     let mut pair = Pair::new("replication-h01", "", ALONE);
@@ -49,7 +49,7 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
         assert!(dropped(&mut slave), "{lie}");
         unacknowledged(&mut client, &format!("{lie} as the first report"));
     }
-    // Honest at first.
+    // An invalid offset is also rejected after a valid first report.
     for lie in [i64::MAX, 1 << 40] {
         let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
         report(&mut slave, number_of(&mut client)).expect("sent");
@@ -57,7 +57,7 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
         assert!(dropped(&mut slave), "{lie}");
         unacknowledged(&mut client, &format!("{lie} as the second report"));
     }
-    // An empty one is sent the last segment, and has nothing of it before it says so.
+    // A replica that reports 0 is sent the last segment, but counts as having none of it until it reports again.
     let mut empty = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
     report(&mut empty, 0).expect("sent");
     let mut head = [0; 12];
@@ -66,7 +66,8 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
     assert!(!pair.master.log().contains("panic"));
 }
 
-/// H01, the kind: a replica has nothing of the log but what it was sent, be it as honest in its first report as it likes.
+/// A report of an offset that the master has not yet sent to that replica must not count, even after a valid first
+/// report.
 #[test]
 fn what_a_replica_was_not_sent_counts_for_nothing() {
     let mut pair = Pair::new("replication-h01-unsent", "", &ALONE.replace("300", "2000"));
@@ -75,7 +76,7 @@ fn what_a_replica_was_not_sent_counts_for_nothing() {
     client.create_topic(TOPIC, 1);
     let unwaited = props(&[("WAIT", "false")]);
     let body = vec![7; 100_000];
-    // More than the buffers of a socket hold.
+    // Send more data than the socket buffers can hold.
     for _ in 0..320 {
         client.sent(TOPIC, 0, &unwaited, &body);
     }
@@ -84,7 +85,7 @@ fn what_a_replica_was_not_sent_counts_for_nothing() {
     let mut head = [0; 12];
     slave.read_exact(&mut head).expect("the log");
     assert_eq!(head[..8], 1_i64.to_be_bytes(), "it is fed from where it asked");
-    // It reads no more, and says that it has a message as soon as the master has.
+    // The replica stops reading, but reports the next message as soon as the master has stored it.
     let mut at_master = pair.master.client();
     let before = number_of(&mut at_master);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"nobody has it");
@@ -94,7 +95,8 @@ fn what_a_replica_was_not_sent_counts_for_nothing() {
     until("the master's word", || pair.master.log().contains("the commit logs have diverged").then_some(()));
 }
 
-/// H01, the kind: a replica that connects anew, its old connection still open, is one copy; two that were both sent a message are two.
+/// A replica that reconnects while its old connection is still open must not count twice. So a connection counts only
+/// for messages that were sent on it.
 #[test]
 fn three_copies_need_two_replicas_not_two_connections() {
     let mut pair =
@@ -118,7 +120,7 @@ fn three_copies_need_two_replicas_not_two_connections() {
     assert_eq!(client.answer_to(opaque).code, 0);
 }
 
-/// Reads the next frame that is no heartbeat, and reports its end.
+/// Reads the next data frame, skipping heartbeats, and reports its end offset.
 fn confirm_next(slave: &mut TcpStream) {
     let (mut at, mut bytes) = ([0; 8], [0; 4]);
     while bytes == [0; 4] {
@@ -129,7 +131,7 @@ fn confirm_next(slave: &mut TcpStream) {
     report(slave, i64::from_be_bytes(at) + i64::from(bytes)).expect("sent");
 }
 
-/// H03: an idle pair loses its connection every haHousekeepingInterval.
+/// `haHousekeepingInterval` must close only connections without reports, not those that merely have no new data.
 #[test]
 fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     let quick = format!("{ALONE}\nhaSendHeartbeatInterval=100\nhaHousekeepingInterval=4000");
@@ -141,7 +143,7 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     let end = number_of(&mut client);
     let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
     slave.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
-    // 110 heartbeats are nearly three times the interval.
+    // 110 heartbeats take nearly three times `haHousekeepingInterval`.
     for n in 0..110 {
         report(&mut slave, end).expect("an open connection");
         let mut head = [0; 12];
@@ -153,7 +155,8 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     until("the master's word", || pair.master.log().contains("it reported nothing for 4s").then_some(()));
 }
 
-/// H03, with a slave of ours: what it hears and says while nothing is sent keeps both ends content.
+/// Between a real master and slave, heartbeats and reports keep an idle connection open beyond
+/// `haHousekeepingInterval`.
 #[test]
 fn an_idle_pair_stays_connected() {
     let mut pair =

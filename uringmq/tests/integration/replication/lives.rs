@@ -1,7 +1,8 @@
 //! Checks a slave's view of topics that are deleted and recreated on its master.
 use super::*;
 
-/// Waits until the queue is the life of `count` messages, each of which has that number as its body.
+/// Waits until the slave's queue holds exactly `count` messages whose body is the byte `count`, which identifies the
+/// topic's generation.
 fn has(slave: &Node, topic: &str, count: u8) {
     let mut client = slave.client();
     until(&format!("the life of {count} messages at the slave"), || {
@@ -10,7 +11,8 @@ fn has(slave: &Node, topic: &str, count: u8) {
     });
 }
 
-/// Only the log tells a slave that a lite topic ended at its master: while it follows, and several times in one piece.
+/// A slave learns only from the commit log that a lite topic was deleted and recreated. This must work while it is
+/// connected, and for several generations in one catch-up.
 #[test]
 fn a_slave_follows_a_lite_topic_through_its_lives() {
     const QUEUE: &str = "%LMQ%$P$a";
@@ -59,7 +61,7 @@ fn lite_topics_end_at_a_slave_that_never_saw_their_parent_in_a_table() {
     assert_eq!(count("%LMQ%$gone$a"), 0);
 }
 
-/// The master's table is the same before and after, so that only the offsets in the log tell.
+/// The topic's configuration is the same before and after, so the slave cannot detect the recreation by comparing it.
 #[test]
 fn a_slave_serves_the_new_messages_of_a_topic_that_was_made_anew_while_it_was_away() {
     let mut pair = Pair::new("replication-anew", "slaveTablesPeriodMs=1000", "brokerRole=ASYNC_MASTER");

@@ -1,5 +1,5 @@
-//! Replication between a UringMQ master and slave. Messages acknowledged with inSyncReplicas=2 are on the slave, whichever broker is
-//! killed, and the slave's log is byte-identical to the master's.
+//! Replication between a UringMQ master and slave. Messages acknowledged with inSyncReplicas=2 are on the slave,
+//! whichever broker is killed, and the slave's log is byte-identical to the master's.
 mod deletions;
 mod known_faults;
 mod lives;
@@ -16,9 +16,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 pub const TOPIC: &str = "copied";
-/// Each send waits for the slave, however long that takes to be in step.
+/// Master settings under which each send waits for the slave, with a timeout long enough for it to connect and catch
+/// up.
 pub const WAITING: &str = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
-/// Makes a slave copy tables as it does from Apache's broker.
+/// Makes a slave poll the master for metadata, as it does with an Apache master, instead of using the state log.
 const POLLING: &str = "replicateState=false";
 const FLUSH_SLAVE_TIMEOUT: i32 = 12;
 const SYSTEM_BUSY: i32 = 2;
@@ -26,7 +27,7 @@ const TOPIC_NOT_EXIST: i32 = 17;
 const PULL_NOT_FOUND: i32 = 19;
 const PULL_RETRY_IMMEDIATELY: i32 = 20;
 const PULL_OFFSET_MOVED: i32 = 21;
-/// For what a slave copies now and then.
+/// The timeout for a slave to reach an expected state.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn number(client: &mut Client, code: i32, field: &str) -> i64 {
@@ -37,7 +38,7 @@ pub fn number(client: &mut Client, code: i32, field: &str) -> i64 {
     digits.parse().unwrap_or_else(|_| panic!("{field} in {text}"))
 }
 
-/// Messages of a queue as a slave serves them, from `offset` on, once it has up to `end`.
+/// Pulls a queue from the slave, from `offset` to at least `end`, waiting for messages that it has not copied yet.
 pub fn pulled(slave: &Node, queue: i32, offset: i64, end: i64) -> Vec<Message> {
     let mut client = slave.client();
     let mut all = Vec::new();
@@ -55,7 +56,8 @@ pub fn pulled(slave: &Node, queue: i32, offset: i64, end: i64) -> Vec<Message> {
     all
 }
 
-/// The logs of both, where both have them, are the same; the slave's begins at `from`.
+/// Asserts that the master's and the slave's commit logs are identical in `from..end`. `from` must be the start of a
+/// segment.
 fn same_logs(pair: &Pair, from: u64, end: u64) {
     let mut compared = 0;
     for start in (from..end).step_by(1 << 20) {
@@ -133,7 +135,7 @@ fn a_slave_copies_the_log_to_the_byte_in_step_behind_and_after_a_kill() {
     client.create_topic(TOPIC, 4);
     let body = vec![7; 3000];
     for n in 0..400 {
-        client.sent(TOPIC, n % 4, "", &body); // over the end of a segment
+        client.sent(TOPIC, n % 4, "", &body); // crosses a segment boundary
     }
     assert!(pair.slave.stop().success());
     let unwaited = crate::common::props(&[("WAIT", "false"), ("KEYS", "behind")]);
@@ -163,7 +165,8 @@ fn a_slave_copies_the_log_to_the_byte_in_step_behind_and_after_a_kill() {
     assert_eq!((code, by_key.len()), (0, 32), "the slave has an index of its own");
 }
 
-/// Most of the backlog is read from the log; the slave is killed on its way.
+/// A slave catches up while a producer keeps sending, and is killed twice meanwhile. The small tail cache makes the
+/// master read most of the backlog from disk.
 fn catches_up_beside_a_producer(name: &str, settings: &str) {
     let mut pair = Pair::new(name, &format!("tailCacheBytes=1048576\n{settings}"), "");
     pair.master.start();
@@ -241,7 +244,8 @@ fn an_empty_slave_begins_with_the_last_segment() {
     readers_before_its_first(&mut pair, first);
 }
 
-/// A slave that has not all of a queue sends nobody over what its master has, unless it is told to.
+/// A slave that lacks part of a queue must not move a consumer's offset past messages that its master has, unless
+/// `offsetCheckInSlave` is set.
 fn readers_before_its_first(pair: &mut Pair, first: i64) {
     let mut slave = pair.slave.client();
     let before = Pull { suspend_ms: 50, ..Pull::at(TOPIC, 0, 3) };
@@ -267,7 +271,7 @@ fn readers_before_its_first(pair: &mut Pair, first: i64) {
     assert_eq!((found.messages[0].queue_offset, found.code), (first, 0));
 }
 
-/// Where the master's log ends.
+/// The maximum offset of the master's commit log.
 fn number_of(client: &mut Client) -> i64 {
     number(client, 907, "masterCommitLogMaxOffset")
 }
@@ -299,12 +303,12 @@ fn copies_the_tables(name: &str, mode: &str) {
         (got.code == 0).then_some(got)
     });
     assert_eq!(got.messages[0].body, b"one");
-    // With nobody to send it to, the slave holds a reader itself.
+    // With no master to redirect to, the slave holds the pull itself.
     until("a held pull", || {
         (slave.pull(&Pull { suspend_ms: 100, ..Pull::at(TOPIC, 2, 1) }).code == PULL_NOT_FOUND).then_some(())
     });
 
-    // A deletion is for good there too, also when all queues have to be built again from the log.
+    // The topic stays deleted on the slave, even when all queues are rebuilt from the commit log.
     let noted = pair.slave.store().join("config/deletedTopics.json");
     until("the deletion noted", || std::fs::read_to_string(&noted).ok().filter(|text| text.contains("\"gone\"")));
     pair.slave.kill();
@@ -324,7 +328,7 @@ fn a_polling_slave_copies_the_tables() {
     copies_the_tables("replication-tables-polling", POLLING);
 }
 
-/// What has a version is copied when that changes, not when offsets are.
+/// Topic metadata reaches the slave when it changes, without waiting for `slaveTablesPeriodMs`.
 #[test]
 fn a_new_topic_a_changed_one_and_a_mapping_are_at_the_slave_at_once() {
     let mut pair = Pair::new("replication-at-once", "slaveTablesPeriodMs=86400000", WAITING);
@@ -342,7 +346,7 @@ fn a_new_topic_a_changed_one_and_a_mapping_are_at_the_slave_at_once() {
     shown("the new topic", TOPIC, "\"readQueueNums\":3");
     client.create_topic(TOPIC, 5);
     shown("the changed topic", TOPIC, "\"readQueueNums\":5");
-    // A topic that a message makes is in the log before any table tells of it.
+    // The first message of an auto-created topic may reach the slave before the topic's configuration.
     client.sent("made-by-a-message", 0, "", b"x");
     let made =
         String::from_utf8(client.ok(351, &[("topic", "made-by-a-message"), ("lo", "true")], b"").body).expect("JSON");
@@ -359,7 +363,7 @@ fn a_new_topic_a_changed_one_and_a_mapping_are_at_the_slave_at_once() {
         let got = slave.pull(&Pull::at("static", 0, 100).now());
         (got.code == 0).then(|| assert_eq!((got.messages[0].body.as_slice(), got.next), (&b"logical"[..], 101)))
     });
-    // Over a start without its master, too.
+    // The mapping survives a restart of the slave while the master is down.
     pair.master.kill();
     assert!(pair.slave.stop().success());
     pair.slave.start();
@@ -368,7 +372,7 @@ fn a_new_topic_a_changed_one_and_a_mapping_are_at_the_slave_at_once() {
     assert!(text.contains("\"epoch\":7"), "{text}");
 }
 
-/// 41 or 42 for a consumer group; the numbers of the queues that are locked.
+/// Sends `LOCK_BATCH_MQ` or `UNLOCK_BATCH_MQ` as client `who`, and returns the ids of the queues that were locked.
 pub fn lock(client: &mut Client, code: i32, who: &str, queues: &[i32], only_here: bool) -> Vec<i32> {
     let set: Vec<String> =
         queues.iter().map(|q| format!(r#"{{"brokerName":"pair","queueId":{q},"topic":"{TOPIC}"}}"#)).collect();
@@ -384,7 +388,7 @@ pub fn lock(client: &mut Client, code: i32, who: &str, queues: &[i32], only_here
         .collect()
 }
 
-/// In strict mode a queue is locked when most of the replicas say so, and unlocked at all of them.
+/// With `lockInStrictMode`, a lock needs a majority of the replicas, and an unlock is sent to all of them.
 #[test]
 fn in_strict_mode_replicas_lock_together() {
     const LOCK: i32 = 41;
@@ -394,12 +398,12 @@ fn in_strict_mode_replicas_lock_together() {
     state::start_slave(&mut pair);
     let (mut master, mut slave) = (pair.master.client(), pair.slave.client());
     assert_eq!(lock(&mut slave, LOCK, "a", &[0], true), [0]);
-    // As soon as the NameServer knows both.
+    // The master reaches a majority once both brokers are registered with the NameServer.
     until("a lock of both", || (lock(&mut master, LOCK, "b", &[0, 1], false) == [1]).then_some(()));
     assert_eq!(lock(&mut slave, LOCK, "a", &[1], true), [0; 0], "it is b's there, too");
     lock(&mut master, UNLOCK, "b", &[0, 1], false);
     assert!(eventually(|| lock(&mut slave, LOCK, "a", &[1], true) == [1]), "b has given it up there, too");
-    // Half is not more than half.
+    // One of two replicas is not a majority.
     pair.slave.kill();
     assert_eq!(lock(&mut master, LOCK, "b", &[2], false), [0; 0]);
     assert_eq!(lock(&mut master, LOCK, "b", &[3], true), [3], "asked of this one alone");
@@ -407,14 +411,14 @@ fn in_strict_mode_replicas_lock_together() {
     assert_eq!(lock(&mut master, LOCK, "b", &[2], false), [2]);
 }
 
-/// How far the timers are: the next entry of their queue, their own and the master's.
+/// The broker's own and its master's timer queue offsets, according to `GET_TIMER_CHECK_POINT`.
 fn timers_at(client: &mut Client) -> Option<(i64, i64)> {
     let answer = client.call(60, &[], b"");
     let field = |n: usize| i64::from_be_bytes(answer.body[n * 8..][..8].try_into().expect("8 bytes"));
     (answer.code == 0).then(|| (field(2), field(3)))
 }
 
-/// A slave copies how far its master's timers are, and goes on there when it leads.
+/// A slave copies its master's timer progress, and resumes from there when it is promoted.
 fn repeats_no_old_timer(name: &str, mode: &str) {
     let mut pair = Pair::new(name, mode, WAITING);
     pair.master.start();
@@ -430,7 +434,8 @@ fn repeats_no_old_timer(name: &str, mode: &str) {
     client.sent(TOPIC, 0, &at(86_400), b"tomorrow");
     client.sent(TOPIC, 0, &at(3 * 86_400 - 60), b"rolls before");
     until("the first", || (client.bounds(TOPIC, 0).1 == 1).then_some(()));
-    // What was due when it was stored counts as done some seconds later.
+    // A promoted slave treats a timer as delivered only if the master's read time is several seconds past it, so wait
+    // for that.
     let passed = UNIX_EPOCH.elapsed().expect("a clock").as_millis() as i64 + 13_000;
     let read_to = |client: &mut Client| {
         let answer = client.call(60, &[], b"");
@@ -482,7 +487,7 @@ fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
     });
     let kept = pulled(&pair.slave, 0, 0, sent).len();
 
-    // The master's disk is lost: the slave has more than it.
+    // The master loses its disk, so the slave is ahead of it.
     assert!(pair.master.stop().success());
     std::fs::remove_dir_all(pair.master.store()).expect("the master's store");
     pair.master.start();
@@ -502,10 +507,10 @@ fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
     assert!(still.iter().all(|message| message.body == b"of the first master"));
 }
 
-/// Acknowledged with code 0: queue, offset, body.
+/// The bodies of all successfully sent messages, by queue id and queue offset.
 type Book = Arc<Mutex<BTreeMap<(i32, i64), String>>>;
 
-/// Sends to one queue until told to stop, through whatever happens to the master.
+/// Sends to one queue until `stop` is set, reconnecting as needed, and records each successful send in `book`.
 fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &AtomicU64, book: &Book) {
     let mut client = None;
     for n in 0.. {
@@ -561,7 +566,7 @@ fn killed_under_load(name: &str, flush: &str) {
         pair.master.start();
         more(&format!("acknowledged after the master's death, round {round}"));
     }
-    // The last word: both at once, and the master never comes back.
+    // Finally kill both brokers, and restart only the slave.
     pair.master.kill();
     pair.slave.kill();
     stop.store(true, Ordering::Relaxed);
@@ -591,8 +596,8 @@ fn nothing_acknowledged_is_lost_when_either_side_is_killed_with_sync_flush() {
     killed_under_load("replication-kill-sync", "SYNC_FLUSH");
 }
 
-/// A slave builds batch queues and light queues from the log, also of a topic whose records come before its configuration, and goes on with
-/// them after a restart.
+/// A slave builds batch queues and light queues from the commit log, even if a topic's records arrive before its
+/// configuration, and continues them after a restart.
 #[test]
 fn a_slave_has_batch_queues_and_light_queues() {
     let lights = "enableLmq=true\nenableMultiDispatch=true";
@@ -602,7 +607,7 @@ fn a_slave_has_batch_queues_and_light_queues() {
     client.create_batch_topic("batches", "1");
     client.create_batch_topic("single", "1");
     client.create_topic("plain", 1);
-    client.send_many("single", 0, "", 20); // nothing in these records tells of the topic's kind
+    client.send_many("single", 0, "", 20); // these records do not reveal the topic's queue type
     let light = crate::common::props(&[("INNER_MULTI_DISPATCH", "%LMQ%a,%LMQ%b")]);
     let mut records = 0;
     for n in 0..30 {
@@ -640,7 +645,7 @@ fn a_slave_has_batch_queues_and_light_queues() {
             let bodies: Vec<_> = read(&pair.slave, light, records as i64).into_iter().map(|m| m.body).collect();
             assert_eq!(bodies, (0..records).map(|n| n.to_string().into_bytes()).collect::<Vec<_>>());
         }
-        // Since the stop; before it the files may be to come.
+        // The queue files are guaranteed to exist only after the clean stop.
         assert!(restart != 1 || pair.slave.store().join("batchconsumequeue/batches/0").is_dir());
         match restart {
             0 => assert!(pair.slave.stop().success()),
@@ -653,7 +658,8 @@ fn a_slave_has_batch_queues_and_light_queues() {
     }
 }
 
-/// The dispatcher reads the log in pieces of 1 MiB when it has missed hints or, as here, makes a queue anew.
+/// The dispatcher reads the commit log in chunks of 1 MiB when it has missed the writer's notifications or, as here,
+/// rebuilds a queue.
 #[test]
 fn queues_are_made_from_a_log_with_a_record_longer_than_a_read() {
     let mut pair = Pair::new("replication-reput-long", "mappedFileSizeCommitLog=8388608", WAITING);
@@ -680,7 +686,7 @@ fn a_reader_that_is_far_behind_is_sent_to_the_slave_that_its_group_names() {
     client.sent(TOPIC, 0, "", b"to be read");
     client.pull_all(TOPIC, 0, 0, 1);
     client.ok(200, &[], br#"{"groupName":"slow","whichBrokerWhenConsumeSlowly":2}"#);
-    // With a share of 0 every message counts as far behind.
+    // With `accessMessageInMemoryMaxRatio=0`, every consumer counts as far behind.
     for (share, slave_reads, broker) in [(40, true, "0"), (0, true, "2"), (0, false, "0")] {
         let settings = format!("accessMessageInMemoryMaxRatio={share}\nslaveReadEnable={slave_reads}");
         client.ok(25, &[], settings.as_bytes());

@@ -1,4 +1,5 @@
-//! Consumer offsets that were committed at a slave reach its master, and nothing stale does.
+//! Consumer offsets that were committed at a slave reach its master, but never override newer offsets, resets or
+//! deletions.
 use super::truncation::ahead;
 use super::{TOPIC, until};
 use crate::common::{Client, Node, Pair, Pull, eventually, stays};
@@ -36,7 +37,7 @@ fn reset(node: &Node, group: &str, offset: i64) {
     );
 }
 
-/// A plain pair with these messages in queue 0. Both brokers have saved or copied offset 10 for each group.
+/// Starts a pair with `messages` messages in queue 0. Both brokers have the consumer offset 10 for each of `groups`.
 fn pair(name: &str, both: &str, messages: i64, groups: &[&str]) -> Pair {
     let mut pair = Pair::new(name, &format!("flushConsumerOffsetInterval=100\n{both}"), "");
     pair.master.start();
@@ -151,7 +152,7 @@ fn a_silent_slave_or_name_server_does_not_stop_the_start_and_the_slave_forwards_
         assert!(pair.master.log().contains(warning), "{}", pair.master.log());
         comes_to(&pair.master, GROUP, offset);
     }
-    // As a client does until it refreshes its route.
+    // A client keeps committing to the slave until it refreshes its route.
     commit(&pair.slave, GROUP, 40);
     comes_to(&pair.master, GROUP, 40);
     reset(&pair.master, GROUP, 35);

@@ -1,4 +1,4 @@
-//! A slave that an operator makes the master continues where its master was.
+//! A slave that an operator promotes to master continues with its former master's queue offsets and timers.
 use super::TOPIC;
 use crate::common::{Client, Pair, Pull, now_ms, props, send_ext, until};
 
@@ -45,8 +45,8 @@ fn queues_that_are_older_than_a_slaves_log_keep_their_offsets() {
     assert_eq!([TOPIC, LIGHT].map(|topic| client.pull_all(topic, 0, 10, 1).remove(0).body), [b"new"; 2]);
 }
 
-/// Sends timers to a queue, recalls them, and sends one that is due after them. Returns its time, unless the machine
-/// was too slow to finish before they were due.
+/// Sends and recalls 200 timer messages, and leaves one that is due just after them. Returns that message's due time,
+/// or `None` if the machine was too slow to finish before then.
 fn recall_many(client: &mut Client, queue: i32, delay_ms: i64) -> Option<i64> {
     let due_ms = now_ms() + delay_ms;
     let mut send = |key: &str, due_ms: i64| {

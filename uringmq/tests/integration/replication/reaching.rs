@@ -23,7 +23,8 @@ fn start_slave(pair: &mut Pair, host: &str, broker_port: u16) {
     pair.slave.client().ok(906, &[("masterHaAddress", &ha), ("masterAddress", &broker)], b"");
 }
 
-/// The slave starts empty, and then with a log to compare. The second time it queries the master at `broker_port`.
+/// Asserts that the slave replicates when it starts empty, and again when it restarts with a log that it must compare
+/// with the master's. The second time, it queries the master at `broker_port`.
 fn follows_twice(pair: &mut Pair, host: &str, broker_port: u16) {
     pair.master.start();
     let (mut client, direct) = (pair.master.client(), pair.master.addr.port());
@@ -62,7 +63,8 @@ fn delaying_proxy(server: SocketAddr) -> u16 {
     port
 }
 
-/// The master also closes the slave's silent HA connection before it responds.
+/// The response delay exceeds `haHousekeepingInterval`, so the master also closes the waiting slave's idle HA
+/// connection.
 #[test]
 fn a_slow_master_is_followed() {
     let mut pair = unregistered("replication-slow", "haHousekeepingInterval=3000");

@@ -1,4 +1,5 @@
-//! A slave whose log has diverged from its master's reports this, or truncates to the last common offset if slaveTruncateBytesMax allows.
+//! A slave whose log has diverged from its master's reports this, or truncates to the last common offset if
+//! slaveTruncateBytesMax allows.
 use super::state::start_slave;
 use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, WAITING, number_of, pulled, same_logs, until};
 use crate::common::{Client, Pair, Pull, props};
@@ -7,10 +8,10 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 use uringmq_proto::names::STATE_LOG_TOPIC;
 
-/// Allows everything that these tests store.
+/// A truncation limit that exceeds all the data that these tests store.
 const CUT: &str = "slaveTruncateBytesMax=100000000";
 
-/// Sends `count` messages to two queues, numbered from what the queues hold; nobody waits for the slave.
+/// Sends `count` messages alternately to two queues, with `text` as their key, without waiting for the slave.
 fn send(client: &mut Client, count: usize, text: &str, body_bytes: usize) {
     let unwaited = props(&[("WAIT", "false"), ("KEYS", text)]);
     for n in 0..count {
@@ -36,7 +37,8 @@ fn report(pair: &Pair) -> BTreeMap<String, serde_json::Value> {
     serde_json::from_slice(&text).expect("JSON")
 }
 
-/// Where the slave's cut was, of how many bytes and messages, as its report says; what was cut is kept.
+/// The truncation in the slave's repair report: its offset, and the numbers of bytes and of non-state records removed.
+/// Asserts that the removed bytes were saved to a file.
 pub fn reported_cut(pair: &Pair) -> (u64, u64, u64) {
     let report = report(pair);
     let cut = &report["ordered_cut"];
@@ -48,7 +50,7 @@ pub fn reported_cut(pair: &Pair) -> (u64, u64, u64) {
     (at, bytes, number("records") - String::from_utf8_lossy(&kept).matches(STATE_LOG_TOPIC).count() as u64)
 }
 
-/// The slave follows, to the byte, and serves what the master has and nothing else.
+/// Asserts that the slave is in sync: its log equals the master's from offset `from`, and it serves the same messages.
 pub fn in_step(pair: &Pair, from: u64) {
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 2);
@@ -70,7 +72,8 @@ pub fn in_step(pair: &Pair, from: u64) {
     assert!(!pair.slave.log().contains("panic"), "{}", pair.slave.log());
 }
 
-/// The end of the master's log is lost, its slave has it: the master is an older copy of itself.
+/// Leaves the slave `lost` messages ahead of its stopped master, by restoring an older copy of the master's store.
+/// Returns the pair and the end offset of that copy's log.
 pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     let mut pair = Pair::new(name, both, WAITING);
     pair.master.start();
@@ -105,11 +108,13 @@ fn a_slave_that_is_ahead_is_cut_back_to_its_master() {
 
 #[test]
 fn a_polling_slave_lowers_its_offsets_to_the_cut() {
-    // 15 and the one before the cut; the one that was sent since is not passed over.
+    // Queue 0 has 16 messages before the truncation point. The offset must not skip the message that was sent
+    // afterwards.
     cut_back("truncation-ahead-polling", POLLING, Some(16));
 }
 
-/// `offset` is what remains of a commit behind the cut.
+/// Asserts that a slave that is ahead truncates its log and resumes replication. `offset` is the expected offset of a
+/// group that had committed beyond the truncation point.
 fn cut_back(name: &str, mode: &str, offset: Option<i64>) {
     let (mut pair, kept_to) = ahead(name, &format!("{CUT}\n{mode}\noffsetCheckInSlave=true"), 800);
     let pid = pair.slave.pid();
@@ -131,7 +136,7 @@ fn cut_back(name: &str, mode: &str, offset: Option<i64>) {
     in_step(&pair, 0);
 }
 
-/// Both took writes as masters, over more than one segment.
+/// Both brokers accepted writes as masters, and their logs diverge for more than one segment.
 #[test]
 fn a_slave_that_took_writes_as_a_master_is_cut_back_to_what_both_have() {
     let mut pair = Pair::new("truncation-diverged", CUT, WAITING);
@@ -151,7 +156,7 @@ fn a_slave_that_took_writes_as_a_master_is_cut_back_to_what_both_have() {
     other.create_topic("only-here", 1);
     send(&mut other, 600, "of the second", 2500);
     other.sent("only-here", 0, "", b"x");
-    // Waiting timers and delayed messages go with the log.
+    // The truncation also removes pending timers and delayed messages.
     let tomorrow = UNIX_EPOCH.elapsed().expect("a clock").as_millis() + 24 * 3600 * 1000;
     other.sent(TOPIC, 0, &props(&[("TIMER_DELIVER_MS", &tomorrow.to_string())]), b"tomorrow");
     other.sent(TOPIC, 0, &props(&[("DELAY", "18")]), b"in two hours");
@@ -182,7 +187,7 @@ fn what_is_more_than_the_limit_stays_until_it_is_raised() {
     assert_eq!(reported_cut(&pair).0, kept_to);
 }
 
-/// At each step of the cut, and of the start that makes it.
+/// Kills the slave after each step of the truncation and of the restart that performs it.
 #[test]
 fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
     let (mut pair, kept_to) = ahead("truncation-kill", CUT, 900);
@@ -199,9 +204,9 @@ fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
         if !pair.slave.runs() {
             pair.slave.launch();
         }
-        // The first runs since before its master came back, and may be past the step already.
+        // The first slave process was running before the master returned, and may have logged the step already.
         let from = if step == steps[0] { 0 } else { before };
-        // No pause between these polls: the kill is to follow the step at once.
+        // Poll without sleeping, so that the kill follows the step immediately.
         let begun = std::time::Instant::now();
         let reached =
             |log: String| log[from..].contains(step) || log[before..].contains("broker is accepting requests");
@@ -216,7 +221,8 @@ fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
     assert!(pair.slave.log().contains(&format!("log cut at {kept_to}")));
 }
 
-/// An order that waits is for a slave; whoever makes it a master wants what it has.
+/// A scheduled truncation is performed only by a slave. A broker that is started as master cancels it and keeps its
+/// data.
 #[test]
 fn an_order_to_cut_is_for_a_slave() {
     let mut pair = Pair::new("truncation-promoted", "", "");
@@ -228,7 +234,7 @@ fn an_order_to_cut_is_for_a_slave() {
     send(&mut client, 20, "x", 100);
     let all = pulled(&pair.slave, 0, 0, 10);
     assert!(pair.slave.stop().success());
-    // Those of the two queues take turns, and all are of one length.
+    // The records of the two queues alternate, and are taken to be of equal size.
     let (cut, bytes) = (all[7].phy_offset, (all[7].phy_offset - all[6].phy_offset) / 2);
     let order = format!(
         "{{\"last\":{},\"at\":{cut},\"end\":{},\"records\":6,\"first_crc\":null,\"why\":\"a test\",\"kept\":null}}",

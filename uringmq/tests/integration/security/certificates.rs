@@ -23,7 +23,7 @@ fn has_tools() -> bool {
     needs::tools(&["openssl", "setsid"])
 }
 
-/// Without a terminal, OpenSSL reads the passwords that it prompts for from standard input.
+/// Runs a shell script without a terminal, so that OpenSSL reads the passwords that it prompts for from standard input.
 #[track_caller]
 fn shell(dir: &Path, script: &str) {
     fs::write(dir.join("password"), "key-s3cret\n".repeat(3)).unwrap();
@@ -58,14 +58,15 @@ fn node(server: &'static str, name: &str, settings: &str) -> Node {
     Node::new(server, test_dir(name), conf(port, settings), port)
 }
 
-/// Why a NameServer does not start.
+/// Asserts that a NameServer with these settings fails to start without logging a secret, and returns its last log
+/// line.
 fn refusal(dir: &Path, settings: &str) -> String {
     let said = Process::new("namesrv", dir.to_owned()).start(&conf(free_port(), settings)).expect_err("it starts");
     assert!(!said.contains(SECRET), "{said}");
     said.lines().last().unwrap().to_owned()
 }
 
-/// Runs `uringmq admin` against a NameServer. The error is what it prints.
+/// Runs `uringmq admin` against a NameServer. Returns its standard error if it fails.
 fn admin(dir: &Path, namesrv: SocketAddr, flags: &str) -> Result<(), String> {
     let line = format!("admin getNamesrvConfig --timeout 60 -n {namesrv} {flags}");
     let output = uringmq().args(line.split(' ')).current_dir(dir).output().unwrap();
@@ -82,7 +83,7 @@ fn usual_keys_and_trusted_self_signed_certificates_work_on_both_ends() {
         ("ed25519", "true"),
         ("rsa:2048", &format!("openssl pkcs8 -topk8 {ENCRYPT} -in ca.key -out own.key")),
         (P256, &format!("openssl pkcs8 -topk8 -v2 des3 -v2prf hmacWithSHA1 {ENCRYPT} -in ca.key -out own.key")),
-        // The form that keytool writes.
+        // An EC key without its public part, as Java's keytool writes it.
         (P256, "openssl ec -no_public -in ca.key | openssl pkcs8 -topk8 -nocrypt -out own.key"),
         (P256, "openssl pkey -in ca.key -outform DER -out own.key; openssl x509 -in ca.pem -outform DER -out own.pem"),
         (P256, r"(printf '\357\273\277'; cat ca.pem) >own.pem; sed 's/^/  /' ca.key >own.key"),

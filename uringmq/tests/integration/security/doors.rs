@@ -1,4 +1,4 @@
-//! The HA port and the controller, and a cluster that is closed as a whole.
+//! Tests access control on the HA port and the controller, and failover in a fully secured cluster.
 use super::tls::answers;
 use super::{Closed, add_user, assert_refused};
 use crate::common::{Client, Node, Server, free_port, needs, test_dir, until};
@@ -121,7 +121,7 @@ fn an_allow_list_closes_the_name_server_and_the_controller() {
 fn a_server_that_other_hosts_can_reach_says_so_once() {
     let mut server = Server::stopped("security-open", "");
     let closed = Closed::make(&server.dir, "keys");
-    // In a network namespace of its own, so that nothing can reach it.
+    // Run the server in its own network namespace, so that binding 0.0.0.0 exposes nothing.
     let Some(isolated) = needs::namespaces("--net") else { return };
     server.through = isolated;
     let mut warnings = |settings: &str| {

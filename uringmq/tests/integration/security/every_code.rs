@@ -1,4 +1,4 @@
-//! Every row of the request tables, sent by an entitled client and by three that are not.
+//! Sends every request code as an authorized client and as three unauthorized ones.
 use super::{ACL, add_user, assert_refused, login, secured, signing};
 use crate::common::halves::send_half;
 use crate::common::{Client, Server};
@@ -6,7 +6,7 @@ use crate::faults::fields::{BROKER, NAMESRV, Request};
 use uringmq_broker::requests::ROWS;
 use uringmq_namesrv::requests::{Who, who};
 
-/// Where the table's own body names nothing, one that does.
+/// Request bodies that name a topic, a group or a change, for the codes whose default body in `BROKER` names none.
 const BODIES: &[(i32, &str)] = &[
     (34, r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"P"}]}]}"#),
     (18, r#"{"topicConfigList":[{"topicName":"P-listed","readQueueNums":1,"writeQueueNums":1,"perm":6}]}"#),
@@ -16,7 +16,7 @@ const BODIES: &[(i32, &str)] = &[
     (3002, r#"{"password":"another"}"#),
 ];
 
-/// Offset 0 of the log is a half message for topic P.
+/// Creates topic `P` with a half message at commit log offset 0, followed by a normal message.
 fn prepare(client: &mut Client) {
     client.create_topic("P", 4);
     send_half(client, "P", 0, "g", "k", &[]);
@@ -26,13 +26,14 @@ fn prepare(client: &mut Client) {
 
 fn ask(client: &mut Client, request: &Request) -> uringmq_proto::command::OwnedCommand {
     let body = BODIES.iter().find(|row| row.0 == request.code).map_or(request.body, |row| row.1);
-    // Without a client, a relayed request is answered at once.
+    // Name a client that is not connected, so that requests which the broker relays to a client return at once.
     let ext =
         request.good().into_iter().map(|field| if field.0 == "clientId" { ("clientId", "absent") } else { field });
     client.call(request.code, &Vec::from_iter(ext), body.as_bytes())
 }
 
-/// The log's end, topics, groups, offsets, request modes, configuration, users and policies.
+/// A snapshot of the broker's state: the commit log's end offset, topics, groups, consumer offsets, request modes,
+/// configuration, users and policies.
 fn state(root: &mut Client) -> Vec<String> {
     let mut text = |code| String::from_utf8(root.ok(code, &[], b"").body).unwrap();
     let runtime: serde_json::Value = serde_json::from_str(&text(28)).unwrap();
@@ -72,7 +73,8 @@ fn each_code_of_the_broker_serves_the_entitled_and_nobody_else() {
     }
     assert_eq!(state(&mut root), before);
 
-    // What an open broker refuses too, such as a recall without a message, must be refused in the same way.
+    // An authorized client must get the same response code as from a broker without access control, including errors
+    // such as an invalid recall.
     let (mut entitled, mut successes) = (login(server.broker, "entitled"), 0);
     for request in requests() {
         let needs_super = [50, 51, 53, 905, 906, 1008, 31001, 31002, 31004, 31005].contains(&request.code);

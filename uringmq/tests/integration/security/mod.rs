@@ -19,7 +19,7 @@ use uringmq_security::signature::Credentials;
 use uringmq_security::{SecurityConfig, Transport};
 
 const NO_PERMISSION: i32 = 16;
-/// Every password is the user's name with this behind it.
+/// Every password is the user's name followed by this suffix.
 const SECRET: &str = "-s3cret";
 pub const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
                    initAuthenticationUser={\"username\":\"root\",\"password\":\"root-s3cret\"}\n\
@@ -33,7 +33,8 @@ pub fn login(addr: SocketAddr, name: &str) -> Client {
     signing(addr, name, &format!("{name}{SECRET}"))
 }
 
-/// `entries` are each a resource, actions, and `Deny` or source addresses if wanted, separated by spaces.
+/// The request body for a user's ACL. Each entry is a space-separated resource, comma-separated actions, and optionally
+/// `Deny` or source addresses.
 fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
     let entry = |text: &&str| {
         let words: Vec<&str> = text.split(' ').collect();
@@ -53,7 +54,7 @@ pub fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
     }
 }
 
-/// A secured server, and its administrator.
+/// Starts a server with access control, and returns it with a client that signs as the super user.
 pub fn secured(name: &str, more: &str) -> (Server, Client) {
     let server = Server::start(name, &format!("shards=2\n{ACL}{more}"));
     let root = login(server.broker, "root");
@@ -66,7 +67,8 @@ fn assert_refused(answer: &OwnedCommand, why: &str) {
     assert!(answer.code == NO_PERMISSION && remark.contains(why) && answer.body.is_empty(), "{why}: {answer:?}");
 }
 
-/// What `uringmq admin secure` wrote.
+/// The output of `uringmq admin secure`: a directory of certificates and credentials, and the server settings that use
+/// them.
 pub struct Closed {
     pub dir: PathBuf,
     pub settings: String,
@@ -80,7 +82,8 @@ impl Closed {
         Closed { settings: std::fs::read_to_string(dir.join("security.conf")).unwrap(), dir }
     }
 
-    /// The administrator, who verifies servers, and shows the certificate of these files unless they are `None`.
+    /// A TLS transport that signs as the administrator and verifies servers. `shows` is the path, without extension, of
+    /// a client certificate and key to present.
     fn client(&self, shows: Option<PathBuf>) -> Arc<Transport> {
         use uringmq_proto::settings::listed::Listed;
         let admin = Credentials::from_file(&self.dir.join("tools.yml")).unwrap();

@@ -1,4 +1,4 @@
-//! A rule judges the data that a request reaches, whatever names the request gives.
+//! Authorization applies to the data that a request actually accesses, whichever topic or group its header names.
 use super::{NO_PERMISSION, add_user, assert_refused, login, secured};
 use crate::common::halves::{self, COMMIT, ROLLBACK, send_half};
 use crate::common::{Client, Pop, Pull, Sent, props, send_ext};
@@ -55,7 +55,7 @@ fn a_popped_message_is_retried_and_acknowledged_with_the_rights_of_its_topic() {
     let acks = r#"{"acks":[{"b":"AQ==","c":"team","t":"mine"}],"brokerName":"x\u0002TIMER_DEL_UNIQKEY\u0001key"}"#;
     assert!(app.call(200151, &[], acks.as_bytes()).remark.unwrap().contains("brokerName may not contain"));
 
-    // The name of that retry topic could also be a group's.
+    // `%RETRY%team_mine` is ambiguous: it is also the retry topic of a group named `team_mine`.
     add_user(&mut root, "prefixed", &["Group:team* Sub", "Topic:* Sub", "Topic:mine All Deny"]);
     let by_name = Pull { group: "team-2", ..Pull::at("%RETRY%team_mine", 0, 0) };
     assert!(login(server.broker, "prefixed").pull(&by_name).remark.contains("Topic:mine"));
@@ -70,7 +70,7 @@ fn an_imitation_of_a_record_inside_a_message_is_no_message() {
     let mut app = login(server.broker, "app");
     let half = send_half(&mut app, "mine", 0, "payments", "k", &[]);
     let mut imitation = app.ok(33, &[("offset", "0")], b"").body;
-    // The body of the next record starts behind its fixed part.
+    // The next record's body starts after its 88-byte header.
     let inside = imitation.len() as i64 + 88;
     imitation[28..36].copy_from_slice(&inside.to_be_bytes());
     app.sent("mine", 0, "", &imitation);
@@ -94,7 +94,7 @@ fn a_recall_reaches_only_its_own_topic() {
     let theirs = uringmq_proto::recall::parse(sent.get("recallHandle").unwrap()).unwrap();
     let handle = uringmq_proto::recall::handle("mine", "b", theirs.time.parse().unwrap(), "key");
     let recalled = app.call(370, &[("topic", "mine"), ("recallHandle", &handle)], b"");
-    // On a slow machine it is too late for any recall.
+    // On a slow machine, the recall may fail because the message is already due.
     assert!(recalled.code == 0 || crate::common::now_ms() + 1000 > due.parse().unwrap(), "{recalled:?}");
     assert_eq!(root.pull_all("theirs", 0, 0, 1)[0].body, b"due");
 }
@@ -124,7 +124,8 @@ fn properties_of_a_send_reach_no_other_topic() {
     assert_refused(&app.call(325, &send_ext("mine", "0", "", "0"), b"x"), "REPLY_TOPIC");
 }
 
-/// The code of the next frame, which is the answer to a request unless the broker has pushed something before.
+/// Sends a harmless request and returns the code of the next frame: 0 for its response, or the code of a request that
+/// the broker pushed earlier.
 fn next_code(client: &mut Client) -> i32 {
     client.ask(35, 0, &[], b"");
     client.receive().unwrap().code

@@ -1,4 +1,4 @@
-//! ACL 2.0: managing users, keeping them, and revoking their rights.
+//! Tests ACL 2.0: managing and persisting users, and revoking their permissions.
 use super::{ACL, NO_PERMISSION, SECRET, acl, add_user, assert_refused, login, secured, signing};
 use crate::common::{Client, Pair, Pull, Server, eventually, uringmq};
 use std::os::unix::fs::PermissionsExt;
@@ -58,7 +58,7 @@ fn a_revocation_ends_a_held_pull_and_a_grant_does_not() {
         let [mut consumer, mut producer] = [(); 2].map(|()| login(server.broker, "app"));
         let pull = Pull { suspend_ms: 50_000, ..Pull::at("T", 0, 2 * round as i64) };
         let held = consumer.ask_pull(&pull);
-        consumer.bounds("T", 0); // so the pull has arrived
+        consumer.bounds("T", 0); // this round trip ensures that the pull has arrived
         root.ok(3006, &[], &acl("app", &["Topic:More Sub"]));
         producer.sent("T", 0, "", b"before");
         assert_eq!(consumer.pulled(held).messages.len(), 1);
@@ -132,7 +132,7 @@ fn a_slave_gets_users_and_loses_them() {
     add_user(&mut root, "app", &["Cluster:* Get"]);
     let slave_says = |code| eventually(|| login(slave, "app").call(28, &[], b"").code == code);
     assert!(slave_says(0), "{}", pair.slave.log());
-    // mqadmin -c goes on to the slave, which has the user already.
+    // `mqadmin -c` also sends the request to the slave, which must accept it although it already has the user.
     add_user(&mut login(slave, "root"), "app", &["Cluster:* Get"]);
     pair.master.kill();
     pair.slave.kill();

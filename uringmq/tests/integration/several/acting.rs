@@ -1,4 +1,5 @@
-//! A slave runs its dead master's background tasks, and sends the messages that they produce to another master in the cluster.
+//! A slave runs its dead master's background tasks, and sends the messages that they produce to another master in the
+//! cluster.
 use super::{ALIVE, SYSTEM_BUSY, master, name_server, texts, until, wait_for_slave};
 use crate::common::halves::{COMMIT, HALF, ROLLBACK, end, join, next_check, send_half};
 use crate::common::{Client, Message, Node, Pop, Pull, free_port, now_ms, props, test_dir};
@@ -9,7 +10,7 @@ use uringmq_store::timer_check::TimerCheck;
 pub const DELAYED: &str = "delayed";
 const QUEUES: i32 = 2;
 const MESSAGES: usize = 40;
-/// What `delayLevels` says below.
+/// The delay levels; `LEVEL_MS` has the same values in ms.
 const LEVELS: &str = "messageDelayLevel=1s 12s 14s";
 const LEVEL_MS: [i64; 3] = [1_000, 12_000, 14_000];
 const CHECKS: &str =
@@ -22,7 +23,8 @@ pub struct Group {
     pub other: Node,
 }
 
-/// A master with a slave, and a master of another name; all run.
+/// Starts a NameServer, a master with its slave, and the master of a second broker group. `escape` sets
+/// `enableRemoteEscape`.
 pub fn group(dir: &Path, escape: bool) -> Group {
     let mut names = name_server(dir, "names", [127, 0, 0, 1], free_port());
     names.set(
@@ -50,7 +52,7 @@ pub fn group(dir: &Path, escape: bool) -> Group {
     Group { names, leader, slave, other }
 }
 
-/// Body to the times (ms) when it was stored, of all that a broker has of the topic.
+/// Maps each body in the topic `DELAYED` to the store times, in ms, of all its copies on this broker.
 pub fn arrived(client: &mut Client) -> BTreeMap<String, Vec<i64>> {
     let mut all: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for queue in 0..QUEUES {
@@ -68,7 +70,7 @@ pub fn arrived(client: &mut Client) -> BTreeMap<String, Vec<i64>> {
     all
 }
 
-/// Sends them at level 2 or 3; body to when it is due at the earliest, ms.
+/// Sends `MESSAGES` messages with delay levels 2 and 3. Maps each body to its earliest permitted delivery time, in ms.
 fn put(client: &mut Client, name: &str) -> BTreeMap<String, i64> {
     let mut due = BTreeMap::new();
     for n in 0..MESSAGES {
@@ -124,7 +126,8 @@ fn delayed_messages_of_a_dead_master_come_to_another_one_and_the_master_goes_on(
     drop(group.names);
 }
 
-/// Without enableRemoteEscape nothing leaves: the master delivers it when it is back.
+/// Without `enableRemoteEscape`, the slave sends nothing to other brokers, and the master delivers the messages when it
+/// returns.
 #[test]
 fn without_the_escape_delayed_messages_wait_for_their_master() {
     let dir = test_dir("several-no-escape");
@@ -143,7 +146,7 @@ fn without_the_escape_delayed_messages_wait_for_their_master() {
     assert!(got.values().all(|times| times.len() == 1), "once each: {got:?}");
 }
 
-/// Waits until a broker has all these bodies in the topic, and has them once each and nothing else.
+/// Waits until the broker has all `bodies` in the topic, and asserts that it has each exactly once and no others.
 fn exactly(node: &Node, bodies: &[&str]) -> BTreeMap<String, Vec<i64>> {
     let mut client = node.client();
     let whole = |got: &BTreeMap<String, _>| bodies.iter().all(|body| got.contains_key(*body));
@@ -152,7 +155,7 @@ fn exactly(node: &Node, bodies: &[&str]) -> BTreeMap<String, Vec<i64>> {
     got
 }
 
-/// What the master has stored so far is at the slave afterwards, with its topics and groups.
+/// Waits until the slave has all of the master's current messages, topics and groups.
 pub fn copied(group: &Group) {
     let mut client = group.leader.client();
     client.create_topic("last", 1);
@@ -178,7 +181,8 @@ fn timers_come_once_by_the_slave_or_by_the_master() {
         let answer = group.slave.client().call(60, &[], b"");
         (answer.code == 0 && TimerCheck::decode(&answer.body).read_ms > past_ms).then_some(())
     });
-    client.ok(25, &[], b"timerStopDequeue=true"); // it delivers no more, however slow this test is
+    // Keep the master from delivering further timers, however slowly the test runs.
+    client.ok(25, &[], b"timerStopDequeue=true");
     let at_ms = now_ms() + 8000;
     timer(&mut client, DELAYED, "recalled", at_ms);
     let recall = props(&[("TIMER_DEL_UNIQKEY", "recalled"), ("TIMER_DELIVER_MS", &at_ms.to_string())]);
@@ -190,7 +194,7 @@ fn timers_come_once_by_the_slave_or_by_the_master() {
     copied(&group);
     group.leader.kill();
     until("two at the other master", || arrived(&mut group.other.client()).remove("second"));
-    // The slave remembers what it did.
+    // The slave's delivery progress survives its restart.
     assert!(group.slave.stop().success());
     group.slave.start();
     none_early(&due, &exactly(&group.other, &["first", "second", "third"]));
@@ -219,7 +223,8 @@ fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
     let mut silent = group.leader.client();
     join(&mut silent, "p");
     until("copies that were put back", || (client.bounds(HALF, 0).1 >= 8).then_some(()));
-    client.ok(25, &[], b"transactionTimeOut=3600000"); // no copy is on its way to the slave when the master dies
+    // Stop the checks, so that no half message copy is still being replicated when the master dies.
+    client.ok(25, &[], b"transactionTimeOut=3600000");
     copied(&group);
     group.leader.kill();
 
@@ -241,7 +246,8 @@ fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
     for _ in 0..3 {
         assert_eq!(next_check(&mut producer).0.key, "stays", "the others are ended, or another master's");
     }
-    end(&mut group.leader.client(), "p", &yes, COMMIT); // its producer was slow
+    // A late commit at the original master must not deliver the message again.
+    end(&mut group.leader.client(), "p", &yes, COMMIT);
     exactly(&group.leader, &["committed"]);
     exactly(&group.other, &["yes"]);
     let stored = at_other.bounds(HALF, 0).1 as usize;
@@ -250,7 +256,7 @@ fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
     assert_eq!(bodies(&escaped), ["no", "yes"]);
 }
 
-/// Sorted.
+/// The message bodies, sorted.
 fn bodies(messages: &[Message]) -> Vec<&str> {
     let mut all: Vec<&str> = messages.iter().map(|one| str::from_utf8(&one.body).expect("a text")).collect();
     all.sort_unstable();
@@ -266,10 +272,11 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
         bodies.iter().for_each(|body| drop(client.sent(DELAYED, 0, "", body.as_bytes())));
         client.pop_all(&Pop { invisible_ms, ..Pop::of(DELAYED, "g") }, bodies.len())
     };
-    // The master revives one itself; its retry is in hand when the master dies.
+    // The master revives one message itself. That retry is popped and unacknowledged when the master dies.
     pop(&mut client, &["retried"], 1500);
     until("the retry", || (client.call(351, &[("topic", RETRIES)], b"").code == 0).then_some(()));
-    client.ok(25, &[], b"timerStopDequeue=true"); // it revives no more, however slow this test is
+    // Keep the master from reviving further messages, however slowly the test runs.
+    client.ok(25, &[], b"timerStopDequeue=true");
     let visible_ms = now_ms() + 8000;
     client.pop_all(&Pop { invisible_ms: 8000, ..Pop::of(DELAYED, "g") }, 1);
     let popped = pop(&mut client, &["acknowledged", "prolonged", "forgotten", "too late"], 8000);
@@ -299,7 +306,8 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
     assert_eq!((client.bounds(RETRIES, 0).1, at_other.bounds(RETRIES, 0).1), (2, 3), "none was revived twice");
 }
 
-/// The master comes back with an empty disk, and new messages stand at the offsets that the slave is done with.
+/// The master returns with an empty disk and stores new messages at offsets that the slave has already delivered. It
+/// must not adopt the slave's progress.
 #[test]
 fn a_slave_with_another_log_hands_nothing_over() {
     let mut group = group(&test_dir("several-other-log"), true);
@@ -331,7 +339,8 @@ fn a_notice_has_a_slave_ask_who_is_alive_before_its_period_is_over() {
     wait_for_slave(&group.leader);
     copied(&group);
     group.leader.kill();
-    // The NameServer's own notice may come before the slave misses its master.
+    // Repeat `NOTIFY_MIN_BROKER_ID_CHANGE`, because the NameServer's own notification may arrive before the slave
+    // notices that its master is gone.
     until("the slave's taking over", || {
         group.slave.client().ok(905, &[("minBrokerId", "1"), ("brokerName", "broker-a")], b"");
         group.slave.log().contains("takes over its duties").then_some(())

@@ -8,10 +8,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-/// Gives the same bytes to each request for `/rocketmq/tests`.
+/// A mock address server that returns a configurable raw HTTP response to each request for `/rocketmq/tests`.
 pub struct AddressServer {
     addr: SocketAddr,
-    /// Empty: it stays silent. `None` ends its thread.
+    /// The raw HTTP response. If it is empty, the server does not respond; `None` stops the server's thread.
     response: Arc<Mutex<Option<String>>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -21,7 +21,7 @@ fn ok(body: &str) -> String {
 }
 
 impl AddressServer {
-    /// It lists no NameServer yet.
+    /// Starts the server with an empty NameServer list.
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let (addr, response) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(Some(ok("")))));
@@ -37,7 +37,7 @@ impl AddressServer {
                 } else if head.first().is_some_and(|line| line == "GET /rocketmq/tests HTTP/1.1")
                     && head.iter().any(|line| line.eq_ignore_ascii_case(&format!("Host: {addr}")))
                 {
-                    let _ = conn.write_all(response.as_bytes()); // the broker does not read a long one to its end
+                    let _ = conn.write_all(response.as_bytes()); // the broker stops reading an oversized response
                 }
             }
         });

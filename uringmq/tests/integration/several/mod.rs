@@ -1,5 +1,5 @@
-//! Several independent NameServers and several masters. A dead or unresponsive server blocks no other, a NameServer's host name may resolve
-//! to a new address, and a dead master's routes are removed.
+//! Several independent NameServers and several masters. A dead or unresponsive server blocks no other, a NameServer's
+//! host name may resolve to a new address, and a dead master's routes are removed.
 pub mod acting;
 pub mod discovery;
 pub mod names;
@@ -17,15 +17,16 @@ use uringmq_proto::fastjson;
 const TOPIC: &str = "spread";
 const QUEUES: i32 = 4;
 const TOPIC_NOT_EXIST: i32 = 17;
-/// Longer than any wait of these tests: who waits for a silent one so long is seen to.
+/// Timeouts longer than any test, so that a broker that blocks on an unresponsive NameServer fails the test.
 const FOR_EVER: &str = "connectTimeoutMillis=3600000\nregisterBrokerTimeoutMills=3600000";
 
-/// Registrations come every 10 s at the most; signs of life come in between.
+/// Enables heartbeats to the NameServer between the 10 s registrations, so that an unresponsive broker times out after
+/// 4 s.
 const ALIVE: &str = "enableSlaveActingMaster=true\nbrokerHeartbeatInterval=200\nbrokerNotActiveTimeoutMillis=4000";
 const SYSTEM_BUSY: i32 = 2;
 const WRITE: i32 = 2;
 
-/// One at an address of the loopback network; not started.
+/// Configures a NameServer at a loopback address without starting it.
 pub fn name_server(dir: &Path, name: &str, ip: [u8; 4], port: u16) -> Node {
     let ip = Ipv4Addr::from(ip);
     let conf = format!("listenPort={port}\nbindAddress={ip}\nscanNotActiveBrokerInterval=200\n");
@@ -34,7 +35,7 @@ pub fn name_server(dir: &Path, name: &str, ip: [u8; 4], port: u16) -> Node {
     node
 }
 
-/// Two that run.
+/// Starts two NameServers.
 pub fn name_servers(dir: &Path) -> [Node; 2] {
     ["names-0", "names-1"].map(|name| {
         let mut node = name_server(dir, name, [127, 0, 0, 1], free_port());
@@ -43,7 +44,7 @@ pub fn name_servers(dir: &Path) -> [Node; 2] {
     })
 }
 
-/// A master, not started, that is told of these NameServers.
+/// Configures a master with the NameServer addresses `names`, without starting it.
 pub fn master(dir: &Path, name: &str, names: &[String], more: &str) -> Node {
     let port = free_port();
     let conf = format!(
@@ -60,7 +61,7 @@ fn texts<'a>(addrs: impl IntoIterator<Item = &'a SocketAddr>) -> Vec<String> {
     addrs.into_iter().map(SocketAddr::to_string).collect()
 }
 
-/// What a NameServer says of a topic; nothing is in it without a route.
+/// A topic's route according to this NameServer; empty if the topic is unknown.
 pub fn route(names: &Node, topic: &str) -> TopicRouteData {
     let answer = names.client().call(105, &[("topic", topic), ("acceptStandardJsonOnly", "true")], b"");
     if answer.code == TOPIC_NOT_EXIST {
@@ -86,7 +87,8 @@ fn beat(client: &mut Client, group: &str) {
     client.heartbeat(group, TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
 }
 
-/// Queues that a group's only client gets, by 400: the broker asks a NameServer for them.
+/// The queues that `QUERY_ASSIGNMENT` assigns to a group's only client. The broker gets the topic's route from a
+/// NameServer.
 fn assigned(client: &mut Client, group: &str) -> Vec<(String, i32)> {
     let ask = format!(
         "{{\"topic\":\"{TOPIC}\",\"consumerGroup\":\"{group}\",\"clientId\":\"client-of-{group}\",\"strategyName\":\"AVG\",\
@@ -100,7 +102,8 @@ fn assigned(client: &mut Client, group: &str) -> Vec<(String, i32)> {
     queues
 }
 
-/// N06: one that takes connections and says nothing, and one that does not even answer a connection's first packet, beside two that serve.
+/// Of four NameServers, one accepts connections but never responds, and one drops SYN packets. Neither may delay the
+/// broker's start, client heartbeats, or registration with the other two.
 #[test]
 fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
     let dir = test_dir("several-silent");
@@ -117,7 +120,7 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
     for names in &good {
         routed(names, TOPIC, &["broker-a", "broker-b"]);
     }
-    // It was called, and is still waited for.
+    // The broker has sent a request to the unresponsive NameServer and is still waiting for the response.
     let (mut call, _) = accepting.accept().expect("the broker's call");
     assert!(silent::hears_something(&mut call));
 
@@ -139,7 +142,8 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
     assert!(!a.log().contains("panic"), "{}", a.log());
 }
 
-/// One that served and then stands still, or dies, misses news; it gets all when it is back, and meanwhile the other one serves.
+/// A paused or killed NameServer misses registrations while the other one keeps serving. It must get all topics when it
+/// returns.
 #[test]
 fn a_name_server_that_comes_back_is_told_what_it_missed() {
     let dir = test_dir("several-back");
@@ -170,7 +174,7 @@ fn a_name_server_that_comes_back_is_told_what_it_missed() {
     }
 }
 
-/// A NameServer's name that leads nowhere at first, then to one address, then to another.
+/// A NameServer's host name is unresolvable at first, then resolves to one address, and then to another.
 #[test]
 fn a_name_servers_new_address_is_found() {
     let dir = test_dir("several-moved");
@@ -195,8 +199,8 @@ fn a_name_servers_new_address_is_found() {
     assert_eq!(brokers_of(&by_address, TOPIC), ["broker-a"], "the other one is not touched");
 }
 
-/// Killed, its connections end and its routes with them; standing still, they go when it broker heartbeat timed out. Each NameServer finds
-/// out for itself, and the other master stays.
+/// A killed master's routes are removed when its connections close, and a paused master's when its heartbeat times out.
+/// Each NameServer detects this independently, and keeps the other master's routes.
 #[test]
 fn a_dead_masters_routes_go_at_every_name_server_and_come_back_with_it() {
     let dir = test_dir("several-masters");
@@ -224,7 +228,8 @@ fn a_dead_masters_routes_go_at_every_name_server_and_come_back_with_it() {
     everywhere(&[]);
 }
 
-/// Where slaves may act, a master that wants two copies stores nothing until it feeds one.
+/// Waits until the master is replicating to a slave. With `enableSlaveActingMaster` and `inSyncReplicas=2`, it rejects
+/// sends until then.
 fn wait_for_slave(leader: &Node) {
     let mut client = leader.client();
     until("a slave that is fed", || {
@@ -233,7 +238,7 @@ fn wait_for_slave(leader: &Node) {
     });
 }
 
-/// With supportActingMaster the routes lead to the slave while its master is dead: for readers, not for writers.
+/// With `supportActingMaster`, routes list the slave as a read-only master while the real master is down.
 #[test]
 fn a_slave_stands_in_for_its_dead_master_in_routes() {
     let dir = test_dir("several-acting");
@@ -256,7 +261,7 @@ fn a_slave_stands_in_for_its_dead_master_in_routes() {
     for n in 0..10 {
         client.sent(TOPIC, 0, "", format!("message {n}").as_bytes());
     }
-    // By id: where the route leads to, and whether it may be written to.
+    // Returns the route's addresses by broker id, and whether any queue is writable.
     let led = |names: &Node| {
         let route = route(names, TOPIC);
         let addrs: Vec<(i64, String)> =

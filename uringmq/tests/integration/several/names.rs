@@ -11,7 +11,8 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Knows no name but localhost, and asks no DNS server. `None` if the test is skipped.
+    /// Creates a resolver configuration that knows only `localhost` and uses no DNS. Returns `None` if the test is
+    /// skipped.
     pub fn new(dir: &Path) -> Option<Self> {
         let hosts = Hosts { dir: dir.to_owned(), mounted: needs::mounts(SCRIPT)? };
         std::fs::write(dir.join("nsswitch.conf"), "hosts: files\n").expect("the resolver's configuration");
@@ -19,14 +20,16 @@ impl Hosts {
         Some(hosts)
     }
 
-    /// From now on it has this line. It is written in place: a process that sees it mounted has this very file.
+    /// Replaces all entries except `localhost` with `line`. The file is rewritten in place, because a bind mount would
+    /// not follow a rename.
     pub fn say(&self, line: &str) {
         std::fs::write(self.dir.join("hosts"), format!("127.0.0.1 localhost\n{line}\n")).expect("the hosts file");
     }
 
-    /// For [`crate::common::Process::through`]. Without root the process is root of a namespace of its own.
+    /// A wrapper for [`crate::common::Process::through`] under which a process uses this hosts file. Without root, the
+    /// process runs as root of its own user namespace.
     pub fn seen_by(&self) -> Vec<String> {
-        // A name may have several lines.
+        // `RESOLV_MULTI` makes the resolver return all addresses of a name that has several lines.
         let env = ["env", "RESOLV_MULTI=on", &format!("HOSTS_DIR={}", self.dir.display())].map(str::to_owned);
         [&env[..], &self.mounted].concat()
     }

@@ -1,34 +1,35 @@
-//! Unresponsive servers: one where connections are established but never served, and one where they are never established.
+//! Unresponsive servers: one where connections are established but never served, and one where they are never
+//! established.
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-/// More than a full queue of connections takes.
+/// An upper bound on the number of connections needed to fill the listen backlog.
 const FILL_MAX: usize = 64;
 
-/// The kernel takes connections for it, and nobody reads them.
+/// A listener whose connections the kernel completes, but which nobody reads from.
 pub fn accepting() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").expect("a free port")
 }
 
-/// Whether something was sent on a connection.
+/// Whether any data arrives on the connection within 60 s.
 pub fn hears_something(conn: &mut TcpStream) -> bool {
     conn.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
     conn.read(&mut [0; 16]).is_ok_and(|bytes| bytes > 0)
 }
 
-/// Holds the connections that keep everybody else out.
+/// A listener, and the connections that keep its backlog full.
 pub struct Dropping {
     pub addr: SocketAddr,
     _listener: TcpListener,
     _fill: Vec<TcpStream>,
 }
 
-/// Its queue of connections is full, so the first packet of another one is dropped, as by a firewall.
+/// Creates a listener with a full backlog, so that the kernel drops further SYN packets, as a firewall would.
 pub fn dropping() -> Dropping {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    // SAFETY: a plain system call on a socket that is open; listening again sets the queue's length.
+    // SAFETY: the socket is open and the call takes no pointers. Calling `listen` again only changes the backlog.
     assert_eq!(unsafe { libc::listen(listener.as_raw_fd(), 0) }, 0);
     let addr = listener.local_addr().expect("its address");
     let mut fill = Vec::new();

@@ -5,14 +5,15 @@ use crate::common::{Client, Message, Pop, eventually, now_ms, props, stored_topi
 use std::collections::BTreeMap;
 use uringmq_proto::codes::request::UPDATE_BROKER_CONFIG;
 
-/// With one revive queue, check points are revived in order. No transaction is checked until the test asks for it.
+/// With one revive queue, POP checkpoints are revived in order. No transaction is checked until the test lowers
+/// `transactionTimeOut`.
 pub const SETTINGS: &str = "reviveQueueNum=1\ntransactionTimeOut=600000\ntransactionCheckInterval=200\n\
                             transactionCheckMax=100000";
 const COUNT: usize = 8;
 const TIMER_STEP_MS: usize = 300;
 const INVISIBLE_MS: i64 = 3000;
 const PRODUCERS: &str = "producers";
-/// The consumer groups that acknowledge all messages, and none.
+/// The consumer group `ACKING` acknowledges every message, and `SILENT` acknowledges none.
 const ACKING: &str = "acking";
 const SILENT: &str = "silent";
 const LAST: &str = "last";
@@ -91,7 +92,8 @@ impl Deliveries {
         checks.take(100).take_while(|key| key != LAST).collect()
     }
 
-    /// Adds a last message of each kind, which is due after all others. Any repetition arrives before it.
+    /// Asserts that every message was delivered exactly once. It first adds a sentinel of each kind that is due after
+    /// all other messages, so any duplicate arrives before the sentinel.
     pub fn assert_each_once(mut self, client: &mut Client) {
         self.send(client, "Timers", ("TIMER_DELAY_MS", &((COUNT + 1) * TIMER_STEP_MS).to_string()), LAST);
         self.send(client, "Delays", ("DELAY", "1"), LAST);
@@ -113,7 +115,8 @@ impl Deliveries {
     }
 }
 
-/// Waits for the expected bodies, and describes the topic unless it has exactly those, in any order.
+/// Waits for the expected bodies. Returns a description of the mismatch unless the topic has exactly these bodies, in
+/// any order.
 pub fn miscounted(client: &mut Client, topic: &str, expected: &[String]) -> Option<String> {
     let mut found = Vec::new();
     let has_all = eventually(|| {

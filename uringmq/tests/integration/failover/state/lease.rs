@@ -18,10 +18,10 @@ fn settings() -> String {
     format!("{PROM}{LOG_ONLY}\nhaSendHeartbeatInterval=1000\ncontrollerHeartBeatTimeoutMills={}", LEASE.as_millis())
 }
 
-/// A broker's only route to the controller.
+/// A TCP proxy that is a broker's only path to the controller, so that a test can partition them.
 struct Relay {
     addr: SocketAddr,
-    /// The connections to the controller, or `None` while the route is cut.
+    /// The connections to the controller, or `None` during a partition.
     open: Arc<Mutex<Option<Vec<TcpStream>>>>,
 }
 
@@ -38,7 +38,7 @@ impl Relay {
                     for (from, to) in [(copy(&broker), copy(&upstream)), (copy(&upstream), broker)] {
                         std::thread::spawn(move || {
                             while forward_frame(&from, &to, controller, addr).is_ok() {}
-                            let _ = to.shutdown(Shutdown::Both); // it may be closed already
+                            let _ = to.shutdown(Shutdown::Both); // the socket may be closed already
                         });
                     }
                     open.push(upstream);
@@ -50,7 +50,7 @@ impl Relay {
 
     fn cut(&self) {
         for stream in self.open.lock().unwrap().take().expect("not cut yet") {
-            let _ = stream.shutdown(Shutdown::Both); // it may be closed already
+            let _ = stream.shutdown(Shutdown::Both); // the socket may be closed already
         }
     }
 
@@ -66,7 +66,8 @@ impl Drop for Relay {
     }
 }
 
-/// Responses name the controller's address. It is replaced, or the broker would connect there directly.
+/// Forwards one frame, replacing the controller's address `hidden` with the relay's address `shown`. Otherwise the
+/// broker would connect to the controller directly.
 fn forward_frame(mut from: &TcpStream, mut to: &TcpStream, hidden: SocketAddr, shown: SocketAddr) -> io::Result<()> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;

@@ -43,7 +43,7 @@ fn await_running_in_sync(group: &Group) {
     group.in_sync(&Vec::from_iter(running.map(|(id, _)| id)));
 }
 
-/// Each of these faults returns a client of the next master.
+/// A function that forces a change of master and returns a client of the new master.
 type Fault = fn(&mut Group) -> Client;
 
 fn next_master(group: &Group, epoch: i32) -> Client {
@@ -143,7 +143,7 @@ fn commits_without_a_response_and_pending_resets_reach_the_next_master() {
     let mut slave = group.brokers[1].client();
     until("the commits at the slave", || has_both(&mut slave).then_some(()));
 
-    // A commit that waits to be logged must not overtake a later reset.
+    // An offset commit that is not yet in the state log must not overwrite a later reset.
     let opaque = GroupQueue { group: "rewound", ..READERS }.ask_committing_pull(&mut client, 3, 0);
     client.pulled(opaque);
     assert_success("reset", tables::rewind(&mut client, "rewound"));
@@ -209,7 +209,8 @@ fn a_strict_lock_keeps_its_holder() {
     group.no_panic();
 }
 
-/// Each round runs the workload, and then its faults with no more time between them than a successor needs to join.
+/// Each round runs the workload and then injects its faults, waiting between them only until the running brokers are in
+/// sync.
 fn delivers_once(name: &str, brokers: usize, rounds: &[&[Fault]]) {
     let (mut group, mut client) = start(name, brokers, deliveries::SETTINGS);
     let mut deliveries = Deliveries::new(&mut client);

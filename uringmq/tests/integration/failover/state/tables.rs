@@ -10,7 +10,7 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 
-/// Has five messages, and the offset 2.
+/// After `establish`, this queue has five messages and the consumer offset 2.
 pub const READERS: GroupQueue<'_> = GroupQueue { group: "readers", topic: "Kept", queue: 0 };
 const NEW_PASSWORD: &str = "changed-s3cret";
 
@@ -79,7 +79,7 @@ fn map_topic(client: &mut Client, topic: &str) -> OwnedCommand {
     call(client, UPDATE_AND_CREATE_STATIC_TOPIC, &fields, mapping)
 }
 
-/// Leads to [`Stage::Established`].
+/// Creates the metadata and messages of [`Stage::Established`].
 pub fn establish(client: &mut Client) {
     for (topic, messages) in [("Kept", 5), ("Resized", 0), ("Deleted", 2), ("Recreated", 3)] {
         client.create_topic(topic, 1);
@@ -99,7 +99,7 @@ pub fn establish(client: &mut Client) {
     }
 }
 
-/// Leads to [`Stage::Changed`]. `check` gets the response to each change.
+/// Applies the changes that lead to [`Stage::Changed`]. `check` gets the response to each change.
 pub fn change(client: &mut Client, check: fn(&str, OwnedCommand)) {
     check("commit", READERS.commit(client, 4));
     check("reset", rewind(client, "rewound"));
@@ -134,7 +134,7 @@ pub fn change(client: &mut Client, check: fn(&str, OwnedCommand)) {
         let sent = client.send(topic, 0, "", b"new");
         assert!(matches!(sent.code, 0 | FLUSH_SLAVE_TIMEOUT), "{topic}: {sent:?}");
     }
-    // A first offset above 0 would be taken for one of the deleted topic.
+    // A first commit above 0 would be treated as a stale offset of the deleted topic.
     (0..2).for_each(|offset| check("commit to a recreated topic", client.commit("rewound", "Recreated", 0, offset)));
     check("delete a user", delete_user(client, "deleted"));
 }
@@ -143,7 +143,7 @@ pub fn is_admitted(mut user: Client) -> bool {
     queue_count(&mut user, "Kept").is_some()
 }
 
-/// What a broker shows that does not belong to `stage`. Each row has the expected value for both stages.
+/// Lists how a broker's state differs from `stage`. Each row below has the expected values for both stages.
 fn differences(broker: &Node, stage: Stage) -> Vec<String> {
     let (client, mut found) = (&mut broker.client(), Vec::new());
     let mut compare = |what: String, actual: Value, stages: Value| {
@@ -200,14 +200,14 @@ fn differences(broker: &Node, stage: Stage) -> Vec<String> {
     found
 }
 
-/// A master must show all state from its first response on.
+/// Checks the state without waiting, because a master must have all state before its first response.
 #[track_caller]
 pub fn assert_at_master(master: &Node, stage: Stage) {
     let found = differences(master, stage);
     assert!(found.is_empty(), "{found:#?}");
 }
 
-/// A slave applies records shortly after it has confirmed them.
+/// Polls for the state, because a slave applies state log records shortly after it has acknowledged them.
 #[track_caller]
 pub fn await_at_slave(slave: &Node, stage: Stage) {
     assert!(eventually(|| differences(slave, stage).is_empty()), "{:#?}", differences(slave, stage));

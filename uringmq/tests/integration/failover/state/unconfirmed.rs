@@ -1,4 +1,5 @@
-//! Changes that no slave confirms. The response says so, and they either arrive later or are undone by truncation.
+//! Tests state changes that no slave confirms. The response reports this, and the change is either replicated later or
+//! undone by truncation.
 use super::deliveries::miscounted;
 use super::tables::{self, READERS, Stage, as_root, is_admitted};
 use super::{await_running_in_sync, elect_another, established, next_master, start};
@@ -11,13 +12,15 @@ use crate::security::login;
 use uringmq_proto::codes::request::*;
 use uringmq_proto::command::OwnedCommand;
 
-/// After a clean stop the slave can be elected without the other broker.
+/// Stops the slave and shortens the master's `slaveTimeout`. After a clean stop, the slave can be elected without the
+/// other broker.
 fn stop_slave(group: &mut Group, client: &mut Client) {
     assert!(group.brokers[1].stop().success());
     client.ok(UPDATE_BROKER_CONFIG, &[], b"slaveTimeout=20");
 }
 
-/// Ends the master, lets the stopped slave lead, and waits until the former master has truncated its log and follows.
+/// Terminates the master with `end`, starts the stopped slave as the new master, and waits until the former master has
+/// truncated its log and rejoined as a slave.
 fn depose(group: &mut Group, end: fn(&mut Node)) {
     let (_, epoch) = group.master();
     end(&mut group.brokers[0]);
@@ -32,7 +35,7 @@ fn kill(broker: &mut Node) {
     broker.kill();
 }
 
-/// Unlike a kill, this saves all tables and all progress.
+/// Stops the broker cleanly. Unlike a kill, this persists all metadata and delivery progress.
 fn stop(broker: &mut Node) {
     assert!(broker.stop().success());
 }
@@ -144,8 +147,8 @@ fn consumers_and_producers_learn_that_their_progress_is_not_replicated() {
     group.no_panic();
 }
 
-/// Deletes a user and a topic of [`Stage::Established`] at a master that refuses sends. The consumer `first`, which
-/// holds the lock of [`READERS`], must be able to go on.
+/// Deletes a user and a topic of [`Stage::Established`] on a master that rejects sends. The consumer `first`, which
+/// holds the lock of [`READERS`], must still be able to pull and to renew its lock.
 pub fn revoke(master: &Node, mut check: impl FnMut(&str, OwnedCommand)) {
     let mut client = master.client();
     check("delete a user", tables::delete_user(&mut client, "deleted"));

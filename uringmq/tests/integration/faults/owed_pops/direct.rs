@@ -1,4 +1,4 @@
-//! Pops with a short invisible time, whose records bypass the timers.
+//! Tests pops with a short invisible time, whose checkpoints and acknowledgements bypass the timer wheel.
 use super::{LATER_S, LONG_MS, SETTINGS, drain, fill, kill, restart, take};
 use crate::common::Pop;
 use crate::compaction::{self, expire};

@@ -1,4 +1,4 @@
-//! The segment of a delivered message is deleted.
+//! Tests popped messages whose commit log segment is deleted before they are acknowledged.
 use super::{LATER_S, LONG_MS, SETTINGS, drain, fail, fill, kill, ordered, pop, take};
 use crate::common::{Pop, Server};
 use crate::compaction::{self, expire};

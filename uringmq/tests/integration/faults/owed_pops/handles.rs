@@ -1,4 +1,4 @@
-//! Renewals, earlier handles, and acknowledgements out of order.
+//! Tests POP receipt handles: renewals, superseded handles, and out-of-order acknowledgements.
 use super::{LATER_S, LONG_MS, SETTINGS, drain, fill, kill, ordered, pop, restart, take, try_change};
 use crate::common::{Client, Pop, Server, now_ms, props};
 use crate::faults::clock;

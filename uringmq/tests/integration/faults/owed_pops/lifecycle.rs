@@ -1,10 +1,10 @@
-//! Deletions, resets and resizes.
+//! Tests POP state across topic and group deletions, offset resets and changes of the queue count.
 use super::{LATER_S, LONG_MS, NOTHING, SETTINGS, drain, fail, fill, kill, ordered, pop, restart, take, try_change};
 use crate::common::{Client, Pop, Pull, Server};
 use crate::faults::clock;
 use uringmq_proto::codes::{request, response};
 
-/// The time -1 skips all messages.
+/// Resets the offsets of group `g` on topic `T` to a timestamp. The timestamp -1 skips all messages.
 fn reset(client: &mut Client, time: &str) {
     let ext = [("topic", "T"), ("group", "g"), ("timestamp", time), ("isForce", "true")];
     client.ok(request::INVOKE_BROKER_TO_RESET_OFFSET, &ext, b"");
@@ -49,7 +49,7 @@ fn an_ordered_pop_of_a_deleted_topic_neither_locks_nor_skips_the_recreated_one()
     assert_eq!(client.pop(&Pop { count: 1, ..ordered("c") }).bodies(), ["new 0"]);
 }
 
-/// After `end`, neither a waiting retry nor a message in flight comes again.
+/// Asserts that after `end` has run, group `g` gets neither its pending retries nor its in-flight messages again.
 fn ends_retries(name: &str, end: fn(&mut Client)) {
     let (mut server, clock) = clock::start(name, SETTINGS);
     let mut client = server.client();

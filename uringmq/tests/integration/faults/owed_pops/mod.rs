@@ -1,4 +1,5 @@
-//! A group that pops gets what it is owed and nothing else, whatever happens between a pop and its acknowledgement.
+//! A POP group gets all of its unacknowledged messages again and no others, whatever happens between a pop and its
+//! acknowledgement.
 mod direct;
 mod expiry;
 mod handles;
@@ -31,7 +32,8 @@ fn fill(client: &mut Client, topic: &str, bodies: &[&str]) {
     assert!(eventually(|| client.bounds(topic, 0).1 > last));
 }
 
-/// Polls, since a held pop's deadline depends on a clock that tests set.
+/// Pops `count` messages. It avoids long polling, whose deadline depends on the broker's clock, which these tests
+/// change.
 fn take(client: &mut Client, pop: &Pop<'_>, count: usize) -> Vec<Popped> {
     let mut all = Vec::new();
     let has_all = eventually(|| {
@@ -42,7 +44,8 @@ fn take(client: &mut Client, pop: &Pop<'_>, count: usize) -> Vec<Popped> {
     all
 }
 
-/// Returns when all that is visible by now has been revived.
+/// Waits until all messages whose invisible time has expired are revived, by waiting for the revival of a later marker
+/// message.
 fn await_revivals(client: &mut Client) {
     fill(client, "Marker", &["marker"]);
     take(client, &Pop { invisible_ms: 1100, ..pop("Marker", "marker") }, 1);
@@ -50,7 +53,7 @@ fn await_revivals(client: &mut Client) {
     client.acked("marker", &revived[0]);
 }
 
-/// Pops `count` messages, and waits until they are retries.
+/// Pops `count` messages, lets their invisible time expire, and waits until they are in the retry topic.
 fn fail(client: &mut Client, topic: &str, group: &str, count: usize) {
     for popped in take(client, &pop(topic, group), count) {
         client.change_invisible(group, &popped, 1);
@@ -58,10 +61,10 @@ fn fail(client: &mut Client, topic: &str, group: &str, count: usize) {
     await_revivals(client);
 }
 
-/// The sorted bodies of all that the group can get by now.
+/// Pops all messages that are currently visible to the group, and returns their bodies sorted.
 fn drain(client: &mut Client, topic: &str, group: &str) -> Vec<String> {
     await_revivals(client);
-    // After a restart, one pop may return only a part.
+    // After a restart, one pop may return only some of the messages.
     let answers = (0..32).map(|_| client.pop(&pop(topic, group)).bodies());
     let mut bodies: Vec<String> = answers.take_while(|bodies| !bodies.is_empty()).flatten().collect();
     bodies.sort();
@@ -80,7 +83,7 @@ fn restart(server: &mut Server) -> Client {
     server.client()
 }
 
-/// Changes the invisible time of a message of group `g`, with further fields.
+/// Sends `CHANGE_MESSAGE_INVISIBLETIME` for a message of group `g`. `more` holds additional header fields.
 fn try_change(client: &mut Client, popped: &Popped, invisible_ms: i64, more: &[(&str, &str)]) -> OwnedCommand {
     let (queue, offset, time) = (popped.queue.to_string(), popped.offset.to_string(), invisible_ms.to_string());
     let ext = [

@@ -1,4 +1,4 @@
-//! Retries stay with their group and topic, and follow the group's way to consume.
+//! Retries reach only their own group and topic, even after the group switches between pull, POP and ordered POP.
 use super::{NOTHING, SETTINGS, fail, fill, kill, ordered, pop, take};
 use crate::common::{Client, Message, Pull, Server, eventually, stays, uringmq};
 use crate::faults::retry::send_back;
@@ -64,7 +64,7 @@ fn a_retry_of_another_group_is_neither_lag_nor_delivered_after_that_group_is_del
     }
 }
 
-/// Apache's broker resumes behind that offset, and would skip a checkpoint otherwise.
+/// The Apache broker resumes after the committed revive offset, so a higher offset would make it skip a checkpoint.
 #[test]
 fn the_revive_offset_is_that_of_the_last_processed_record() {
     const REVIVE: &str = "rmq_sys_REVIVE_LOG_DefaultCluster";

@@ -1,4 +1,5 @@
-//! The controller's keys. Each broker is a connection that sends heartbeats, and a socket that receives notifications.
+//! Tests runtime changes of the controller's keys. A simulated broker is a connection that sends heartbeats, plus a
+//! socket that receives notifications.
 use super::tap::commands;
 use super::{goes_idle, stays};
 use crate::common::{Client, eventually, until};
@@ -25,7 +26,7 @@ probes! { CONTROLLER:
 struct Controller {
     server: Alone,
     client: Client,
-    /// The address of every broker. It does not block.
+    /// A non-blocking listener whose address all simulated brokers register.
     brokers: TcpListener,
 }
 

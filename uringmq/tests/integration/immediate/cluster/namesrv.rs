@@ -1,4 +1,4 @@
-//! The NameServer's keys. Each broker is a connection that registers.
+//! Tests runtime changes of the NameServer's keys. A simulated broker is a connection that sends `REGISTER_BROKER`.
 use super::{goes_idle, stays};
 use crate::common::{Client, Node, eventually, free_port, test_dir};
 use crate::immediate::Key;
@@ -130,7 +130,8 @@ fn notify_min_broker_id(key: &Key) {
     assert_eq!(next_code(&mut slave), request::NOTIFY_MIN_BROKER_ID_CHANGE);
 }
 
-/// `value` makes a NameServer that serves routes wait for an hour after its start.
+/// Asserts that the NameServer stops serving routes once the key is set to `value`, which gives it a startup wait of
+/// one hour.
 fn routes_are_withheld(key: &Key, settings: &str, value: &str) {
     let (names, mut client) = start(key, settings);
     register(&mut client, "0", &["T"], &[]);

@@ -1,4 +1,4 @@
-//! Reads and queue locks that involve another broker.
+//! Tests runtime changes of the keys for reads and queue locks that involve another broker.
 use crate::common::{Client, Pair, Pull, eventually};
 use crate::faults::restart::wait_for_end;
 use crate::faults::static_topic;
@@ -17,7 +17,7 @@ probes! { BROKER:
     forward_timeout => "forwardTimeout",
 }
 
-/// A master without a slave grants a lock until `value` makes it need a second replica.
+/// A master without a slave grants locks until the key is set to `value`, which makes a lock require a second replica.
 fn lock_needs_a_quorum(key: &Key, settings: &str, value: &str) {
     let mut pair = Pair::new(&key.dir(), "", settings);
     pair.master.start();

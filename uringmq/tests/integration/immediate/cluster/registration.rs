@@ -1,4 +1,4 @@
-//! What a broker sends to its NameServers.
+//! Tests runtime changes of the keys for a broker's requests to its NameServers.
 use super::tap::Tap;
 use super::{goes_idle, stays};
 use crate::common::{Node, eventually, free_port, test_dir};
@@ -24,7 +24,8 @@ fn running_namesrv(dir: &Path) -> Node {
     names
 }
 
-/// A broker that reaches its NameServer through a tap: the broker, the tap and the NameServer.
+/// Starts a broker that reaches its NameServer through a recording proxy. Returns the broker, the proxy and the
+/// NameServer.
 fn tapped(key: &Key, settings: &str) -> (Node, Tap, Node) {
     let dir = test_dir(&key.dir());
     let names = running_namesrv(&dir);

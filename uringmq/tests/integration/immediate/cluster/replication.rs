@@ -1,4 +1,4 @@
-//! Replication between a master and its slave, and the slave that acts as master.
+//! Tests runtime changes of the keys for replication and for a slave that acts as master.
 use super::{goes_idle, soon, stays};
 use crate::common::{Client, Pair, Sent, eventually, props, test_dir};
 use crate::failover::group::Group;
@@ -9,7 +9,7 @@ use crate::several::acting;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SYSTEM_ERROR};
 
-/// A master that refuses sends while fewer than two replicas are in sync.
+/// Settings for a master that rejects sends while fewer than two replicas are in sync.
 const NEEDS_TWO: &str = "enableSlaveActingMaster=true\nbrokerRole=SYNC_MASTER\ninSyncReplicas=2";
 
 probes! { BROKER:
@@ -51,7 +51,7 @@ fn lacks_replicas(sent: &Sent) -> bool {
 fn transfer_is_throttled(key: &Key, settings: &str, value: &str) {
     let (mut pair, mut client) = master_alone(key, "", &format!("{WAITING}\n{settings}"));
     pair.slave.start();
-    // Under the limit, 100 sends would take longer than `eventually` waits.
+    // Shows that the transfer is not throttled yet: 100 throttled sends would take longer than `eventually` waits.
     assert!(eventually(|| client.sent(TOPIC, 0, "", b"x").queue_offset == 99));
     key.set(&mut client, value);
     let begun = Instant::now();
@@ -126,7 +126,7 @@ fn min_in_sync_replicas(key: &Key) {
     assert!(lacks_replicas(&send(&mut client)));
 }
 
-/// The slave is stopped and stays connected, 10,000 bytes behind.
+/// The slave is paused with SIGSTOP, so it stays connected while it falls at least 10,000 bytes behind.
 fn max_gap(key: &Key) {
     let (mut pair, mut client) =
         master_alone(key, "haHousekeepingInterval=3600000", &format!("{NEEDS_TWO}\nslaveTimeout=100"));
@@ -211,7 +211,7 @@ fn remote_escape(key: &Key) {
     assert!(eventually(|| acting::arrived(&mut other).contains_key("due")));
 }
 
-/// The slave is stopped and stays connected.
+/// The slave is paused with SIGSTOP, so it stays connected but stops reporting.
 fn not_caught_up(key: &Key) {
     let settings = "checkSyncStateSetPeriod=50\nhaMaxTimeSlaveNotCatchup=3600000\nhaHousekeepingInterval=3600000";
     let group = Group::start(&key.dir(), 2, settings);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::frame::{self, Split};
 
-/// Forwards one connection. Its threads end with that connection.
+/// A proxy for one connection that records the bytes sent to the server. Its threads end with that connection.
 pub struct Tap {
     pub addr: SocketAddr,
     sent: Arc<Mutex<Vec<u8>>>,
@@ -29,7 +29,7 @@ impl Tap {
                         break;
                     }
                 }
-                let _ = server.shutdown(Shutdown::Both); // it may be closed already
+                let _ = server.shutdown(Shutdown::Both); // the socket may be closed already
             });
         });
         tap

@@ -1,4 +1,4 @@
-//! Consumer registration and consumer offsets.
+//! Tests runtime changes of the keys for consumer registration and consumer offsets.
 use super::{Key, TOPIC, fill, start};
 use crate::common::{Client, eventually};
 use crate::faults::restart::wait_for_persist;

@@ -12,7 +12,7 @@ probes! { BROKER:
 const SEGMENT_BYTES: usize = 1 << 20;
 const WARNING: &str = "unconsumed messages are about to expire";
 
-/// Retention looks often, and may remove expired segments at any hour.
+/// Settings under which retention runs often and may delete expired segments at any hour.
 fn settings() -> String {
     let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
     format!(
@@ -20,7 +20,8 @@ fn settings() -> String {
     )
 }
 
-/// Writes three segments, each with two messages of `TOPIC` and one of a compaction topic. The first expires in 5 hours, the second in 30.
+/// Writes three segments, each with two messages of `TOPIC` and one of a compaction topic. The first expires in 5
+/// hours, the second in 30.
 fn fill(server: &Server, client: &mut Client) {
     client.create_topic_with("Compacted", "1", "+cleanup.policy=COMPACTION");
     for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! SQL92 filters.
+//! Tests runtime changes of the keys for SQL92 filters.
 use super::{Key, TOPIC, fill, start};
 use crate::common::{Client, Pull, eventually, props};
 use crate::faults::extension;

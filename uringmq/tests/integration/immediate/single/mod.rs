@@ -27,7 +27,7 @@ pub const KEYS: &[&[&str]] = &[
 /// With two shards, a change must also reach a shard other than the one that received it.
 const SETTINGS: &str = "brokerName=broker-a\nshards=2";
 const TOPIC: &str = "Probed";
-/// A time that no probe waits out.
+/// A duration that never elapses during a test.
 const HOUR_MS: i64 = 3_600_000;
 
 /// Starts a server that has `TOPIC` with one queue.
@@ -57,7 +57,8 @@ fn topic_exists(client: &mut Client, topic: &str) -> bool {
     answer.code == 0
 }
 
-/// Gives the broker time to do something that it must not do. A correct broker passes whatever the length of this pause.
+/// Gives the broker time to do something that it must not do. A correct broker passes whatever the length of this
+/// pause.
 fn allow_time() {
     std::thread::sleep(Duration::from_millis(300));
 }

@@ -1,4 +1,4 @@
-//! POP consumption.
+//! Tests runtime changes of the keys for POP consumption.
 use super::{HOUR_MS, Key, SETTINGS, TOPIC, end_of, fill, start, topic_exists};
 use crate::common::{Client, Pop, eventually, props};
 use crate::faults::clock;
@@ -38,7 +38,8 @@ fn fill_priority(client: &mut Client, priority: &str, body: &str) {
     fill(client, PRIORITY_TOPIC, &props(&[("_SYS_MSG_PRIORITY_", priority)]), body, 6);
 }
 
-/// Expects six messages "new" in `topic` and a probability of 0.
+/// Asserts that raising the key from 0 to 100 makes pops read the retry topic first. `topic` must hold six messages
+/// with the body "new".
 fn retries_come_first(key: &Key, client: &mut Client, topic: &str) {
     fill(client, &format!("%RETRY%g_{topic}"), "", "retried", 6);
     assert_eq!(next_three(client, topic), ["new"; 3]);
@@ -108,7 +109,8 @@ fn initial_offset(key: &Key) {
     assert_eq!(client.pop(&from_last("after")).messages.len(), 1);
 }
 
-/// Expects `settings` to let one pop wait, and `limit` to let two wait. Each shard counts its own, so there is one shard.
+/// `settings` must allow one held pop, and setting the key to `limit` must allow two. The limits are per shard, so the
+/// server has one shard.
 fn limits_waiting_pops(key: &Key, settings: &str, limit: &str) {
     let (server, mut client) = start(key, &format!("shards=1\n{settings}"));
     let mut waiter = server.client();
@@ -166,7 +168,7 @@ fn revive_for_absent_groups(key: &Key) {
         client.ok(207, &[("groupName", group)], b"");
     }
     clock.set(900).expect("the clock is set");
-    // One revive queue is processed in order, so the check point of "before" is settled by then.
+    // The single revive queue is processed in order, so the checkpoint of "before" is handled before that of "present".
     assert!(eventually(|| end_of(&mut client, "%RETRY%present_Probed") == 1));
     assert!(!topic_exists(&mut client, "%RETRY%before_Probed"));
     key.set(&mut client, "false");

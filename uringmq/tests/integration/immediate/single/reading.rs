@@ -1,4 +1,4 @@
-//! Pulls and key queries.
+//! Tests runtime changes of the keys for pulls and message queries.
 use super::{HOUR_MS, Key, TOPIC, fill, start};
 use crate::common::{Client, Pull, eventually, props};
 use std::time::{Duration, Instant};
@@ -15,12 +15,13 @@ probes! { BROKER:
     unique_key_query_limit => "defaultQueryMaxNum",
 }
 
-/// No message counts as in memory.
+/// A setting under which every message counts as on disk instead of in memory.
 const COLD: &str = "accessMessageInMemoryMaxRatio=0";
 /// A lower bound for a pull that is held for 600 ms.
 const HELD: Duration = Duration::from_millis(500);
 
-/// How long the broker holds a pull of the empty queue. The client fails long before an hour has passed.
+/// How long the broker holds a pull of the empty queue. If it really holds it for `HOUR_MS`, the client times out and
+/// the test fails.
 fn hold_time(client: &mut Client, suspend_ms: i64) -> Duration {
     let began = Instant::now();
     assert_eq!(client.pull(&Pull { suspend_ms: suspend_ms as u64, ..Pull::at(TOPIC, 0, 0) }).code, 19);

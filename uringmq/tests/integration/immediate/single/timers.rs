@@ -1,4 +1,4 @@
-//! Timer messages, recalls and delay levels.
+//! Tests runtime changes of the keys for timer messages, recalls and delay levels.
 use super::{HOUR_MS, Key, SETTINGS, TOPIC, allow_time, end_of, start};
 use crate::common::{Client, Pull, eventually, now_ms, props};
 use crate::faults::clock;
@@ -32,7 +32,8 @@ fn longest_delay(key: &Key) {
     assert_eq!(send_in(&mut client, HOUR_MS), 13);
 }
 
-/// A message that is due beyond the window is enqueued again on its way. The probe moves the broker's clock past the due time.
+/// A message that is due beyond the roll window is re-enqueued before its delivery. The probe moves the broker's clock
+/// past the due time.
 fn roll_window(key: &Key) {
     let (server, clock) = clock::start(&key.dir(), &format!("{SETTINGS}\ntimerRollWindowSlot=3600"));
     let mut client = server.client();

@@ -1,4 +1,4 @@
-//! Topics, groups and the admission of sends.
+//! Tests runtime changes of the keys for topics, groups and the admission of sends.
 use super::{HOUR_MS, Key, TOPIC, fill, start, topic_exists};
 use crate::common::{Client, Pull, now_ms, send_ext};
 

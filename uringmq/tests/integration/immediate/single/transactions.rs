@@ -1,4 +1,4 @@
-//! Half messages, their checks and op messages.
+//! Tests runtime changes of the keys for half messages, their checks and op messages.
 use super::{HOUR_MS, Key, TOPIC, allow_time, end_of, start};
 use crate::common::halves::{HALF, Half, ROLLBACK, end, join, next_check, send_half, try_send_half};
 use crate::common::{Client, Pull, eventually};
@@ -65,7 +65,7 @@ fn check_interval(key: &Key) {
     key.set(&mut client, &HOUR_MS.to_string());
     let before = end_of(&mut client, HALF);
     allow_time();
-    // One copy may not have been in the queue yet, and the running period ends with another check.
+    // Two more copies are allowed: one that was still being stored, and one from the check that was already scheduled.
     let checks = end_of(&mut client, HALF) - before;
     assert!(checks <= 2, "{checks} more checks");
 }
@@ -77,7 +77,7 @@ fn roll_back(client: &mut Client, count: usize) {
     }
 }
 
-/// The bodies of all op messages, once they name the half message at `offset`.
+/// Waits until an op message lists the half message at `offset`, and returns the bodies of all op messages.
 fn ops_up_to(client: &mut Client, offset: i64) -> Vec<String> {
     let mut ops: Vec<String> = Vec::new();
     let written = eventually(|| {
@@ -89,7 +89,7 @@ fn ops_up_to(client: &mut Client, offset: i64) -> Vec<String> {
     ops
 }
 
-/// Asserts the behaviour under `OPS_OF_THREE`.
+/// Asserts that under `OPS_OF_THREE`, three rollbacks are batched into one op message.
 fn one_op_names_three(client: &mut Client) {
     roll_back(client, 1);
     allow_time();
@@ -101,7 +101,7 @@ fn op_interval(key: &Key) {
     let (_server, mut client) = start(key, OPS_OF_THREE);
     one_op_names_three(&mut client);
     key.set(&mut client, "20");
-    // A full op message ends the running period.
+    // Fill an op message, which ends the wait that began with the old interval.
     roll_back(&mut client, 3);
     ops_up_to(&mut client, 5);
     roll_back(&mut client, 1);

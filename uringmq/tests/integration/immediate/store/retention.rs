@@ -1,4 +1,5 @@
-//! When commit log segments are removed, and when sends are refused for lack of disk space.
+//! Tests runtime changes of the keys that decide when segments are deleted and when sends are rejected for lack of disk
+//! space.
 use crate::common::{Client, Server, eventually, stays};
 use crate::faults::full_disk::Disk;
 use crate::immediate::Key;
@@ -9,11 +10,11 @@ use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 
 const TOPIC: &str = "T";
 const SEGMENT_BYTES: usize = 1 << 20;
-/// Segments that hold a message. The checkpoint is past all but the last.
+/// The number of segments that each test broker fills. The store checkpoint is past all but the last.
 const SEGMENTS: usize = 6;
 /// With the store, this fills between 35 and 70 percent of the small disk.
 const BALLAST_BYTES: usize = 18 << 20;
-/// Retention runs often, and removes nothing until a probe gives it a reason.
+/// Retention runs often, but deletes nothing until a probe changes a limit.
 const SETTINGS: &str = "bindAddress=127.0.0.1\nshards=2\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0\n\
                         deleteWhen=;\ndiskMaxUsedSpaceRatio=95";
 const EVERY_HOUR: &str = "00;01;02;03;04;05;06;07;08;09;10;11;12;13;14;15;16;17;18;19;20;21;22;23";
@@ -51,7 +52,7 @@ impl Broker {
         Broker::on(key, None, settings)
     }
 
-    /// On a disk of its own that is about half full. `None` if the probe is skipped.
+    /// Starts the broker on a small, roughly half-full disk. Returns `None` if the probe is skipped.
     fn on_small_disk(key: &Key, settings: &str) -> Option<Broker> {
         let disk = key.disk()?;
         std::fs::write(disk.0.join("ballast"), vec![1; BALLAST_BYTES]).expect("free space for the ballast");
@@ -88,7 +89,7 @@ impl Broker {
         assert!(exactly, "{} segments are removed, not {count}", self.removed());
     }
 
-    /// Changes a key that is not the probe's.
+    /// Updates a setting other than the key under test.
     fn update(&mut self, setting: &str) {
         self.client.ok(25, &[], setting.as_bytes());
     }

@@ -1,4 +1,5 @@
-//! The bytes that replicated state costs depend on what changes, not on how much state there is.
+//! The log volume and network traffic of state replication depend on the amount of change, not on the size of the
+//! state.
 use super::start_slave;
 use crate::common::state::{GroupQueue, is_granted, queue_count};
 use crate::common::{Client, Node, Pair, needs, stays, until};
@@ -14,7 +15,8 @@ fn log_end(master: &mut Client) -> i64 {
     number(master, GET_BROKER_HA_STATUS, "masterCommitLogMaxOffset")
 }
 
-/// The end of the log, once coalesced records have been written.
+/// Waits until the commit log stops growing, so that all coalesced state records are written, and returns its end
+/// offset.
 fn settled_log_end(master: &mut Client) -> i64 {
     until("a log that does not grow", || Some(log_end(master)).filter(|end| stays(|| log_end(master) == *end)))
 }
@@ -32,7 +34,8 @@ fn ask_all(
     responses.inspect(|response| assert_eq!(response.code, code, "{response:?}")).collect()
 }
 
-/// Each consumer sends all that an orderly push consumer repeats while no message arrives.
+/// Each consumer sends the periodic requests of an idle orderly push consumer: heartbeat, lock renewal, offset commit
+/// and pull.
 fn idle_round(consumers: &mut [Consumer<'_>]) {
     ask_all(consumers, 0, |(client, queue), id| {
         let consumer = json!({
@@ -76,7 +79,7 @@ fn a_thousand_idle_consumers_write_under_a_megabyte_an_hour() {
     assert!((bytes as f64) < 1e6 * elapsed.as_secs_f64() / 3600.0, "{bytes} bytes in {elapsed:?}");
 }
 
-/// What the master has sent on the open connections of its broker port and HA port, except to `client`.
+/// The bytes that the master has sent on the open connections of its broker port and HA port, except to `client`.
 fn bytes_to_slave(master: &Node, client: &Client) -> i64 {
     let (port, own) = (master.addr.port(), client.stream.local_addr().expect("an address").port());
     let filter = format!("( src 127.0.0.1:{port} or src 127.0.0.1:{} ) and dport != :{own}", port + 1);
@@ -101,7 +104,8 @@ fn changing_one_of_50_000_topics_sends_the_slave_under_4_kib() {
     let mut slave = pair.slave.client();
     until("the topics at the slave", || queue_count(&mut slave, "t49999"));
 
-    // A slave that has just started also copies the ends of all queues, so the first changes may count more.
+    // A slave that has just started also copies the end offsets of all queues, which may inflate the first
+    // measurements.
     let mut queues = 1;
     until("a change that sends under 4 KiB", || {
         let (end, sent) = (log_end(&mut client), bytes_to_slave(&pair.master, &client));

@@ -1,4 +1,4 @@
-//! State travels in the log between a master and a slave that have no controller.
+//! Tests replication through the state log between a master and a slave without a controller.
 mod cost;
 
 use super::WAITING;
@@ -108,11 +108,13 @@ fn a_broker_that_never_had_a_replica_writes_no_state_record() {
     assert_eq!(count_in_log(&pair.master, STATE_LOG_TOPIC), 0);
 }
 
-/// `free` gives the master space again.
+/// Asserts that a user and a topic can be deleted on a master with a full disk, and that the deletions reach the slave.
+/// `free` frees the disk space.
 fn revoke_on_a_full_disk(pair: &Pair, free: impl FnOnce()) {
     let mut client = pair.master.client();
     client.ok(UPDATE_BROKER_CONFIG, &[], b"slaveTimeout=1000");
-    // A record may still fit where a message is refused. A success must then be true.
+    // A state record may still fit although messages are rejected. If the deletions report success, they must reach the
+    // slave before space is freed.
     let mut is_replicated = true;
     revoke(&pair.master, |what, response| {
         if response.code != 0 {
