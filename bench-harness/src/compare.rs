@@ -1,11 +1,12 @@
-//! `bench compare`: measures the Apache broker and UringMQ alternately on the same machine, disk and cores, and prints a Markdown table.
-//! The load comes from this binary's generator, or from `rmqload`, which belongs to neither project.
+//! `bench compare`: measures the Apache broker and UringMQ alternately on the same machine, disk and cores, and prints
+//! a Markdown table. Each server under test is called a side. The load comes from this binary's generator, or from
+//! `rmqload`, which belongs to neither project.
 //!
-//! In each round, each side gets a fresh store, a warm-up and the loads of one [`Work`]. A load that the hypervisor disturbed is repeated
-//! (see [`rounds`]). After each timed send load the topic is read back: the record count must match the acknowledgements, CRCs must be
-//! correct, and keys must be found. A server that stores nothing is measured too, as the baseline for the generator and the machine.
-//! Startup times are measured last, on a filled store. `--loads pairs` measures a master with its slave, and `--loads manual` has a shorter
-//! schedule of its own.
+//! In each round, each side gets a fresh store, a warm-up and the loads of one [`Work`]. A load that the hypervisor
+//! disturbed is repeated (see [`rounds`]). After each timed send load the topic is read back: the record count must
+//! match the acknowledgements, CRCs must be correct, and keys must be found. A server that stores nothing is measured
+//! too, as the baseline for the generator and the machine. Startup times are measured last, on a filled store.
+//! `--loads pairs` measures a master with its slave, and `--loads manual` has a shorter schedule of its own.
 mod calm;
 mod consuming;
 mod evict;
@@ -45,11 +46,11 @@ use std::time::Duration;
 use table::Measured;
 
 const QUEUES: u32 = 8;
-/// The first seconds after a start.
+/// Duration of the `first` load, which runs right after startup without a warm-up.
 const FIRST_SECS: f64 = 8.0;
 const WARM_UP_SECS_MAX: f64 = 120.0;
 const IDLE_CONNECTIONS: usize = 5000;
-/// Queues of a topic for the starts with many.
+/// Queues per topic in the many-queue startup measurement.
 const MANY_QUEUES: u32 = 1000;
 
 #[derive(Args, Debug, Clone)]
@@ -171,12 +172,12 @@ impl CompareArgs {
         Rounds { wanted: self.rounds, steal_max: self.steal }
     }
 
-    /// The name in the comments between which `--readme` puts the table.
+    /// The name in the HTML comment markers between which `--readme` inserts the table.
     fn mark(&self) -> &'static str {
         if self.loads.schedule == Schedule::Protocols { "protocols" } else { "speed" }
     }
 
-    /// For progress lines; `attempt` counts from 0.
+    /// Describes a round in progress output. `attempt` counts from 0.
     fn round_name(&self, attempt: u32) -> String {
         match attempt < self.rounds {
             true => format!("round {} of {}", attempt + 1, self.rounds),
@@ -184,7 +185,7 @@ impl CompareArgs {
         }
     }
 
-    /// Rejects what would otherwise fail only after the measurements, or measure the wrong thing.
+    /// Rejects arguments that would fail only after the measurements, or would measure the wrong thing.
     fn check(&self) -> Result<(), BenchError> {
         let refuse = |why: String| Err(BenchError::Process(why));
         if let Some(plot) = &self.plot {
@@ -214,13 +215,13 @@ impl CompareArgs {
     }
 }
 
-/// A side, and the arguments with its port.
+/// A server to measure, with a copy of the arguments that holds its own port.
 struct Entrant {
     args: CompareArgs,
     side: Side,
 }
 
-/// What all sides of a run share.
+/// The results and disk helpers shared by all servers in a run.
 struct Lab {
     fio: Option<Fio>,
     rest: Rest,
@@ -228,7 +229,7 @@ struct Lab {
     failures: Vec<String>,
 }
 
-/// One side under measurement.
+/// The context for measuring one server.
 struct Bench<'a> {
     args: &'a CompareArgs,
     side: &'a Side,
@@ -293,7 +294,7 @@ fn report(args: &CompareArgs, measured: &Measured, names: &[&'static str]) -> Re
 }
 
 impl Lab {
-    /// Runs `work` on one side and records its failure, which affects neither the other sides nor its later rounds.
+    /// Runs `work` on one server. A failure is recorded and yields `None`; other servers and later rounds still run.
     fn with<T>(
         &mut self,
         Entrant { args, side }: &Entrant,
@@ -309,16 +310,17 @@ impl Lab {
         work(&mut bench).inspect_err(failed).ok()
     }
 
-    /// The loads that a side runs in `attempt`.
+    /// Returns the loads that a server must run in round `attempt`.
     fn due(&self, Entrant { args, side }: &Entrant, attempt: u32) -> Vec<&'static str> {
         let is_due = |load: &str| self.measured.is_due(&loads::timed_rows(load), side.name(), attempt);
         let names = args.loads.names.iter().copied().filter(|load| !(side.acks_from_memory() && loads::is_sync(load)));
-        // The drain reads what the closed loop sent.
+        // `drain` reads the messages that `closed` sent, so repeating `drain` also repeats `closed`.
         names.filter(|load| is_due(load) || (*load == "closed" && is_due("drain"))).collect()
     }
 
     fn run(&mut self, entrants: &[Entrant]) {
-        // All rounds of one work before the next: the sides follow each other closely, and the backlogs of gigabytes come last.
+        // Finish all rounds of one `Work` before the next, so that the servers are measured close together in time and
+        // the multi-gigabyte backlogs come last.
         for work in loads::WORKS {
             for attempt in 0..self.measured.rounds.attempts_max() {
                 for entrant in entrants {
@@ -341,7 +343,8 @@ impl Bench<'_> {
         self.due.contains(&load)
     }
 
-    /// `steal` is the steal time of the round, and `None` for a figure that does not depend on time.
+    /// Records a measurement. `steal` is the round's steal time in percent, or `None` for a metric that does not depend
+    /// on timing.
     fn note(&mut self, row: Row, value: f64, steal: Option<f64>) {
         let disturbed = steal.filter(|steal| !self.measured.rounds.is_quiet(*steal));
         let remark = disturbed.map_or_else(String::new, |steal| format!(" (disturbed: {steal:.1} % steal time)"));
@@ -353,7 +356,8 @@ impl Bench<'_> {
         self.note(row, row.figure.of(outcome), Some(outcome.steal));
     }
 
-    /// What the disk gives where a figure of ours is to come near it. Right after that figure: a shared disk changes within minutes.
+    /// Records fio's disk baseline for a UringMQ result. Call it right after that measurement, because the speed of a
+    /// shared disk changes within minutes.
     fn note_disk(&mut self, row: Row, measure: impl FnOnce(&Fio) -> Result<f64, BenchError>) -> Result<(), BenchError> {
         if let Some(fio) = self.fio.filter(|_| self.side.is_ours() && !self.side.acks_from_memory()) {
             self.calm();
@@ -365,7 +369,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// For the loads that the disk's sequential write rate limits.
+    /// Records fio's baseline in messages per second, for loads limited by the disk's sequential write rate.
     fn note_write_limit(&mut self, sends: &Sends) -> Result<(), BenchError> {
         let record_bytes = match sends.key {
             "batch" => RECORD_BYTES,
@@ -376,7 +380,7 @@ impl Bench<'_> {
         self.note_disk(sends.rows[0], |fio| Ok(fio.written_bytes_per_s(secs)? / record_bytes))
     }
 
-    /// Waits until the disk is idle and rested.
+    /// Waits until the disk is idle and the average write rate is within `--disk-mbs`.
     fn calm(&self) {
         calm::wait(&self.args.dir);
         if self.side.uses_disk() {
@@ -388,7 +392,7 @@ impl Bench<'_> {
         self.args.dir.join(self.side.name())
     }
 
-    /// Removes what an earlier load left in `dirs`.
+    /// Removes `dirs` and leftover ring files, and waits for the machine to settle.
     fn clear(&self, dirs: &[&Path]) -> Result<(), BenchError> {
         dirs.iter().try_for_each(|dir| server::remove(dir))?;
         self.side.clear_rings()?;
@@ -397,7 +401,8 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Starts the side. When `fresh`, on an empty store, and waits until it responds.
+    /// Starts the server, with `more` as extra configuration lines for UringMQ. With `fresh`, clears the store first
+    /// and waits for the first response.
     fn started(&self, flush: Flush, fresh: bool, more: &[&str]) -> Result<Server, BenchError> {
         if fresh {
             self.clear(&[&self.dir()])?;
@@ -409,7 +414,8 @@ impl Bench<'_> {
         Ok(server)
     }
 
-    /// Has a JVM compile its paths of sends and pulls before they are measured. Ours gets the same messages.
+    /// Sends and pulls messages so that a JVM compiles those paths before the measurement. UringMQ gets the same
+    /// warm-up.
     fn warm_up(&self) -> Result<(), BenchError> {
         if !self.side.fills() || self.args.warm_up == 0 {
             return Ok(());
@@ -508,7 +514,7 @@ impl Bench<'_> {
                 Figure::Cycles => cycles,
                 _ => grown.map(|grown| (after.disk_bytes - before.disk_bytes) / grown),
             };
-            // One that does not tell where its log ends, or that may not be counted, has no such figure.
+            // The cost is unknown if the server does not report its log's end offset, or perf counters are unavailable.
             if let Some(cost) = cost {
                 self.note(*row, cost, Some(sent.steal));
             }
@@ -525,13 +531,13 @@ impl Bench<'_> {
         }
         self.drain_after(sends, &load)?;
         match sends.key {
-            "delayed" => Ok(()),               // its messages come later, under another key
-            _ if !self.side.fills() => Ok(()), // its figures are told, its store is not ours to judge
+            "delayed" => Ok(()),               // Delayed messages arrive later, so they cannot be read back yet.
+            _ if !self.side.fills() => Ok(()), // Only the stores of Apache and UringMQ are verified.
             _ => verify::check(self.args, &load, &sent, &[]),
         }
     }
 
-    /// Of what the closed loop has sent.
+    /// After the `closed` load, measures draining its messages, if `drain` is selected.
     fn drain_after(&mut self, sends: &Sends, load: &Load<'_>) -> Result<(), BenchError> {
         if sends.key == "closed" && self.wants("drain") {
             self.calm();
@@ -579,7 +585,8 @@ impl Bench<'_> {
         for (topics, [open, closed]) in loads::TOPICS {
             let count = topics.to_string();
             let send = ["send", "--topic", "topics", "--topics", &count, "--queues", "4", "--conns", "8"];
-            // The files of new queues are made once, by ours at its first checkpoint: that is over before anything is measured.
+            // The long warm-up keeps the one-time creation of consume queue files out of the measurement. UringMQ
+            // creates them at its first checkpoint.
             let paced = self.bench(&[&send[..], &["--rate", "10000", "--warmup", "20"]].concat())?;
             self.note_of(open, &paced);
             let sent = self.bench(&[&send[..], &["--inflight", "32"]].concat())?;
@@ -588,29 +595,31 @@ impl Bench<'_> {
         stop(server, Signal::SIGTERM)
     }
 
-    /// A load that only this binary's generator has.
+    /// Runs `uringmq bench` with the arguments `what`, for a load that `rmqload` does not support.
     fn bench(&self, what: &[&str]) -> Result<Outcome, BenchError> {
         self.calm();
         generator::bench(self.args, what)
     }
 
-    /// What the server keeps for each of many connections that said one thing and are silent since; before the heavy loads, whose memory comes and goes.
+    /// Measures the server's memory per idle connection, after one request on each. Runs before the heavy loads, which
+    /// make memory use fluctuate.
     fn idle_connections(&mut self, pid: u32) -> Result<(), BenchError> {
         let before = memory_kb(pid, "VmRSS")?;
         let sockets = idle::open(broker(self.args), IDLE_CONNECTIONS)?;
-        std::thread::sleep(Duration::from_secs(2)); // until all are read
+        std::thread::sleep(Duration::from_secs(2)); // Let the server read all requests.
         self.note(loads::IDLE_CONNECTION, (memory_kb(pid, "VmRSS")? - before) / sockets.len() as f64, None);
         Ok(())
     }
 
-    /// A producer at an even pace while another client drains what no cache holds any more.
+    /// Measures a fixed-rate producer while another client drains a backlog that is in no cache.
     fn cold(&mut self) -> Result<(), BenchError> {
         let server = self.started(Flush::Async, true, &[])?;
         let backlog = Load::new(self.args, "backlog", 8);
         backlog.create()?;
         backlog.fill(self.args.cold_gb)?;
         stop(server, Signal::SIGTERM)?;
-        let _ = std::fs::write("/proc/sys/vm/drop_caches", "1"); // needs root; else the page cache helps Apache
+        // Needs root. Without it, the Apache broker benefits from the page cache.
+        let _ = std::fs::write("/proc/sys/vm/drop_caches", "1");
         let server = self.started(Flush::Async, false, &[])?;
         answered_after(self.args, &server)?;
         self.warm_up()?;
@@ -649,7 +658,8 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Fills a store and measures starts until the first answer: after clean stops, and after kill -9 under load.
+    /// Fills a store, then measures the time from startup to the first response: after clean stops, and after kill -9
+    /// under load.
     fn starts(
         &mut self,
         rows: [Row; 2],
@@ -670,7 +680,7 @@ impl Bench<'_> {
         while attempts.next().is_some_and(|attempt| self.measured.is_due(&[killed], self.side.name(), attempt)) {
             self.calm();
             let mut running = load.start_sending(20.0)?;
-            std::thread::sleep(Duration::from_secs(2)); // load before the kill
+            std::thread::sleep(Duration::from_secs(2)); // Let the load run before the kill.
             let stopped = stop(server, Signal::SIGKILL);
             let _ = running.kill();
             let _ = running.wait();

@@ -1,4 +1,5 @@
-//! `uringmq bench grpc`: sends, and receives with acknowledgement, as the 5.x clients do. With two servers it measures them in turn.
+//! `uringmq bench grpc`: sends, and receives with acknowledgement, as the 5.x clients do. With two servers it measures
+//! them in turn.
 mod loads;
 mod session;
 
@@ -53,7 +54,7 @@ pub(crate) struct Medians {
     server: SocketAddr,
     load: String,
     pub msg_per_s: f64,
-    /// Processor time per message; `null` without the server's PID.
+    /// The server's CPU time per message; `null` without its PID.
     pub cpu_us: f64,
 }
 
@@ -101,7 +102,7 @@ pub(crate) fn main(args: GrpcArgs) -> Result<(), BenchError> {
     })
 }
 
-/// Messages a second, and the server's processor time for each in microseconds.
+/// Messages per second, and the server's CPU time per message in microseconds.
 type Figures = [f64; 2];
 const LOADS: [&str; 2] = ["send", "receive and acknowledge"];
 

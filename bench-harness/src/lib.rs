@@ -1,8 +1,9 @@
-//! `uringmq bench`: send loads, topic drains, end-to-end latency, kill tests and comparisons, for any broker that speaks the RocketMQ
-//! remoting protocol. This crate is a client built on `remoting`. It does not depend on UringMQ's broker code, only on its command line.
+//! `uringmq bench`: send loads, topic drains, end-to-end latency, kill tests and comparisons, for any broker that
+//! speaks the RocketMQ remoting protocol. This crate is a client built on `remoting`. It does not depend on UringMQ's
+//! broker code, only on its command line.
 //!
-//! Latencies are recorded with hdrhistogram. In an open loop they are measured from the intended send time, so a stalled server cannot hide
-//! the sends that it delayed ("coordinated omission").
+//! Latencies are recorded with hdrhistogram. In an open loop they are measured from the intended send time, so a
+//! stalled server cannot hide the sends that it delayed ("coordinated omission").
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 mod support;
@@ -65,7 +66,7 @@ Examples:
   uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
   uringmq bench compare ... --loads all --html report.html every load, with plots";
 
-// A doc comment would replace the subcommand's description.
+// A load's arguments plus the login options. Not a doc comment, which clap would use as the subcommand's description.
 #[derive(Args, Debug)]
 struct Load<A: Args> {
     #[command(flatten)]
@@ -165,7 +166,8 @@ fn seconds(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Runs what `args` ask for; the exit code of the process. 0: done; 1: messages lost or wrong; 2: could not be done.
+/// Runs the selected benchmark and returns the process exit code: 0 on success, 1 if a correctness check failed (such
+/// as lost or corrupt messages), and 2 if the benchmark could not run.
 pub fn main(args: BenchArgs) -> i32 {
     let outcome = match args.what {
         What::Send(load) => load.login.apply().and_then(|()| send::main(load.args)),

@@ -1,5 +1,6 @@
-//! `uringmq bench limits`: whether memory stays under the ceiling, and cost grows linearly, when clients misbehave and tables grow. Each
-//! case starts a fresh `standalone` server, beside which a healthy client sends and pulls.
+//! `uringmq bench limits`: checks that memory stays under its limit and CPU time grows linearly when clients misbehave
+//! and metadata grows. Each case starts a fresh `standalone` server, on which a well-behaved client also sends and
+//! pulls.
 mod overload;
 mod stalled;
 mod subject;

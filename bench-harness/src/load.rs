@@ -1,8 +1,8 @@
-//! The load generator for `send` and `e2e`. Either each connection keeps a fixed number of requests in flight (closed loop), or a pacer
-//! sends on a schedule (open loop).
+//! The load generator for `send` and `e2e`. Either each connection keeps a fixed number of requests in flight (closed
+//! loop), or a pacer sends on a schedule (open loop).
 //!
-//! Everything runs on one executor. Responses are handled as they are read. In a closed loop, the requests that replace the responses of
-//! one read go out in one write, before those of the next connection are made.
+//! Everything runs on one executor. Responses are handled as they are read. In a closed loop, the responses from one
+//! socket read are replaced with new requests in one write, before the next connection's requests are built.
 pub(crate) mod e2e;
 #[cfg(test)]
 pub(crate) mod fake;
@@ -27,28 +27,28 @@ use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
 
-/// How long answers are waited for after the last request.
+/// How long to wait for outstanding responses after the last request.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// The open loop stops adding (and catches up later) above this many requests without answers.
+/// The open loop pauses at this many outstanding requests, and catches up later.
 const UNANSWERED_MAX: u64 = 500_000;
 const WATCH_EVERY: Duration = Duration::from_millis(250);
-/// Run id and intended send time (of a timed message: when it is due), in front of a stamped body.
+/// Length of the prefix of a stamped body: the run id, and the intended send time (for a timer message, the due time).
 pub(crate) const STAMP_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {
-    /// Each connection keeps so many requests in flight.
+    /// Closed loop: each connection keeps this many requests in flight.
     Closed(u32),
-    /// So many messages a second over all connections, whatever the server does.
+    /// Open loop: this many messages per second over all connections, regardless of responses.
     Open(f64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Plain,
-    /// By this level.
+    /// A delayed message with this delay level.
     Delayed(u32),
-    /// By the clock: so many ms after it was made.
+    /// A timer message, due this many milliseconds after its creation.
     Timed(u32),
     /// A half message, then its commit.
     Transactional,
@@ -56,7 +56,7 @@ pub(crate) enum Kind {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// One at least; each message goes to one at random.
+    /// The target topics, at least one. Each request goes to a random one.
     pub(crate) topics: Vec<String>,
     pub(crate) kind: Kind,
     pub(crate) queues: u32,
@@ -64,7 +64,7 @@ pub(crate) struct Plan {
     /// Messages in a request.
     pub(crate) batch: u32,
     pub(crate) pace: Pace,
-    /// Bodies begin with this number and the intended send time.
+    /// The run id. If set, each body begins with it and with the intended send time.
     pub(crate) stamp: Option<u64>,
     pub(crate) warmup: Duration,
     pub(crate) measured: Duration,
@@ -81,20 +81,20 @@ pub(crate) struct Load {
     /// Requests sent since the start.
     requests: Cell<u64>,
     unanswered: Cell<u64>,
-    /// When the last response to a counted load arrived.
+    /// When the last response arrived, in nanoseconds since the start. Set only for a load with a `count`.
     finished: Cell<Option<u64>>,
-    /// Messages acknowledged since the start, warm-up and end included.
+    /// Messages acknowledged since the start, including those before and after the measured period.
     acknowledged: Cell<u64>,
     broken: Cell<bool>,
 }
 
-/// Buffers in which messages are made.
+/// Reusable buffers for building messages.
 struct Making {
     keys: UniqKeys,
     properties: String,
     body: Vec<u8>,
     batch: Vec<u8>,
-    /// Counts messages where topics are drawn.
+    /// A request counter, hashed to pick a random topic.
     turn: u64,
 }
 
@@ -127,15 +127,16 @@ impl Load {
         self.started.get().elapsed().as_nanos() as u64
     }
 
-    /// When a message that is made now and waits so long is due: nanoseconds since sending started, and ms of the wall clock.
+    /// Returns the time `delay_ms` from now, both in nanoseconds since sending started and in Unix milliseconds.
     fn due(&self, delay_ms: u32) -> (u64, u64) {
-        let now = self.now(); // before the wall clock: where this thread stands still in between, nothing seems early
+        // Read before the wall clock, so that a preemption between the two reads cannot make a delivery look early.
+        let now = self.now();
         let wall_ns = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
         let deliver_ms = wall_ns / 1_000_000 + u64::from(delay_ms);
         ((now + deliver_ms * 1_000_000).saturating_sub(wall_ns), deliver_ms)
     }
 
-    /// Whether a moment belongs to the measured part.
+    /// Whether `at`, in nanoseconds since the start, falls within the measured period.
     pub(crate) fn is_measured(&self, at: u64) -> bool {
         let from = self.plan.warmup.as_nanos() as u64;
         (from..from + self.plan.measured.as_nanos() as u64).contains(&at)
@@ -147,12 +148,12 @@ impl Load {
         Tally { totals: Some(Totals { acknowledged, refused }), ..self.tally.borrow().clone() }
     }
 
-    /// The counts while the load runs. Copying the histogram would delay the sends.
+    /// Borrows the statistics while the load runs. Copying the histogram would delay the sends.
     pub(crate) fn tally_so_far(&self) -> Ref<'_, Tally> {
         self.tally.borrow()
     }
 
-    /// The length of the measured part: as planned, or until the last response to a counted load.
+    /// Returns the length of the measured period, which is shorter than planned if the load reached its `count`.
     pub(crate) fn measured(&self) -> Duration {
         let until = |end| Duration::from_nanos(end).saturating_sub(self.plan.warmup).min(self.plan.measured);
         self.finished.get().map_or(self.plan.measured, until)
@@ -166,7 +167,8 @@ impl Load {
         self.acknowledged.get()
     }
 
-    /// Sends as planned and waits for the answers. `watch` is called now and then with the phase and the time in it.
+    /// Runs the load and waits for the responses. `watch` is called periodically with the phase's name and elapsed
+    /// time.
     pub(crate) async fn run(
         self: &Rc<Self>,
         broker: SocketAddr,
@@ -239,8 +241,8 @@ impl Load {
         }
     }
 
-    /// Keeps the closed loop full. Tasks run in the order of their waking, so if the readers made the requests, none would be written until
-    /// all were made, and the server would wait for that.
+    /// Replaces completed requests in the closed loop. Tasks run in wake order, so if the reader tasks built the
+    /// requests, no connection would write until all had built theirs, leaving the server idle.
     async fn refill(self: Rc<Self>, lanes: Vec<(Rc<Conn>, Rc<Lane>)>, asked: flume::Receiver<usize>) {
         while let Ok(number) = asked.recv_async().await
             && self.sending.get()
@@ -251,8 +253,8 @@ impl Load {
         }
     }
 
-    /// Sends request n at n * `each_ns`, late rather than never: what was due before the end is still sent after it, unless the broker is
-    /// too far behind to take it.
+    /// Sends request `n` at time `n * each_ns`. Late requests are not skipped: those due before the end are still sent
+    /// after it, unless the broker is too far behind.
     async fn pace(&self, lanes: &[(Rc<Conn>, Rc<Lane>)], each_ns: f64) {
         let mut next = 0u64;
         let end = (self.plan.warmup + self.plan.measured).as_nanos() as u64;
@@ -280,7 +282,7 @@ impl Load {
         }
     }
 
-    /// Counts what was never answered, with the time it was waited for.
+    /// Counts requests that got no response as missing, and records the time waited as their latency.
     fn give_up(&self, lane: &Lane) {
         let now = self.now();
         let mut tally = self.tally.borrow_mut();
@@ -299,7 +301,8 @@ impl Load {
         if self.unanswered.get() == 0 && self.has_sent_all() {
             self.finished.set(Some(now));
         }
-        // The open loop is judged by what should have been sent in time, the closed one by what was answered in time.
+        // A request belongs to the measured period by its intended send time in the open loop, and by its response time
+        // in the closed loop.
         let moment = if matches!(self.plan.pace, Pace::Open(_)) { sent } else { now };
         if self.is_measured(moment) {
             let mut tally = self.tally.borrow_mut();
@@ -311,7 +314,7 @@ impl Load {
     }
 }
 
-/// Set in the opaque of a commit, beside the slot that its half message had.
+/// Flag in the opaque of a commit request. The remaining bits are the slot of its half message.
 const COMMIT: i32 = 1 << 30;
 
 /// One connection and its requests in flight. The opaque of a request is its slot.
@@ -320,7 +323,7 @@ struct Lane {
     number: usize,
     slots: RefCell<Slots>,
     queue: Cell<u32>,
-    /// Closed loop: responses that no request has replaced yet. The first of them asks for a refill.
+    /// In the closed loop, the number of completed requests not yet replaced. Going from 0 to 1 triggers a refill.
     owed: Cell<u32>,
     ask_refill: flume::Sender<usize>,
 }
@@ -402,7 +405,8 @@ impl Service for Lane {
         let now = self.load.now();
         self.load.answered(sent, now, answer.code);
         if matches!(self.load.plan.pace, Pace::Closed(_)) && self.owed.replace(self.owed.get() + 1) == 0 {
-            let _ = self.ask_refill.try_send(self.number); // there is room for each lane, until the load has ended
+            // The channel has a slot per connection, so this fails only after the load has ended.
+            let _ = self.ask_refill.try_send(self.number);
         }
     }
 
@@ -413,7 +417,7 @@ impl Service for Lane {
     }
 }
 
-/// Numbers for requests in flight, each with the moment it was to be sent.
+/// Allocates opaques for requests in flight, and stores a value for each, such as its intended send time.
 #[derive(Default)]
 pub(crate) struct Slots {
     sent: Vec<Option<u64>>,

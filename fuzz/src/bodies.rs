@@ -1,4 +1,5 @@
-//! JSON bodies in fastjson's dialect, and compressed ones. The first byte of an input selects the type.
+//! Fuzzes the parsers of JSON bodies in fastjson's dialect, and of compressed bodies. The first byte of an input
+//! selects the type.
 use super::seeds::{Seeds, goldens, texts};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -7,7 +8,7 @@ use uringmq_proto::body::{
 };
 use uringmq_proto::fastjson;
 
-/// Each returns whether it accepted the text.
+/// One parser per body type. Each returns whether it accepted the input.
 const TYPES: &[fn(&[u8]) -> bool] = &[
     json::<controller::SyncStateSet>,
     json::<group::SubscriptionGroupConfig>,

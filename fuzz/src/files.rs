@@ -1,5 +1,5 @@
-//! Configuration files and run-time updates, the tables in `config/` and their journals, the access rules, and the store's small binary files.
-//! The first byte of an input selects the kind.
+//! Fuzzes the parsers of configuration files and run-time updates, the metadata files in `config/` and their journals,
+//! the ACL files, and the store's small binary files. The first byte of an input selects the kind.
 use super::seeds::{Seeds, goldens, texts};
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -56,7 +56,7 @@ pub fn check(input: &[u8]) {
 }
 
 fn broker(input: &[u8]) {
-    // No name is looked up.
+    // A stub resolver, to avoid DNS lookups.
     let resolve = |_: &str| Ok(Ipv4Addr::LOCALHOST.into());
     let machine = Machine {
         host_name: "h".into(),
@@ -112,7 +112,7 @@ fn tables(text: &[u8]) {
     let _ = (body::parse::<timer::TimerMetrics>(text), modes::decode_file(text), uringmq_namesrv::kv::Kv::decode(text));
 }
 
-/// As it is, and with the right checksum before each line.
+/// Applies the input as a metadata journal twice: unchanged, and with a valid header and line checksums added.
 fn journals(input: &[u8]) {
     let line = |json: &[u8]| [format!("{:08x} ", crc32fast::hash(json)).as_bytes(), json, b"\n"].concat();
     let lines = input.split(|byte| *byte == b'\n').flat_map(line);
@@ -142,7 +142,7 @@ fn binary(bytes: &[u8]) {
     let _ = [Form::Plain, Form::Batch].map(|form| bytes.get(..form.entry_bytes()).map(|entry| form.decode(0, entry)));
 }
 
-/// As the table of ACL 2.0, and as the file of ACL 1.0.
+/// Loads the input both as ACL 2.0 users and policies and as an ACL 1.0 file.
 fn access(text: &[u8]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut config = AclConfig::default();

@@ -1,4 +1,5 @@
-//! Frames, both header encodings, the typed headers, signatures, the PROXY header, and the frames of both replication protocols.
+//! Fuzzes remoting frames, both header encodings, the typed headers, signatures, the PROXY header, and the frames of
+//! both replication protocols.
 use super::seeds::{Seeds, goldens};
 use std::sync::{Arc, LazyLock};
 use uringmq_proto::command::{Command, Ext, Head, OwnedCommand, Value, write_frame};
@@ -92,7 +93,7 @@ fn command(frame: Frame<'_>) {
         topic::GetTopicConfig topic::GetAllTopicConfig topic::QueryConsumeQueue transaction::EndTransaction
         transaction::CheckTransactionState transaction::ResumeCheckHalfMessage
     }
-    // The access check and the handler must read the same.
+    // The ACL check and the send handler must see the same topic and properties.
     if let Ok(send) = SendMessage::decode(&cmd) {
         assert_eq!(SendMessage::topic_and_properties(&cmd).ok(), Some((send.topic, send.properties)));
     }

@@ -1,5 +1,6 @@
-//! Properties of every parser, for any input: it does not panic, and what it accepts can be written and read again. Each module has a
-//! `check` and its `seeds`. cargo-fuzz runs them through `targets/`, and the integration tests include this file to run seeded mutations.
+//! Checks two properties of the parsers: no input causes a panic, and accepted input survives being written and parsed
+//! again. Each module has a `check` function and its `seeds`. cargo-fuzz runs them through `targets/`, and the
+//! integration tests include this file to run seeded mutations.
 pub mod bodies;
 pub mod files;
 pub mod frames;

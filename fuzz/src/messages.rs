@@ -1,4 +1,5 @@
-//! Stored records, client batches, properties, the handles and ids that clients send back, tag expressions and SQL92.
+//! Fuzzes the parsers of stored records, client batches, properties, receipt and recall handles, message ids, tag
+//! expressions and SQL92.
 use super::seeds::{Seeds, goldens, texts};
 use uringmq_filter::Expression;
 use uringmq_proto::receipt::Receipt;
@@ -42,7 +43,7 @@ fn text(text: &str) {
         assert_eq!(Receipt::parse(&receipt.text()).map(|again| again.text()), Ok(receipt.text()));
     }
     let _ = uringmq_broker::handlers::pull::parse(text, "TAG", 0);
-    // What follows a NUL is the value of the properties.
+    // The text before the first NUL is the SQL expression; the rest is used as the value of every property.
     let (sql, value) = text.split_once('\0').unwrap_or((text, "5"));
     if let Ok(expression) = Expression::parse(sql) {
         for value in [None, Some(value), Some("true"), Some("-9223372036854775808")] {

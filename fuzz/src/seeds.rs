@@ -4,7 +4,7 @@ use std::path::Path;
 
 pub type Seeds = Vec<Vec<u8>>;
 
-/// The goldens whose names begin with one of `prefixes`, in the order of their names.
+/// Returns the decoded contents of the golden files whose names begin with one of `prefixes`, sorted by name.
 pub fn goldens(prefixes: &[&str]) -> Seeds {
     let dir = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/tests/golden/hex")).expect("the goldens");
     let mut paths: Vec<_> = dir.map(|entry| entry.expect("a golden").path()).collect();

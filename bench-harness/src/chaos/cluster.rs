@@ -1,9 +1,11 @@
-//! `bench cluster`: injects faults into a group of three brokers, three controllers and two NameServers. Each node runs in its own network
-//! namespace on this machine. Nodes are killed, paused, partitioned, slowed down and replaced, and their clocks are stepped. Producers and
-//! consumers record a history, which [`check`] verifies. [`workloads`] exercise all other state, which [`judge`] verifies. Requires root and
-//! iproute2; some faults also need mkfs.ext4 and loop devices, or a C compiler.
+//! `bench cluster`: injects faults into a group of three brokers, three controllers and two NameServers. Each node runs
+//! in its own network namespace on this machine. Nodes are killed, paused, partitioned, slowed down and replaced, and
+//! their clocks are stepped. Producers and consumers record a history, which [`check`] verifies. [`workloads`] exercise
+//! all other state, which [`judge`] verifies. Requires root and iproute2; some faults also need mkfs.ext4 and loop
+//! devices, or a C compiler.
 //!
-//! The main thread injects the faults one at a time. The seed determines which faults occur, but not the timing of their effects.
+//! The main thread injects the faults one at a time. The seed determines which faults occur, but not the timing of
+//! their effects.
 mod check;
 mod client;
 mod clocks;
@@ -47,11 +49,11 @@ use std::time::{Duration, Instant};
 use wait::WHOLE_MAX;
 use workloads::Workloads;
 
-/// Longest wait for a new master after a fault that is to bring one.
+/// Longest wait for a new master after a fault that should cause a failover.
 const MASTER_MAX: Duration = Duration::from_secs(60);
-/// Slaves of older releases copy topics and groups from the master every 5 s.
+/// Time allowed for new topics and groups to reach the slaves. Slaves of older releases copy them every 5 s.
 const TABLES_COPIED: Duration = Duration::from_secs(11);
-/// Producers have ended when nothing was sent for so long, consumers when nothing was consumed.
+/// The clients count as finished once no message has been sent or consumed for this long.
 const SILENCE_MS: i64 = 4000;
 
 #[derive(Args, Debug, Clone)]
@@ -161,9 +163,9 @@ pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     Err(BenchError::Wrong(format!("{violations} violations with seed {seed}; the history: {}", history.display())))
 }
 
-/// Namespaces, disks and configurations.
+/// Removes the data of an earlier run, and creates the nodes' network namespaces, disks and configuration files.
 fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
-    // SAFETY: plain system call.
+    // SAFETY: `geteuid` has no preconditions.
     if unsafe { libc::geteuid() } != 0 {
         return Err(BenchError::Process("network namespaces need root".to_owned()));
     }
@@ -216,12 +218,12 @@ struct Run {
     history: Arc<History>,
     orders: Arc<Orders>,
     clients: Option<JoinHandle<Result<(), BenchError>>>,
-    /// The violations that the history does not show.
+    /// Violations detected outside the history, such as a node that exited unexpectedly.
     wrong: Vec<String>,
 }
 
 impl Run {
-    /// Starts nodes and clients; the clients only watch.
+    /// Starts the nodes and the client thread. The clients only poll controllers and routes until `begin` is called.
     fn start(args: ClusterArgs, mut nodes: Nodes, history: Arc<History>) -> Result<Run, BenchError> {
         for id in NodeId::founders() {
             nodes.start(id)?;
@@ -242,12 +244,14 @@ impl Run {
         Ok(Run { args, nodes, history, orders, clients: Some(clients), wrong: Vec::new() })
     }
 
-    /// Looks until `good` holds; `Ok(false)` when it does not in time, an error when the run was stopped.
+    /// Polls the cluster state until `good` holds. Returns `Ok(false)` on timeout, and an error if the run is
+    /// interrupted.
     fn wait(&self, most: Duration, good: impl Fn(&Live) -> bool) -> Result<bool, BenchError> {
         wait::until(most, || good(&self.history.live()))
     }
 
-    /// A violation ends the phase but not the run, because the history may explain it.
+    /// Runs one phase. A violation ends the phase with `None` but does not abort the run, because the history may
+    /// explain it.
     fn attempt<T>(&mut self, phase: impl FnOnce(&mut Run) -> Result<T, BenchError>) -> Result<Option<T>, BenchError> {
         match phase(self) {
             Err(error @ (BenchError::Wrong(_) | BenchError::Refused { .. } | BenchError::Call(_))) => {
@@ -258,7 +262,7 @@ impl Run {
         }
     }
 
-    /// Waits for the whole group, makes topic and group, and lets the clients begin.
+    /// Waits until all brokers are in sync, creates the topic and the consumer group, and starts the load.
     fn begin(&mut self) -> Result<Workloads, BenchError> {
         if !self.wait(WHOLE_MAX, |live| live.in_sync == BROKERS && live.master.is_some())? {
             return Err(BenchError::Process(format!("brokers did not get in sync: {:?}", self.history.live())));
@@ -277,7 +281,7 @@ impl Run {
         println!("state that is checked besides messages: {selected:?}");
         let workloads = Workloads::start(&selected, brokers, self.history.clone(), pause);
         wait::rest(TABLES_COPIED)?;
-        // The judge reports an action that never succeeds.
+        // A timeout is ignored here, because `judge` reports any action that never succeeded.
         let is_covered = |of: &Workload| of.actions().iter().all(|action| self.history.has_succeeded(*of, *action, 0));
         wait::until(WHOLE_MAX, || selected.iter().all(is_covered))?;
         self.orders.produce.store(true, Ordering::Relaxed);
@@ -307,7 +311,8 @@ impl Run {
         Ok(())
     }
 
-    /// Injects fault after fault, until the time is over or the group does not recover.
+    /// Injects one fault after another until the time limit or the failover count is reached, or the group fails to
+    /// recover.
     fn faults(&mut self, mut dice: Dice) -> Result<(), BenchError> {
         if self.args.upgrade_from.is_some() {
             self.one(&Fault::choose(&mut dice, Kind::Upgrade, self.history.live().master.unwrap_or_default(), true))?;
@@ -318,7 +323,7 @@ impl Run {
         while Instant::now() < end && self.args.failovers.is_none_or(|wanted| self.history.live().failovers < wanted) {
             self.serve(Duration::from_millis(1000 + dice.below(2000)))?;
             let Some(master) = self.history.live().master else { continue };
-            // A short run has each kind at the master once.
+            // The first round targets the master, so that even a short run hits the master with every kind of fault.
             let masters_only = self.args.failovers.is_some() || round < kinds.len();
             let mut fault = Fault::choose(&mut dice, kinds[round % kinds.len()], master, masters_only);
             fault.target = self.nodes.successor(fault.target);
@@ -371,7 +376,7 @@ impl Run {
         Ok(())
     }
 
-    /// Lets the clients come to their end and reads back what there is.
+    /// Stops the producers, waits for the consumers to drain their queues, and reads the final state of every replica.
     fn end(&mut self) -> Result<Vec<Replica>, BenchError> {
         self.wrong.extend(self.nodes.fallen().iter().map(|id| format!("{id} exited unexpectedly")));
         wait::rest(Duration::from_secs(2))?;
@@ -389,7 +394,7 @@ impl Run {
         readback::replicas(&self.nodes, self.args.queues)
     }
 
-    /// Prints the report and returns the number of violations. `replicas` are missing if they could not be read.
+    /// Prints the report and returns the number of violations. `replicas` is `None` if their state could not be read.
     fn judge(&mut self, replicas: Option<Vec<Replica>>, seed: u64) -> Result<u64, BenchError> {
         self.end_clients()?;
         let events = self.history.finish()?;
@@ -427,6 +432,6 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let _ = self.end_clients(); // an error of theirs was told, or another one is
+        let _ = self.end_clients(); // Any client error was already reported, or the run is failing with another error.
     }
 }

@@ -1,11 +1,12 @@
-//! `bench kill`: kills a broker with SIGKILL under load, restarts it, and verifies that every acknowledged message is at its acknowledged
-//! position. `bench chaos` also damages the log after the last acknowledged record before each restart, as a power failure might: see
-//! [`damage`].
+//! `bench kill`: kills a broker with SIGKILL under load, restarts it, and verifies that every acknowledged message is
+//! at its acknowledged position. `bench chaos` also damages the log after the last acknowledged record before each
+//! restart, as a power failure might: see [`damage`].
 //!
-//! Each message has a number that determines its queue, size and body, so every byte read back can be verified. No message is sent twice,
-//! so a duplicate number is a broker fault. Each queue is checked from the offset at which the round began: offsets have no gaps, CRCs and
-//! bodies are correct, and each acknowledged number is at its acknowledged offset. Messages that were stored but not acknowledged in time
-//! are allowed. At the end, the messages of all rounds are read again. Consumer offsets are committed throughout: see [`commits`].
+//! Each message has a number that determines its queue, size and body, so every byte read back can be verified. No
+//! message is sent twice, so a duplicate number is a broker fault. Each queue is checked from the offset at which the
+//! round began: offsets have no gaps, CRCs and bodies are correct, and each acknowledged number is at its acknowledged
+//! offset. Messages that were stored but not acknowledged in time are allowed. At the end, the messages of all rounds
+//! are read again. Consumer offsets are committed throughout: see [`commits`].
 mod book;
 mod commits;
 mod damage;
@@ -36,7 +37,7 @@ use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
 
-/// How long a stop by SIGTERM may take at the end.
+/// Timeout for the final shutdown by SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug, Clone)]
@@ -122,7 +123,7 @@ struct RoundLine {
     acknowledged: u64,
     found: u64,
     lost: u64,
-    /// Stored though the kill came before the acknowledgement.
+    /// Messages that were stored but not acknowledged before the kill.
     unacknowledged: u64,
     duplicated: u64,
     damaged: u64,
@@ -132,9 +133,10 @@ struct RoundLine {
     commits: u64,
     /// Saves of consumer offsets that the broker logged before the kill.
     offset_saves: u64,
-    /// Queues whose consumer offset was older than the last but one save after the restart, or was never committed.
+    /// Queues whose consumer offset after the restart was older than the second-to-last save, or beyond the last
+    /// commit.
     offsets_wrong: u64,
-    /// What was done to the log before the restart.
+    /// A description of the damage done to the log before the restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     damage: Option<String>,
     recovery_ms: f64,
@@ -168,7 +170,7 @@ struct SummaryLine {
     rounds: u32,
     seed: u64,
     acknowledged: u64,
-    /// Of the acknowledged ones, in the last reading of all.
+    /// Acknowledged messages found in the final read of all rounds.
     found: u64,
     lost: u64,
     duplicated: u64,
@@ -208,7 +210,8 @@ impl SummaryLine {
     }
 }
 
-/// Kills, damages the log in `log_dir` if there is one, restarts and verifies, round by round.
+/// Runs the rounds. Each kills the broker under load, damages its log if `log_dir` is given, restarts it and verifies
+/// its data.
 async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(), BenchError> {
     let broker = resolve(&args.broker)?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
@@ -281,7 +284,7 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
     }
 }
 
-/// Makes topic and group; where each queue ends.
+/// Creates the topic and the consumer group, and returns each queue's max offset.
 async fn prepare(args: &LoadArgs, broker: SocketAddr) -> Result<Vec<i64>, BenchError> {
     let caller = Caller::dial(broker).await?;
     caller.create_topic(&args.topic, args.queues).await?;
@@ -294,7 +297,8 @@ async fn prepare(args: &LoadArgs, broker: SocketAddr) -> Result<Vec<i64>, BenchE
     Ok(starts)
 }
 
-/// Reads everything of all rounds once more. What was lost beyond an end before counts as lost.
+/// Verifies the messages of all rounds again. The lost count includes messages that earlier rounds found missing from
+/// the end of a queue.
 async fn verify_all(
     args: &LoadArgs,
     broker: SocketAddr,
@@ -334,7 +338,7 @@ fn sum_up(
     }
 }
 
-/// Loads the broker for a while, kills it in the middle, and waits until all is quiet.
+/// Sends and commits for the duration `load`, kills the broker under that load, and waits for all connections to close.
 async fn load_and_kill(
     args: &LoadArgs,
     broker: SocketAddr,
@@ -377,11 +381,11 @@ async fn load_and_kill(
     server.signal(Signal::SIGKILL);
     server.ended().await;
     sending.set(false);
-    table.emptied().await; // answers that were on their way are read to the end first
+    table.emptied().await; // Responses still in transit are processed before a connection closes.
     committing.await
 }
 
-/// Asks the restarted broker for the consumer offsets; how many are wrong.
+/// Queries the restarted broker's consumer offsets, and returns how many are wrong.
 async fn verify_offsets(
     args: &LoadArgs,
     broker: SocketAddr,

@@ -1,6 +1,6 @@
-//! Waits for the disk to become idle between loads. Otherwise the leftovers of one load (dirty pages, discards of a removed store, delayed
-//! messages that become due) would add latency to the next load, which may belong to another side. Also limits the average write
-//! rate, because hosts throttle a disk after several GB.
+//! Waits for the disk to become idle between loads. Otherwise the leftovers of one load (dirty pages, discards of a
+//! removed store, delayed messages that become due) would add latency to the next load, which may belong to another
+//! side. Also limits the average write rate, because hosts throttle a disk after several GB.
 use std::cell::Cell;
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -8,16 +8,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The device is calm when it was busy for at most a tenth of this time.
+/// The sampling interval. The device counts as idle if it was busy for at most a tenth of it.
 const LOOK_MS: u64 = 200;
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// The kernel reports free pages every 2 s while there are some.
+/// Free page reporting counts as finished after this long without a report. The kernel reports every 2 s while pages
+/// remain.
 const REPORTS_PAUSE_MAX: Duration = Duration::from_millis(3500);
 
-/// Syncs the filesystem of `dir` and waits until its device is calm, where the kernel tells that.
+/// Syncs the filesystem of `dir` and waits until its block device is idle, if the kernel has statistics for it.
 pub(super) fn wait(dir: &Path) {
     let Ok(dir) = File::open(dir) else { return };
-    // SAFETY: the directory is open for the whole call, which touches no memory of ours.
+    // SAFETY: the directory stays open for the whole call, which takes no pointers.
     unsafe { libc::syncfs(dir.as_raw_fd()) };
     let Ok(device) = dir.metadata().map(|found| found.dev()) else { return };
     let path = format!("/sys/dev/block/{}:{}/stat", libc::major(device), libc::minor(device));
@@ -33,8 +34,8 @@ pub(super) fn wait(dir: &Path) {
     eprintln!("  the disk is still busy after {} s; measuring anyway", WAIT_MAX.as_secs());
 }
 
-/// Waits until a virtual machine has told its host of the memory that a server left when it ended (virtio's free page reporting). For a JVM's
-/// 6 GB that goes on for 20 s, and meanwhile the disk stands still for up to 200 ms at a time.
+/// Waits until a virtual machine has returned an exited server's memory to its host (virtio free page reporting). That
+/// takes 20 s for a JVM's 6 GB, during which the disk stalls for up to 200 ms at a time.
 pub(super) fn wait_for_memory() {
     let look = || reports(&std::fs::read_to_string("/proc/interrupts").ok()?);
     let begun = Instant::now();
@@ -48,11 +49,11 @@ pub(super) fn wait_for_memory() {
     eprintln!("  memory is still being returned to the host after {} s; measuring anyway", 2 * WAIT_MAX.as_secs());
 }
 
-/// Keeps the machine's average disk writes under a limit by resting between loads.
+/// Keeps the machine's average disk write rate under a limit by pausing between loads.
 pub(super) struct Rest {
     /// In MB/s; 0 is no limit.
     limit: f64,
-    /// The end of the last rest, and the MB written by then.
+    /// When the last pause ended, and the total MB written by then.
     last: Cell<(Instant, f64)>,
 }
 
@@ -61,7 +62,8 @@ impl Rest {
         Rest { limit, last: Cell::new((Instant::now(), written_mb())) }
     }
 
-    /// Sleeps until the average since the last rest is under the limit. Call it after [`wait`], which writes the dirty pages.
+    /// Sleeps until the average write rate since the last pause is under the limit. Call it after [`wait`], which
+    /// flushes dirty pages.
     pub(super) fn take(&self) {
         let (since, before) = self.last.get();
         let written = written_mb() - before;
@@ -74,7 +76,7 @@ impl Rest {
     }
 }
 
-/// The rest that brings `written` MB in `elapsed` down to `limit` MB/s.
+/// Returns the pause needed to bring the average rate of `written` MB over `elapsed` down to `limit` MB/s.
 fn owed(written: f64, elapsed: Duration, limit: f64) -> Duration {
     if limit == 0.0 {
         Duration::ZERO
@@ -94,7 +96,8 @@ fn paged_out_mb(vmstat: &str) -> Option<f64> {
     Some(kib * 1024.0 / 1e6)
 }
 
-/// How often the host has answered a report of free pages; `None` on a machine that makes none.
+/// Counts completed free page reports in the text of `/proc/interrupts`. Returns `None` if the machine does not report
+/// free pages.
 fn reports(interrupts: &str) -> Option<u64> {
     let line = interrupts.lines().find(|line| line.ends_with("-reporting_vq"))?;
     Some(line.split_whitespace().skip(1).map_while(|of_core| of_core.parse::<u64>().ok()).sum())

@@ -18,7 +18,7 @@ fn run(args: &CompareArgs, command: &str) -> Result<Outcome, BenchError> {
 }
 
 impl Bench<'_> {
-    /// One round of each load that is due, on a fresh store.
+    /// Runs one round of each selected consumer load, on a fresh store.
     pub(super) fn all_consuming(&mut self) -> Result<(), BenchError> {
         let server = self.started(Flush::Async, true, &[])?;
         self.warm_up()?;
@@ -30,7 +30,7 @@ impl Bench<'_> {
         stop(server, Signal::SIGTERM)
     }
 
-    /// Stores the load's backlog unless that is the one `filled` last, and lets a JVM compile the load's paths.
+    /// Creates the load's backlog, unless it is the one already `filled`. For a JVM, also runs the load as a warm-up.
     pub(super) fn prepare(&self, load: &Consuming, filled: Option<Backlog>) -> Result<(), BenchError> {
         if let Some(Backlog { command, share }) = load.backlog.filter(|_| load.backlog != filled) {
             eprintln!("filling the backlog of {}: {}", load.key, self.side.name());
@@ -42,7 +42,7 @@ impl Bench<'_> {
         (0..warm_ups).try_for_each(|_| run(self.args, load.command).map(drop))
     }
 
-    /// One round.
+    /// Runs and records one round of a consumer load against the server process `pid`.
     pub(super) fn consuming(&mut self, load: &Consuming, pid: u32) -> Result<(), BenchError> {
         self.calm();
         let (args, log_dir) = (self.args, self.dir().join("store/commitlog"));

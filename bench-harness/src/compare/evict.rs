@@ -19,7 +19,8 @@ pub(super) fn evict(pid: u32, log_dir: &Path) -> Result<(), BenchError> {
     evicted.map_err(BenchError::io(format!("evicting {} from the page cache", log_dir.display())))
 }
 
-/// The kernel keeps pages that a process has mapped, as Apache's broker has. This needs `CAP_SYS_NICE`.
+/// Pages out the mappings of `file` in process `pid`. `POSIX_FADV_DONTNEED` skips mapped pages, and the Apache broker
+/// maps its commit log. Needs `CAP_SYS_NICE`.
 fn page_out(pid: u32, file: &Path) -> io::Result<()> {
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))?;
     for range in maps.lines().filter(|line| line.ends_with(&*file.to_string_lossy())).filter_map(addresses) {
@@ -41,7 +42,7 @@ fn page_out(pid: u32, file: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The addresses in a line of `/proc/PID/maps`.
+/// Parses the address range in a line of `/proc/PID/maps`.
 fn addresses(line: &str) -> Option<libc::iovec> {
     let (from, to) = line.split(' ').next()?.split_once('-')?;
     let (from, to) = (usize::from_str_radix(from, 16).ok()?, usize::from_str_radix(to, 16).ok()?);

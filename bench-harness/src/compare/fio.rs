@@ -3,10 +3,11 @@ use crate::support::error::BenchError;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Larger than a drive's own cache would like, small enough to be written anew in a second or two.
+/// Size of the test file: large enough to exceed a drive's cache, small enough to rewrite in a second or two.
 const FILE_BYTES: u64 = 512 << 20;
 const SECS: u32 = 4;
-/// Long requests, several under way; reads and writes in step.
+/// fio options for maximum throughput: large requests, several in flight, and read and write jobs kept at the same
+/// pace.
 const FLAT_OUT: &[&str] = &["--bs=1m", "--iodepth=4", "--flow=1"];
 
 /// `fio` and the file that it works on.
@@ -15,7 +16,8 @@ pub(super) struct Fio {
 }
 
 impl Fio {
-    /// With a file of zeros in `dir`, written whole: writes over it need no new blocks, as in a warmed segment. `None` without fio.
+    /// Writes the whole test file in `dir`, so that later writes allocate no blocks, as in a prewarmed segment. Returns
+    /// `None` if fio is not installed.
     pub(super) fn on(dir: &Path) -> Result<Option<Fio>, BenchError> {
         let version = Command::new("fio").arg("--version").stdout(Stdio::null()).status();
         if !version.is_ok_and(|status| status.success()) {
@@ -27,7 +29,7 @@ impl Fio {
         Ok(Some(fio))
     }
 
-    /// Writes of so many bytes, each followed by fdatasync, one after the other: how many a second.
+    /// Measures sequential writes per second, each of `bytes` bytes and followed by `fdatasync`.
     pub(super) fn synced_writes_per_s(&self, bytes: u64) -> Result<f64, BenchError> {
         let block = format!("--bs={bytes}");
         let seconds = format!("--runtime={SECS}");
@@ -47,26 +49,28 @@ impl Fio {
     }
 }
 
-/// The first `gb` of the log of a broker that ran in `dir`. fio reads the bytes that the broker read: a small file of its own would come
-/// from a cache under the filesystem.
+/// The first `gb` GB of the commit log of a broker that ran in `dir`. fio reads the same bytes as the broker, because a
+/// small test file would be served from a cache below the filesystem.
 pub(super) struct Log {
     pub(super) dir: PathBuf,
     pub(super) gb: f64,
 }
 
 impl Log {
-    /// Direct reads of 1 MiB in order, four under way: bytes a second.
+    /// Measures sequential direct reads of 1 MiB with four in flight, in bytes per second.
     pub(super) fn read_bytes_per_s(&self) -> Result<f64, BenchError> {
         figure(&self.read(FLAT_OUT, &[])?, "read", "bw_bytes")
     }
 
-    /// The same reads, and in step with them direct writes to a new file in `to`, and one sync at the end: bytes written a second.
+    /// Measures a copy of the log's size, in bytes per second: sequential direct reads, direct writes at the same pace
+    /// to a new file in `to`, and one final sync.
     pub(super) fn copied_bytes_per_s(&self, to: &Path) -> Result<f64, BenchError> {
         let said = self.copy(to, FLAT_OUT, "--end_fsync=1")?;
         Ok(figure(&said, "write", "bw_bytes")?.min(figure(&said, "read", "bw_bytes")?))
     }
 
-    /// A copy that disturbs others as little as it can at that rate: one short read and one short write at a time, and short flushes.
+    /// Copies at `bytes_per_s` for `secs` with minimal impact on other I/O: one small read and one small write at a
+    /// time, with frequent syncs.
     pub(super) fn copy_gently(&self, to: &Path, bytes_per_s: f64, secs: f64) -> Result<(), BenchError> {
         let (rate, runtime) = (format!("--rate={bytes_per_s:.0}"), format!("--runtime={:.0}", secs.ceil()));
         self.copy(to, &["--bs=256k", &rate, &runtime], "--fdatasync=2").map(drop)

@@ -1,4 +1,5 @@
-//! Runs the load generator in a process of its own: `bench send` and `bench pull` of this binary, or `rmqload` when `--rmqload` names it.
+//! Runs the load generator in a process of its own: `bench send` and `bench pull` of this binary, or `rmqload` when
+//! `--rmqload` names it.
 use super::outcome::Outcome;
 use super::rounds::Ticks;
 use super::server::{asked, broker};
@@ -35,7 +36,7 @@ pub(super) fn name(args: &CompareArgs) -> &'static str {
     if args.rmqload.is_some() { "rmqload" } else { "uringmq bench" }
 }
 
-/// Runs `bench WHAT...` of this binary for `--secs`. For the loads that `rmqload` does not have.
+/// Runs `bench WHAT...` of this binary for `--secs`. Used for loads that `rmqload` does not support.
 pub(super) fn bench(args: &CompareArgs, what: &[&str]) -> Result<Outcome, BenchError> {
     let mut command = pinned(args, &sides::this_binary()?);
     command.arg("bench").args(what);
@@ -43,7 +44,8 @@ pub(super) fn bench(args: &CompareArgs, what: &[&str]) -> Result<Outcome, BenchE
     measured(&mut command, outcome)
 }
 
-/// Runs `bench grpc` for `--secs`. Returns the rate and the processor time per message of its sends, and of its receives.
+/// Runs `bench grpc` for `--secs`. Returns messages per second and CPU microseconds per message, first for sends and
+/// then for receives.
 pub(super) fn grpc(args: &CompareArgs, port: u16, pid: u32) -> Result<Vec<[f64; 2]>, BenchError> {
     let mut command = pinned(args, &sides::this_binary()?);
     command.args(["bench", "grpc", "--json", "--warmup", "0", "--secs", &args.secs.to_string()]);
@@ -58,7 +60,7 @@ impl<'a> Load<'a> {
         Load { args, topic, queues: QUEUES, conns }
     }
 
-    /// The command up to the options of `subcommand`.
+    /// Builds the generator's command line, to which the caller appends the options of `subcommand`.
     fn command(&self, subcommand: &str, secs: f64) -> Result<Command, BenchError> {
         let target = [
             ["--broker".to_owned(), broker(self.args).to_string()],
@@ -78,7 +80,7 @@ impl<'a> Load<'a> {
         Ok(command)
     }
 
-    /// `how` holds only options that both generators have.
+    /// Builds the command line of a send load. `how` may hold only options that both `bench send` and `rmqload` accept.
     fn send_command(&self, span: Span, how: &[&str]) -> Result<Command, BenchError> {
         let (Span::Timed { secs, .. } | Span::Counted { secs_max: secs, .. }) = span;
         let mut command = self.command("send", secs)?;
@@ -141,12 +143,13 @@ impl<'a> Load<'a> {
     pub(super) fn fill_queues(&self, topic: &str, queues: u32) -> Result<(), BenchError> {
         let load = Load { topic, queues, ..*self };
         load.create()?;
-        // Each connection goes round the queues, and the busiest sends at least its share.
+        // Each connection cycles through the queues. The busiest one sends at least `queues` messages, so every queue
+        // gets one.
         let span = Span::Counted { messages: u64::from(queues * self.conns), secs_max: 600.0 };
         load.send_for(span, &["--size", "100", "--inflight", "32"]).map(drop)
     }
 
-    /// Sends in the background; the caller ends the process.
+    /// Starts a send load in the background. The caller must kill the process.
     pub(super) fn start_sending(&self, secs: f64) -> Result<Child, BenchError> {
         let span = Span::Timed { warm: WARM_SECS, secs };
         let mut command = self.send_command(span, &["--size", "1024", "--inflight", "32"])?;
@@ -160,7 +163,7 @@ fn batch(how: &[&str]) -> u64 {
     how.iter().skip_while(|word| **word != "--batch").nth(1).and_then(|n| n.parse().ok()).unwrap_or(1)
 }
 
-/// `program` on the cores of `--load-cpus`.
+/// Builds a command that runs `program` on the cores in `--load-cpus`.
 fn pinned(args: &CompareArgs, program: &Path) -> Command {
     let mut command = match &args.load_cpus {
         None => Command::new(program),

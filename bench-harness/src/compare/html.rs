@@ -1,5 +1,5 @@
-//! Writes the report as a self-contained HTML file. It has the latency percentiles of every send load as lines on a logarithmic scale,
-//! throughputs as bars, and the table.
+//! Writes the report as a self-contained HTML file. It has the latency percentiles of every send load as lines on a
+//! logarithmic scale, throughputs as bars, and the table.
 use super::table::{Measured, title};
 use super::{CompareArgs, loads};
 use crate::support::plot::{self, COLOURS, Series};

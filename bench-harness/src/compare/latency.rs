@@ -6,12 +6,13 @@ use crate::support::plot::{self, COLOURS};
 /// The load that is plotted.
 pub(super) const LOAD: &str = "open-10k";
 const SIZE: (u32, u32) = (720, 400);
-/// In the order of [`COLOURS`], so that a side has the same colour in every plot and the null server is grey.
+/// Server names in the order of [`COLOURS`], so that each has the same colour in every plot and the null server is
+/// grey.
 const SIDES: [&str; COLOURS.len()] = ["apache", "uringmq", "null", "writing", "memory", "rust"];
 /// The labels of x = 0, 1 and so on.
 const PERCENTILES: [&str; 5] = ["p50", "p90", "p99", "p99.9", "p99.99"];
 
-/// `None` when no side completed the load.
+/// Renders the plot. Returns `None` if no server completed the load.
 pub(super) fn svg(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> Option<String> {
     let line = |side: &&'static str| {
         let colour = COLOURS[SIDES.iter().position(|known| known == side)?];
@@ -23,7 +24,7 @@ pub(super) fn svg(args: &CompareArgs, measured: &Measured, sides: &[&'static str
     (!lines.is_empty()).then(|| plot::named_latencies(caption, SIZE, &PERCENTILES, lines))
 }
 
-/// Each further nine takes one unit of the x axis, and so does the range from p50 to p90.
+/// Maps a percentile to the x axis: p50 is at 0, p90 at 1, and each further nine adds 1.
 fn position(percentile: f64) -> f64 {
     let (nines, median) = (-(1.0 - percentile / 100.0).log10(), 2f64.log10());
     if nines < 1.0 { (nines - median) / (1.0 - median) } else { nines }

@@ -1,4 +1,5 @@
-//! The loads of a comparison and the metrics for each. The runs, the table and the report are all derived from this one list.
+//! The loads of a comparison and the metrics for each. The runs, the table and the report are all derived from this one
+//! list.
 mod consuming;
 mod protocols;
 
@@ -11,7 +12,7 @@ use super::sides::Flush;
 /// The name of the column that holds fio's measurements of the disk.
 pub(super) const FIO: &str = "fio";
 
-/// A figure of a load or of a server.
+/// A metric measured for a load or a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Figure {
     MsgPerS,
@@ -19,22 +20,22 @@ pub(super) enum Figure {
     P50,
     P99,
     P999,
-    /// Part of the requests that was refused or never answered, in %.
+    /// The percentage of requests that were rejected or got no response.
     Refused,
     Seconds,
-    /// Messages that a master acknowledged and its slave does not have after the master's death.
+    /// Messages that the master acknowledged but its slave lacks after the master is killed.
     Lost,
     Megabytes,
     Kilobytes,
-    /// Bytes written to the disk for one byte that the log grew by.
+    /// Bytes written to disk per byte appended to the commit log.
     Amplification,
     /// Bytes read from the disk for each byte that consumers got.
     BytesRead,
-    /// Time of the server's process on any core for a message, in microseconds.
+    /// The server's CPU time per message, in microseconds.
     Cpu,
-    /// System calls of the server's threads for a message.
+    /// The server's system calls per message.
     SystemCalls,
-    /// Cycles of the cores in the server's threads for a message, in thousands.
+    /// The server's CPU cycles per message, in thousands.
     Cycles,
 }
 
@@ -88,30 +89,31 @@ impl Figure {
     }
 }
 
-/// What is wanted of ours.
+/// UringMQ's performance target for a metric.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Wanted {
-    /// So many times Apache's figure.
+    /// At least this multiple of Apache's result.
     Times(f64),
-    /// Apache's figure divided by this.
+    /// At most Apache's result divided by this number.
     Part(f64),
     AtMost(f64),
-    /// So many times our own figure under the load named, and how that is told.
+    /// A multiple of UringMQ's own result under another load: the factor, that load's name, and the text for the table.
     Own(f64, &'static str, &'static str),
-    /// This share of what the disk gives by fio.
+    /// At least this fraction of fio's result for the disk.
     Disk(f64),
-    /// To be judged by the reader, beside another line.
+    /// A target stated only as text, which the reader compares with another row.
     Said(&'static str),
     Nothing,
 }
 
-/// What the machine itself allows, judged by the server that stores nothing: a latency need not be below 1.3 times its, a throughput not above
-/// 80 % of its.
+/// Targets are bounded by what the null server achieves on this machine. A latency target is at least `FLOOR` times its
+/// latency, and a throughput target at most `CEILING` times its throughput.
 const FLOOR: f64 = 1.3;
 const CEILING: f64 = 0.8;
 
 impl Wanted {
-    /// The value to reach for `load`; `of` gives a load's median on a side. `None` when it is not a number, or rests on what was not measured.
+    /// Returns the numeric target for `load`, or `None` if there is none or it depends on a missing measurement.
+    /// `of(load, side)` must return a median.
     pub(super) fn value(
         self,
         load: &'static str,
@@ -147,7 +149,7 @@ impl Wanted {
     }
 }
 
-/// One line of the table: a figure, and what is wanted of ours.
+/// One row of the result table: a load, a metric and UringMQ's target.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     pub(super) load: &'static str,
@@ -164,10 +166,10 @@ pub(super) struct Sends {
     pub(super) key: &'static str,
     pub(super) flush: Flush,
     pub(super) conns: u32,
-    /// Options that both generators have.
+    /// Generator options, which both `bench send` and `rmqload` must accept.
     pub(super) how: &'static [&'static str],
     pub(super) rows: &'static [Row],
-    /// Also told of the server's process: the bytes that the disk took for each byte of its log, its time for a message.
+    /// Rows measured on the server process, such as write amplification and CPU time per message.
     pub(super) costs: &'static [Row],
 }
 
@@ -179,7 +181,7 @@ use Wanted::{AtMost, Disk, Nothing, Own, Part, Said, Times};
 
 /// The default loads; `--loads all` runs every one.
 pub(super) const SHORT: &[&str] = &["closed", "open-10k", "sync-1x1", "sync-32x1", "drain", "memory", "start"];
-/// The loads of the manual's table, before those of [`CONSUMING`].
+/// The loads of `--loads manual` that precede those of [`CONSUMING`].
 pub(super) const MANUAL: &[&str] = &["closed", "closed-100b", "batch", "large", "one", "open-10k", "open-30k", "drain"];
 
 pub(super) const SENDS: &[Sends] = &[
@@ -307,7 +309,7 @@ pub(super) const SENDS: &[Sends] = &[
     },
 ];
 
-/// In a session of its own, in which our executors spin before they park.
+/// A load that needs its own broker run, because UringMQ's executors are configured to spin before they park.
 pub(super) const SPINNING: Sends = Sends {
     key: "one-spin",
     flush: Flush::Async,
@@ -321,7 +323,7 @@ pub(super) const SPINNING: Sends = Sends {
 };
 pub(super) const SPINNING_CONF: &[&str] = &["spinBeforeParkUs=100"];
 
-/// A master and a slave, and what is sent to the master.
+/// A master-slave configuration and the send loads run against it.
 pub(super) struct Pairing {
     pub(super) key: &'static str,
     pub(super) flush: Flush,
@@ -331,11 +333,11 @@ pub(super) struct Pairing {
     pub(super) lost: Row,
 }
 
-/// Acknowledged when the slave has it, too.
+/// Master configuration that acknowledges a message only once the slave has it too.
 const TWO_COPIES: &[&str] = &["brokerRole=SYNC_MASTER", "inSyncReplicas=2"];
 pub(super) const ONE_COPY: &[&str] = &["brokerRole=ASYNC_MASTER"];
 
-/// One pairing; the names of its loads have to be literals.
+/// Builds a `Pairing`. This is a macro because `concat!` needs literals to form the load names.
 macro_rules! pairing {
     ($key:literal, $name:literal, $flush:expr, $master:expr, $times:expr, $part:expr, $lost:expr) => {
         Pairing {
@@ -391,7 +393,8 @@ const ONE_TOPIC: [Row; 2] = [
     row("one topic of 4 queues, open loop 10 k msg/s", P999, Nothing),
     row("one topic of 4 queues, closed loop 8 x 32", MsgPerS, Nothing),
 ];
-/// By our own generator: many topics, each message to one at random, and beside them one topic.
+/// Topic counts and their rows: a baseline with one topic, and many topics with each message sent to a random one.
+/// Always uses this binary's generator.
 pub(super) const TOPICS: [(u32, [Row; 2]); 2] = [
     (1, ONE_TOPIC),
     (
@@ -410,21 +413,23 @@ pub(super) const TOPICS: [(u32, [Row; 2]); 2] = [
         ],
     ),
 ];
-/// Bytes of a group of ours in the load `sync-8x32`: what fio writes before each of its syncs.
+/// UringMQ's average group commit size under `sync-8x32`. The fio baseline writes that much before each sync.
 pub(super) const GROUP: Row = row("sync flush, 8 x 32, bytes a sync", Kilobytes, Nothing);
-/// By our own generator: a half message, and when that is acknowledged its commit; latency until both are answered.
+/// Transactional sends: a half message, then its commit. Latency covers both responses. Always uses this binary's
+/// generator.
 pub(super) const TRANSACTIONS: [Row; 2] =
     [row("transactional sends, 8 x 32", MsgPerS, Nothing), row("transactional sends, 8 x 32", P999, Nothing)];
 pub(super) const DRAIN: Row = row("drain, 8 connections", MsgPerS, Times(2.0));
 pub(super) const E2E: Row = row("end to end at 10 k msg/s, long poll", P999, Part(10.0));
-/// A batch readable -> the pulls held for it answered, under the load above; only ours tells it.
+/// The time from a batch becoming readable until its held pulls get their responses, under the `e2e` load. Only UringMQ
+/// reports it.
 pub(super) const WAKE: Row = row("written to visible to a held pull, at 10 k msg/s", P99, AtMost(1.0));
 pub(super) const COLD: [Row; 2] = [
     row("open loop 10 k msg/s while a cold backlog is drained", P999, Part(50.0)),
     row("that drain of a cold backlog", MsgPerS, Times(1.5)),
 ];
 pub(super) const CATCH_UP_KEY: &str = "catch-up";
-/// Of the rate at which fio copies.
+/// The target catch-up rate of a slave, as a fraction of fio's copy rate.
 pub(super) const CATCH_UP_SHARE: f64 = 0.8;
 const IN_STEP: Row = row("open loop 2 k msg/s, the slave in step", P999, Nothing);
 pub(super) const CATCH_UP: [Row; 4] = [
@@ -440,7 +445,7 @@ pub(super) const FIRST: [Row; 2] = [
 pub(super) const IDLE_CONNECTION: Row = row("memory of an idle connection, of 5,000", Kilobytes, AtMost(20.0));
 pub(super) const MEMORY_IDLE: Row = row("resident memory, idle", Megabytes, AtMost(60.0));
 pub(super) const MEMORY: Row = row("most resident memory under load", Megabytes, AtMost(350.0));
-/// Clean and killed.
+/// Startup time after a clean stop and after kill -9.
 pub(super) const START: [Row; 2] =
     [row("start after a clean stop", Seconds, AtMost(0.3)), row("start after kill -9", Seconds, AtMost(1.0))];
 pub(super) const START_LARGE: [Row; 2] = [
@@ -452,7 +457,7 @@ pub(super) const START_QUEUES: [Row; 2] = [
     row("start with many queues after kill -9", Seconds, AtMost(3.0)),
 ];
 
-/// What `--loads` may name.
+/// Load names that `--loads` accepts besides the send, consumer and master-slave loads.
 pub(super) const OTHERS: &[&str] = &[
     "one-spin",
     "topics",
@@ -468,7 +473,7 @@ pub(super) const OTHERS: &[&str] = &[
     "start-queues",
 ];
 
-/// Loads that share their servers, and whose rounds follow each other.
+/// A group of loads that share their servers. All rounds of one group run before the next group.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Work {
     Session(Flush),
@@ -491,7 +496,7 @@ pub(super) const WORKS: &[Work] = &[
 ];
 
 impl Work {
-    /// Whether it makes one of these loads.
+    /// Whether any of `loads` belongs to this group.
     pub(super) fn is_among(self, loads: &[&str]) -> bool {
         loads.iter().any(|&load| match self {
             Work::Session(flush) => {
@@ -532,7 +537,8 @@ pub(super) fn rows() -> Vec<Row> {
         .collect()
 }
 
-/// The rows whose disturbed rounds make a load run again. Starts are repeated one by one, and memory does not depend on steal time.
+/// Returns the rows of `load` in which high steal time causes the round to be repeated. Startup loads have none because
+/// they repeat each start themselves, and memory loads because steal time does not affect them.
 pub(super) fn timed_rows(load: &str) -> Vec<Row> {
     let of = |sends: &Sends| [sends.rows, sends.costs].concat();
     if let Some(sends) = SENDS.iter().chain([&SPINNING]).find(|sends| sends.key == load) {
@@ -573,7 +579,8 @@ impl Chosen {
     }
 }
 
-/// The sets `manual` and `protocols` run all sides at once, and have tables of their own.
+/// How the servers are scheduled. The sets `manual` and `protocols` keep all servers running at once, and have their
+/// own tables.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Schedule {
     OneSideAtATime,
@@ -581,8 +588,8 @@ pub(super) enum Schedule {
     Protocols,
 }
 
-/// The names in a list with commas, each known; `short`, `manual`, `protocols`, `all` and `pairs` stand for sets. Pairs are not among all: they are two
-/// servers a side.
+/// Parses `--loads`: comma-separated load names, or one of the sets `short`, `manual`, `protocols`, `all` and `pairs`.
+/// `all` excludes the master-slave loads, which need two brokers at a time.
 pub(super) fn chosen(text: &str) -> Result<Chosen, String> {
     let consuming = || CONSUMING.iter().map(|load| load.key);
     let alone = || SENDS.iter().map(|s| s.key).chain(consuming()).chain(OTHERS.iter().copied());
@@ -669,7 +676,7 @@ mod tests {
     #[test]
     fn each_load_is_made_by_one_work() {
         for load in [chosen("all").unwrap(), chosen("pairs").unwrap()].concat() {
-            // Starts come after all works, and what is drained is what `closed` sent.
+            // Startup loads run after all groups, and `drain` runs as part of `closed`.
             let works = usize::from(!load.starts_with("start") && load != "drain");
             assert_eq!(WORKS.iter().filter(|work| work.is_among(&[load])).count(), works, "{load}");
         }

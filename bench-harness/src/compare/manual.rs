@@ -1,7 +1,7 @@
-//! `--loads manual`: the short set of loads and the compact table of the manual.
+//! `--loads manual`: the loads and the compact table that the documentation publishes.
 //!
-//! All sides run at once, each on its own ports, and take turns under load. So every broker starts and warms up only once, and the rounds
-//! of the sides follow each other closely.
+//! All servers run at once, each on its own ports, and are loaded in turn. So every broker starts and warms up only
+//! once, and the servers are measured close together in time.
 use super::generator::{Load, Span};
 use super::loads::{self, Figure, Sends};
 use super::server::{Costs, answered_after, stop, writer_core};
@@ -13,17 +13,18 @@ use crate::support::process::Server;
 use Figure::{BytesRead, Cpu, MsgPerS, P50, P99};
 use nix::sys::signal::Signal;
 
-/// From one side's port to the next. A side uses ports from 2 below to 20 above its own.
+/// The spacing between the servers' main ports. Each server uses ports from 2 below to 20 above its main port.
 pub(super) const PORT_STEP: u16 = 30;
 /// Seconds of load before the measured part of a round.
 const WARM_SECS: f64 = 0.5;
-/// A JVM that shares two cores with the generator needs about 40 s of sends to compile its hot path. `--warm-up` provides the rest.
+/// A JVM that shares two cores with the generator needs about 40 s of sends to compile its hot path. `--warm-up`
+/// provides the rest.
 const JVM_SECS: f64 = 30.0;
 const BACKLOG: &str = "backlog";
-/// A smaller share of refused messages, in percent, would be shown as 0.
+/// The percentage of rejected messages above which the table shows it. Smaller values would round to 0.
 const REFUSED_SHOWN: f64 = 0.5;
 
-/// The lines of the table: the load, the title and the figures.
+/// The table's rows: load key, title and metrics.
 const LINES: &[(&str, &str, &[Figure])] = &[
     ("closed", "8 x 32, msg/s", &[MsgPerS]),
     ("closed", "8 x 32, processor time a message in µs", &[Cpu]),
@@ -54,7 +55,7 @@ fn sends() -> impl Iterator<Item = &'static Sends> {
     loads::SENDS.iter().filter(|sends| loads::MANUAL.contains(&sends.key))
 }
 
-/// The rows that hold these figures of a load.
+/// Returns the rows of `load` for the given metrics.
 fn rows(load: &str, figures: &[Figure]) -> Vec<loads::Row> {
     loads::timed_rows(load).into_iter().filter(|row| figures.contains(&row.figure)).collect()
 }
@@ -66,7 +67,7 @@ struct Running<'a> {
 }
 
 pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
-    // Before any start: removing a store disturbs the disk for a while.
+    // Remove all old stores before starting any server, because a removal slows the disk for a while.
     let cleared: Vec<&Entrant> = entrants.iter().filter(|e| lab.with(e, &[], |b| b.remove_store()).is_some()).collect();
     super::calm::wait_for_memory();
     let (mut running, mut core) = (Vec::new(), None);
@@ -78,7 +79,7 @@ pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
     for sends in sends() {
         rounds(lab, &running.iter().collect::<Vec<_>>(), sends.key, |bench, pid| bench.send_round(sends, pid));
     }
-    // A broker that cannot be filled in time has no backlog. The null server needs none.
+    // Skip brokers that are too slow to fill with a backlog. The null server can be drained without one.
     let drains = |one: &&Running<'_>| one.entrant.side.fills() || !one.entrant.side.stores();
     let filled = |one: &&Running<'_>| lab.with(one.entrant, &[], |bench| bench.fill_backlog()).is_some();
     let filled: Vec<&Running<'_>> = running.iter().filter(drains).filter(filled).collect();
@@ -101,7 +102,7 @@ pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
     }
 }
 
-/// Runs all rounds of one load, the sides in turn. `round` gets the pid of the server.
+/// Runs all rounds of one load, alternating between the servers. `round` gets the server's pid.
 fn rounds(
     lab: &mut Lab,
     running: &[&Running<'_>],
@@ -122,13 +123,13 @@ fn rounds(
 }
 
 impl Bench<'_> {
-    /// The stores of one run hold tens of GB. A broker's log files are beside its store and stay.
+    /// Removes the store, since those of one run take tens of GB. The broker's log files lie outside it and are kept.
     fn remove_store(&self) -> Result<(), BenchError> {
         super::server::remove(&self.dir().join("store"))
     }
 
-    /// Starts this side and its NameServer, if it needs one, and warms it up. A UringMQ broker that finds another running would put its
-    /// writer on a worse core, so the first one's core is kept in `core` and given to the second.
+    /// Starts this side and its NameServer, if it needs one, and warms it up. A UringMQ broker that finds another
+    /// running would put its writer on a worse core, so the first one's core is kept in `core` and given to the second.
     fn start_beside(&self, core: &mut Option<usize>) -> Result<(Server, Option<Server>), BenchError> {
         let names = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
         let line = core.map(|core| format!("writerCpu={core}"));
@@ -184,7 +185,7 @@ impl Bench<'_> {
     }
 }
 
-/// The table: medians only, and for UringMQ's throughput its multiple of Apache's.
+/// Renders the table of medians. UringMQ's throughput is also shown as a multiple of Apache's.
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
     let mut out = table::head(args, sides, "Load", &[]);
     for (load, title, figures) in LINES {

@@ -1,11 +1,11 @@
-//! What a load generator reports.
+//! The results reported by a load generator.
 use serde::Deserialize;
 
 /// The result of one run. The field names are those of `bench send --json`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub(super) struct Outcome {
     pub(super) msg_per_s: f64,
-    /// These two come only from this binary's generator.
+    /// Throughput in MB/s. `rmqload` results leave this field and `secs` at 0.
     #[serde(default)]
     pub(super) mb_per_s: f64,
     #[serde(default)]
@@ -15,7 +15,7 @@ pub(super) struct Outcome {
     pub(super) p999_ms: f64,
     pub(super) p9999_ms: f64,
     pub(super) max_ms: f64,
-    /// Rising percentiles, each with its latency.
+    /// (percentile, latency) pairs in ascending order.
     pub(super) percentiles_ms: Vec<(f64, f64)>,
     /// For a send load, the messages that were acknowledged, the warm-up included.
     #[serde(default)]

@@ -1,6 +1,7 @@
-//! `--loads pairs`: measures a master and its slave on this machine, using Apache's HA protocol over loopback and a UringMQ NameServer.
-//! Acknowledged messages are read back from the master, and the slave's log must end at the same offset as the master's. Finally the master
-//! is killed under load, and the slave is checked for the messages that the master acknowledged.
+//! `--loads pairs`: measures a master and its slave on this machine, using Apache's HA protocol over loopback and a
+//! UringMQ NameServer. Acknowledged messages are read back from the master, and the slave's log must end at the same
+//! offset as the master's. Finally the master is killed under load, and the slave is checked for the messages that the
+//! master acknowledged.
 use super::fio::Log;
 use super::generator::{Load, Span};
 use super::loads::{self, Pairing};
@@ -22,19 +23,20 @@ use std::time::{Duration, Instant};
 
 /// The slave's port minus the master's. Each broker also binds the ports next to its own.
 const SLAVE: u16 = 10;
-/// How long a slave may take to be in step, or to have the rest of the log.
+/// Timeout for a slave to get in sync or to catch up.
 const IN_STEP_MAX: Duration = Duration::from_secs(120);
 
-/// The producer beside a catch-up.
+/// Options of the producer that runs while a slave catches up.
 const PACED: &[&str] = &["--size", "1024", "--rate", "2000"];
 const FIO_STARTS: Duration = Duration::from_millis(500);
 
-/// Sends in flight when the master is killed, and for how long they have gone on by then.
+/// Sends in flight when the master is killed, which happens after `BEFORE_KILL` of load.
 const IN_FLIGHT: u32 = 64;
 const BEFORE_KILL: Duration = Duration::from_secs(3);
-/// A slave whose queues are the same for so long has dispatched what it has.
+/// A slave has finished dispatching once its queues' max offsets have not changed for this long.
 const SETTLED: Duration = Duration::from_secs(2);
-/// Its first message tells that the slave is in step, and that it has the topic.
+/// The topic of the message loss test. Its first message is a probe that shows when the slave is in sync and has the
+/// topic.
 const LOST_TOPIC: &str = "until-killed";
 const FIRST: Outgoing<'static> =
     Outgoing { topic: LOST_TOPIC, half: false, queue: 0, properties: "", body: b"in step?", batch: false };
@@ -51,7 +53,7 @@ impl Bench<'_> {
         self.args.slave_dir.as_ref().unwrap_or(&self.args.dir).join(format!("{}-slave", self.side.name()))
     }
 
-    /// Of master and slave.
+    /// Returns the addresses of the master and the slave.
     fn addresses(&self) -> [SocketAddr; 2] {
         [0, SLAVE].map(|more| loopback(self.args.port + more))
     }
@@ -64,7 +66,7 @@ impl Bench<'_> {
         self.member(&self.slave_dir(), flush, self.addresses()[1], lines)
     }
 
-    /// NameServer, master and slave on empty stores, once the slave is in step.
+    /// Starts a NameServer, a master and a slave on empty stores, and returns them once the slave is in sync.
     fn in_step(&self, flush: Flush, role: &[&str]) -> Result<[Server; 3], BenchError> {
         let (dir, [master_at, _]) = (self.pair_dir(), self.addresses());
         self.clear(&[&self.slave_dir(), &dir])?;
@@ -73,13 +75,14 @@ impl Bench<'_> {
             self.member(&dir.join("master"), flush, master_at, role.iter().map(ToString::to_string).collect())?;
         let slave = self.slave(flush)?;
         until("the slave is in sync", master_at, async |caller| Ok(caller.slaves_in_step().await? > 0))?;
-        // Apache's slave reports after 5 s for the first time.
+        // Probe until a send succeeds, because an Apache slave first reports its offset only after 5 s.
         asked(master_at, async |caller| caller.create_topic(LOST_TOPIC, QUEUES).await)?;
         until("a send is acknowledged", master_at, async |caller| Ok(caller.send_for_offset(&FIRST).await?.is_some()))?;
         Ok([names, master, slave])
     }
 
-    /// A slave that was away while its master took a backlog: the first part of its way beside a producer, the rest alone.
+    /// Measures a slave catching up with a backlog that built up while it was down: first with a producer running, then
+    /// without.
     pub(super) fn catch_up(&mut self) -> Result<(), BenchError> {
         let ([alone, beside, quiet, disturbed], [master_at, slave_at]) = (loads::CATCH_UP, self.addresses());
         let reaches = |at: u64| {
@@ -116,7 +119,8 @@ impl Bench<'_> {
         [master, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
     }
 
-    /// What the disks give to a copy of the master's log, and what the wanted share of that costs a producer when fio does the copying.
+    /// Records fio's baselines for a catch-up: the rate of copying the master's log, and a producer's latency while fio
+    /// copies at the target fraction of that rate.
     fn catch_up_by_fio(&mut self, load: &Load<'_>) -> Result<(), BenchError> {
         let ([alone, beside, _, disturbed], secs) = (loads::CATCH_UP, self.args.secs);
         let (log, to) = (Log { dir: self.pair_dir().join("master"), gb: self.args.cold_gb }, self.slave_dir());
@@ -147,14 +151,14 @@ impl Bench<'_> {
         }
         let end = asked(master_at, Caller::log_end)?;
         until("the slave has the master's log", slave_at, async move |caller| Ok(caller.log_end().await? >= end))?;
-        // Tables are copied now and then; a slave that does not know the topic tells nothing of its queues.
+        // Topic metadata is copied periodically, and a slave reports no offsets for a topic that it does not know.
         until("the slave has the topic", slave_at, async |caller| Ok(caller.max_offset(LOST_TOPIC, 0).await? > 0))?;
         let acknowledged = until_killed(master, master_at)?;
         self.note(pairing.lost, lost(&acknowledged, &queues_of(slave_at)?) as f64, None);
         [slave, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
     }
 
-    /// Ours for every side: it has no part in what is measured.
+    /// Starts a UringMQ NameServer. It is used for every kind of broker, because it is not on the measured path.
     pub(super) fn name_server(&self, dir: &Path) -> Result<Server, BenchError> {
         std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
         let file = dir.join("namesrv.conf");
@@ -201,7 +205,7 @@ fn until(
     })
 }
 
-/// Loads the master, kills it, and gives what it acknowledged.
+/// Kills the master under load, and returns the offsets that it acknowledged.
 fn until_killed(master: Server, at: SocketAddr) -> Result<Acknowledged, BenchError> {
     let sending = std::thread::spawn(move || on_executor(None, move || send_until_closed(at)));
     std::thread::sleep(BEFORE_KILL);
@@ -229,7 +233,7 @@ async fn send_until_closed(at: SocketAddr) -> Result<Acknowledged, BenchError> {
     Ok(acknowledged.take())
 }
 
-/// Where the queues of a slave end once it has dispatched all that it has.
+/// Returns the max offsets of a slave's queues, once it has finished dispatching.
 fn queues_of(slave: SocketAddr) -> Result<Vec<i64>, BenchError> {
     asked(slave, async |caller| {
         let (mut seen, mut since) = (Vec::new(), Instant::now());
@@ -247,7 +251,7 @@ fn queues_of(slave: SocketAddr) -> Result<Vec<i64>, BenchError> {
     })
 }
 
-/// Those acknowledged with an offset that the slave has not.
+/// Counts the acknowledged offsets at or beyond the ends of the slave's queues.
 fn lost(acknowledged: &[Vec<i64>], ends: &[i64]) -> usize {
     let of = |(offsets, end): (&Vec<i64>, &i64)| offsets.iter().filter(|offset| *offset >= end).count();
     acknowledged.iter().zip(ends).map(of).sum()

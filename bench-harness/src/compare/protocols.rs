@@ -1,5 +1,5 @@
-//! `--loads protocols`: sends with TLS and with ACL, and gRPC. As in [`super::manual`], the servers run side by side and
-//! take turns under load. Each side has a broker with a gateway, and a second broker with ACL.
+//! `--loads protocols`: sends with TLS and with ACL, and gRPC. As in [`super::manual`], the servers run side by side
+//! and take turns under load. Each side has a broker with a gateway, and a second broker with ACL.
 use super::loads::{PROTOCOLS, Protocol, Row};
 use super::manual::number;
 use super::rounds::Ticks;
@@ -14,11 +14,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-/// The distances from a side's port to its other ports.
+/// The gRPC port's offset from a server's main port. `SECURED_PORT` is the offset for the broker with ACL.
 const GRPC_PORT: u16 = 5;
 const SECURED_PORT: u16 = 10;
 const START_MAX: Duration = Duration::from_secs(300);
-/// The time in which a JVM on two cores compiles the paths of one load.
+/// Warm-up per load, long enough for a JVM on two cores to compile its hot paths.
 const JVM_WARM_SECS: f64 = 60.0;
 const TOPIC: &str = "protocols";
 const ADMIN: &str = "bench-admin";
@@ -58,7 +58,8 @@ fn await_line(server: Server, text: &'static str) -> Result<Server, BenchError> 
 }
 
 impl Bench<'_> {
-    /// All UringMQ brokers write on the core that the first one chose, which is kept in `core`.
+    /// Starts and warms up a NameServer, a broker with gRPC and a broker with ACL. `core` keeps the writer core that
+    /// the first UringMQ broker chose, so that all use the same one.
     fn start_servers(&self, core: &mut Option<usize>) -> Result<Servers, BenchError> {
         self.clear(&[&self.dir()])?;
         let (name_server, is_jvm) = (self.name_server(&self.dir())?, self.side.is_jvm());

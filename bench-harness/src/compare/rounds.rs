@@ -1,14 +1,14 @@
-//! Decides which rounds are repeated and which count. A round is disturbed when the hypervisor took too much of the machine's time during
-//! it (steal time), and quiet otherwise.
+//! Decides which rounds are repeated and which count. A round is disturbed when the hypervisor took too much of the
+//! machine's time during it (steal time), and quiet otherwise.
 
-/// A load runs at most this many times the wanted rounds.
+/// A load runs at most this multiple of `--rounds`, including repeats.
 const ATTEMPTS_PER_ROUND: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rounds {
-    /// The number of rounds that count.
+    /// The number of rounds included in the result.
     pub(super) wanted: u32,
-    /// The most steal time of a quiet round, in percent.
+    /// The highest steal time, in percent, at which a round still counts as undisturbed.
     pub(super) steal_max: f64,
 }
 
@@ -21,14 +21,14 @@ impl Rounds {
         steal <= self.steal_max
     }
 
-    /// Whether a load runs in `attempt` (from 0), given the steal time of its rounds so far. Each disturbed round adds one attempt. A failed
-    /// round has no steal time and adds none.
+    /// Whether a load runs in `attempt` (from 0), given the steal time of its rounds so far. Each disturbed round adds
+    /// one attempt. A failed round has no steal time and adds none.
     pub(super) fn is_due(self, attempt: u32, steals: impl IntoIterator<Item = f64>) -> bool {
         let disturbed = steals.into_iter().filter(|steal| !self.is_quiet(*steal)).count() as u32;
         attempt < self.wanted.saturating_add(disturbed).min(self.attempts_max())
     }
 
-    /// The rounds that count: the quietest ones, and the earlier of two equal ones.
+    /// Selects the `wanted` rounds with the least steal time. Ties go to the earlier round.
     pub(super) fn counted<T>(self, all: &[T], steal: impl Fn(&T) -> f64) -> Vec<&T> {
         let mut rounds: Vec<&T> = all.iter().collect();
         rounds.sort_by(|a, b| steal(a).total_cmp(&steal(b)));
@@ -45,7 +45,7 @@ pub(super) struct Ticks {
 }
 
 impl Ticks {
-    /// Zeros where the kernel does not report them, so that every round is quiet.
+    /// Reads `/proc/stat`. Returns zeros if that fails, so that no round counts as disturbed.
     pub(super) fn now() -> Ticks {
         std::fs::read_to_string("/proc/stat").ok().and_then(|stat| Ticks::parse(&stat)).unwrap_or_default()
     }
@@ -73,7 +73,7 @@ mod tests {
 
     const THREE: Rounds = Rounds { wanted: 3, steal_max: 3.0 };
 
-    /// How often a load runs on a host that has these steal times in turn; `None` is a round that fails.
+    /// Returns how often a load runs if its rounds cycle through the steal times in `host`. `None` is a failed round.
     fn attempts(host: &[Option<f64>]) -> usize {
         let due =
             |attempt: &usize| THREE.is_due(*attempt as u32, host.iter().cycle().take(*attempt).flatten().copied());

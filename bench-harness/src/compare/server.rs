@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(super) use crate::support::usage::{Costs, memory_kb};
 
 const STOP_MAX: Duration = Duration::from_secs(120);
-const START_MAX: Duration = Duration::from_secs(600); // Apache with many queues
+const START_MAX: Duration = Duration::from_secs(600); // The Apache broker starts slowly with many queues.
 
 /// Removes a directory, if it exists.
 pub(super) fn remove(dir: &Path) -> Result<(), BenchError> {
@@ -38,7 +38,7 @@ pub(super) fn broker(args: &CompareArgs) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], args.port))
 }
 
-/// Seconds from the server's start to its first answer.
+/// Waits for the server's first response, and returns the seconds since its start.
 pub(super) fn answered_after(args: &CompareArgs, server: &Server) -> Result<f64, BenchError> {
     first_answer(broker(args), server)
 }
@@ -66,7 +66,7 @@ pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, B
     asked.ok_or_else(|| server.failure(&what()))
 }
 
-/// What the broker answers over a connection of its own.
+/// Runs `ask` on a new connection to the broker, and blocks until it completes.
 pub(super) fn asked<T: Send + 'static>(
     broker: SocketAddr,
     ask: impl AsyncFnOnce(&Caller) -> Result<T, BenchError> + Send + 'static,
@@ -83,12 +83,12 @@ pub(super) fn log_end(args: &CompareArgs) -> Result<u64, BenchError> {
     asked(broker(args), Caller::log_end)
 }
 
-/// The broker's stages since the last call.
+/// Returns the broker's latency statistics for each pipeline stage since the previous call.
 pub(super) fn stages(args: &CompareArgs) -> Result<Vec<(String, String)>, BenchError> {
     asked(broker(args), Caller::stages)
 }
 
-/// A figure of a stage, as `count=` or `p99=` (microseconds) in its line.
+/// Extracts a statistic of the stage `name`. `figure` is its prefix, such as `count=` or `p99=` (in microseconds).
 pub(super) fn stage(stages: &[(String, String)], name: &str, figure: &str) -> Option<f64> {
     let (_, told) = stages.iter().find(|(stage, _)| stage == name)?;
     told.split(' ').find_map(|word| word.strip_prefix(figure)?.parse().ok())

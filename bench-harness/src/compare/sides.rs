@@ -16,17 +16,18 @@ pub(super) enum Flush {
     Sync,
 }
 
-/// One broker: its name, the command before the configuration file's path, and lines for that file.
+/// A server under comparison: its name, its command line without the configuration file, and its configuration lines.
 pub(super) struct Side {
     name: &'static str,
     command: Vec<String>,
     conf: Vec<String>,
     kind: Kind,
-    /// Only the side that acknowledges from memory has one.
+    /// The ring directory; set only for the server with `asyncFlushAck=MEMORY`.
     rings: Option<RingDir>,
 }
 
-/// A private directory for the ring files of `asyncFlushAck=MEMORY`, removed when dropped. A killed broker leaves its ring behind.
+/// A private directory for the ring files of `asyncFlushAck=MEMORY`, removed when dropped. A killed broker leaves its
+/// ring behind.
 struct RingDir(PathBuf);
 
 impl RingDir {
@@ -50,14 +51,14 @@ impl Drop for RingDir {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Wants a home to look for things in.
+    /// The Apache broker, which needs its home directory as a system property.
     Apache,
     Ours,
-    /// As Apache's, from its environment.
+    /// rocketmq-rust, which needs its home directory in the environment.
     Rust,
     /// Stores nothing and reads no configuration.
     Null,
-    /// The same, but it answers a send after a direct write.
+    /// Like `Null`, but responds to a send only after a direct write.
     Writing,
 }
 
@@ -70,12 +71,12 @@ impl Side {
         !matches!(self.kind, Kind::Null | Kind::Writing)
     }
 
-    /// Whether gigabytes can be sent to it in minutes.
+    /// Whether the server can store gigabytes within minutes, as loads with a backlog require.
     pub(super) fn fills(&self) -> bool {
         matches!(self.kind, Kind::Apache | Kind::Ours)
     }
 
-    /// Whether it ends when it cannot register.
+    /// Whether the server exits if it cannot register with a NameServer.
     pub(super) fn needs_name_server(&self) -> bool {
         self.kind == Kind::Rust
     }
@@ -92,18 +93,18 @@ impl Side {
         self.kind != Kind::Null
     }
 
-    /// Whether it differs from the `uringmq` side only under ASYNC_FLUSH.
+    /// Whether this is UringMQ with `asyncFlushAck=MEMORY`, which makes a difference only under `ASYNC_FLUSH`.
     pub(super) fn acks_from_memory(&self) -> bool {
         self.rings.is_some()
     }
 
-    /// Removes the rings of killed brokers. They belong to stores that are removed too.
+    /// Removes the ring files left by killed brokers, whose stores are being removed too.
     pub(super) fn clear_rings(&self) -> Result<(), BenchError> {
         self.rings.as_ref().map_or(Ok(()), |rings| remove(&rings.0).and_then(|()| rings.create()))
     }
 
-    /// Fails if a running broker that should acknowledge from memory has no ring. An older binary ignores the key, and would be measured
-    /// under the wrong title.
+    /// Fails if a running broker that should acknowledge from memory has no ring. An older binary ignores the key, and
+    /// would be measured under the wrong title.
     pub(super) fn check_ring(&self) -> Result<(), BenchError> {
         match &self.rings {
             Some(RingDir(dir)) if !std::fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some()) => {
@@ -114,13 +115,14 @@ impl Side {
         }
     }
 
-    /// Writes the configuration into `dir`, for ours with these lines more, and gives the command line to run.
+    /// Writes the configuration into `dir` and returns the command line. The lines in `ours_more` are added only for
+    /// UringMQ.
     pub(super) fn command(&self, dir: &Path, flush: Flush, ours_more: &[&str]) -> Result<String, BenchError> {
         self.command_with(dir, flush, if self.is_ours() { ours_more } else { &[] })
     }
 
-    /// As [`Side::command_with`], for a broker that serves gRPC on `port`. Apache's is its proxy in local mode, which also
-    /// takes the next port.
+    /// Like [`Side::command_with`], for a broker that serves gRPC on `port`. For Apache this runs the proxy in local
+    /// mode, which also binds `port + 1`.
     pub(super) fn gateway_command(
         &self,
         args: &CompareArgs,
@@ -145,7 +147,8 @@ impl Side {
         Ok(format!("env ROCKETMQ_HOME={} {}", shown(dir), command.replace(&format!("{APACHE_BROKER} -c"), &start)))
     }
 
-    /// As [`Side::command`], with these lines more for any side; they go before lines of the same key.
+    /// Like [`Side::command`], but adds the lines in `more` for any broker. They replace existing lines with the same
+    /// key.
     pub(super) fn command_with(
         &self,
         dir: &Path,
@@ -210,7 +213,7 @@ fn pinned(args: &CompareArgs, rest: impl IntoIterator<Item = String>) -> Vec<Str
     pin.chain(rest).collect()
 }
 
-/// The binary of ours that is measured.
+/// Returns the path of the UringMQ binary under test.
 pub(super) fn binary(args: &CompareArgs) -> Result<PathBuf, BenchError> {
     match &args.ours {
         Some(binary) => Ok(binary.clone()),
@@ -310,7 +313,7 @@ fn apache(args: &CompareArgs) -> Result<Side, BenchError> {
     Ok(Side { name: "apache", command: pinned(args, java), conf: conf(args), kind: Kind::Apache, rings: None })
 }
 
-/// The jars in `cache`, fetched by Maven when they are not there yet.
+/// Returns the directory of the artifact's jars under `cache`, downloading them with Maven if necessary.
 fn fetched(cache: &Path, artifact: &str, version: &str) -> Result<PathBuf, BenchError> {
     let lib = cache.join(format!("lib-{version}"));
     if lib.join(format!("{artifact}-{version}.jar")).exists() {

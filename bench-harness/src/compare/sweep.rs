@@ -1,6 +1,6 @@
-//! `bench sweep`: runs two loads for every combination of the given configuration values: a closed loop for throughput and an open loop for
-//! latency. Each combination gets a new broker with an empty store. Reports the Pareto front: the combinations that no other beats in both
-//! throughput and latency.
+//! `bench sweep`: runs two loads for every combination of the given configuration values: a closed loop for throughput
+//! and an open loop for latency. Each combination gets a new broker with an empty store. Reports the Pareto front: the
+//! combinations that no other beats in both throughput and latency.
 use crate::load::{Kind, Load, Pace, Plan};
 use crate::on_executor;
 use crate::support::error::BenchError;
@@ -65,7 +65,7 @@ pub(crate) struct SweepArgs {
     json: bool,
 }
 
-/// A key and the values that it takes.
+/// A configuration key and the values to try for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Axis {
     key: String,
@@ -93,7 +93,7 @@ fn combinations(axes: &[Axis]) -> Vec<Vec<String>> {
     })
 }
 
-/// What one combination reached, a number a round.
+/// The results of one combination, with one value per round.
 #[derive(Default)]
 struct Outcome {
     msg_per_s: Vec<f64>,
@@ -103,19 +103,19 @@ struct Outcome {
     refused: u64,
 }
 
-/// Medians of a combination.
+/// The median results of one combination over all rounds.
 #[derive(Clone, Debug, Serialize)]
 struct Point {
     conf: String,
-    /// Of the closed loop.
+    /// Throughput in the closed loop.
     msg_per_s: f64,
-    /// Of the open loop.
+    /// Median latency in the open loop, which also yields the percentiles below.
     p50_ms: f64,
     p99_ms: f64,
     p999_ms: f64,
     /// Requests of both loads that were refused or never answered, in all rounds.
     refused: u64,
-    /// No other combination has more throughput and less latency (p99.9).
+    /// Whether the point is on the Pareto front of throughput and p99.9 latency.
     front: bool,
 }
 
@@ -146,7 +146,8 @@ pub(crate) fn main(args: SweepArgs) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// One combination once: a broker on an empty store, the closed loop, the open loop, a clean stop.
+/// Measures one round of a combination: starts a broker on an empty store, runs the closed and the open loop, and stops
+/// the broker.
 fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<(), BenchError> {
     let port = free_port().map_err(BenchError::io("looking for a free port"))?;
     let broker = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -190,7 +191,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
     Ok(())
 }
 
-/// Writes the configuration and gives the command that starts the broker.
+/// Removes the old store, writes the configuration, and returns the command that starts the broker.
 fn command(args: &SweepArgs, lines: &[String], broker: SocketAddr) -> Result<String, BenchError> {
     let dir = &args.dir;
     let store = dir.join("store");
@@ -261,7 +262,8 @@ fn table(args: &SweepArgs, points: &[Point]) -> String {
     out
 }
 
-/// The table and a plot: throughput to the right, latency upwards on a logarithmic scale, the front as a line.
+/// Renders an HTML page with the table and a plot of latency (logarithmic) against throughput. A line joins the Pareto
+/// front.
 fn page(args: &SweepArgs, points: &[Point]) -> String {
     let most = points.iter().map(|p| p.msg_per_s).fold(1.0, f64::max) * 1.3;
     let mark = |p: &Point| (p.msg_per_s, p.p999_ms, p.conf.clone());

@@ -9,25 +9,25 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// One round's value of a figure.
+/// The value of a metric in one round.
 struct Sample {
     value: f64,
-    /// In percent; `None` for a figure that does not depend on time.
+    /// The round's steal time in percent, or `None` for a metric that does not depend on timing.
     steal: Option<f64>,
 }
 
-/// All rounds of every figure and side, and the outcomes of every send load.
+/// The samples of every metric and server, and the full results of every send load.
 pub(super) struct Measured {
     pub(super) rounds: Rounds,
     figures: BTreeMap<(&'static str, Figure, &'static str), Vec<Sample>>,
-    /// By the load's key and the side.
+    /// The results of each round, keyed by load key and server name.
     outcomes: BTreeMap<(&'static str, &'static str), Vec<Outcome>>,
 }
 
-/// The rounds of a timed figure.
+/// Round counts for a metric that depends on timing.
 #[derive(Clone, Copy, Default)]
 struct Quiet {
-    /// Of those that count.
+    /// The number of counted rounds whose steal time was within the limit.
     quiet: usize,
     counted: usize,
     run: usize,
@@ -54,12 +54,13 @@ impl Measured {
         self.samples(row, side).iter().filter_map(|sample| sample.steal)
     }
 
-    /// Whether the load that has these rows runs in `attempt`.
+    /// Whether the load with these rows must run in round `attempt`, as a regular round or to repeat a disturbed one.
     pub(super) fn is_due(&self, rows: &[Row], side: &'static str, attempt: u32) -> bool {
         self.rounds.is_due(attempt, []) || rows.iter().any(|row| self.rounds.is_due(attempt, self.steals(*row, side)))
     }
 
-    /// The values that count, sorted; `None` when it was not measured. Of an untimed figure all count, so that no lost message is hidden.
+    /// Returns the sorted values of the counted rounds, or `None` if the row was not measured. For a metric that does
+    /// not depend on timing, every round counts, so that no lost message is hidden.
     fn values(&self, row: Row, side: &'static str) -> Option<Vec<f64>> {
         let all = self.samples(row, side);
         let counted = match all.first()?.steal {
@@ -73,7 +74,7 @@ impl Measured {
         self.values(row, side).map(|values| median(&values))
     }
 
-    /// `None` for a figure that is untimed or was not measured.
+    /// Returns a row's round counts, or `None` if it was not measured or does not depend on timing.
     fn quiet(&self, row: Row, side: &'static str) -> Option<Quiet> {
         let steals: Vec<f64> = self.steals(row, side).collect();
         let counted = self.rounds.counted(&steals, |steal| *steal);
@@ -99,7 +100,7 @@ impl Measured {
         Some(rounds[0].percentiles_ms.iter().enumerate().map(|(at, (percentile, _))| (*percentile, ms(at))).collect())
     }
 
-    /// The median share of a send load's messages that was refused.
+    /// Returns the median percentage of a send load's messages that were rejected.
     pub(super) fn refused_percent(&self, load: &'static str, side: &'static str) -> Option<f64> {
         Some(median(&sorted(self.counted_outcomes(load, side)?.into_iter().map(Outcome::refused_percent))))
     }
@@ -111,7 +112,7 @@ fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
     values
 }
 
-/// The title of `side`, one of `sides`.
+/// Returns the column title of `side`, which depends on the other `sides` in the table.
 pub(super) fn title(args: &CompareArgs, sides: &[&str], side: &str) -> String {
     match side {
         "apache" => format!("Apache {}", args.apache_version),
@@ -128,7 +129,8 @@ pub(super) fn line(cells: impl IntoIterator<Item = String>) -> String {
     format!("| {} |\n", cells.into_iter().collect::<Vec<_>>().join(" | "))
 }
 
-/// The first two lines of a table: `first` with the generator's name, the sides, and `more` columns.
+/// Renders a Markdown table header: the column `first` with the generator's name, one column per server, and the
+/// columns in `more`.
 pub(super) fn head(args: &CompareArgs, sides: &[&str], first: &str, more: &[&str]) -> String {
     let mut cells = vec![format!("{first} (generator: {})", generator::name(args))];
     cells.extend(sides.iter().map(|side| title(args, sides, side)).chain(more.iter().map(ToString::to_string)));
@@ -136,15 +138,17 @@ pub(super) fn head(args: &CompareArgs, sides: &[&str], first: &str, more: &[&str
     line(cells) + &rule
 }
 
-/// The end of a cell in which disturbed rounds count; otherwise empty.
+/// Returns a cell suffix such as `[1 of 3 quiet]` if the result includes disturbed rounds, and otherwise an empty
+/// string.
 pub(super) fn disturbance(measured: &Measured, row: Row, side: &'static str) -> String {
     let disturbed = measured.quiet(row, side).filter(|rounds| rounds.quiet < rounds.counted);
     disturbed.map_or_else(String::new, |rounds| format!(" [{} of {} quiet]", rounds.quiet, rounds.counted))
 }
 
-/// Sentences for below a table, each with a leading space: how many rounds were quiet, and what the acknowledgement levels are.
+/// Returns the notes below a table, each with a leading space: the number of undisturbed rounds, and an explanation of
+/// the acknowledgement modes.
 pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
-    // The figures of one load share its rounds.
+    // Count each load once, because all its metrics come from the same rounds.
     let mut of_loads = BTreeMap::new();
     for row in loads::rows() {
         of_loads.extend(sides.iter().filter_map(|side| Some(((row.load, *side), measured.quiet(row, side)?))));
@@ -164,8 +168,9 @@ pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
     out
 }
 
-/// The table: a column a side, the ratio of ours to Apache's, what is wanted of ours, and whether that is reached: `yes`, or the value that is
-/// missed, which [`loads::Wanted::value`] bounds by what the machine allows.
+/// Renders the result table: one column per server, the ratio of UringMQ to Apache, UringMQ's target, and whether it
+/// was met. A missed target is shown as the number from [`loads::Wanted::value`], which takes the machine's limits into
+/// account.
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
     let mut out = head(args, sides, "load", &["ratio", "wanted", "reached"]);
     for row in loads::rows() {
@@ -227,7 +232,7 @@ fn reached(figure: Figure, mine: f64, wanted: f64) -> String {
     }
 }
 
-/// A number with as many digits as are worth reading.
+/// Formats a number, with fewer decimals the larger it is.
 fn number(value: f64) -> String {
     match value {
         _ if value >= 1000.0 => format!("{value:.0}"),
@@ -243,9 +248,9 @@ struct JsonLine<'a> {
     unit: &'a str,
     side: &'a str,
     median: f64,
-    /// Those that count.
+    /// The values of the counted rounds, sorted.
     rounds: &'a [f64],
-    /// Of those; null for a figure that does not depend on time.
+    /// How many counted rounds were undisturbed; null for a metric that does not depend on timing.
     quiet_rounds: Option<usize>,
     generator: &'a str,
 }
@@ -268,12 +273,12 @@ pub(super) fn print_json(args: &CompareArgs, measured: &Measured, sides: &[&'sta
     }
 }
 
-/// Replaces what stands between the marks of the file.
+/// Replaces the text between the file's `<!-- MARK -->` and `<!-- end MARK -->` markers with `table`.
 pub(super) fn put_into(path: &Path, mark: &str, table: &str) -> Result<(), BenchError> {
     std::fs::write(path, file_with(path, mark, table)?).map_err(BenchError::io(format!("writing {}", path.display())))
 }
 
-/// The text of the file with `table` between its marks.
+/// Returns the file's text with `table` in place of the text between its markers.
 pub(super) fn file_with(path: &Path, mark: &str, table: &str) -> Result<String, BenchError> {
     let text = std::fs::read_to_string(path).map_err(BenchError::io(format!("reading {}", path.display())))?;
     let (begin, end) = (format!("<!-- {mark} -->"), format!("<!-- end {mark} -->"));

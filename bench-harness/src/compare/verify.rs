@@ -12,7 +12,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::message::{prop, property};
 
-/// Keys looked for after each timed send, and how long queues and index may be behind the log.
+/// Number of keys queried after each timed send load. `BEHIND_MAX` is how long the consume queues and the index may lag
+/// behind the log.
 const KEYS_ASKED: u64 = 100;
 const BEHIND_MAX: Duration = Duration::from_secs(120);
 
@@ -28,8 +29,9 @@ pub(super) fn queue_ends(args: &CompareArgs, load: &Load<'_>) -> Result<Vec<i64>
     })
 }
 
-/// As many records as acknowledged, with the right CRCs and offsets, and found by their keys. `earlier` holds the [`queue_ends`] before the
-/// load, and is empty for a new topic.
+/// Verifies that the topic has at least as many new records as were acknowledged, that their CRCs and offsets are
+/// correct, and that a sample can be found by key. `earlier` holds the [`queue_ends`] before the load, and is empty for
+/// a new topic.
 pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier: &[i64]) -> Result<(), BenchError> {
     let (broker, topic, acknowledged) = (broker(args), load.topic.to_owned(), sent.acknowledged);
     // All queues are read from one offset, so the drain also returns some earlier messages.
@@ -61,7 +63,8 @@ pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier
     })
 }
 
-/// Until the queues hold so many messages; what is missing after the longest wait is the drain's to tell.
+/// Waits until the queues hold `messages` in total. A timeout is no error, because the following drain reports missing
+/// messages.
 async fn wait_for_queues(broker: SocketAddr, topic: &str, messages: u64) -> Result<(), BenchError> {
     let caller = Caller::dial(broker).await?;
     let deadline = Instant::now() + BEHIND_MAX;
@@ -78,7 +81,7 @@ async fn wait_for_queues(broker: SocketAddr, topic: &str, messages: u64) -> Resu
     }
 }
 
-/// The UNIQ_KEY of the message at a place that looks random, another for each `n`.
+/// Returns the `UNIQ_KEY` of a pseudo-random message, selected by `n`.
 async fn some_key(caller: &Caller, topic: &str, n: u64) -> Result<String, BenchError> {
     let queue = (n % QUEUES as u64) as u32;
     let max = caller.max_offset(topic, queue).await?;

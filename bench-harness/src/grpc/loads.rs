@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const BATCH: usize = 32;
-/// As long as the official clients poll.
+/// The long-polling timeout, as in the official clients.
 const POLL: Duration = Duration::from_secs(20);
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(10);
 
@@ -22,7 +22,7 @@ fn boxed<'a>(work: impl Future<Output = Result<(), BenchError>> + 'a) -> Work<'a
     Box::pin(work)
 }
 
-/// Runs them side by side, until all have ended or one fails.
+/// Runs the futures concurrently, until all have completed or one fails.
 async fn all<'a>(works: impl Iterator<Item = Work<'a>>) -> Result<(), BenchError> {
     let mut running = FuturesUnordered::from_iter(works);
     while running.next().await.transpose()?.is_some() {}
@@ -46,14 +46,15 @@ pub(super) async fn end(sessions: Vec<Session>) -> Result<(), BenchError> {
     all(sessions.iter().map(|session| boxed(session.end()))).await
 }
 
-/// Returns how many it has taken.
+/// Receives and acknowledges up to `most` messages, and returns their number.
 async fn take(session: &Session, most: usize, poll: Duration) -> Result<usize, BenchError> {
     let messages = session.receive(most, poll).await?;
     let count = messages.len();
     all(messages.into_iter().map(|message| boxed(session.acknowledge(message)))).await.map(|()| count)
 }
 
-/// Consumes what an earlier run has left. That also makes a new group start here, and not behind the first round's messages.
+/// Consumes messages left by an earlier run. This also initializes a new group's offsets, so that it does not skip the
+/// first round's messages.
 pub(super) async fn drain(address: SocketAddr, args: &GrpcArgs) -> Result<(), BenchError> {
     let sessions = connect(address, args, 1, true).await?;
     while take(&sessions[0], BATCH, Duration::ZERO).await? > 0 {}
@@ -74,7 +75,8 @@ pub(super) async fn send(sessions: &[Session], args: &GrpcArgs, until: Instant) 
     all(lanes.map(|session| boxed(lane(session)))).await.map(|()| sent.get())
 }
 
-/// Asks only for messages that are there, so no time passes in long polls. Returns how many it has acknowledged.
+/// Receives and acknowledges messages, and returns their number. Never requests more than `backlog`, so no time is
+/// spent in long polls.
 pub(super) async fn receive(
     sessions: &[Session],
     args: &GrpcArgs,
@@ -98,7 +100,7 @@ pub(super) async fn receive(
     Ok(std::mem::replace(backlog, unclaimed.get()) - unclaimed.get())
 }
 
-/// Polls and sends heartbeats for so long, and then calls `look` while the polls still wait.
+/// Long-polls and sends heartbeats for `time`, then calls `look` while the polls are still pending.
 pub(super) async fn wait<T>(
     sessions: &[Session],
     time: Duration,

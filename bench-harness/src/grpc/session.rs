@@ -38,7 +38,7 @@ async fn dial(address: SocketAddr) -> Result<Client, BenchError> {
     Ok(client)
 }
 
-/// A new topic reaches the NameServer a moment later.
+/// Waits until the topic has a route, because a new topic reaches the NameServer with a delay.
 pub(super) async fn await_route(address: SocketAddr, topic: &str, until: Instant) -> Result<(), BenchError> {
     let addresses = vec![Address { host: address.ip().to_string(), port: address.port().into() }];
     let endpoints = Some(Endpoints { scheme: AddressScheme::Ipv4.into(), addresses });
@@ -106,7 +106,7 @@ impl Session {
         self.call("SendMessage", &SendMessageRequest { messages: vec![message] }).await
     }
 
-    /// As a push consumer, whose messages the server renews.
+    /// Receives up to `most` messages as a push consumer does, with the server renewing their invisible time.
     pub(super) async fn receive(&self, most: usize, poll: Duration) -> Result<Vec<Message>, BenchError> {
         const METHOD: &str = "ReceiveMessage";
         let request = ReceiveMessageRequest {
@@ -134,7 +134,7 @@ impl Session {
         Ok(messages)
     }
 
-    /// One call for each message, as the official clients make.
+    /// Acknowledges one message per call, as the official clients do.
     pub(super) async fn acknowledge(&self, message: Message) -> Result<(), BenchError> {
         let SystemProperties { message_id, receipt_handle, .. } = message.system_properties.unwrap_or_default();
         let entries =

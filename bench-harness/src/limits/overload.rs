@@ -1,4 +1,5 @@
-//! Offers a broker three times its capacity, beside idle connections and stalled consumers, and reads back all that it acknowledged.
+//! Offers a broker three times its capacity, with idle connections and stalled consumers attached, and reads back every
+//! acknowledged message.
 use super::LimitsArgs;
 use super::stalled::Stalled;
 use super::subject::Subject;
@@ -18,21 +19,22 @@ use uringmq_remoting::connection::{Conn, Conns};
 const TOPIC: &str = "Overload";
 const QUEUES: u32 = 8;
 const SENDERS: u32 = 64;
-/// In flight while the capacity is measured, and at most.
+/// Bytes in flight while capacity is measured. During the overload, the limit is `BACKLOG_BYTES_MAX`.
 const WINDOW_BYTES: u64 = 2 << 20;
 const BACKLOG_BYTES_MAX: u64 = 512 << 20;
-/// Written to one connection at a time.
+/// Bytes written to one connection before moving to the next.
 const BURST_BYTES: u64 = 32 << 10;
 const OVERLOAD: f64 = 3.0;
 const SETTLE_MAX: Duration = Duration::from_secs(60);
 
-/// A message's number is its opaque, its first four bytes, and its queue.
+/// Counts sends and their responses. A message's sequence number is its request opaque and its first four bytes, and
+/// also selects its queue.
 #[derive(Default)]
 struct Tally {
     sent: Cell<u64>,
     accepted: Cell<u64>,
     busy: Cell<u64>,
-    /// By queue: offset and number.
+    /// For each queue, the queue offset and sequence number of each acknowledged message.
     acknowledged: RefCell<[Vec<(u32, i32)>; QUEUES as usize]>,
     fault: RefCell<Option<BenchError>>,
 }
@@ -61,7 +63,8 @@ impl Tally {
         self.sent.get() - self.accepted.get() - self.busy.get()
     }
 
-    /// Sends for `secs`, at `rate` or as fast as the window allows. Returns the messages a second that were sent and accepted.
+    /// Sends for `secs`, at `rate` or as fast as the window allows. Returns the sent and the accepted messages per
+    /// second.
     async fn offer(
         &self,
         senders: &[Rc<Conn>],

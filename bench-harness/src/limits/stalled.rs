@@ -15,7 +15,7 @@ const TOPIC: &str = "Stalled";
 const PULLS: i32 = 16;
 const MIB: usize = 1 << 20;
 
-/// Connections that each write as much of the same bytes as the broker takes, and read nothing.
+/// Connections that each write as much of `bytes` as the broker accepts, and never read.
 pub(super) struct Stalled {
     bytes: Vec<u8>,
     sockets: Vec<(TcpStream, usize)>,
@@ -44,13 +44,14 @@ impl Stalled {
         Stalled::open(broker, count, pulls)
     }
 
-    /// Writes on for `secs`.
+    /// Keeps writing each connection's remaining bytes for `secs`.
     pub(super) async fn press(&mut self, secs: f64) -> Result<(), BenchError> {
         let begun = Instant::now();
         while begun.elapsed().as_secs_f64() < secs {
             for (socket, written) in self.sockets.iter_mut().filter(|(_, written)| *written < self.bytes.len()) {
                 let rest = &self.bytes[*written..];
-                *written += socket.write(&rest[..rest.len().min(MIB / 4)]).unwrap_or(0); // full, or closed by the broker
+                // An error means that the socket is full or the broker has closed it.
+                *written += socket.write(&rest[..rest.len().min(MIB / 4)]).unwrap_or(0);
             }
             sleep(Duration::from_millis(20)).await;
         }

@@ -1,4 +1,4 @@
-//! The server that a case runs against, and the healthy client beside the case.
+//! The server under test in `bench limits`, and the well-behaved client that runs during each case.
 use super::LimitsArgs;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing, PullAsk};
@@ -26,7 +26,7 @@ pub(super) struct Subject {
     pub(super) namesrv: SocketAddr,
 }
 
-/// What the healthy client saw.
+/// The well-behaved client's slowest request and its number of `SYSTEM_BUSY` responses.
 #[derive(Default)]
 pub(super) struct Health {
     slowest: Duration,
@@ -63,7 +63,7 @@ impl Subject {
         self.server.ready("uringmq ready", START_MAX).await.map(drop)
     }
 
-    /// An orderly stop, which writes all that was left for later.
+    /// Shuts the server down gracefully, which makes it complete all deferred writes.
     pub(super) async fn stop(&self) {
         self.server.signal(Signal::SIGTERM);
         self.server.ended().await;
@@ -73,7 +73,7 @@ impl Subject {
         Costs::of(self.server.pid()).cpu_us / 1e6
     }
 
-    /// The end of a case's line.
+    /// Formats the server's peak memory and the well-behaved client's results, for the end of a case's output line.
     pub(super) fn summary(&self, health: &Health) -> Result<String, BenchError> {
         let peak_mb = memory_kb(self.server.pid(), "VmHWM").map_err(|_| self.server.failure("ended"))? / 1024.0;
         let busy = if health.busy > 0 { format!(", {} sends refused", health.busy) } else { String::new() };
@@ -120,6 +120,6 @@ impl Drop for Subject {
     fn drop(&mut self) {
         self.server.signal(Signal::SIGKILL);
         self.server.wait(START_MAX);
-        let _ = std::fs::remove_dir_all(&self.dir); // its name tells whose it is
+        let _ = std::fs::remove_dir_all(&self.dir); // Best effort: a leftover directory is recognizable by its name.
     }
 }

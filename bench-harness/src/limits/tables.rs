@@ -1,4 +1,5 @@
-//! Tables that grow: the processor time of creating their entries one by one, and the routes of many topics after a restart.
+//! Measures large metadata tables: the CPU time to create their entries one by one, and the time until many topics have
+//! routes after a restart.
 use super::LimitsArgs;
 use super::subject::Subject;
 use crate::support::error::BenchError;
@@ -67,7 +68,8 @@ impl Table {
     }
 }
 
-/// Each size on a fresh server. The time runs to the end of an orderly stop, so that work which was put off counts too.
+/// Measures the CPU time to fill `table` to each size, on a fresh server each. The time includes a graceful shutdown,
+/// so that deferred work counts too.
 pub(super) async fn growth(args: &LimitsArgs, table: Table) -> Result<(), BenchError> {
     let mut before: Option<(u32, f64)> = None;
     for &entries in &args.entries {

@@ -1,7 +1,8 @@
-//! `bench e2e`: measures the time from a message's actual or intended send time to its arrival at a long-polling consumer. For timer
-//! messages, latency is measured from the due time.
+//! `bench e2e`: measures the time from a message's actual or intended send time to its arrival at a long-polling
+//! consumer. For timer messages, latency is measured from the due time.
 //!
-//! The producer and the consumer run in one process, so they share a clock. Messages left in the topic by other runs are skipped.
+//! The producer and the consumer run in one process, so they share a clock. Messages left in the topic by other runs
+//! are skipped.
 use crate::load::pull::{Drain, drain_all};
 use crate::load::send::Shape;
 use crate::load::{Kind, Load, Plan, STAMP_BYTES};
@@ -57,7 +58,7 @@ async fn run(args: E2eArgs) -> Result<(), BenchError> {
         report.round(&tally, Duration::from_secs_f64(args.timing.secs));
         missing += tally.missing;
         if let Some(replaying) = replaying {
-            let (tally, over) = replaying.await?; // to its end, also when that is later
+            let (tally, over) = replaying.await?; // Let the replay finish, even if it outlasts the round.
             replays.round(&tally, over);
         }
     }
@@ -67,17 +68,17 @@ async fn run(args: E2eArgs) -> Result<(), BenchError> {
     Arrivals::check_none_missing(missing)
 }
 
-/// One consumer that drains a topic; its latencies are those of its pulls.
+/// Drains a topic with one consumer. The recorded latencies are those of the pull requests.
 async fn replay(broker: SocketAddr, topic: String, queues: u32) -> Result<(Tally, Duration), BenchError> {
     let drain = Drain { topic, queues: 0..queues, conns: 1, max_msgs: 32, from: None, follow: None, check: true };
     drain_all(broker, &drain, |_, _| {}).await
 }
 
-/// A load, and those of its messages that consumers have received.
+/// A send load, with statistics on its messages' arrival at consumers.
 pub(super) struct Arrivals {
     run: u64,
     pub load: Rc<Load>,
-    /// From making a message to when it is due.
+    /// The timer delay of the messages, or zero for other messages.
     waits: Duration,
     tally: RefCell<Tally>,
     arrived: Cell<u64>,
@@ -139,7 +140,7 @@ async fn round(broker: SocketAddr, caller: &Caller, args: &E2eArgs, report: &Rep
         .await?;
     let tally = arrivals.finish(args.groups).await;
     for task in tasks {
-        task.cancel().await; // a held pull: nothing of it is lost
+        task.cancel().await; // The task is waiting in a long poll, so cancelling it loses nothing.
     }
     for consumer in consumers {
         if let Some(consumer) = Rc::into_inner(consumer) {
@@ -180,7 +181,7 @@ pub(super) async fn consume(
     }
 }
 
-/// The intended send time in a body of this run.
+/// Returns the intended send time stamped in `body`, or `None` if the message is from another run.
 fn intended(body: &[u8], run: u64) -> Option<u64> {
     let (stamp, intended) = (body.first_chunk::<8>()?, body.get(8..)?.first_chunk::<8>()?);
     (u64::from_be_bytes(*stamp) == run).then_some(u64::from_be_bytes(*intended))

@@ -31,21 +31,21 @@ use uringmq_remoting::{Limits, Service};
 
 #[derive(Clone, Copy, Default)]
 struct Faults {
-    /// All answers to sends are held back for so long, once, at this send.
+    /// Starting at the send with this number, all send responses are held back once for this duration.
     stall: Option<(u64, Duration)>,
-    /// A byte of the record at this offset of queue 0 is changed.
+    /// Corrupts any pull response that includes this offset of queue 0.
     damaged: Option<usize>,
-    /// Sends above this number are refused.
+    /// Rejects all sends after this many with `SYSTEM_BUSY`.
     refuse_after: Option<u64>,
-    /// This send is acknowledged and forgotten.
+    /// The send with this number is acknowledged but not stored.
     forgotten: Option<u64>,
 }
 
 /// Topic and queue id.
 type Queue = (String, i32);
-/// A pull without messages yet: its connection, opaque, queue and offset.
+/// A suspended pull: its connection, opaque, queue and offset.
 type Held = (Rc<Conn>, i32, Queue, usize);
-/// An answer that a stall holds back.
+/// A response held back during a stall, with its connection and opaque.
 type Late = (Rc<Conn>, i32, Response);
 
 #[derive(Default)]
@@ -54,7 +54,7 @@ struct Fake {
     sends: Cell<u64>,
     stalled: Rc<Cell<bool>>,
     queues: RefCell<HashMap<Queue, Vec<Vec<u8>>>>,
-    /// Half messages, by the commit-log offset that was answered.
+    /// Half messages, keyed by the commit log offset returned in their send response.
     halves: RefCell<HashMap<i64, (Queue, Vec<u8>)>>,
     held: RefCell<Vec<Held>>,
     late: Rc<RefCell<Vec<Late>>>,
@@ -146,7 +146,7 @@ impl Fake {
         let mut body = found.concat();
         if self.faults.damaged.is_some_and(|at| queue.1 == 0 && (offset..offset + found.len()).contains(&at)) {
             *body.last_mut().unwrap() ^= 1;
-            body[90] ^= 1; // within the first body
+            body[90] ^= 1; // Byte 90 lies in the first record's body.
         }
         let code = if found.is_empty() { response::PULL_NOT_FOUND } else { response::SUCCESS };
         let next = (offset + found.len()) as i64;
@@ -204,7 +204,7 @@ impl Service for Fake {
     }
 }
 
-/// Serves until the test process ends.
+/// Starts a fake broker that runs until the test process exits, and returns its address.
 fn serve(faults: Faults) -> SocketAddr {
     let bound = listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let addr = bound.addr;
@@ -236,7 +236,7 @@ fn plan(pace: Pace, batch: u32) -> Plan {
     }
 }
 
-/// Runs a load and gives its tally with the number of messages acknowledged in all.
+/// Runs a load, and returns its statistics and the total number of acknowledged messages.
 fn loaded(addr: SocketAddr, plan: Plan, conns: u32) -> Result<(crate::support::report::Tally, u64), BenchError> {
     on_executor(None, move || async move {
         let load = Load::new(plan);
@@ -261,7 +261,7 @@ fn the_open_loop_sees_all_that_a_stall_delayed_and_the_closed_loop_does_not() {
     let stall = Some((20, Duration::from_millis(400)));
     let long = Plan { measured: Duration::from_secs(5), ..plan(Pace::Closed(1), 1) };
     let (closed, _) = loaded(serve(Faults { stall, ..Faults::default() }), long, 1).unwrap();
-    // One request in flight waited, so nearly all latencies of the closed loop know nothing of it.
+    // The stall delayed only the one request in flight, so it barely shows in the closed loop's percentiles.
     assert!(ms_at(&closed, 0.8) < ms_at(&open, 0.8), "p80 {} ms, {} ms", ms_at(&closed, 0.8), ms_at(&open, 0.8));
     assert!(ms_at(&closed, 1.0) >= 390.0, "max {} ms", ms_at(&closed, 1.0));
 }
@@ -291,7 +291,8 @@ fn a_transaction_counts_when_its_commit_is_answered() {
     let drain =
         Drain { topic: "T".to_owned(), queues: 0..4, conns: 2, max_msgs: 32, from: None, follow: None, check: true };
     let (drained, _) = on_executor(None, move || async move { drain_all(addr, &drain, |_, _| ()).await }).unwrap();
-    // A half shows only when it is committed. Nothing is begun after the measured time, so nothing is open.
+    // A half message is visible only after its commit. No transaction starts after the measured period, so none is left
+    // open.
     assert_eq!(drained.msgs, acknowledged);
     let refusing = serve(Faults { refuse_after: Some(10), ..Faults::default() });
     let (_, acknowledged) =
@@ -390,7 +391,7 @@ fn the_exit_code_tells_of_damage() {
 #[test]
 fn messages_arrive_at_the_long_polling_consumer() {
     let addr = serve(Faults::default());
-    // What is in the topic before, of whatever kind, is not counted.
+    // `e2e` must ignore messages that are already in the topic.
     assert_eq!(run(addr, "send --queues 3 --warmup 0 --secs 0.1 --size 16"), 0);
     assert_eq!(run(addr, "e2e --queues 3 --conns 2 --rate 500 --warmup 0.1 --secs 0.5 --rounds 2 --json"), 0);
     assert_eq!(run(addr, "e2e --queues 3 --conns 2 --inflight 3 --batch 2 --warmup 0.1 --secs 0.3"), 0);

@@ -6,23 +6,24 @@ use std::net::{SocketAddr, TcpStream};
 use uringmq_proto::codes::request::GET_MIN_OFFSET;
 use uringmq_proto::headers::offset::GetMinOffset;
 
-/// Other files of this process, generously.
+/// A generous allowance for this process's other file descriptors.
 const FILES_BESIDE: u64 = 1000;
 
-/// Raises this process's limit of open files, as far as it may.
+/// Raises this process's soft limit on open files to `wanted`, capped by the hard limit.
 fn allow_files(wanted: u64) {
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
         && soft < wanted
     {
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, wanted.min(hard), hard); // a refusal shows when the connections are opened
+        // A failure surfaces when the connections are opened.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, wanted.min(hard), hard);
     }
 }
 
-/// Opens so many; they end with the list. What is answered stays unread.
+/// Opens `count` connections and sends a one-way request on each.
 pub(crate) fn open(broker: SocketAddr, count: usize) -> Result<Vec<TcpStream>, BenchError> {
     allow_files(count as u64 + FILES_BESIDE);
     let mut frame = Vec::new();
-    // Something light: the answers of thousands of these at once must not be what is measured.
+    // Use a cheap request, so that thousands at once do not distort the measurement.
     let header = GetMinOffset { topic: "TBW102", queue_id: 0 };
     crate::support::login::transport().write_request(&mut frame, (GET_MIN_OFFSET, 1, true), &header.ext(), b"");
     let open_one = || {

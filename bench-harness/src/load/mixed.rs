@@ -100,7 +100,7 @@ async fn round(args: &MixedArgs, topics: &[String], groups: &[Caller]) -> Result
     or(consuming, producing).await
 }
 
-/// Reads a queue from its start, with about this pause between two pulls.
+/// Reads a queue from its start, with random pauses between pulls that average `pause`.
 async fn lag(group: &Caller, topic: &str, queue: u32, pause: Duration) -> Result<(), BenchError> {
     let mut offset = group.min_offset(topic, queue).await?;
     loop {

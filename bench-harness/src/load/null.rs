@@ -1,5 +1,5 @@
-//! `bench null`: a server that responds immediately and stores nothing. It measures the cost of the generator, the sockets and the machine
-//! alone. A broker's results are meaningful only next to this baseline.
+//! `bench null`: a server that responds immediately and stores nothing. It measures the cost of the generator, the
+//! sockets and the machine alone. A broker's results are meaningful only next to this baseline.
 mod log;
 
 use crate::support::error::BenchError;
@@ -69,7 +69,8 @@ pub(crate) async fn serve(bound: Bound, null: Null) {
     listener::serve(spread, 0, conns, Rc::new(null), Limits::default(), gate).await;
 }
 
-/// Knows how many messages each queue was sent, of whatever topic, and one record that stands for all.
+/// The null server's state: a message count per queue id, regardless of topic, and one record that is returned for
+/// every offset.
 pub(crate) struct Null {
     sent: RefCell<HashMap<i32, u64>>,
     record: Vec<u8>,
@@ -77,7 +78,7 @@ pub(crate) struct Null {
     log: Option<Rc<Log>>,
 }
 
-/// What the answer to a send is made of.
+/// The fields of a pending send response.
 struct Sent {
     opaque: i32,
     queue_id: i32,

@@ -30,7 +30,7 @@ pub(crate) struct PopArgs {
     json: bool,
 }
 
-/// What all connections share. A latency lasts from a pop to the last of its acknowledgements.
+/// State shared by all connections. Latency is measured from a pop request to the last acknowledgement of its messages.
 struct Run {
     args: PopArgs,
     group: String,
@@ -67,7 +67,7 @@ impl Run {
         Ok(())
     }
 
-    /// Returns whether messages may be left.
+    /// Pops and acknowledges one batch. Returns whether more messages may remain.
     async fn pop(&self, caller: &Caller) -> Result<bool, BenchError> {
         let header = PopMessage {
             consumer_group: &self.group,

@@ -42,7 +42,7 @@ pub(crate) struct PullArgs {
     json: bool,
 }
 
-/// What a drain is to do.
+/// The parameters for draining a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Drain {
     pub(crate) topic: String,
@@ -80,7 +80,7 @@ async fn run(args: PullArgs) -> Result<(), BenchError> {
     report.end()
 }
 
-/// Drains every queue at once, queue q on connection q modulo their number. Gives the counts and the time it took.
+/// Drains all queues concurrently, spread evenly over the connections. Returns the statistics and the elapsed time.
 pub(crate) async fn drain_all(
     broker: SocketAddr,
     drain: &Drain,
@@ -158,7 +158,8 @@ async fn drain_queue(caller: &Caller, drain: &Drain, queue: u32, tally: &RefCell
     }
 }
 
-/// Records and their bytes. With `check`, their CRCs are right and their offsets follow each other from `offset` on.
+/// Returns the number of records and bytes in a pull response. With `check`, also verifies their CRCs and that their
+/// offsets are consecutive from `offset`.
 fn count(pulled: &Pulled, queue: u32, offset: i64, check: bool) -> Result<(u64, u64), BenchError> {
     let mut msgs = 0;
     for record in pulled.records(check) {

@@ -122,7 +122,7 @@ async fn run(args: SendArgs) -> Result<(), BenchError> {
     let mut report = Report::new("send", args.timing.json, args.timing.hlog.as_deref())?;
     for _ in 0..args.timing.rounds {
         if args.stages {
-            caller.stages().await?; // the warm-up counts, what was before does not
+            caller.stages().await?; // Reading resets the statistics, so they cover only this round and its warm-up.
         }
         let load = Load::new(plan.clone());
         load.run(broker, args.target.conns, |phase, over| report.progress(phase, &load.tally_so_far(), over)).await?;

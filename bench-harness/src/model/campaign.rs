@@ -1,4 +1,4 @@
-//! Runs many sequences side by side, shortens those that fail, and prints the results.
+//! Runs many operation sequences in parallel, shrinks those that fail, and prints the results.
 use super::ops::Sequence;
 use super::run::{self, Failure, Options, Outcome};
 use super::subject::Subject;
@@ -8,9 +8,10 @@ use clap::Args;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// A request that fails in so many runs of one sequence is a fault.
+/// A sequence is rerun after a failed request, and counts as a failure after this many runs.
 const ATTEMPTS: usize = 3;
-/// Enough on a machine that is not overloaded. A shortened sequence is confirmed with the full patience.
+/// The shorter timeout used while shrinking, enough on a machine that is not overloaded. The result is confirmed with
+/// the full `--patience`.
 const SHRINKING_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
@@ -38,7 +39,7 @@ pub(crate) struct Plan {
     patience: u32,
 }
 
-/// Gives one job a new, empty subject. The job has dropped its previous one.
+/// Creates a new, empty broker under test for one parallel job. The job must have dropped its previous one.
 pub(crate) type Supply<'a> = Box<dyn Fn() -> Result<Box<dyn Subject>, BenchError> + Sync + 'a>;
 
 pub(crate) struct Campaign<'a> {
@@ -46,7 +47,7 @@ pub(crate) struct Campaign<'a> {
     pub(crate) jobs: Vec<Supply<'a>>,
 }
 
-/// Returns the number of deliveries, or the failure.
+/// Runs a sequence, retrying if the outcome is inconclusive. Returns the number of deliveries, or the failure.
 fn judge(supply: &Supply<'_>, sequence: &Sequence, options: Options) -> Result<Result<usize, Failure>, BenchError> {
     let mut attempt = 1;
     loop {
@@ -68,7 +69,8 @@ impl Campaign<'_> {
         Options { patience: seconds(self.plan.patience), traces: self.plan.replay.is_some() }
     }
 
-    /// Calls `work` with 0, 1, 2 and so on, until it has returned `None` to every job. The results are in that order.
+    /// Calls `work` with the indexes 0, 1, 2 and so on, on one thread per job. Each thread stops at its first `None`.
+    /// Returns the results in index order.
     fn side_by_side<T: Send>(&self, work: impl Fn(&Supply<'_>, usize) -> Option<T> + Sync) -> Vec<T> {
         let next = AtomicUsize::new(0);
         let job = |supply| {
@@ -104,7 +106,7 @@ impl Campaign<'_> {
         }
     }
 
-    /// Returns the number of sequences, and the failures with their seeds.
+    /// Runs generated sequences. Returns how many ran, and the failures with their seeds.
     fn search(&self) -> Result<(usize, Vec<(u64, Failure)>), BenchError> {
         let (plan, begun, is_over) = (&self.plan, Instant::now(), AtomicBool::new(false));
         let first_seed = u64::from(plan.seed.unwrap_or_else(|| fastrand::u32(..1 << 30)));

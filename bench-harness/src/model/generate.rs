@@ -1,9 +1,10 @@
-//! Turns a seed into a sequence. Each seed enables a random subset of the topics, modes, kinds of sends and
-//! disturbances. Those few then meet often, and a fault of one feature does not hide those of the others.
+//! Generates an operation sequence from a seed. Each seed enables a random subset of the topics, consumer modes, send
+//! kinds and disruptions. The enabled features then interact often, and a bug in one feature does not hide bugs in the
+//! others.
 use super::ops::*;
 use fastrand::Rng;
 
-/// Each step is one operation, or a few that belong together.
+/// Steps per sequence. Each step is one operation, or a few that belong together.
 const STEPS: usize = 30;
 const SHARDS: &[u32] = &[1, 4];
 
@@ -40,7 +41,7 @@ fn pick<T: Copy>(rng: &mut Rng, all: &[T]) -> T {
     all[rng.usize(..all.len())]
 }
 
-/// At least one, and at most `most`.
+/// Returns between 1 and `most` randomly chosen items.
 fn subset<T>(rng: &mut Rng, all: impl Iterator<Item = T>, most: usize) -> Vec<T> {
     let mut all = Vec::from_iter(all);
     rng.shuffle(&mut all);

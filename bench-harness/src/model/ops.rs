@@ -1,11 +1,11 @@
-//! The operations of a sequence, and their text. An operation on something that does not exist is skipped, so every
-//! part of a sequence is a valid sequence.
+//! The operations of a test sequence, and their text form. An operation on something that does not exist is skipped, so
+//! every subsequence is valid too.
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 pub(super) const QUEUES_MAX: u32 = 4;
-/// The most messages of one send or receive.
+/// Maximum number of messages in one send or receive.
 pub(super) const BATCH_MAX: u32 = 32;
 
 macro_rules! words {
@@ -40,19 +40,20 @@ macro_rules! words {
 }
 
 words! {
-    /// Joined by `_`, as in the name of a POP retry topic, `shop` on `eu_orders` equals `shop_eu` on `orders`. And
-    /// `shop` on `eu` equals the group `shop_eu`, which names the retry topic of its pull consumers.
+    /// Topic names, chosen to make retry topic names collide. A POP retry topic joins group and topic with `_`, so
+    /// `shop` on `eu_orders` collides with `shop_eu` on `orders`. Also, `shop` on `eu` collides with the pull retry
+    /// topic of the group `shop_eu`.
     Topic {
         Orders = "orders",
         EuOrders = "eu_orders",
         Eu = "eu",
-        /// The parent of [`QUEUES_MAX`] lite topics, which take the place of its queues.
+        /// The parent of [`QUEUES_MAX`] lite topics, which the model treats as its queues.
         Chat = "chat",
     }
     Group {
         Shop = "shop",
         ShopEu = "shop_eu",
-        /// Bound to [`Topic::Chat`].
+        /// The lite consumer group, bound to [`Topic::Chat`].
         Readers = "readers",
     }
     Mode {
@@ -60,7 +61,7 @@ words! {
         Pop = "pop",
         OrderedPop = "ordered-pop",
         Grpc = "grpc",
-        /// The gateway renews the invisible time.
+        /// A gRPC push consumer, for which the gateway renews the invisible time.
         GrpcPush = "grpc-push",
         GrpcFifo = "grpc-fifo",
         Lite = "lite",
@@ -99,7 +100,7 @@ words! {
     }
     ResetTo {
         Start = "start",
-        /// By an offset for each queue.
+        /// Resets each queue to its midpoint, by explicit offset.
         Middle = "middle",
         End = "end",
     }
@@ -133,13 +134,13 @@ impl Mode {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Op {
-    /// Creates the topic with so many queues, or resizes it.
+    /// Creates the topic with this number of queues, or resizes it.
     Topic(Topic, u32),
     DeleteTopic(Topic),
     /// Creates the group, or replaces its consumer by one of this mode.
     Group(Group, Mode),
     DeleteGroup(Group, Offsets),
-    /// Sends to the queues in turn, beginning with `queue`. A batch goes to that queue alone.
+    /// Sends to the queues round-robin, beginning with `queue`. A batch goes to that queue alone.
     Send {
         topic: Topic,
         kind: SendKind,
@@ -150,11 +151,11 @@ pub(super) enum Op {
     Decide(Decision),
     /// Recalls the newest timer message.
     Recall,
-    /// Receives up to so many messages, and holds them.
+    /// Receives up to this many messages, and holds them without acknowledging.
     Receive(Group, Topic, u32, Hold),
-    /// Applies the verdicts in turn to all that the group holds.
+    /// Acknowledges or otherwise settles every message that the group holds, cycling through the verdicts.
     Settle(Group, Vec<Verdict>),
-    /// Receives and acknowledges all that the group is owed and can reach.
+    /// Receives and acknowledges every outstanding message that the group can read.
     Drain(Group),
     Reset(Group, Topic, ResetTo),
     /// Compares the group's lag with the model's.
@@ -163,10 +164,10 @@ pub(super) enum Op {
     Roll,
     /// Expires the segments that were full at the last `Roll`.
     Expire,
-    /// Stops the broker, and starts it with so many shards.
+    /// Stops the broker gracefully, and restarts it with this number of shards.
     Restart(u32),
     Kill(u32),
-    /// In ms.
+    /// Sleeps for this many milliseconds.
     Wait(u32),
 }
 
@@ -246,7 +247,7 @@ impl FromStr for Op {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sequence {
-    /// Of the first start.
+    /// The number of shards at the broker's first start.
     pub(super) shards: u32,
     pub(super) ops: Vec<Op>,
 }

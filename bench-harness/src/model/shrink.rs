@@ -1,5 +1,5 @@
-//! Shortens a failing sequence by leaving out operations. A trial takes seconds of waiting, so trials come in sets that
-//! can run side by side.
+//! Shrinks a failing sequence by leaving out operations. A trial spends seconds waiting, so trials are batched to run
+//! in parallel.
 use super::ops::{Op, Sequence};
 use std::collections::HashSet;
 use std::mem::discriminant;
@@ -12,7 +12,7 @@ fn without(sequence: &Sequence, cuts: &[Cut]) -> Sequence {
     Sequence { shards: sequence.shards, ops: kept.map(|(_, op)| op.clone()).collect() }
 }
 
-/// One cut for each kind of operation.
+/// Groups the operations' indexes by kind, so that each kind can be left out as a whole.
 fn by_kind(ops: &[Op]) -> Vec<Cut> {
     let mut seen = HashSet::new();
     let kinds = ops.iter().map(discriminant).filter(|kind| seen.insert(*kind));
@@ -23,9 +23,10 @@ fn by_place(ops: &[Op], size: usize) -> Vec<Cut> {
     Vec::from_iter(0..ops.len()).chunks(size).map(<[usize]>::to_vec).collect()
 }
 
-/// `try_all` returns for each sequence the part of it that still shows the fault, or `None`.
+/// Returns the shortest failing sequence found. For each candidate, `try_all` must return the part that still
+/// reproduces the failure, or `None`.
 pub(super) fn shrink(mut best: Sequence, mut try_all: impl FnMut(&[Sequence]) -> Vec<Option<Sequence>>) -> Sequence {
-    // Tries each cut alone, and then more and more of the successful ones together.
+    // Try each removal alone, then combine more and more of those that still reproduce the failure.
     let mut apply = |best: &mut Sequence, cuts: Vec<Cut>| {
         let mut results = try_all(&Vec::from_iter(cuts.chunks(1).map(|cut| without(best, cut))));
         let good =

@@ -46,7 +46,7 @@ pub(crate) trait Subject {
     fn kill(&mut self);
     /// Makes the segments below this log offset older than the retention time.
     fn age_segments(&self, below: u64) -> io::Result<()>;
-    /// The last output of a server that has ended by itself.
+    /// Returns the server's last output if it has exited unexpectedly.
     fn crash(&self) -> Option<String>;
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Standalone {
     server: Option<Server>,
 }
 
-/// The ports of one server. They are used for one sequence after another, since a process never gives a port back.
+/// The ports of one server. They are reused across sequences, because `free_port` never releases a port.
 #[derive(Clone, Copy)]
 pub(super) struct Ports([u16; 3]);
 
@@ -135,6 +135,6 @@ impl Subject for Standalone {
 impl Drop for Standalone {
     fn drop(&mut self) {
         self.kill();
-        let _ = fs::remove_dir_all(&self.dir); // a leftover harms no later run
+        let _ = fs::remove_dir_all(&self.dir); // A leftover directory does not affect later runs.
     }
 }

@@ -1,13 +1,14 @@
-//! Changes the wall clock of one running process from outside. A preloaded library shifts the time that libc returns, including to the I/O
-//! abstraction's clock. Nothing else on the machine is affected, and the binary under test is the one that users run. Requires a C
-//! compiler.
+//! Changes the wall clock of one running process from outside. A preloaded library shifts the time that libc returns,
+//! including to the I/O abstraction's clock. Nothing else on the machine is affected, and the binary under test is the
+//! one that users run. Requires a C compiler.
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The file `CLOCK` has two numbers of seconds: what is added to the time of day, and the time of day that was given last. All other clocks stay.
+/// C source of the preloaded library. The file named by `$CLOCK` holds two values in seconds: the offset to add to
+/// `CLOCK_REALTIME`, and the last time returned. Other clocks are unaffected.
 const LIBRARY: &str = r#"
 #include <fcntl.h>
 #include <stdint.h>
@@ -31,14 +32,14 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 }
 "#;
 
-/// The clock of a process that is started [`Clock::through`] it.
+/// The adjustable wall clock of a process started with the command prefix from [`Clock::through`].
 pub struct Clock {
     path: PathBuf,
     file: File,
 }
 
 impl Clock {
-    /// One that goes as the machine's, in the file `path`; the library is built beside it.
+    /// Creates a clock with no offset, stored in the file `path`, and compiles the preloaded library next to it.
     pub fn make(path: &Path) -> io::Result<Clock> {
         let (source, library) = (path.with_extension("c"), path.with_extension("so"));
         fs::write(&source, LIBRARY)?;
@@ -50,18 +51,19 @@ impl Clock {
         Ok(Clock { path: path.to_owned(), file: File::options().read(true).write(true).open(path)? })
     }
 
-    /// The words in front of the process's command.
+    /// Returns the command prefix that makes a process use this clock.
     pub fn through(&self) -> Vec<String> {
         let library = self.path.with_extension("so");
         vec!["env".into(), format!("LD_PRELOAD={}", library.display()), format!("CLOCK={}", self.path.display())]
     }
 
-    /// Sets it so many seconds beside the machine's.
+    /// Sets the clock's offset from the machine's clock.
     pub fn set(&self, seconds: i64) -> io::Result<()> {
         self.file.write_all_at(&[seconds.to_ne_bytes(), [0; 8]].concat(), 0)
     }
 
-    /// The time of day that the process has read last, in seconds since 1970; 0 when it has not since the clock was set.
+    /// Returns the last time that the process read, in Unix seconds, or 0 if it has not read the clock since it was
+    /// set.
     pub fn read_last(&self) -> io::Result<i64> {
         let mut given = [0; 8];
         self.file.read_exact_at(&mut given, 8)?;

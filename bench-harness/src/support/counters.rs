@@ -1,13 +1,13 @@
-//! Counts the system calls and CPU cycles of a process's threads with perf_event_open(2), if the kernel permits it and the machine has the
-//! counter. Virtual machines often have no cycle counter.
+//! Counts the system calls and CPU cycles of a process's threads with perf_event_open(2), if the kernel permits it and
+//! the machine has the counter. Virtual machines often have no cycle counter.
 use perf_event::events::{Event, Hardware, Tracepoint};
 use perf_event::{Builder, Counter};
 use std::fs;
 
-/// Where the trace points are described; the second is the older place.
+/// The mount points of tracefs: the current one, and the legacy one.
 const TRACE_DIRS: [&str; 2] = ["/sys/kernel/tracing", "/sys/kernel/debug/tracing"];
 
-/// Counts from when it was attached, over the threads that the process had then.
+/// Perf counters for the threads that a process had when they were attached.
 pub(crate) struct Counters {
     system_calls: Vec<Counter>,
     cycles: Vec<Counter>,
@@ -23,12 +23,12 @@ impl Counters {
         }
     }
 
-    /// `None` where they cannot be counted.
+    /// Returns the system calls since attaching, or `None` if the counter is unavailable.
     pub(crate) fn system_calls(&mut self) -> Option<u64> {
         sum(&mut self.system_calls)
     }
 
-    /// In the kernel and outside of it; `None` where they cannot be counted.
+    /// Returns the user and kernel CPU cycles since attaching, or `None` if the counter is unavailable.
     pub(crate) fn cycles(&mut self) -> Option<u64> {
         sum(&mut self.cycles)
     }
@@ -40,7 +40,7 @@ fn system_call_point() -> Option<Tracepoint> {
     TRACE_DIRS.into_iter().find_map(id).map(Tracepoint::with_id)
 }
 
-/// One counter for each thread; none at all when one cannot be had.
+/// Opens one counter per thread. Returns an empty list if any of them fails to open.
 fn count(event: impl Event + Clone, threads: &[i32]) -> Vec<Counter> {
     let counter = |thread: &i32| {
         let mut builder = Builder::new(event.clone());
@@ -70,7 +70,7 @@ mod tests {
         let mut counters = Counters::attach(std::process::id());
         let before = counters.system_calls().expect("a count");
         for _ in 0..1000 {
-            // SAFETY: takes nothing and cannot fail.
+            // SAFETY: `getppid` takes no arguments and cannot fail.
             unsafe { libc::syscall(libc::SYS_getppid) };
         }
         let after = counters.system_calls().expect("as before");

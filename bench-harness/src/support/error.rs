@@ -26,7 +26,7 @@ pub(crate) enum BenchError {
     Executor(String),
     #[error("{0}")]
     Process(String),
-    /// The measured broker lost or changed messages.
+    /// The broker failed a correctness check, for example by losing or corrupting messages.
     #[error("{0}")]
     Wrong(String),
 }

@@ -1,5 +1,6 @@
-//! Writes latencies as an HdrHistogram interval log (`.hlog`, format 1.3) for tools such as HistogramLogProcessor and HistogramLogAnalyzer.
-//! There is one line per second. Values are in nanoseconds, and each line's maximum is in milliseconds.
+//! Writes latencies as an HdrHistogram interval log (`.hlog`, format 1.3) for tools such as HistogramLogProcessor and
+//! HistogramLogAnalyzer. There is one line per second. Values are in nanoseconds, and each line's maximum is in
+//! milliseconds.
 use crate::support::error::BenchError;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
@@ -11,11 +12,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Intervals that may wait for the disk; a generator that must wait for it longer would measure its own log.
+/// Maximum number of intervals queued for the writer thread. A full queue blocks the generator, which distorts its
+/// latencies.
 const WAITING_MAX: usize = 64;
 
 struct Interval {
-    /// Since the epoch.
+    /// The interval's start, as time since the Unix epoch.
     start: Duration,
     lasted: Duration,
     latency: Histogram<u64>,
@@ -26,7 +28,8 @@ pub(crate) struct Hlog {
     name: String,
     to_thread: flume::Sender<Interval>,
     thread: JoinHandle<io::Result<()>>,
-    /// Of the round: what is in the log already, up to which moment, and when it began.
+    /// The current round's latencies that are already logged. They cover the first `told_to` of the round, which
+    /// started at Unix time `began`.
     told: Option<Histogram<u64>>,
     told_to: Duration,
     began: Option<Duration>,
@@ -43,14 +46,15 @@ impl Hlog {
         Ok(Hlog { name, to_thread, thread, told: None, told_to: Duration::ZERO, began: None })
     }
 
-    /// Takes what a round has measured so far, `over` since its measuring began; a second's worth or more goes into the log.
+    /// Logs an interval if at least a second has passed since the last. `latency` is the round's cumulative histogram,
+    /// and `over` its measured time so far.
     pub(crate) fn note(&mut self, latency: &Histogram<u64>, over: Duration) {
         if over - self.told_to.min(over) >= INTERVAL {
             self.tell(latency, over);
         }
     }
 
-    /// The round is over: the rest of it goes into the log.
+    /// Logs the round's last interval, and resets the state for the next round.
     pub(crate) fn end_round(&mut self, latency: &Histogram<u64>, over: Duration) {
         self.tell(latency, over.max(self.told_to));
         (self.told, self.told_to, self.began) = (None, Duration::ZERO, None);
@@ -64,7 +68,7 @@ impl Hlog {
             since.subtract(told).expect("what was measured stays measured");
         }
         let interval = Interval { start: began + self.told_to, lasted: over - self.told_to, latency: since };
-        // A thread that ended says why in `finish`.
+        // If the writer thread has exited, `finish` returns its error.
         let _ = self.to_thread.send(interval);
         (self.told, self.told_to) = (Some(latency.clone()), over);
     }
@@ -79,7 +83,7 @@ impl Hlog {
 
 fn write(file: File, comment: &str, intervals: &flume::Receiver<Interval>) -> io::Result<()> {
     let mut out = BufWriter::new(file);
-    // The writer makes neither, and some readers look for them.
+    // hdrhistogram's writer omits these two header lines, but some readers expect them.
     writeln!(out, "#[Histogram log format version 1.3]")?;
     writeln!(out, "\"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"")?;
     let mut serializer = V2DeflateSerializer::new();

@@ -1,4 +1,4 @@
-//! The credentials and the TLS with which a load reaches a secured broker. They hold for the whole process.
+//! Process-wide credentials and TLS settings for connecting to a secured broker.
 use crate::support::error::BenchError;
 use clap::Args;
 use std::io;
@@ -31,7 +31,7 @@ impl Login {
     }
 }
 
-/// In place of [`Login::apply`], for a test that has configured its brokers itself.
+/// Signs all requests as `user`. Replaces [`Login::apply`] in tests that configure their own brokers.
 pub(crate) fn sign_as(user: Credentials) -> Result<(), BenchError> {
     let transport = Transport::for_client(Some(user), false).map_err(|error| BenchError::Process(error.to_string()))?;
     TRANSPORT.get_or_init(|| transport);

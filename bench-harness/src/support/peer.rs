@@ -23,7 +23,7 @@ use uringmq_remoting::{Limits, Service};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 const CALL_MAX: Duration = Duration::from_secs(20);
-/// How long a pull may be held at the end of its queue, and how much later the answer must be here.
+/// How long the broker may suspend a pull at the end of its queue. The client's timeout, `PULL_MAX`, must be longer.
 const SUSPEND: Duration = Duration::from_secs(15);
 const PULL_MAX: Duration = Duration::from_secs(30);
 pub(crate) const GROUP: &str = "uringmq_bench";
@@ -45,14 +45,14 @@ pub(crate) async fn dial<S: Service>(
     Ok(connect(broker, conns, service, limits(), CONNECT_MAX).await?)
 }
 
-/// A connection for calls one by one.
+/// A client connection with a method for each request that the benchmarks need.
 pub(crate) struct Caller {
     conns: Rc<Conns>,
     conn: Rc<Conn>,
-    /// How long an answer may take, and that of a pull.
+    /// The response timeout for all requests except pulls.
     call_max: Duration,
     pull_max: Duration,
-    /// The consumer group in whose name it acts.
+    /// The consumer group used in pulls, offset requests and group requests.
     group: String,
 }
 
@@ -63,7 +63,7 @@ impl Caller {
         Ok(Caller { conns, conn, call_max: CALL_MAX, pull_max: PULL_MAX, group: GROUP.to_owned() })
     }
 
-    /// A caller that waits no longer than `max` for the connection and for each answer. It must not hold pulls for longer.
+    /// Connects with `max` as the timeout for connecting and for each response. Long polls must not outlast it.
     pub(crate) async fn impatient(broker: SocketAddr, max: Duration) -> Result<Caller, BenchError> {
         let conns = Rc::new(Conns::default());
         conns.secure(login::transport());
@@ -79,7 +79,7 @@ impl Caller {
         self.conn.peer()
     }
 
-    /// Any request, with the answer as it came.
+    /// Sends any request and returns the response, whatever its code.
     pub(crate) async fn ask(
         &self,
         code: i32,
@@ -89,7 +89,7 @@ impl Caller {
         Ok(self.conn.call(code, ext, body, self.call_max).await?)
     }
 
-    /// Sends one message; the answer as it came.
+    /// Sends one message and returns the response, whatever its code.
     pub(crate) async fn send(&self, message: &Outgoing<'_>) -> Result<OwnedCommand, BenchError> {
         let code = message.code();
         self.ask(code, &message.header().ext(code), message.body).await
@@ -104,7 +104,7 @@ impl Caller {
         Ok(self.conn.call(code, ext, b"", max).await?)
     }
 
-    /// Creates the bench's consumer group, in whose name it pulls and commits.
+    /// Creates the consumer group that this client uses for pulls and offset commits.
     pub(crate) async fn create_group(&self) -> Result<(), BenchError> {
         let what = "creating the consumer group";
         let body = serde_json::to_vec(&SubscriptionGroupConfig::new(&self.group)).expect("plain fields");
@@ -132,7 +132,7 @@ impl Caller {
         self.succeed("committing an offset", request::UPDATE_CONSUMER_OFFSET, &header.ext()).await.map(drop)
     }
 
-    /// What the bench's group committed; `None` when it never did.
+    /// Returns the group's committed offset, or `None` if it has none.
     pub(crate) async fn consumer_offset(&self, topic: &str, queue: u32) -> Result<Option<i64>, BenchError> {
         let what = "querying a committed offset";
         let header = QueryConsumerOffset {
@@ -159,13 +159,13 @@ impl Caller {
         if answer.code == response::SUCCESS { Ok(answer) } else { Err(BenchError::refused(what, &answer)) }
     }
 
-    /// Creates the topic, or gives it so many queues.
+    /// Creates the topic, or updates its queue count.
     pub(crate) async fn create_topic(&self, topic: &str, queues: u32) -> Result<(), BenchError> {
         let header = topic_header(topic, queues);
         self.succeed("creating the topic", request::UPDATE_AND_CREATE_TOPIC, &header.ext()).await.map(drop)
     }
 
-    /// Sends one message; the queue offset that it is acknowledged with, `None` when it is not.
+    /// Sends one message. Returns its queue offset, or `None` if the response code is not `SUCCESS`.
     pub(crate) async fn send_for_offset(&self, message: &Outgoing<'_>) -> Result<Option<i64>, BenchError> {
         let answer = self.send(message).await?;
         match answer.code == response::SUCCESS {
@@ -186,7 +186,7 @@ impl Caller {
         number(what, &self.succeed(what, request::GET_MAX_OFFSET, &header.ext()).await?, "offset")
     }
 
-    /// Pulls once. Held at the end of the queue when `hold`.
+    /// Pulls once. With `ask.hold`, the pull is a long poll.
     pub(crate) async fn pull(&self, topic: &str, ask: &PullAsk) -> Result<Pulled, BenchError> {
         let header = PullMessage { consumer_group: &self.group, ..ask.header(topic) };
         let answer = self.call(request::PULL_MESSAGE, &header.ext(), self.pull_max).await?;
@@ -204,7 +204,7 @@ impl Caller {
         }
     }
 
-    /// Whether the key index knows a message by its UNIQ_KEY.
+    /// Whether a query by `UNIQ_KEY` finds the message.
     pub(crate) async fn knows_key(&self, topic: &str, key: &str) -> Result<bool, BenchError> {
         let header = QueryMessage {
             topic,
@@ -224,7 +224,8 @@ impl Caller {
         }
     }
 
-    /// The stages of a message's way with their figures since the last call, in the broker's words; none from a broker that tells none.
+    /// Fetches and resets the broker's latency statistics, as (pipeline stage, statistics text) pairs. Empty if the
+    /// broker does not report them.
     pub(crate) async fn stages(&self) -> Result<Vec<(String, String)>, BenchError> {
         let ask = [("resetStages", Value::Str("true".into()))];
         let table = self.runtime("querying stage latencies", &ask).await?;
@@ -232,7 +233,7 @@ impl Caller {
         Ok(table.table.into_iter().filter_map(stage).collect())
     }
 
-    /// Where the broker's log ends, in bytes.
+    /// Returns the broker's max commit log offset.
     pub(crate) async fn log_end(&self) -> Result<u64, BenchError> {
         let what = "querying the commit log end offset";
         let table = self.runtime(what, &[]).await?;
@@ -241,7 +242,7 @@ impl Caller {
         end.ok_or_else(|| BenchError::Answer { what, why: "commitLogMaxOffset is missing or not a number".to_owned() })
     }
 
-    /// Slaves of a master that are in step with it (907).
+    /// Returns the number of the master's slaves that are in sync.
     pub(crate) async fn slaves_in_step(&self) -> Result<usize, BenchError> {
         let what = "querying slave status";
         let answer = self.succeed(what, request::GET_BROKER_HA_STATUS, &[]).await?;
@@ -261,7 +262,7 @@ impl Caller {
     }
 }
 
-/// Creates a readable and writable topic.
+/// Builds the request header that creates a readable and writable topic.
 pub(crate) fn topic_header(topic: &str, queues: u32) -> CreateTopic<'_> {
     CreateTopic {
         topic,
@@ -306,7 +307,8 @@ impl PullAsk {
     }
 }
 
-/// An answered pull: records back to back. `end`: there is nothing at this offset yet.
+/// A pull response. `body` holds the concatenated records, `next` is the next offset to pull, and `end` means that the
+/// pull found no new message.
 pub(crate) struct Pulled {
     pub(crate) next: i64,
     pub(crate) body: Vec<u8>,
@@ -314,7 +316,7 @@ pub(crate) struct Pulled {
 }
 
 impl Pulled {
-    /// The records in order, each with its CRC checked when `check`; the first unreadable one ends it.
+    /// Iterates over the records, verifying their CRCs if `check` is set. Stops after the first error.
     pub(crate) fn records(&self, check: bool) -> impl Iterator<Item = Result<Record<'_>, String>> {
         let mut rest = &self.body[..];
         std::iter::from_fn(move || {
@@ -340,7 +342,7 @@ pub(crate) fn number(what: &'static str, answer: &OwnedCommand, key: &str) -> Re
 /// One request to send; `body` is a client batch when `batch`.
 pub(crate) struct Outgoing<'a> {
     pub(crate) topic: &'a str,
-    /// Of a transaction that is not decided yet.
+    /// Whether this is the half message of a transaction.
     pub(crate) half: bool,
     pub(crate) queue: u32,
     pub(crate) properties: &'a str,
@@ -353,7 +355,7 @@ impl<'a> Outgoing<'a> {
         if self.batch { request::SEND_BATCH_MESSAGE } else { request::SEND_MESSAGE_V2 }
     }
 
-    /// As the Java producer writes it.
+    /// Builds the send request's header as the Java producer does.
     pub(crate) fn header(&self) -> SendMessage<'a> {
         SendMessage {
             producer_group: GROUP,
@@ -380,7 +382,7 @@ pub(crate) fn write_send(out: &mut Vec<u8>, opaque: i32, message: &Outgoing<'_>)
     login::transport().write_request(out, (code, opaque, false), &message.header().ext(code), message.body);
 }
 
-/// A half message that was acknowledged: what its commit must name.
+/// The identifiers of an acknowledged half message, which its commit must carry.
 pub(crate) struct Half {
     queue_offset: i64,
     phy: i64,
@@ -388,13 +390,13 @@ pub(crate) struct Half {
 }
 
 impl Half {
-    /// Adds what makes a message a half of the bench's producer group.
+    /// Appends the properties that mark a half message of the benchmark's producer group.
     pub(crate) fn mark(properties: &mut String) {
         push_property(properties, prop::TRAN_MSG, "true");
         push_property(properties, prop::PGROUP, GROUP);
     }
 
-    /// `None` from a refusal, or an answer that names no half.
+    /// Parses a send response. Returns `None` if the send failed or the response lacks the offsets.
     pub(crate) fn of(answer: &Command<'_>) -> Option<Half> {
         let queue_offset = answer.ext.get("queueOffset")?.parse().ok().filter(|_| answer.code == response::SUCCESS)?;
         let (_, phy) = parse_offset_id(answer.ext.get("msgId")?)?;
@@ -403,7 +405,7 @@ impl Half {
     }
 }
 
-/// Appends the frame that commits a half message; it is answered.
+/// Appends an `END_TRANSACTION` frame that commits a half message. The request is not one-way, so it gets a response.
 pub(crate) fn write_commit(out: &mut Vec<u8>, opaque: i32, half: &Half) {
     let header = EndTransaction {
         producer_group: GROUP,
@@ -418,7 +420,7 @@ pub(crate) fn write_commit(out: &mut Vec<u8>, opaque: i32, half: &Half) {
     login::transport().write_request(out, (request::END_TRANSACTION, opaque, false), &header.ext(), b"");
 }
 
-/// A well-mixed number from any number (the splitmix64 step).
+/// Hashes `seed` to a pseudo-random number with one SplitMix64 step.
 pub(crate) fn mix(seed: u64) -> u64 {
     let mut z = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -4,7 +4,7 @@ use plotters::prelude::*;
 use std::error::Error;
 use std::ops::Range;
 
-/// One for each series.
+/// The chart palette, with one colour per series.
 pub(crate) const COLOURS: [RGBColor; 6] = [
     RGBColor(0xc0, 0x39, 0x2b),
     RGBColor(0x24, 0x71, 0xa3),
@@ -14,17 +14,17 @@ pub(crate) const COLOURS: [RGBColor; 6] = [
     RGBColor(0x7d, 0x3c, 0x98),
 ];
 const FONT: (&str, i32) = ("sans-serif", 13);
-/// Smaller latencies, in ms, are drawn as this one: a logarithmic axis has no zero.
+/// Smaller latencies are clamped to this value, in ms, because a logarithmic axis has no zero.
 const LATENCY_MIN: f64 = 0.001;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// Points of latency in ms over x.
+/// A data series of (x, latency in ms) points.
 pub(crate) struct Series {
     pub(crate) colour: RGBColor,
-    /// Joined by a line, in this order.
+    /// Points joined by a line, in this order.
     pub(crate) line: Vec<(f64, f64)>,
-    /// Marked and labelled.
+    /// Points drawn as labelled dots.
     pub(crate) marks: Vec<(f64, f64, String)>,
 }
 
@@ -36,7 +36,7 @@ fn svg(size: (u32, u32), draw: impl FnOnce(&Area<'_>) -> Result<(), Box<dyn Erro
     out
 }
 
-/// Latencies on a logarithmic axis of whole decades.
+/// Renders an SVG chart of latencies on a logarithmic y axis. `label` formats the x values.
 pub(crate) fn latencies(
     title: &str,
     size: (u32, u32),
@@ -68,10 +68,11 @@ pub(crate) fn latencies(
     })
 }
 
-/// A colour, a name for the legend, and points of latency in ms over x.
+/// A line's colour, its name in the legend, and its (x, latency in ms) points.
 pub(crate) type NamedLine = (RGBColor, String, Vec<(f64, f64)>);
 
-/// Like [`latencies`], for a file of its own: it has a legend, and a background for dark pages. `labels` are those of x = 0, 1 and so on.
+/// Like [`latencies`], but for a standalone file: adds a legend, and a white background for dark pages. `labels` name x
+/// = 0, 1 and so on.
 pub(crate) fn named_latencies(title: &str, size: (u32, u32), labels: &[&str], lines: Vec<NamedLine>) -> String {
     let y = decades(lines.iter().flat_map(|(_, _, points)| points.iter().map(|at| at.1))).log_scale();
     svg(size, |area| {
@@ -96,15 +97,15 @@ pub(crate) fn named_latencies(title: &str, size: (u32, u32), labels: &[&str], li
     })
 }
 
-/// The whole decades that hold these latencies.
+/// Returns an axis range between powers of ten that covers all `values`.
 fn decades(values: impl Iterator<Item = f64> + Clone) -> Range<f64> {
     let high = values.clone().fold(1.0, f64::max).log10().ceil();
     let low = values.fold(f64::MAX, f64::min).max(LATENCY_MIN).log10().floor().min(high - 1.0);
-    // A little wider, or rounding drops the labels at the ends.
+    // Widen the range slightly, or rounding would drop the labels at both ends.
     10f64.powf(low - 0.01)..10f64.powf(high + 0.01)
 }
 
-/// Labelled horizontal bars, from the top.
+/// Renders an SVG chart of labelled horizontal bars, with the first at the top.
 pub(crate) fn bars(title: &str, size: (u32, u32), bars: &[(RGBColor, String, f64)]) -> String {
     let most = bars.iter().map(|bar| bar.2).fold(1.0, f64::max);
     svg(size, |area| {

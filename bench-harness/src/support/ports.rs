@@ -1,18 +1,19 @@
 //! Allocates ports for the servers that a benchmark or a test starts.
 //!
-//! Probing a port is not enough: it looks free until its server starts, and again whenever a test kills that server. So a process first
-//! claims a range of [`RANGE_PORTS`] ports by binding the first one for UDP, and hands out each port of its ranges once. The kernel
-//! releases the claim when the process exits. `interop/target.sh` and `interop/stores/Stores.java` claim ranges in the same way.
+//! Probing a port is not enough: it looks free until its server starts, and again whenever a test kills that server. So
+//! a process first claims a range of [`RANGE_PORTS`] ports by binding the first one for UDP, and hands out each port of
+//! its ranges once. The kernel releases the claim when the process exits. `interop/target.sh` and
+//! `interop/stores/Stores.java` claim ranges in the same way.
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Mutex;
 
-/// Where the kernel takes the ports of outgoing connections from (ip(7), ip_local_port_range).
+/// The kernel's ephemeral port range, used for outgoing connections; see ip(7).
 const EPHEMERAL: &str = "/proc/sys/net/ipv4/ip_local_port_range";
-/// Below are the ports that well-known servers have.
+/// The lowest port handed out. Lower ones are left to well-known services.
 const FIRST: u16 = 10_000;
 const RANGE_PORTS: u16 = 128;
-/// A port and its three neighbours.
+/// Ports reserved per server: its main port and three neighbours.
 const BLOCK_PORTS: u16 = 4;
 const RANGE_BLOCKS: usize = (RANGE_PORTS / BLOCK_PORTS) as usize;
 
@@ -20,7 +21,7 @@ const RANGE_BLOCKS: usize = (RANGE_PORTS / BLOCK_PORTS) as usize;
 struct Claims {
     /// The first port of each range, and the socket that claims it.
     ranges: Vec<(u16, UdpSocket)>,
-    /// The next block, counted over all ranges.
+    /// The index of the next block of ports to hand out, counted over all ranges.
     next: usize,
 }
 
@@ -29,7 +30,7 @@ impl Claims {
         Claims { ranges: Vec::new(), next: 0 }
     }
 
-    /// A port below `end`. Blocks are used again only when no range is left to claim.
+    /// Returns the main port of a free block below `end`. Blocks are reused only when no range is left to claim.
     fn port(&mut self, end: u16) -> io::Result<u16> {
         for _ in 0..(end - FIRST) / BLOCK_PORTS {
             if self.next == self.ranges.len() * RANGE_BLOCKS {
@@ -50,17 +51,19 @@ impl Claims {
     }
 }
 
-/// A free port of the loopback address, with its neighbours: a broker also listens on the one two below, its slaves call the one above,
-/// and Apache's binds the one below. No other caller on this machine gets them while this process lives. It is none that the kernel gives
-/// to outgoing connections: a client that connects to a port while its server is down would be given that very port one day, and the
-/// server would not come back.
+/// Returns a free loopback port whose neighbours are free too: a broker also listens on `port - 2`, its slaves connect
+/// to `port + 1`, and the Apache broker binds `port - 1`. No other caller on this machine gets these ports while this
+/// process lives.
+///
+/// The port is outside the ephemeral range where possible. Otherwise a client that reconnects while the server is down
+/// could be assigned that very port, and the server could not restart.
 pub fn free_port() -> io::Result<u16> {
     static CLAIMS: Mutex<Claims> = Mutex::new(Claims::new());
     let range = std::fs::read_to_string(EPHEMERAL)?;
     let first_ephemeral = range.split_whitespace().next().and_then(|low| low.parse().ok()).unwrap_or(u16::MAX);
     let end = match first_ephemeral {
         low if low > 2 * FIRST => low,
-        _ => u16::MAX, // a machine that gives nearly all of them away
+        _ => u16::MAX, // The ephemeral range leaves too few ports below it.
     };
     CLAIMS.lock().expect("nothing panics under this lock").port(end)
 }

@@ -1,4 +1,5 @@
-//! Runs a server under test as a child process: starts it from a command line, waits for its ready line, and stops it by its pid only.
+//! Runs a server under test as a child process: starts it from a command line, waits for its ready line, and stops it
+//! by its pid only.
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use futures_lite::future::or;
@@ -15,13 +16,13 @@ use std::time::{Duration, Instant};
 
 /// Lines of output kept to explain a failure.
 const TAIL_LINES: usize = 30;
-/// How long the output of an ended server may take to be read to its end.
+/// Timeout for reading the remaining output of a server that has exited.
 const OUTPUT_MAX: Duration = Duration::from_secs(20);
 
 /// A line of a server's output.
 struct Line {
     text: String,
-    /// When it was read, ms since the epoch.
+    /// When the line was read, in Unix milliseconds.
     read_ms: i64,
 }
 
@@ -29,13 +30,14 @@ pub(crate) struct Server {
     child: Child,
     pub(crate) started: Instant,
     lines: flume::Receiver<Line>,
-    /// Disconnected once the process has ended. It stays a zombie until dropped, so its pid is nobody else's.
+    /// Disconnects when the process exits. The process is not reaped until drop, so its pid cannot be reused.
     ended: flume::Receiver<()>,
     tail: Arc<Mutex<VecDeque<String>>>,
 }
 
 impl Server {
-    /// Starts `command` by `sh -c "exec ..."`, so that the pid is the server's own. Its output is read and its last lines are kept.
+    /// Starts `command` by `sh -c "exec ..."`, so that the pid is the server's own. Its output is read and its last
+    /// lines are kept.
     pub(crate) fn start(command: &str) -> Result<Server, BenchError> {
         let started = Instant::now();
         let spawned = Command::new("sh")
@@ -63,7 +65,7 @@ impl Server {
         self.child.id()
     }
 
-    /// Waits for a line that contains `text`. Gives the time since the start.
+    /// Waits for an output line that contains `text`, and returns the time since the server was started.
     pub(crate) async fn ready(&self, text: &str, most: Duration) -> Result<Duration, BenchError> {
         let seen = async {
             while let Ok(line) = self.lines.recv_async().await {
@@ -85,8 +87,8 @@ impl Server {
         self.lines.try_iter().map(|line| line.text).find(|line| line.contains(text))
     }
 
-    /// When an ended server wrote the lines that contain `text`, ms since the epoch, rising: what the lines say themselves, else when
-    /// they were read. Lines that [`Server::ready`] went past are not among them.
+    /// Returns the times of an exited server's output lines that contain `text`, in ascending Unix milliseconds. A line
+    /// without a timestamp gets the time at which it was read. Lines consumed by [`Server::ready`] are not included.
     pub(crate) async fn told(&self, text: &str) -> Result<Vec<i64>, BenchError> {
         let read = async {
             let mut told = Vec::new();
@@ -95,7 +97,7 @@ impl Server {
                     told.push(written_ms(&line.text).unwrap_or(line.read_ms));
                 }
             }
-            told.sort(); // two pipes
+            told.sort(); // Lines from stdout and stderr can arrive out of order.
             Ok(told)
         };
         let over = async {
@@ -105,7 +107,7 @@ impl Server {
         or(read, over).await
     }
 
-    /// Disconnected when the process has ended.
+    /// Returns a receiver that disconnects when the process exits.
     pub(crate) fn end(&self) -> flume::Receiver<()> {
         self.ended.clone()
     }
@@ -119,16 +121,16 @@ impl Server {
         let _ = self.ended.recv_async().await;
     }
 
-    /// Waits for the end on this thread; false when it takes longer than `most`.
+    /// Blocks until the process exits. Returns false if that takes longer than `most`.
     pub(crate) fn wait(&self, most: Duration) -> bool {
         matches!(self.ended.recv_timeout(most), Err(flume::RecvTimeoutError::Disconnected))
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        let _ = kill(Pid::from_raw(self.child.id() as libc::pid_t), signal); // it may have exited
+        let _ = kill(Pid::from_raw(self.child.id() as libc::pid_t), signal); // The process may have exited already.
     }
 
-    /// What went wrong, with the last lines that the server wrote.
+    /// Builds an error from `what` and the server's last lines of output.
     pub(crate) fn failure(&self, what: &str) -> BenchError {
         let tail = self.tail.lock().expect("nobody panics holding it");
         let tail: Vec<&str> = tail.iter().map(String::as_str).collect();
@@ -147,12 +149,12 @@ impl Drop for Server {
     }
 }
 
-/// A path as a word of a command line.
+/// Quotes a path for the shell.
 pub(crate) fn shown(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }
 
-/// Passes lines on and keeps the last ones, until the output ends.
+/// Spawns a thread that forwards each line of `output` to `lines`, and keeps the latest ones in `tail`.
 fn watch(output: impl Read + Send + 'static, lines: flume::Sender<Line>, tail: Arc<Mutex<VecDeque<String>>>) {
     thread::spawn(move || {
         for line in BufReader::new(output).split(b'\n') {
@@ -164,7 +166,7 @@ fn watch(output: impl Read + Send + 'static, lines: flume::Sender<Line>, tail: A
             }
             tail.push_back(line.clone());
             drop(tail);
-            let _ = lines.send(Line { text: line, read_ms: now_ms() }); // nobody may be waiting for a line any more
+            let _ = lines.send(Line { text: line, read_ms: now_ms() }); // The receiver may have been dropped.
         }
     });
 }
@@ -178,7 +180,7 @@ fn wait_without_reaping(pid: u32) {
     loop {
         // SAFETY: `info` is a plain structure that waitid fills; zeroes are a valid value of it.
         let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
-        // SAFETY: as above; the call writes nothing else.
+        // SAFETY: `info` is valid for writes, and `waitid` writes nothing else.
         let failed = unsafe { libc::waitid(libc::P_PID, pid, &mut info, libc::WEXITED | libc::WNOWAIT) } != 0;
         if !failed || std::io::Error::last_os_error().kind() != std::io::ErrorKind::Interrupted {
             return;

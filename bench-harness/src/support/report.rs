@@ -1,4 +1,5 @@
-//! A round's measurements and their output: a progress line on a terminal, one line per round, optional JSON, and median and spread.
+//! A round's measurements and their output: a progress line on a terminal, one line per round, optional JSON, and
+//! median and spread.
 use crate::support::error::BenchError;
 use crate::support::hlog::Hlog;
 use hdrhistogram::Histogram;
@@ -17,11 +18,11 @@ pub(crate) struct Tally {
     pub(crate) bytes: u64,
     /// Requests by response code.
     pub(crate) codes: BTreeMap<i32, u64>,
-    /// Sent and never answered, or sent and never arrived.
+    /// Requests that got no response or, in an end-to-end load, messages that never reached a consumer.
     pub(crate) missing: u64,
-    /// How much later than intended the generator itself sent, at most.
+    /// The generator's own largest delay behind its send schedule.
     pub(crate) late_ns: u64,
-    /// Only a send load has them.
+    /// Message totals for the whole round; `None` for loads that do not send.
     pub(crate) totals: Option<Totals>,
 }
 
@@ -29,7 +30,7 @@ pub(crate) struct Tally {
 #[derive(Serialize, Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Totals {
     pub(crate) acknowledged: u64,
-    /// Refused or never answered.
+    /// Messages that were rejected or got no response.
     pub(crate) refused: u64,
 }
 
@@ -84,7 +85,7 @@ impl Figures {
         [self.msg_per_s, self.mb_per_s, self.p50_ms, self.p99_ms, self.p999_ms, self.p9999_ms, self.max_ms]
     }
 
-    /// Each field chosen from that of all rounds, which are given sorted.
+    /// Aggregates each metric separately over all rounds. `choose` gets the metric's values in ascending order.
     fn of_each(rounds: &[Figures], choose: impl Fn(&[f64]) -> f64) -> Figures {
         let field = |at: usize| {
             let mut values: Vec<f64> = rounds.iter().map(|round| round.fields()[at]).collect();
@@ -103,7 +104,7 @@ impl Figures {
     }
 }
 
-/// The middle of sorted values; of an even number the mean of the two.
+/// Returns the median of sorted values. For an even count, that is the mean of the middle two.
 pub(crate) fn median(sorted: &[f64]) -> f64 {
     assert!(!sorted.is_empty(), "a median of nothing");
     let half = sorted.len() / 2;
@@ -160,7 +161,7 @@ struct SummaryLine<'a> {
     max: Figures,
 }
 
-/// Tells rounds as they end and all of them at last.
+/// Prints each round's results as it ends, and a summary after the last.
 pub(crate) struct Report {
     kind: &'static str,
     json: bool,
@@ -170,18 +171,18 @@ pub(crate) struct Report {
     hlog: RefCell<Option<Hlog>>,
 }
 
-/// The phase of a round that counts.
+/// The name of a round's measured phase, which follows the warm-up.
 pub(crate) const MEASURING: &str = "measuring";
 
 impl Report {
-    /// `hlog`: latencies also go into this file.
+    /// Creates a report. If `hlog` is given, latencies are also written to that HdrHistogram log.
     pub(crate) fn new(kind: &'static str, json: bool, hlog: Option<&Path>) -> Result<Self, BenchError> {
         let terminal = !json && std::io::stderr().is_terminal();
         let hlog = RefCell::new(hlog.map(|path| Hlog::create(path, kind)).transpose()?);
         Ok(Report { kind, json, terminal, rounds: Vec::new(), errors: 0, hlog })
     }
 
-    /// The line that is written over and over on a terminal; nothing elsewhere. `over`: since the phase began.
+    /// Updates the latency log and, on a terminal, the progress line. `over` is the time since the phase began.
     pub(crate) fn progress(&self, phase: &str, tally: &Tally, over: Duration) {
         if let Some(hlog) = &mut *self.hlog.borrow_mut()
             && phase == MEASURING
@@ -232,7 +233,7 @@ impl Report {
         }
     }
 
-    /// Where the broker says that the time went.
+    /// Prints the broker's latency statistics for each pipeline stage.
     pub(crate) fn stages(&self, stages: &[(String, String)]) {
         if self.json {
             let stages: BTreeMap<&str, &str> =
@@ -245,7 +246,7 @@ impl Report {
         stages.iter().for_each(|(name, told)| println!("  {name:<9} {told}"));
     }
 
-    /// Median and spread, when there was more than one round; the log of latencies is whole now.
+    /// Prints the median and spread if there was more than one round, and finishes the latency log.
     pub(crate) fn end(self) -> Result<(), BenchError> {
         if self.rounds.len() > 1 {
             self.summary();
@@ -284,7 +285,7 @@ fn text(figures: &Figures) -> String {
     )
 }
 
-/// Text for a page.
+/// Escapes text for HTML.
 pub(crate) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -1,10 +1,10 @@
-//! What a process has used, from `/proc`.
+//! Reads a process's memory, CPU and disk usage from `/proc`.
 use crate::support::error::BenchError;
 
-/// Of /proc/PID/stat: 100 ticks a second on every architecture (sysconf _SC_CLK_TCK).
+/// The unit of CPU times in `/proc/PID/stat`, which counts 100 ticks per second (`_SC_CLK_TCK`).
 const US_PER_TICK: f64 = 10_000.0;
 
-/// A figure of /proc/PID/status, such as VmRSS, in KB.
+/// Reads a field of `/proc/PID/status`, such as `VmRSS`, in KiB.
 pub(crate) fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).map_err(BenchError::io(path))?;
@@ -12,13 +12,13 @@ pub(crate) fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
     status.lines().find_map(of).ok_or_else(|| BenchError::Process(format!("no {key} of process {pid}")))
 }
 
-/// What a process has used so far; zeros where the kernel does not tell.
+/// A process's cumulative resource usage. Values that the kernel does not report are 0.
 pub(crate) struct Costs {
-    /// Written to disks.
+    /// Bytes written to disk.
     pub(crate) disk_bytes: f64,
-    /// Read from disks.
+    /// Bytes read from disk.
     pub(crate) read_bytes: f64,
-    /// On any core, for itself and in the kernel.
+    /// User plus system CPU time of all threads, in microseconds.
     pub(crate) cpu_us: f64,
 }
 
@@ -27,7 +27,8 @@ impl Costs {
         let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
         let bytes =
             |name| read("io").lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or_default();
-        // Behind the name, which may hold anything: field 3 of proc(5) is the first, utime and stime are 14 and 15.
+        // Skip past the command name, which may contain any character. The rest starts at field 3 of proc(5); `utime`
+        // and `stime` are fields 14 and 15.
         let stat = read("stat");
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
         let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();

@@ -1,40 +1,41 @@
-//! Checks the history against the final state of the replicas. The checker sends no requests and reads no files. Its invariants:
+//! Checks the history against the final state of the replicas. The checker sends no requests and reads no files. Its
+//! invariants:
 //!
 //! - No acknowledged message is lost, or stored at a position other than the acknowledged one.
-//! - No two brokers acknowledge messages in the same epoch. The evidence is the epoch that each broker reports, the epoch that contains the
-//!   message's log offset, and the master that the controllers named.
-//! - All replicas have the same messages at the same queue offsets, and the same epochs. No message is stored twice, because none is sent
-//!   twice.
+//! - No two brokers acknowledge messages in the same epoch. The evidence is the epoch that each broker reports, the
+//!   epoch that contains the message's log offset, and the master that the controllers named.
+//! - All replicas have the same messages at the same queue offsets, and the same epochs. No message is stored twice,
+//!   because none is sent twice.
 //! - Every acknowledged message was consumed. Every consumed message is in the final log.
-//! - A consumer never resumes before an offset that it committed more than one window before its last commit. A period in which it could
-//!   not commit, because no broker was serving, counts as at most one second: slaves copy offsets only from a master.
-//!   During an upgrade the window is zero.
+//! - A consumer never resumes before an offset that it committed more than one window before its last commit. A period
+//!   in which it could not commit, because no broker was serving, counts as at most one second: slaves copy offsets
+//!   only from a master. During an upgrade the window is zero.
 use super::history::{Event, Impact, NO_EPOCH, Outcome};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-/// Faults told in words; the rest is counted.
+/// Maximum number of violations described in the report; the rest are only counted.
 const TOLD: usize = 20;
-/// What the time between two commits counts at most.
+/// A gap between two offset commits counts as at most this long, so that an outage does not use up `window_ms`.
 const GAP_MAX_MS: i64 = 1000;
 
 pub(super) struct Rules {
-    /// Whether what was acknowledged must be there after any failover. Without it the loss is counted only, and so is what consumers saw
-    /// of it.
+    /// Whether every acknowledged message must survive a failover. If false, lost messages, including consumed ones,
+    /// are counted but are not violations.
     pub(super) nothing_lost: bool,
-    /// How far a consumer may go back: ms of commits before the last one. Not judged unless `nothing_lost`: a master that is cut off
-    /// and needs nobody goes on to take commits, too.
+    /// A resuming consumer may lose the offset commits of this many milliseconds before its last commit. Checked only
+    /// with `nothing_lost`, because otherwise a partitioned master keeps accepting commits.
     pub(super) window_ms: i64,
 }
 
-/// What a replica has when all is healed.
+/// The final state of a replica, after all faults are healed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Replica {
-    /// Epoch, and the bytes of the log that belong to it; half-open.
+    /// Each epoch with its half-open range of commit log offsets: `(epoch, start, end)`.
     pub(super) epochs: Vec<(i32, i64, i64)>,
     pub(super) queues: Vec<Queue>,
 }
 
-/// Messages of a queue, by offset from `start` on.
+/// The message ids in a queue, in offset order from queue offset `start`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Queue {
     pub(super) start: i64,
@@ -53,22 +54,22 @@ pub(super) struct Verdict {
     pub(super) failed: u64,
     pub(super) unknown: u64,
     pub(super) lost: u64,
-    /// When the lost ones were acknowledged, ms since the epoch, rising.
+    /// When each lost message was acknowledged, in Unix milliseconds, ascending.
     pub(super) lost_at_ms: Vec<i64>,
-    /// Acknowledged at one place, found at another.
+    /// Messages stored at a queue position other than the acknowledged one.
     pub(super) misplaced: u64,
-    /// More than once in the log.
+    /// Extra copies of messages in the log.
     pub(super) duplicated: u64,
-    /// Of those whose outcome was not known, and of those refused: stored after all.
+    /// Sends with an unknown outcome whose message was stored. `failed_stored` counts the same for rejected sends.
     pub(super) unknown_stored: u64,
     pub(super) failed_stored: u64,
-    /// Consumed more often than once.
+    /// Deliveries of messages that had already been consumed.
     pub(super) redelivered: u64,
-    /// Acknowledged and still in the log, but never consumed.
+    /// Messages that were acknowledged and are in the log, but were never consumed.
     pub(super) unconsumed: u64,
-    /// Consumed, and not in the log at that place at the end.
+    /// Consumed messages that the final log does not have at the offset where they were consumed.
     pub(super) vanished: u64,
-    /// Largest step back of a consumer, in messages.
+    /// The furthest that a consumer resumed behind its last commit, in messages.
     pub(super) back_max: i64,
     pub(super) violations: u64,
     pub(super) told: Vec<String>,
@@ -83,7 +84,7 @@ impl Verdict {
     }
 }
 
-/// Judges a run. `replicas` are those of all brokers, by number; `master` the one that led at the end.
+/// Checks the history of a run. `replicas` is indexed by broker number, and `master` is the number of the final master.
 pub(super) fn check(events: &[Event], replicas: &[Replica], master: usize, rules: &Rules) -> Verdict {
     let mut verdict = Verdict::default();
     let last = &replicas[master];
@@ -120,7 +121,7 @@ fn same_replicas(replicas: &[Replica], master: usize, verdict: &mut Verdict) {
     }
 }
 
-/// Where each message stands.
+/// Maps each message id to its queue and queue offset, and reports duplicates as violations.
 fn places(last: &Replica, verdict: &mut Verdict) -> HashMap<u64, (u32, i64)> {
     let mut places = HashMap::new();
     for (queue, of_queue) in last.queues.iter().enumerate() {
@@ -179,7 +180,7 @@ fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {
             Event::Master { epoch, broker, .. } => drop(masters.entry(*epoch).or_default().insert(*broker)),
             Event::Send { broker, epoch, queue, id, outcome: Outcome::Acknowledged { offset, phy }, .. } => {
                 masters.entry(*epoch).or_default().insert(*broker);
-                // The place of a lost one may be another's by now.
+                // Skip lost messages: a later epoch may have reused their log offset.
                 if last.queues.get(*queue as usize).and_then(|of_queue| of_queue.at(*offset)) == Some(*id) {
                     let phy = *phy as i64;
                     let of_place = last.epochs.iter().find(|(_, start, end)| (*start..*end).contains(&phy));
@@ -224,8 +225,9 @@ fn consumed(events: &[Event], last: &Replica, rules: &Rules, verdict: &mut Verdi
 }
 
 fn going_back(events: &[Event], rules: &Rules, verdict: &mut Verdict) {
-    // By queue: commits with their times on a clock that stands still where nothing is committed, when the last one was, and the offset
-    // behind the last record that was read since the consumer resumed.
+    // All three maps are keyed by queue. `commits` holds (virtual time, offset) pairs, where virtual time skips periods
+    // without commits. `clocks` holds the virtual and real time of the last commit. `next` holds the offset after the
+    // last record read since the consumer resumed.
     let mut commits: HashMap<u32, Vec<(i64, i64)>> = HashMap::new();
     let mut clocks: HashMap<u32, (i64, i64)> = HashMap::new();
     let mut next: HashMap<u32, i64> = HashMap::new();
@@ -252,7 +254,7 @@ fn going_back(events: &[Event], rules: &Rules, verdict: &mut Verdict) {
                          before its last commit"
                     ));
                 }
-                // What was forgotten is committed anew.
+                // Drop the commits that the broker lost, so that they are not reported again at the next resume.
                 of_queue.retain(|(_, committed)| committed <= offset);
                 next.remove(queue);
             }

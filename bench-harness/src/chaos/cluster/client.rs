@@ -1,6 +1,6 @@
-//! Producers and consumers that behave like real clients: they find the master in the NameServers' routes, and switch brokers when the
-//! master changes or rejects a request. Also contains the task that monitors the controllers. All run on one executor, outside the nodes'
-//! namespaces.
+//! Producers and consumers that behave like real clients: they find the master in the NameServers' routes, and switch
+//! brokers when the master changes or rejects a request. Also contains the task that monitors the controllers. All run
+//! on one executor, outside the nodes' namespaces.
 use super::history::{Event, History, NO_EPOCH, Outcome};
 use super::nodes::GROUP_NAME;
 use crate::chaos::kill::write_body;
@@ -21,24 +21,24 @@ use uringmq_proto::headers::route::GetRouteInfo;
 use uringmq_proto::message::parse_offset_id;
 
 pub(super) const TOPIC: &str = "ClusterChaos";
-/// Longest wait for an answer, as Java's sendMsgTimeout.
+/// Request timeout, equal to the Java client's default `sendMsgTimeout`.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 const ROUTES_EVERY: Duration = Duration::from_millis(200);
-/// After a refusal, and where no master is known.
+/// Retry delay after a failed request, or while no master is known.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 /// A consumer's pause at the end of its queue.
 const END_PAUSE: Duration = Duration::from_millis(20);
 const COMMIT_EVERY_MS: i64 = 200;
 
-/// Who is where, and what is to be done.
+/// The nodes' addresses and the load to generate.
 pub(super) struct Plan {
     pub(super) brokers: Vec<SocketAddr>,
     pub(super) controllers: Vec<SocketAddr>,
     pub(super) namesrvs: Vec<SocketAddr>,
     pub(super) queues: u32,
     pub(super) producers: u32,
-    /// Between two sends of a producer.
+    /// Pause between two sends of a producer.
     pub(super) pause: Duration,
     /// Largest body, in bytes.
     pub(super) size: usize,
@@ -50,12 +50,12 @@ impl Plan {
     }
 }
 
-/// How far the clients are to go on; set by the main thread.
+/// Flags with which the main thread starts and stops the clients.
 #[derive(Default)]
 pub(super) struct Orders {
     pub(super) produce: AtomicBool,
     pub(super) consume: AtomicBool,
-    /// All ends.
+    /// Makes all client tasks exit.
     pub(super) end: AtomicBool,
 }
 
@@ -70,11 +70,11 @@ struct Clients {
     history: Arc<History>,
     orders: Arc<Orders>,
     next: Cell<u64>,
-    /// The master by each NameServer.
+    /// The master's address according to each NameServer.
     routes: RefCell<Vec<Option<SocketAddr>>>,
 }
 
-/// Runs all clients until they are told to end.
+/// Runs all clients until `orders.end` is set.
 pub(super) async fn run(plan: Plan, history: Arc<History>, orders: Arc<Orders>) -> Result<(), BenchError> {
     let routes = RefCell::new(vec![None; plan.namesrvs.len()]);
     let clients = Rc::new(Clients { plan, history, orders, next: Cell::new(1), routes });
@@ -101,7 +101,7 @@ pub(super) async fn run(plan: Plan, history: Arc<History>, orders: Arc<Orders>) 
     Ok(())
 }
 
-/// A connection to what was the master, and the epoch that it had then.
+/// A connection to the broker that the routes named as master, with that broker's epoch at connection time.
 struct Link {
     caller: Caller,
     broker: usize,
@@ -109,7 +109,7 @@ struct Link {
 }
 
 impl Clients {
-    /// Asks a controller for the group over and over; only a leader answers.
+    /// Polls controller `index` for the group's master and SyncStateSet. Only the leading controller returns them.
     async fn watch(&self, index: usize) {
         let body = format!("[\"{GROUP_NAME}\"]");
         let mut caller = None;
@@ -169,7 +169,7 @@ impl Clients {
         }
     }
 
-    /// Connects to a master of the routes, for `turn` to each NameServer's in turn.
+    /// Connects to the master that a NameServer's route names. `turn` is a round-robin counter over the NameServers.
     async fn link(&self, turn: &Cell<usize>) -> Option<Link> {
         turn.set(turn.get() + 1);
         let address = {
@@ -193,7 +193,7 @@ impl Clients {
         }
     }
 
-    /// Resolves when no NameServer names this broker as master any more, and another is named.
+    /// Resolves to `None` once no NameServer names `address` as master and at least one names another broker.
     async fn gone<T>(&self, address: SocketAddr) -> Option<T> {
         loop {
             Timer::new(WATCH_EVERY).await;
@@ -245,7 +245,8 @@ impl Clients {
         }
     }
 
-    /// Also returns the broker that stored the message, which is another if it was forwarded.
+    /// Sends message `id`. Returns the outcome and the broker that stored the message, which differs from `link.broker`
+    /// if the request was forwarded.
     async fn send(&self, link: &Link, id: u64, queue: u32, body: &mut Vec<u8>) -> (Outcome, usize) {
         write_body(body, id, self.plan.size);
         let properties = format!("UNIQ_KEY\u{1}{id:032X}\u{2}WAIT\u{1}true\u{2}");
@@ -268,7 +269,7 @@ impl Clients {
         (outcome, place.and_then(|(host, _)| self.plan.index(host)).unwrap_or(link.broker))
     }
 
-    /// Consumes a queue: pulls, commits, and asks where it was at each new connection.
+    /// Pulls from a queue and commits offsets. Each new connection resumes from the offset stored on the broker.
     async fn consume(&self, queue: u32) {
         let turn = Cell::new(queue as usize);
         while !self.orders.ended() {
@@ -277,14 +278,15 @@ impl Clients {
                 continue;
             }
             if let Some(link) = self.link(&turn).await {
-                let _ = self.consume_from(&link, queue).await; // what ends it is met again at the next one, or is over
+                let _ = self.consume_from(&link, queue).await; // On any error, reconnect and retry.
                 link.caller.close().await;
             }
             Timer::new(REFUSED_PAUSE).await;
         }
     }
 
-    /// Until an error or a change of the master. `None` then.
+    /// Consumes over one connection until the master changes or the run ends. Returns `None` if a request fails or is
+    /// abandoned.
     async fn consume_from(&self, link: &Link, queue: u32) -> Option<()> {
         let (caller, broker, epoch) = (&link.caller, link.broker, link.epoch);
         let peer = caller.peer();
@@ -318,7 +320,7 @@ impl Clients {
     }
 }
 
-/// The number of a message; 0: a body that was never sent.
+/// Returns the message id at the start of `body`. A body that is too short yields 0, which no message uses.
 pub(super) fn id_of(body: &[u8]) -> u64 {
     body.first_chunk::<8>().map_or(0, |id| u64::from_be_bytes(*id))
 }

@@ -9,20 +9,21 @@ use uringmq_proto::codes::request;
 
 /// Longest wait for a node to read its clock.
 const READ_MAX: Duration = Duration::from_secs(20);
-/// A broker that there is not.
+/// The name of a nonexistent broker, for probe requests.
 const NOBODY: &str = "clock-probe";
 
-/// Sets the clocks of all nodes beside the machine's: that of `first` by `seconds`, the others' in turn the other way and the same way.
+/// Offsets every node's clock from the machine's. `first`, and each node whose index has the same parity, shifts by
+/// `seconds`; the others shift by `-seconds`.
 ///
 /// # Errors
-/// A node does not read the new time.
+/// Fails if a running node does not read the new time.
 pub(super) fn step(nodes: &Nodes, first: NodeId, seconds: i64) -> Result<(), BenchError> {
     for (id, clock) in &nodes.clocks {
         let shift = if id.index % 2 == first.index % 2 { seconds } else { -seconds };
         let failed = || BenchError::io(format!("the clock of {id}"));
         let (set_s, begun) = (now_ms() / 1000, Instant::now());
         clock.set(shift).map_err(failed())?;
-        // One that has ended is a violation, which the run tells.
+        // Skip a node that has exited; the run reports that as a violation.
         while nodes.is_running(*id) {
             let asked = make_read(id.role, nodes.at(*id));
             std::thread::sleep(super::wait::LOOK_EVERY);
@@ -40,7 +41,8 @@ pub(super) fn step(nodes: &Nodes, first: NodeId, seconds: i64) -> Result<(), Ben
     Ok(())
 }
 
-/// Controllers and NameServers read the time of day for their logs only, so they are given something to log that changes nothing.
+/// Makes a node read the wall clock. Controllers and NameServers read it only for logging, so they get a harmless
+/// request that is logged.
 fn make_read(role: Role, at: SocketAddr) -> Result<(), BenchError> {
     let code = match role {
         Role::Broker => request::GET_BROKER_RUNTIME_INFO,

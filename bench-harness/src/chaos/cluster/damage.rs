@@ -1,10 +1,10 @@
-//! Takes acknowledged records from the store of a killed broker, as a power cut or a lost disk does.
+//! Removes acknowledged records from the store of a killed broker, to simulate a power failure or a lost disk.
 use super::nodes::SEGMENT_BYTES;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// Drops the log from offset `end` on. All other files stay, so they describe records that are gone.
+/// Truncates the commit log at offset `end`. All other files are kept, so they refer to records that no longer exist.
 pub(super) fn shorten_log(store: &Path, end: u64) -> io::Result<()> {
     for entry in fs::read_dir(store.join("commitlog"))? {
         let entry = entry?;
@@ -20,7 +20,7 @@ pub(super) fn shorten_log(store: &Path, end: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes everything but the files that make the broker the same member of its group.
+/// Deletes the whole store except the files that preserve the broker's identity in its group.
 pub(super) fn empty_store(store: &Path) -> io::Result<()> {
     for entry in fs::read_dir(store)? {
         let path = entry?.path();

@@ -8,15 +8,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// What fills a disk.
+/// Name of the file that takes up all free space during a disk-full fault.
 const FILLER: &str = "filler";
 const CGROUP_V1: &str = "/sys/fs/cgroup/blkio";
 const CGROUP_V2: &str = "/sys/fs/cgroup";
 
-/// Mounted until it is dropped.
+/// A mounted disk image, unmounted on drop.
 pub(super) struct Disk {
     mount: PathBuf,
-    /// The group of processes whose writes are held; `None` where the kernel has no such control.
+    /// The cgroup that throttles writes to the disk, or `None` if the kernel does not support that.
     group: Option<Group>,
 }
 
@@ -28,7 +28,8 @@ struct Group {
 }
 
 impl Disk {
-    /// Makes an image of so many MiB beside `mount` and mounts it there. What was mounted there before goes.
+    /// Creates an image of `mib` MiB next to `mount` and mounts it there, replacing any earlier mount. `group` names
+    /// the throttling cgroup.
     pub(super) fn make(mount: &Path, mib: u32, group: &str) -> Result<Disk, BenchError> {
         unmount(mount);
         fs::create_dir_all(mount).map_err(BenchError::io(mount.display().to_string()))?;
@@ -51,13 +52,13 @@ impl Disk {
         self.group.is_some()
     }
 
-    /// The process is one of those whose writes may be held.
+    /// Adds the process to the disk's cgroup, so that its writes can be throttled.
     pub(super) fn admit(&self, pid: u32) -> Result<(), BenchError> {
         let Some(group) = &self.group else { return Ok(()) };
         fs::write(group.dir.join("cgroup.procs"), pid.to_string()).map_err(BenchError::io("writing cgroup.procs"))
     }
 
-    /// Writes go with so many bytes a second; `None`: as fast as it goes.
+    /// Limits writes to `bytes` per second. `None` removes the limit.
     pub(super) fn slow(&self, bytes: Option<u64>) -> Result<(), BenchError> {
         let Some(group) = &self.group else { return Ok(()) };
         let (file, text) = match (group.v1, bytes) {
@@ -70,7 +71,7 @@ impl Disk {
         fs::write(group.dir.join(file), text).map_err(BenchError::io(file))
     }
 
-    /// Takes all the space that there is.
+    /// Allocates all free space on the disk.
     pub(super) fn fill(&self) -> Result<(), BenchError> {
         let path = self.mount.join(FILLER);
         let file = File::create(&path).map_err(BenchError::io(path.display().to_string()))?;
@@ -90,7 +91,7 @@ impl Disk {
     }
 
     pub(super) fn empty(&self) {
-        let _ = fs::remove_file(self.mount.join(FILLER)); // it may not be full
+        let _ = fs::remove_file(self.mount.join(FILLER)); // The file exists only if the disk was filled.
     }
 }
 
@@ -118,11 +119,11 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.dir); // the next run uses it where its processes are not gone yet
+        let _ = fs::remove_dir(&self.dir); // Fails while processes remain; the next run then reuses the cgroup.
     }
 }
 
-/// Unmounts what is mounted there, if anything is.
+/// Lazily unmounts `mount`, if it is mounted.
 pub(super) fn unmount(mount: &Path) {
     let _ = Command::new("umount").args(["-l"]).arg(mount).stdout(Stdio::null()).stderr(Stdio::null()).status();
 }

@@ -1,5 +1,5 @@
-//! An operator's elections. They call the controllers directly, because starting `uringmq admin` would give a joining
-//! replica time to catch up.
+//! Operator-requested master elections. These call the controllers directly, because starting `uringmq admin` would
+//! give a joining replica time to catch up.
 use super::nodes::{GROUP_NAME, NodeId, Nodes};
 use super::{replace, wait};
 use crate::model::clients::Link;
@@ -10,7 +10,7 @@ use uringmq_proto::codes::request;
 
 const CALL_MAX: Duration = Duration::from_secs(3);
 
-/// The leading controller, and what it says of the group.
+/// Returns a connection to the leading controller, and that controller's view of the broker group.
 fn leader(nodes: &Nodes) -> Option<(Link, ReplicasInfo)> {
     nodes.members.clone().find_map(|number| {
         let mut link = Link::connect_within(nodes.at(NodeId::controller(number)), CALL_MAX).ok()?;

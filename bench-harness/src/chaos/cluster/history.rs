@@ -1,5 +1,6 @@
-//! The history of a run: every send and its outcome, every pull, every consumer offset commit, every fault and every observed master.
-//! Events are kept in memory for the checker, and written as JSON lines to a file that remains after the run.
+//! The history of a run: every send and its outcome, every pull, every consumer offset commit, every fault and every
+//! observed master. Events are kept in memory for the checker, and written as JSON lines to a file that remains after
+//! the run.
 use super::operation::{Action, Operation, Workload};
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
@@ -10,8 +11,8 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::sync::Mutex;
 
-/// One event. Times are ms since the epoch. Brokers are numbers from 0; `epoch` is the newest that the broker had when the connection
-/// was made, as it says itself.
+/// An entry in the history. Times are Unix milliseconds, and brokers are numbered from 0. In client events, `epoch` is
+/// the latest epoch that the broker reported when the client connected.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub(super) enum Event {
@@ -24,30 +25,30 @@ pub(super) enum Event {
         epoch: i32,
         outcome: Outcome,
     },
-    /// Records that a consumer got, in the order of the queue.
+    /// The records that a pull returned, in queue order.
     Pull {
         at_ms: i64,
         queue: u32,
         broker: usize,
         epoch: i32,
-        /// Queue offset and message of each.
+        /// The queue offset and message id of each record.
         found: Vec<(i64, u64)>,
     },
-    /// A consumer's offset, acknowledged.
+    /// A consumer offset commit that the broker acknowledged.
     Commit {
         at_ms: i64,
         queue: u32,
         broker: usize,
         offset: i64,
     },
-    /// A consumer asked a broker where it was. -1: nobody knew it.
+    /// A consumer queried its committed offset after connecting. `offset` is -1 if the broker had none.
     Resume {
         at_ms: i64,
         queue: u32,
         broker: usize,
         offset: i64,
     },
-    /// A request of a workload.
+    /// An operation of one of the state workloads (topics, timers, transactions and so on).
     State(Operation),
     /// The controllers named a master.
     Master {
@@ -55,7 +56,7 @@ pub(super) enum Event {
         epoch: i32,
         broker: usize,
     },
-    /// A fault began. `of_master`: it was to cost the group the master that it had.
+    /// A fault began. `of_master` is set if the fault should cause a failover.
     Fault {
         at_ms: i64,
         kind: &'static str,
@@ -64,7 +65,7 @@ pub(super) enum Event {
         of_master: bool,
         impact: Impact,
     },
-    /// It is over, and all members are in the SyncStateSet again, after so many ms; `None`: they were not in time.
+    /// The fault ended. `took_ms` is the time until all brokers were back in the SyncStateSet, or `None` on timeout.
     Healed {
         at_ms: i64,
         took_ms: Option<i64>,
@@ -74,41 +75,42 @@ pub(super) enum Event {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Outcome {
-    /// Acknowledged, at this place.
+    /// The send was acknowledged with this queue offset and commit log offset (`phy`).
     Acknowledged { offset: i64, phy: u64 },
-    /// Refused: the broker says that it does not have it.
+    /// The broker rejected the message with this response code.
     Failed { code: i32 },
-    /// No answer, or one that says that it is stored but not how safely.
+    /// There was no response, or the response said that the message was stored but not confirmed as flushed or
+    /// replicated.
     Unknown { code: Option<i32> },
 }
 
-/// What a fault may cost if it changes the master.
+/// The anomalies that a fault may cause if it changes the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Impact {
-    /// Nothing.
+    /// A planned switchover: nothing may be lost or repeated.
     Planned,
-    /// A repeat of what was in flight.
+    /// Deliveries that were in flight may be repeated.
     Crash,
-    /// What the older release's master holds only in memory.
+    /// State that the older release's master holds only in memory may be lost.
     Upgrade,
 }
 
-/// What the controllers say now, and what was acknowledged last.
+/// The group's current state according to the controllers, and the clients' latest progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Live {
     pub(super) epoch: i32,
     pub(super) master: Option<usize>,
-    /// Members of the SyncStateSet.
+    /// The size of the SyncStateSet.
     pub(super) in_sync: usize,
-    /// Changes from one master to another.
+    /// Number of master changes so far.
     pub(super) failovers: u32,
-    /// When the last acknowledged send was begun, and by whom it was acknowledged.
+    /// The start time of the last acknowledged send, and the broker that acknowledged it.
     pub(super) acknowledged: Option<(i64, usize)>,
-    /// The log offset of that message.
+    /// The commit log offset of the last acknowledged message.
     pub(super) acknowledged_phy: u64,
     pub(super) sent: u64,
-    /// When the last send was answered, or the last record consumed.
+    /// When a send last completed or a record was last consumed.
     pub(super) active_ms: i64,
 }
 
@@ -119,9 +121,9 @@ pub(super) struct History {
 struct Inner {
     file: BufWriter<File>,
     events: Vec<Event>,
-    /// Epochs and masters as they were seen.
+    /// The `(epoch, master)` pairs in the order observed.
     masters: Vec<(i32, usize)>,
-    /// When the last success of each action began.
+    /// The start time of the latest successful operation of each action.
     succeeded_ms: BTreeMap<(Workload, Action), i64>,
     live: Live,
     failed: Option<std::io::Error>,
@@ -167,7 +169,7 @@ impl History {
         });
     }
 
-    /// What a leading controller says. An older epoch than the newest known is no news.
+    /// Records the group state that a leading controller reported. Reports with a stale epoch are ignored.
     pub(super) fn controllers_say(&self, epoch: i32, master: Option<usize>, in_sync: usize) {
         self.with(|inner| {
             if epoch < inner.live.epoch {
@@ -176,7 +178,7 @@ impl History {
             inner.live.in_sync = in_sync;
             inner.live.master = master;
             inner.live.epoch = epoch;
-            // The same epoch with another master is an event, too: a fault for the checker.
+            // A different master in the same epoch is recorded too, so that the checker reports the violation.
             if let Some(broker) = master
                 && inner.masters.last() != Some(&(epoch, broker))
             {
@@ -196,7 +198,7 @@ impl History {
         self.with(|inner| inner.succeeded_ms.get(&(workload, action)).is_some_and(|at_ms| *at_ms >= since_ms))
     }
 
-    /// All events; the file is complete.
+    /// Flushes the history file and returns all events.
     pub(super) fn finish(&self) -> Result<Vec<Event>, BenchError> {
         self.with(|inner| {
             let flushed = inner.file.flush();
@@ -218,5 +220,5 @@ impl Inner {
     }
 }
 
-/// In place of the epoch, if the client had not connected to the broker as its master.
+/// Placeholder epoch for a broker that was not the master when the client connected, or that got a forwarded send.
 pub(super) const NO_EPOCH: i32 = 0;

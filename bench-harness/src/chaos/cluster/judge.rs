@@ -1,4 +1,4 @@
-//! Judges what the workloads have recorded. It sends no requests and reads no clock.
+//! Checks the operations that the workloads recorded. The checker sends no requests and reads no clock.
 mod deliveries;
 mod keys;
 mod pops;
@@ -11,10 +11,10 @@ use super::operation::{Action, Operation, Workload};
 use std::collections::BTreeMap;
 use timeline::Timeline;
 
-/// The most operations that a violation shows.
+/// Maximum number of operations printed with a violation.
 const EVIDENCE_MAX: usize = 12;
 
-/// Why a finding is not a violation.
+/// The reason why an anomaly is tolerated instead of counted as a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Excuse {
     InFlight,
@@ -25,7 +25,7 @@ pub(super) enum Excuse {
 }
 
 impl Excuse {
-    /// Follows a count in the report.
+    /// Returns the description that the report prints after the count of such anomalies.
     pub(super) fn text(self) -> &'static str {
         match self {
             Excuse::InFlight => "repeats of what was in flight in a crash",
@@ -52,7 +52,7 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// `evidence` ends with the operation that shows the violation.
+    /// Records a violation with its timeline. `evidence` must end with the operation that reveals the violation.
     fn violation(&mut self, what: &str, evidence: &[&Operation]) {
         let Some(last) = evidence.last() else { return };
         let evidence = &evidence[evidence.len().saturating_sub(EVIDENCE_MAX)..];

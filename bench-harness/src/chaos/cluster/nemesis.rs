@@ -95,11 +95,11 @@ impl Kind {
     }
 }
 
-/// From whom a node is cut off.
+/// The peers from which a partition isolates a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum From {
     Everybody,
-    /// All but the clients, who still reach it.
+    /// All other servers. Clients can still reach the node.
     Nodes,
     Controllers,
     Brokers,
@@ -127,18 +127,18 @@ enum What {
     BlockPort { from: From },
 }
 
-/// A fault that was chosen.
+/// A fault with its randomly chosen target, parameters and duration.
 pub(super) struct Fault {
     pub(super) kind: Kind,
     what: What,
     pub(super) target: NodeId,
-    /// It is to cost the group its master, so that a new one is waited for.
+    /// Whether the fault should cause a failover, in which case the run waits for a new master.
     pub(super) of_master: bool,
-    /// How long it stays; behind the new master's first acknowledgement where one is waited for.
+    /// How long the fault lasts. With `of_master`, this is counted from the new master's first acknowledgement.
     pub(super) hold: Duration,
 }
 
-/// Numbers that follow from a seed.
+/// A seeded pseudo-random number generator.
 pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
@@ -153,8 +153,8 @@ impl Dice {
 }
 
 impl Fault {
-    /// Chooses a fault of a kind while broker `master` leads. With `masters_only`, one of the master, and one that costs the group its
-    /// master where the kind can.
+    /// Chooses a fault of the given kind; `master` is the current master's index. With `masters_only`, the fault
+    /// targets the master and forces a failover, where its kind allows that.
     pub(super) fn choose(dice: &mut Dice, kind: Kind, master: usize, masters_only: bool) -> Fault {
         let slave = |dice: &mut Dice| NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS);
         let target = match dice.below(10) {
@@ -192,7 +192,8 @@ impl Fault {
             Kind::Slow => (What::Slow { kbit: dice.pick(&[200, 1000, 4000]) }, false),
             Kind::DiskFull => (What::DiskFull, false),
             Kind::SlowDisk => (What::SlowDisk { bytes: dice.pick(&[64 << 10, 512 << 10]) }, false),
-            // Beyond a heartbeat's time; beyond every time limit; a day, so that both ways together stay within fileReservedTime.
+            // 30 s exceeds a heartbeat timeout, and an hour exceeds every timeout. The maximum is a day, so that the
+            // steps in both directions together stay within `fileReservedTime`.
             Kind::Clock => (What::Clock { seconds: dice.pick(&[30, 3600, 86_400]) * dice.pick(&[1, -1]) }, false),
             Kind::ReplaceController => (What::ReplaceController { killed: dice.below(2) == 0 }, false),
             Kind::ReplaceBroker => (What::ReplaceBroker, true),
@@ -222,7 +223,7 @@ impl Fault {
                 dice.below(3000)
             }
             (Kind::Pause, _) => 2000 + dice.below(5000),
-            (Kind::Clock, _) => 6000 + dice.below(2000), // controllers and NameServers look for the dead every 5 s
+            (Kind::Clock, _) => 6000 + dice.below(2000), // Controllers and NameServers scan for dead brokers every 5 s.
             _ => 6000 + dice.below(14_000),
         };
         Fault { kind, what, target, of_master, hold: Duration::from_millis(hold) }

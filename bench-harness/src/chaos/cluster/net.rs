@@ -1,7 +1,8 @@
 //! Network namespaces for the nodes: a bridge on the host, where the clients run, and a link to each node's namespace.
 //!
-//! All neighbour entries are permanent. To block one direction, the entry is pointed at an unused MAC address. Packets in that direction
-//! are then dropped silently, as by a broken switch, while the other direction still works. This needs neither netfilter nor netem.
+//! All neighbour entries are permanent. To block one direction, the entry is pointed at an unused MAC address. Packets
+//! in that direction are then dropped silently, as by a broken switch, while the other direction still works. This
+//! needs neither netfilter nor netem.
 use crate::support::error::BenchError;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -11,10 +12,10 @@ use std::process::{Command, Stdio};
 
 /// Last byte of the host's address.
 pub(super) const HOST: u8 = 1;
-/// A hardware address of nobody.
+/// A MAC address that no interface has.
 const NOBODY: &str = "02:75:71:ff:ff:fe";
 
-/// The namespaces of one run. They are gone when it is dropped.
+/// The bridge and network namespaces of one run, removed on drop.
 pub(super) struct Net {
     prefix: String,
     subnet: [u8; 3],
@@ -22,11 +23,11 @@ pub(super) struct Net {
     nodes: Vec<u8>,
 }
 
-/// A direction in which nothing arrives: last bytes of the addresses of who sends and who would receive.
+/// A blocked direction of traffic: the last address bytes of the sender and of the receiver.
 pub(super) type Cut = (u8, u8);
 
 impl Net {
-    /// Removes what an earlier run left, then makes bridge and namespaces.
+    /// Removes the leftovers of an earlier run, then creates the bridge and the namespaces.
     pub(super) fn make(prefix: &str, subnet: [u8; 3], nodes: &[u8]) -> Result<Net, BenchError> {
         if Command::new("ip").arg("-V").output().is_err() {
             return Err(BenchError::Process("'ip' is missing: install iproute2".to_owned()));
@@ -76,7 +77,7 @@ impl Net {
         SocketAddr::from((self.address(node), port))
     }
 
-    /// These directions are cut, all others are whole.
+    /// Blocks traffic in the given directions, and restores it in all others.
     pub(super) fn cut(&self, cuts: &[Cut]) -> Result<(), BenchError> {
         let all: Vec<u8> = self.nodes.iter().copied().chain([HOST]).collect();
         for &from in &all {
@@ -92,7 +93,7 @@ impl Net {
         Ok(())
     }
 
-    /// Drops what a node sends from these TCP ports to these peers, or stops dropping it. Its other ports still work.
+    /// Starts or stops dropping the packets that a node sends from TCP `ports` to `peers`. Its other ports still work.
     pub(super) fn block(&self, node: u8, ports: &[u16], peers: &[u8], is_blocked: bool) -> Result<(), BenchError> {
         let (verb, mut lines) = (if is_blocked { "add" } else { "del" }, String::new());
         for peer in peers.iter().map(|peer| self.address(*peer)) {
@@ -101,7 +102,7 @@ impl Net {
         batch(Some(&self.space(node)), &lines)
     }
 
-    /// What a node sends and gets is held to so many bits a second each way; `None`: as fast as it goes.
+    /// Limits a node's bandwidth to `kbit` kbit/s in each direction. `None` removes the limit.
     pub(super) fn slow(&self, node: u8, kbit: Option<u32>) -> Result<(), BenchError> {
         let (space, outer) = (self.space(node), self.outer(node));
         for (space, device) in [(Some(&space[..]), "eth0"), (None, &outer[..])] {
@@ -124,7 +125,7 @@ impl Net {
         Ok(())
     }
 
-    /// Ends what still runs in the namespaces, and removes them.
+    /// Kills any processes left in the namespaces, and removes the namespaces, links and bridge.
     fn remove(&self) {
         for &node in &self.nodes {
             let space = self.space(node);
@@ -132,7 +133,7 @@ impl Net {
                 return;
             };
             for pid in String::from_utf8_lossy(&pids.stdout).lines().filter_map(|pid| pid.trim().parse().ok()) {
-                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL); // it may have exited
+                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL); // The process may have exited already.
             }
             quiet(&["netns", "del", &space]);
             quiet(&["link", "del", &self.outer(node)]);
@@ -155,7 +156,7 @@ fn quiet(args: &[&str]) {
     let _ = Command::new("ip").args(args).stdout(Stdio::null()).stderr(Stdio::null()).status();
 }
 
-/// Runs `ip` on lines of its commands, in a namespace when one is named.
+/// Runs `lines` through `ip -batch`, inside the namespace `space` if one is given.
 fn batch(space: Option<&String>, lines: &str) -> Result<(), BenchError> {
     let mut command = Command::new("ip");
     if let Some(space) = space {
@@ -172,7 +173,7 @@ fn batch(space: Option<&String>, lines: &str) -> Result<(), BenchError> {
     Err(BenchError::Process(format!("ip: {}; of:\n{lines}", String::from_utf8_lossy(&output.stderr).trim())))
 }
 
-/// Runs a command; its failure is an error when `must`.
+/// Runs a command. A non-zero exit status is an error only if `must` is set.
 pub(super) fn succeed(mut command: Command, must: bool) -> Result<(), BenchError> {
     let shown = format!("{command:?}");
     let output = command.stdin(Stdio::null()).output().map_err(BenchError::io(shown.clone()))?;

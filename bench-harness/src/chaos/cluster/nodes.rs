@@ -1,4 +1,5 @@
-//! The cluster's nodes: three brokers of one group, three controllers and two NameServers. Each is a process in its own namespace.
+//! The cluster's nodes: three brokers of one group, three controllers and two NameServers. Each is a process in its own
+//! namespace.
 use super::disk::Disk;
 use super::net::Net;
 use crate::Clock;
@@ -14,11 +15,12 @@ use std::{fmt, fs};
 pub(super) const GROUP_NAME: &str = "chaos";
 pub(super) const BROKERS: usize = 3;
 const CONTROLLERS: usize = 3;
-/// Addresses for controllers. Replacements use them in turn, so that at times none of the brokers' `controllerAddr` is a member.
+/// Number of addresses reserved for controllers. Replacements rotate through them, so that at times no address in the
+/// brokers' `controllerAddr` belongs to a member.
 const CONTROLLER_PLACES: usize = 2 * CONTROLLERS;
 const NAMESRVS: usize = 2;
 const BROKER_PORT: u16 = 10911;
-/// A broker's main port and its fast one.
+/// A broker's main port and its fast (VIP channel) port.
 pub(super) const CLIENT_PORTS: [u16; 2] = [BROKER_PORT, BROKER_PORT - 2];
 const CONTROLLER_PORT: u16 = 9877;
 const NAMESRV_PORT: u16 = 9876;
@@ -33,7 +35,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    /// Its subcommand of the binary.
+    /// The `uringmq` subcommand that runs this role.
     fn word(self) -> &'static str {
         match self {
             Role::Broker => "broker",
@@ -51,7 +53,7 @@ impl Role {
     }
 }
 
-/// One of a role, from 0.
+/// Identifies a node by its role and its zero-based index within that role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeId {
     pub(super) role: Role,
@@ -59,7 +61,7 @@ pub(super) struct NodeId {
 }
 
 impl NodeId {
-    /// Last byte of its address.
+    /// The last byte of the node's IP address.
     pub(super) fn host(self) -> u8 {
         let base = match self.role {
             Role::Broker => 11,
@@ -73,12 +75,12 @@ impl NodeId {
         NodeId { role: Role::Broker, index }
     }
 
-    /// The place of the controller whose id is `n{number}`.
+    /// The node on which the controller with id `n{number}` runs.
     pub(super) fn controller(number: usize) -> NodeId {
         NodeId { role: Role::Controller, index: number % CONTROLLER_PLACES }
     }
 
-    /// With the places of controllers that are no members.
+    /// All nodes of a role, including the spare nodes reserved for replacement controllers.
     pub(super) fn all(role: Role) -> impl Iterator<Item = NodeId> {
         let count = match role {
             Role::Broker => BROKERS,
@@ -88,7 +90,7 @@ impl NodeId {
         (0..count).map(move |index| NodeId { role, index })
     }
 
-    /// Those that a run starts with.
+    /// The nodes that a run starts with.
     pub(super) fn founders() -> Vec<NodeId> {
         let founds = |id: &NodeId| id.role != Role::Controller || id.index < CONTROLLERS;
         NodeId::everybody().into_iter().filter(founds).collect()
@@ -105,17 +107,17 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// What is the same for all nodes.
+/// Cluster-wide settings for launching the nodes.
 pub(super) struct Setting {
     pub(super) bin: PathBuf,
-    /// What each broker runs until it is upgraded.
+    /// The older binary that each broker runs until it is upgraded.
     pub(super) old_bins: [Option<PathBuf>; BROKERS],
     pub(super) dir: PathBuf,
-    /// Lines of every broker's configuration, behind the harness's own.
+    /// Lines appended to every broker's configuration, after the harness's defaults.
     pub(super) more: String,
     /// Lines of every node's configuration.
     pub(super) common: String,
-    /// Each node has a clock of its own.
+    /// Whether each node gets its own adjustable clock.
     pub(super) clocks: bool,
 }
 
@@ -124,16 +126,16 @@ struct Node {
     server: Option<Server>,
 }
 
-/// All nodes of a run. Their processes end with it.
+/// All nodes of a run. Their processes are killed on drop.
 pub(super) struct Nodes {
     nodes: Vec<Node>,
     setting: Setting,
-    /// The numbers in the ids of the controllers that are members.
+    /// The current controller members, whose ids are `n{number}` for each number in the range.
     pub(super) members: Range<usize>,
     pub(super) net: Net,
-    /// Of the brokers, where a fault of the disk is among the faults.
+    /// One disk per broker; empty unless disk faults are selected.
     pub(super) disks: Vec<Disk>,
-    /// Of all nodes, where steps of the clock are among the faults.
+    /// One clock per node; empty unless clock faults are selected.
     pub(super) clocks: Vec<(NodeId, Clock)>,
 }
 
@@ -168,12 +170,12 @@ impl Nodes {
             .map_err(BenchError::io(path.display().to_string()))
     }
 
-    /// As in `controllerDLegerPeers`.
+    /// Formats a controller as an entry of `controllerDLegerPeers`.
     pub(super) fn peer(&self, number: usize) -> String {
         format!("n{number}-{}", self.at(NodeId::controller(number)))
     }
 
-    /// The node that has the part of a founder now.
+    /// Returns the node that currently stands in for an initial node. Only replaced controllers move to another node.
     pub(super) fn successor(&self, founder: NodeId) -> NodeId {
         match founder.role {
             Role::Controller => NodeId::controller(self.members.start + founder.index),
@@ -237,7 +239,7 @@ impl Nodes {
         self.nodes.iter_mut().find(|node| node.id == id).expect("every node is in the list")
     }
 
-    /// Starts it, if it does not run. Its output goes to the end of its log.
+    /// Starts a node unless it is running. Its output is appended to its log file.
     pub(super) fn start(&mut self, id: NodeId) -> Result<(), BenchError> {
         if self.is_running(id) {
             return Ok(());
@@ -270,24 +272,24 @@ impl Nodes {
         node.and_then(|node| node.server.as_ref()).is_some_and(|server| !server.has_ended())
     }
 
-    /// Nodes that ended though nobody ended them.
+    /// Returns the nodes that exited without being stopped or killed by the harness.
     pub(super) fn fallen(&self) -> Vec<NodeId> {
         let ended = |node: &&Node| node.server.as_ref().is_some_and(Server::has_ended);
         self.nodes.iter().filter(ended).map(|node| node.id).collect()
     }
 
-    /// SIGKILL; it is gone when this returns.
+    /// Kills a node with SIGKILL and waits for it to exit.
     pub(super) fn kill(&mut self, id: NodeId) {
         self.node(id).server = None;
     }
 
-    /// No node has the time to react to the death of another.
+    /// Kills the nodes at once, so that none has time to react to the death of another.
     pub(super) fn kill_together(&mut self, ids: &[NodeId]) {
         ids.iter().for_each(|id| self.signal(*id, Signal::SIGKILL));
         ids.iter().for_each(|id| self.kill(*id));
     }
 
-    /// SIGTERM to all at once; they are gone when this returns.
+    /// Sends SIGTERM to all given nodes at once, and waits for them to exit.
     pub(super) fn stop(&mut self, ids: &[NodeId]) -> Result<(), BenchError> {
         ids.iter().for_each(|id| self.signal(*id, Signal::SIGTERM));
         for id in ids {
@@ -303,13 +305,13 @@ impl Nodes {
         NodeId::founders().into_iter().map(|id| self.successor(id)).collect()
     }
 
-    /// Starts those that were stopped or killed, but none that has exited by itself.
+    /// Starts the nodes that were stopped or killed, but not those that exited unexpectedly.
     pub(super) fn start_stopped(&mut self) -> Result<(), BenchError> {
         let fallen = self.fallen();
         self.current().into_iter().filter(|id| !fallen.contains(id)).try_for_each(|id| self.start(id))
     }
 
-    /// Takes effect at the broker's next start.
+    /// Makes the broker run the new binary from its next start.
     pub(super) fn upgrade(&mut self, broker: NodeId) {
         self.setting.old_bins[broker.index] = None;
     }
@@ -321,7 +323,7 @@ impl Nodes {
     }
 }
 
-/// Where a node's files are.
+/// Returns a node's data directory.
 pub(super) fn node_dir(dir: &Path, id: NodeId) -> PathBuf {
     dir.join(format!("{}-{}", id.role.word(), id.index))
 }

@@ -1,15 +1,15 @@
-//! What the workloads record about each request that changes or reads state.
+//! The history record of each workload request that changes or reads state.
 use serde::Serialize;
 use std::fmt;
 
 /// The value of a key that does not exist, and of a lock that is free.
 pub(super) const ABSENT: &str = "absent";
-/// Follows an offset while the broker ignores commits, because no consumer has learnt of its reset yet.
+/// Suffix of a recorded consumer offset whose reset no consumer has seen yet. The broker ignores commits in that state.
 pub(super) const RESET_PENDING: &str = ", reset pending";
 /// The value of a popped message that comes from a retry topic.
 pub(super) const RETRY: &str = "retry";
 
-/// A kind of state. One client exercises it, one request at a time.
+/// A kind of broker state under test. One client exercises it, one request at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Workload {
@@ -39,7 +39,7 @@ pub(super) enum Action {
     DeletePolicy,
     Commit,
     Reset,
-    /// The pull that tells a consumer of a reset. Its response promises nothing.
+    /// The pull that notifies a consumer of an offset reset. Its response does not guarantee replication.
     TakeReset,
     Lock,
     Unlock,
@@ -54,7 +54,7 @@ pub(super) enum Action {
 }
 
 impl Workload {
-    /// Those that hold whatever the brokers' clocks say.
+    /// The workloads whose guarantees do not depend on the brokers' clocks.
     pub(super) const UNTIMED: [Self; 5] = [Self::Topics, Self::Groups, Self::Users, Self::Offsets, Self::Modes];
     pub(super) const TIMED: [Self; 7] = [
         Self::Locks,
@@ -66,7 +66,7 @@ impl Workload {
         Self::OrderedPops,
     ];
 
-    /// Each of these must succeed at least once in a run.
+    /// Returns the actions that must each succeed at least once in a run.
     pub(super) fn actions(self) -> &'static [Action] {
         use Action::*;
         match self {
@@ -92,7 +92,7 @@ pub(super) struct Call {
     pub(super) done_ms: i64,
     pub(super) broker: usize,
     pub(super) epoch: i32,
-    /// Why it is indeterminate: it may or may not have taken effect.
+    /// Why the request failed. A failed request is indeterminate: it may or may not have taken effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failure: Option<String>,
 }
@@ -103,9 +103,9 @@ pub(super) struct Operation {
     /// The number of a key or of a message, within the workload.
     pub(super) key: usize,
     pub(super) action: Action,
-    /// The key's whole value, as it was read or as the change leaves it. For a message, where it is.
+    /// The key's whole value, as read or after the change. For a message, its location, such as a topic or offset.
     pub(super) value: String,
-    /// When a sent message is due, or a popped one visible again, at the earliest. Otherwise 0.
+    /// The earliest time at which a sent message is due, or a popped message is visible again. 0 if neither applies.
     pub(super) due_ms: i64,
     #[serde(flatten)]
     pub(super) call: Call,

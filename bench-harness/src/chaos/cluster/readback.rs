@@ -1,4 +1,5 @@
-//! Reads each replica's final state after all faults are healed: its messages (by pulls), its epochs and its commit log bytes.
+//! Reads each replica's final state after all faults are healed: its messages (by pulls), its epochs and its commit log
+//! bytes.
 use super::check::{Queue, Replica};
 use super::client::{TOPIC, id_of};
 use super::nodes::{BROKERS, NodeId, Nodes, SEGMENT_BYTES};
@@ -17,10 +18,10 @@ use uringmq_proto::codes::{request, response};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const AGAIN: Duration = Duration::from_millis(200);
-/// Pulls before a queue's end that may bring nothing.
+/// Maximum number of empty pulls tolerated before the end of a queue is reached.
 const EMPTY_MAX: u32 = 50;
 
-/// Waits until all brokers' logs end at the same place. Gives it.
+/// Waits until all brokers' commit logs end at the same offset, and returns that offset.
 pub(super) fn settled(nodes: &Nodes) -> Result<u64, BenchError> {
     let brokers: Vec<SocketAddr> = NodeId::all(super::nodes::Role::Broker).map(|id| nodes.at(id)).collect();
     on_executor(None, move || async move {
@@ -55,7 +56,7 @@ async fn epochs(broker: SocketAddr) -> Result<EpochCache, BenchError> {
     uringmq_proto::body::parse(&answer.body).map_err(|error| BenchError::Answer { what, why: error.to_string() })
 }
 
-/// Reads everything from every broker.
+/// Reads the epochs and all messages of the test topic from every broker.
 pub(super) fn replicas(nodes: &Nodes, queues: u32) -> Result<Vec<Replica>, BenchError> {
     let brokers: Vec<SocketAddr> = NodeId::all(super::nodes::Role::Broker).map(|id| nodes.at(id)).collect();
     on_executor(None, move || async move {
@@ -106,7 +107,8 @@ async fn read_queue(broker: SocketAddr, queue: u32) -> Result<Queue, BenchError>
     Ok(read)
 }
 
-/// Where the logs of the brokers differ from the first one's, up to `end`.
+/// Compares each broker's commit log with broker 0's up to offset `end`, and describes the first difference in each
+/// segment.
 pub(super) fn differing_logs(nodes: &Nodes, end: u64) -> Result<Vec<String>, BenchError> {
     let mut faults = Vec::new();
     for start in (0..end).step_by(SEGMENT_BYTES as usize) {

@@ -6,11 +6,12 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-/// Longest time in which a command is repeated. A killed broker counts as alive until the leader has seen its connection close.
+/// How long a failing admin command is retried. A killed broker counts as alive until the leading controller has seen
+/// its connection close.
 const PATIENCE: Duration = Duration::from_secs(60);
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Adds a controller with the next id in place of the oldest one, and then kills that one.
+/// Replaces the oldest controller with a new one that has the next id, and then kills the old controller.
 pub(super) fn oldest_controller(nodes: &mut Nodes) -> Result<(), BenchError> {
     let (old, new) = (nodes.members.start, nodes.members.end);
     nodes.members = old + 1..new + 1;
@@ -44,7 +45,7 @@ fn remove_store(nodes: &Nodes, id: NodeId) -> Result<(), BenchError> {
     }
 }
 
-/// Repeats a subcommand until it succeeds, and prints each failure.
+/// Retries a `uringmq admin` subcommand until it succeeds or times out, and returns its JSON output.
 fn admin(nodes: &Nodes, words: &[&str]) -> Result<Value, BenchError> {
     let (controller, until) = (nodes.at(NodeId::controller(nodes.members.start)), Instant::now() + PATIENCE);
     loop {

@@ -5,11 +5,11 @@ use super::judge::Findings;
 use super::operation::Workload;
 use std::collections::BTreeMap;
 
-/// The most violations of one workload that are printed.
+/// Maximum number of violations printed per workload.
 const PRINTED_MAX: usize = 3;
 
-/// A fault that was to cost the group its master: of which kind, when, and how long until another broker acknowledged a send that was
-/// begun after it (ms); `None`: none did before the next fault.
+/// A fault that should cause a failover. `took_ms` is the time until another broker acknowledged a send that began
+/// after the fault, or `None` if none did before the next fault.
 struct Change {
     kind: &'static str,
     at_ms: i64,
@@ -42,7 +42,7 @@ fn changes(events: &[Event]) -> Vec<Change> {
     changes
 }
 
-/// The value that `share` of the sorted ones do not exceed.
+/// Returns the nearest-rank quantile `share` (0 to 1) of `sorted`, or 0 if it is empty.
 fn quantile(sorted: &[i64], share: f64) -> i64 {
     let at = (sorted.len() as f64 * share).ceil() as usize;
     sorted.get(at.max(1) - 1).copied().unwrap_or_default()
@@ -122,10 +122,11 @@ pub(super) fn print_messages(events: &[Event], verdict: &Verdict) {
     verdict.told.iter().for_each(|text| println!("VIOLATION: {text}"));
 }
 
-/// What was lost by each fault: how many, and the time in which it was acknowledged.
+/// Prints, for each fault, how many acknowledged messages were lost and when they were acknowledged.
 fn losses(verdict: &Verdict, changes: &[Change]) {
     for (index, change) in changes.iter().enumerate() {
-        // What a master that is cut off goes on to acknowledge belongs to its fault, what was acknowledged shortly before, too.
+        // A fault is charged with the lost messages acknowledged before it, and with those that a partitioned master
+        // acknowledged until the failover.
         let from = index
             .checked_sub(1)
             .map_or(i64::MIN, |before| changes[before].at_ms + changes[before].took_ms.unwrap_or(0));

@@ -5,13 +5,13 @@ use super::{damage, wait};
 use crate::support::error::BenchError;
 use std::time::Duration;
 
-/// What a killed broker has lost when it returns.
+/// The data that a killed broker loses before it restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
-    /// The last second of its log.
+    /// The last second of the commit log.
     Tail,
     Log,
-    /// All but its identity.
+    /// The whole store except the broker's identity.
     Store,
 }
 
@@ -26,7 +26,8 @@ pub(super) fn rolling(nodes: &mut Nodes, history: &History, first: usize) -> Res
     Ok(())
 }
 
-/// Kills `victim` or all brokers. Then starts only `victim`, without some of what it has confirmed.
+/// Kills `victim`, or all brokers. Then removes acknowledged data from the store of `victim`, and restarts only that
+/// broker.
 pub(super) fn with_loss(
     nodes: &mut Nodes,
     history: &History,

@@ -1,4 +1,4 @@
-//! The run's passwords, and the search for them in the brokers' logs.
+//! The run's passwords, and a check that they do not leak into the brokers' commit logs.
 use crate::support::error::BenchError;
 use serde_json::json;
 use std::fmt::Display;
@@ -20,7 +20,8 @@ pub(super) fn operator() -> Credentials {
     Credentials::new(OPERATOR, &password(OPERATOR))
 }
 
-/// The line with which a server signs its own requests. Brokers refuse the notices of a controller that lacks it.
+/// Returns the configuration line with the credentials for a server's own requests. Brokers reject notifications from a
+/// controller that lacks them.
 pub(super) fn node_setting() -> String {
     format!("innerClientAuthenticationCredentials={}\n", json!({"accessKey": NODE, "secretKey": password(NODE)}))
 }
@@ -31,7 +32,7 @@ pub(super) fn settings() -> String {
     format!("authenticationEnabled=true\nauthorizationEnabled=true\ninitAuthenticationUser={operator}\n")
 }
 
-/// A violation for each segment of a store, and each truncated part of its log, that contains a password.
+/// Returns a violation for each commit log segment, and each saved truncated part of the log, that contains a password.
 pub(super) fn leaks(store: &Path) -> Result<Vec<String>, BenchError> {
     let search = || -> io::Result<_> {
         let mut leaks = Vec::new();

@@ -1,5 +1,5 @@
-//! The upgrade from a release that logs no state. Its slaves lack the latest state, so none of them may replace its
-//! master. They stay outside the SyncStateSet until the master runs the new binary on its own store.
+//! Rolling upgrade from a release that has no state log. Slaves of that release lack the latest state, so none may
+//! become master. They stay outside the SyncStateSet until the master runs the new binary on its own store.
 use super::history::{History, Live};
 use super::nodes::{BROKERS, NodeId, Nodes, Role};
 use super::{elect, wait};
@@ -16,7 +16,8 @@ const PAUSE: Duration = Duration::from_secs(4);
 /// A consumer group that is deleted while a slave is down. The workloads soon recreate what they delete, so they would
 /// rarely notice that the slave has kept it.
 const DELETED_GROUP: &str = "DeletedInUpgrade";
-/// The files in `config/` that have rows of consumer groups, and the one that says how much of the log they cover.
+/// The files in `config/` that hold consumer group data, plus `stateLog.json`, which records how much of the state log
+/// they cover.
 const GROUP_TABLES: [&str; 4] =
     ["subscriptionGroup.json", "consumerOffset.json", "messageRequestMode.json", "stateLog.json"];
 
@@ -27,7 +28,7 @@ pub(super) fn group(nodes: &mut Nodes, history: &History, master: NodeId) -> Res
     wait::require("a slave to copy a new group", || has_deleted_group(nodes, slaves[0]).unwrap_or(false))?;
     for (&slave, members) in slaves.iter().zip((1..BROKERS).rev()) {
         nodes.stop(&[slave])?;
-        // A member that returns before the master has removed it stays a member, even as a learner.
+        // A slave that restarts before the master has removed it stays in the SyncStateSet, even with `asyncLearner`.
         elect::await_removal(nodes, slave)?;
         if slave == slaves[0] {
             call(nodes, master, request::DELETE_SUBSCRIPTIONGROUP, String::new())?;
@@ -55,8 +56,8 @@ pub(super) fn group(nodes: &mut Nodes, history: &History, master: NodeId) -> Res
     Ok(())
 }
 
-/// A slave removes only what is recorded as deleted, and the older master keeps no record of deleted groups. Without
-/// these files and their backups, the slave has only the rows of the master's next snapshot.
+/// Deletes a slave's consumer group files and their backups, so that it gets only the rows of the master's next
+/// snapshot. A slave removes only groups recorded as deleted, and the older master keeps no such record.
 fn remove_group_tables(config: &Path) -> io::Result<()> {
     for entry in fs::read_dir(config)? {
         let entry = entry?;

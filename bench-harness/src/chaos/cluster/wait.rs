@@ -1,4 +1,4 @@
-//! The main thread's waits. Each has a limit, and SIGINT or SIGTERM ends it with an error.
+//! Polling helpers for the main thread. Each wait has a timeout, and fails on SIGINT or SIGTERM.
 use super::history::{History, Live};
 use super::nodes::BROKERS;
 use crate::support::error::BenchError;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 static STOPPED: AtomicBool = AtomicBool::new(false);
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The longest wait for the group to be whole: at the start, and after a fault.
+/// The longest wait for all brokers to be in sync and serving, at startup and after a fault.
 pub(super) const WHOLE_MAX: Duration = Duration::from_secs(90);
 
 /// Returns whether `holds` became true in time.
@@ -27,7 +27,7 @@ pub(super) fn until(most: Duration, mut holds: impl FnMut() -> bool) -> Result<b
     Ok(true)
 }
 
-/// It is a violation if `what` does not happen within [`WHOLE_MAX`].
+/// Waits until `holds` is true. Fails with a violation that names `what` after [`WHOLE_MAX`].
 pub(super) fn require(what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
     let late = || BenchError::Wrong(format!("timed out after {WHOLE_MAX:?} waiting for {what}"));
     until(WHOLE_MAX, holds)?.then_some(()).ok_or_else(late)
@@ -44,7 +44,8 @@ pub(super) fn whole(history: &History) -> Result<(), BenchError> {
         live.in_sync == BROKERS && live.master.is_some() && live.acknowledged.is_some_and(|(at, _)| at >= begun)
     };
     require("the group to recover", || is_whole(history.live()))?;
-    // The send may have succeeded because the set has just shrunk, which the clients learn later.
+    // Check again after a pause: the send may have succeeded only because the SyncStateSet just shrank, which the
+    // clients see with a delay.
     rest(Duration::from_millis(300))?;
     require("the group to recover", || is_whole(history.live()))
 }

@@ -1,5 +1,5 @@
-//! Clients that change and read every kind of state, each on a thread of its own. They record what they see and judge
-//! nothing.
+//! Clients that change and read every kind of broker state, each on its own thread. They only record their
+//! observations, which `judge` checks afterwards.
 mod groups;
 mod inbox;
 mod keys;
@@ -26,7 +26,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// A drain lasts until the last recalled timer, and the last acknowledged pop, would have come.
+/// Minimum duration of the final drain: long enough to see a wrong delivery of the last recalled timer or acknowledged
+/// pop.
 const DRAIN_MIN: Duration = Duration::from_secs(10);
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
@@ -40,13 +41,14 @@ pub(super) fn settings() -> String {
     )
 }
 
-/// Each method uses one connection, and returns `None` as soon as a request fails.
+/// The client of one workload. Each method uses one connection, and returns `None` as soon as a request fails.
 trait Client {
-    /// Creates its topics and groups. Is repeated until it succeeds.
+    /// Creates the workload's topics and groups. Retried until it succeeds.
     fn prepare(&mut self, session: &mut Session) -> Option<()>;
     /// Starts new work.
     fn produce(&mut self, session: &mut Session) -> Option<()>;
-    /// Completes and observes earlier work. Returns whether nothing is left. Goes on after the last `produce`.
+    /// Completes and observes earlier work, and returns whether nothing is outstanding. Also called during the drain,
+    /// after the last `produce`.
     fn collect(&mut self, session: &mut Session) -> Option<bool>;
 }
 
@@ -70,7 +72,7 @@ fn client(workload: Workload) -> Box<dyn Client> {
 struct Shared {
     brokers: Vec<SocketAddr>,
     history: Arc<History>,
-    /// Between two steps of a client.
+    /// Pause between two steps of a client.
     pause: Duration,
     is_draining: AtomicBool,
     has_ended: AtomicBool,
@@ -92,7 +94,8 @@ impl Workloads {
         Workloads { threads: all.iter().map(spawn).collect(), shared }
     }
 
-    /// Lets the clients read all keys and receive what they are owed. Returns a violation for each that could not.
+    /// Stops new work, and lets the clients read all keys and receive all outstanding messages. Returns a violation for
+    /// each client that did not finish.
     pub(super) fn drain(mut self) -> Result<Vec<String>, BenchError> {
         self.shared.is_draining.store(true, Ordering::Relaxed);
         wait::until(DRAIN_MAX, || self.threads.iter().all(JoinHandle::is_finished))?;

@@ -6,28 +6,29 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// Faults told in words; the rest is counted.
+/// Maximum number of violations described in the output; the rest are only counted.
 const FAULTS_TOLD: usize = 10;
-/// Number and size of a message, in front of its body.
+/// Length of the prefix of each body, which holds the message's number and size.
 const HEAD_BYTES: usize = 12;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Totals {
     pub(super) acknowledged: u64,
     pub(super) refused: u64,
-    /// Acknowledged beyond the end of a queue after a restart; they are forgotten once told.
+    /// Acknowledged messages that lay beyond the end of their queue after a restart. They are no longer tracked once
+    /// reported.
     pub(super) beyond: u64,
     pub(super) offsets_wrong: u64,
 }
 
-/// What was sent and what was promised.
+/// The record of sent and acknowledged messages, and of the violations found.
 pub(super) struct Book {
     /// Number of the next message.
     pub(super) next: u64,
     pub(super) queues: Vec<QueueBook>,
-    /// Where the newest acknowledged record starts in the log.
+    /// The commit log offset of the newest acknowledged record.
     pub(super) newest: Option<u64>,
-    /// Messages read back in this pass, a bit each.
+    /// A bitmap of the message numbers read back in this verification pass.
     seen: Vec<u64>,
     pub(super) totals: Totals,
     pub(super) faults: Vec<String>,
@@ -35,16 +36,16 @@ pub(super) struct Book {
 }
 
 pub(super) struct QueueBook {
-    /// Offset of the first entry.
+    /// The queue offset of `acknowledged[0]`.
     start: i64,
     /// The acknowledged message at each offset.
     acknowledged: Vec<Option<u64>>,
-    /// Where the last check ended.
+    /// The queue's end offset at the last verification.
     stored_end: i64,
 }
 
 impl QueueBook {
-    /// Behind the last offset that was acknowledged, or that a check found.
+    /// Returns the offset after the last message that was acknowledged or read back.
     pub(super) fn acknowledged_end(&self) -> i64 {
         self.stored_end.max(self.start + self.acknowledged.len() as i64)
     }
@@ -94,7 +95,7 @@ impl Book {
         }
     }
 
-    /// True when message `id` was read before in this pass.
+    /// Marks message `id` as read, and returns whether it had already been read in this pass.
     fn see(&mut self, id: u64) -> bool {
         let (word, bit) = ((id / 64) as usize, 1 << (id % 64));
         if self.seen.len() <= word {
@@ -120,7 +121,7 @@ pub(super) struct Verdict {
     pub(super) gaps: u64,
 }
 
-/// Reads all queues from the offsets `from` to their ends and judges them.
+/// Reads and verifies each queue from its offset in `from` to its end.
 pub(super) async fn verify(
     args: &LoadArgs,
     broker: SocketAddr,
@@ -177,7 +178,7 @@ pub(super) async fn verify(
     Ok(verdict)
 }
 
-/// Judges one message read back.
+/// Verifies that a message read back is intact, is no duplicate, and is the one acknowledged at its offset.
 fn judge(book: &mut Book, queue: usize, offset: i64, body: &[u8], size: usize, verdict: &mut Verdict) {
     let id = body.first_chunk::<8>().map_or(0, |id| u64::from_be_bytes(*id));
     let mut expected = Vec::new();
@@ -203,7 +204,7 @@ fn judge(book: &mut Book, queue: usize, offset: i64, body: &[u8], size: usize, v
     }
 }
 
-/// Counts what was acknowledged beyond the end, and notes the end.
+/// Records the queue's end offset, and counts the messages acknowledged beyond it as lost.
 fn close_queue(book: &mut Book, queue: usize, from: i64, end: i64, max: i64, verdict: &mut Verdict) {
     if max != end {
         verdict.gaps += 1;
@@ -222,7 +223,8 @@ fn close_queue(book: &mut Book, queue: usize, from: i64, end: i64, max: i64, ver
     }
 }
 
-/// The body of message `id`, up to `size_max` bytes: its number, its size, and bytes that follow from the number.
+/// Writes the body of message `id`, at most `size_max` bytes long: the id, the size, and pseudo-random bytes derived
+/// from the id.
 pub(crate) fn write_body(out: &mut Vec<u8>, id: u64, size_max: usize) {
     let size = HEAD_BYTES + mix(id) as usize % (size_max - HEAD_BYTES + 1);
     out.clear();
@@ -298,7 +300,7 @@ mod tests {
         book.acknowledge(0, 7, 4);
         book.acknowledge(0, 4, 4);
         assert_eq!(book.fault_count, 2);
-        // What was read to the end before cannot be promised to a later message.
+        // An offset below the verified end of the queue must not be acknowledged for a later message.
         close_queue(&mut book, 0, 5, 8, 8, &mut Verdict::default());
         book.acknowledge(0, 7, 4);
         assert_eq!(book.fault_count, 3);

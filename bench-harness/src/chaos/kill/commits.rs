@@ -1,8 +1,9 @@
 //! Consumer offsets in a kill test: they are committed under load and queried after each restart.
 //!
-//! The broker logs each save of its offsets. A save includes everything committed before it began, and it begins only after the previous
-//! save has finished. So a commit acknowledged before the second-to-last save was logged is part of the last save. It must survive a kill,
-//! whatever the kill interrupted. An offset found after a restart came from the file, so it must also survive the next restart.
+//! The broker logs each save of its offsets. A save includes everything committed before it began, and it begins only
+//! after the previous save has finished. So a commit acknowledged before the second-to-last save was logged is part of
+//! the last save. It must survive a kill, whatever the kill interrupted. An offset found after a restart came from the
+//! file, so it must also survive the next restart.
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, now_ms};
 use glommio::timer::Timer;
@@ -10,11 +11,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Between two commits of a queue.
+/// Pause between two commits for the same queue.
 const PAUSE: Duration = Duration::from_millis(2);
 const NONE: i64 = -1;
 
-/// What was committed on each queue, and what of it must survive.
+/// Tracks the offsets committed for each queue, and which of them must survive a kill.
 pub(super) struct Commits {
     queues: Vec<Queue>,
     /// Acknowledged commits.
@@ -27,9 +28,9 @@ pub(super) struct Commits {
 struct Queue {
     /// The newest offset that was sent, acknowledged or not.
     sent: i64,
-    /// When it was acknowledged (ms since the epoch), and what; since the last restart.
+    /// The acknowledged commits since the last restart, as (Unix milliseconds, offset).
     acknowledged: Vec<(i64, i64)>,
-    /// What a restart must find at least; `NONE` while nothing must be there.
+    /// The lowest offset that the broker may report after a restart, or `NONE` if no commit has to survive yet.
     floor: i64,
 }
 
@@ -39,7 +40,8 @@ impl Commits {
         Commits { queues: (0..queues).map(|_| queue()).collect(), count: 0, judged: 0, saves: 0 }
     }
 
-    /// The broker is gone; it logged saves at `saves` (ms since the epoch, rising). Settles what must be found.
+    /// Computes the offsets that must have survived a kill. `saves` holds the times of the broker's logged saves, in
+    /// ascending Unix milliseconds.
     fn settle(&mut self, saves: &[i64]) {
         self.saves += saves.len() as u64;
         let safe_before = saves.len().checked_sub(2).map(|last_but_one| saves[last_but_one]);
@@ -53,7 +55,7 @@ impl Commits {
         self.judged += u32::from(is_judged);
     }
 
-    /// Compares what a restarted broker says of a queue; what is wrong with it.
+    /// Checks the offset that a restarted broker reports for a queue, and describes the violation, if any.
     fn judge(&mut self, queue: usize, found: Option<i64>) -> Option<String> {
         let of_queue = &mut self.queues[queue];
         let (found, Queue { sent, floor, .. }) = (found.unwrap_or(NONE), &*of_queue);
@@ -68,17 +70,18 @@ impl Commits {
         fault
     }
 
-    /// Compares what a restarted broker says of each queue, after saves at the moments `saves`. Gives what is wrong.
+    /// Checks the offsets `found` after a restart, given the times of the broker's `saves`. Returns the violations.
     pub(super) fn check(&mut self, saves: &[i64], found: Vec<Option<i64>>) -> Vec<String> {
         self.settle(saves);
         found.into_iter().enumerate().filter_map(|(queue, found)| self.judge(queue, found)).collect()
     }
 }
 
-/// Commits what `progress` says of each queue, over and over, until the connection ends or `going` says so.
+/// Repeatedly commits the offset that `progress` returns for each queue, until the connection closes or `going` is
+/// cleared.
 ///
 /// # Errors
-/// A commit that was refused.
+/// Fails if the broker rejects a commit.
 pub(super) async fn commit_on(
     caller: Caller,
     topic: String,
@@ -97,7 +100,7 @@ pub(super) async fn commit_on(
             match caller.commit_offset(&topic, queue, offset).await {
                 Ok(()) => {}
                 Err(refused @ BenchError::Refused { .. }) => return Err(refused),
-                Err(_) => return Ok(()), // killed
+                Err(_) => return Ok(()), // The broker was killed.
             }
             let mut commits = commits.borrow_mut();
             commits.queues[queue as usize].acknowledged.push((now_ms(), offset));
@@ -112,7 +115,8 @@ pub(super) async fn commit_on(
 mod tests {
     use super::*;
 
-    /// Offsets 10, 20, 30 of one queue acknowledged at those moments, 40 sent.
+    /// One queue whose offsets 10, 20 and 30 were acknowledged at times 10, 20 and 30, and whose offset 40 was only
+    /// sent.
     fn commits() -> Commits {
         let mut commits = Commits::new(1);
         commits.queues[0].sent = 40;
@@ -126,7 +130,7 @@ mod tests {
             (&[][..], NONE),
             (&[25], NONE),
             (&[25, 35], 20),
-            (&[5, 30, 31], 20), // the same millisecond proves nothing
+            (&[5, 30, 31], 20), // A commit in the same millisecond as the save may have come after it.
             (&[5, 31, 32], 30),
             (&[5, 6], NONE),
         ] {

@@ -1,5 +1,5 @@
-//! Simulates power failure damage in the log of a killed broker. Bytes after the last acknowledged record are truncated, zeroed, garbled or
-//! overwritten with old records. The seed determines the kind, position and length.
+//! Simulates power failure damage in the log of a killed broker. Bytes after the last acknowledged record are
+//! truncated, zeroed, garbled or overwritten with old records. The seed determines the kind, position and length.
 use crate::support::error::BenchError;
 use crate::support::peer::mix;
 use std::fs::{self, File, OpenOptions};
@@ -7,7 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::{MAGIC_V1, MAGIC_V2};
 
-/// The damage begins at most so far behind the last acknowledged byte, and is at most so long.
+/// Maximum distance in bytes from the last acknowledged record to the damage. `LENGTH_MAX` limits the length of the
+/// damage.
 const BEHIND_MAX: u64 = 16 << 10;
 const LENGTH_MAX: u64 = 256 << 10;
 
@@ -17,7 +18,7 @@ enum Kind {
     Cut,
     Zero,
     Garble,
-    /// The segment's first records, once more.
+    /// Overwrites with a copy of the segment's first records.
     Replay,
 }
 
@@ -31,7 +32,7 @@ struct Segment {
     bytes: u64,
 }
 
-/// The segment that holds `at`. `dir` may be a list with commas, as in `storePathCommitLog`.
+/// Opens the segment that contains log offset `at`. `dir` may be a comma-separated list, as in `storePathCommitLog`.
 fn segment_of(dir: &Path, at: u64) -> Result<Segment, BenchError> {
     let list = dir.to_string_lossy();
     let dirs =
@@ -50,7 +51,7 @@ fn segment_of(dir: &Path, at: u64) -> Result<Segment, BenchError> {
     Ok(Segment { start, file, bytes, path })
 }
 
-/// Damages the log in `dir` behind the record that starts at `newest`; what was done, in words.
+/// Damages the log in `dir` after the record at offset `newest`, and returns a description of the damage.
 pub(super) fn damage(dir: &Path, newest: u64, seed: u64) -> Result<String, BenchError> {
     let segment = segment_of(dir, newest)?;
     let failed = |op: &'static str| {
@@ -106,7 +107,7 @@ pub(super) fn damage(dir: &Path, newest: u64, seed: u64) -> Result<String, Bench
 mod tests {
     use super::*;
 
-    /// Every kind is chosen, and nothing below the end of the newest record is ever touched.
+    /// Every kind of damage occurs, and none touches a byte before the end of the newest acknowledged record.
     #[test]
     fn only_what_was_not_acknowledged_is_damaged() {
         let temp = tempfile::tempdir().unwrap();

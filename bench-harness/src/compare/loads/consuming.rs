@@ -1,4 +1,4 @@
-//! The loads with consumers that lag, pop or follow the log.
+//! Consumer loads: lagging, POP and tailing consumers.
 use super::Figure::{BytesRead, Cpu, MsgPerS, P50, P99};
 use super::Wanted::{AtMost, Nothing, Own, Times};
 use super::{Row, row};
@@ -12,26 +12,26 @@ pub(in crate::compare) struct Consuming {
     pub rows: &'static [Row],
 }
 
-/// What is stored before the first round.
+/// The messages stored before a load's first round.
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::compare) struct Backlog {
     pub command: &'static str,
-    /// Its size, as a share of `--backlog-gb`.
+    /// The backlog's size, as a fraction of `--backlog-gb`.
     pub share: f64,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::compare) enum Method {
     AsItIs,
-    /// The load runs once before it is measured.
+    /// The load runs once before the measurement, to fill the caches.
     Cached,
     /// The log is taken out of the page cache first.
     Evicted,
-    /// As `Evicted`, for 8 of the 64 queues at a time, while a producer is measured.
+    /// Like `Evicted`, but measures a producer while consumers read 8 of the 64 queues at a time.
     BesideProducer,
 }
 
-/// Batches to 8 queues.
+/// A backlog sent in batches to 8 queues.
 pub(in crate::compare) const BATCHES: Backlog =
     Backlog { command: "send --topic backlog --conns 8 --batch 32 --inflight 4", share: 1.0 };
 const INTERLEAVED: Backlog =
@@ -42,7 +42,7 @@ const MANY_TOPICS: Backlog =
 const LONE: &str = "pull --topic interleaved --queues 1 --no-check";
 const SPARSE: &str = "pull --topic interleaved --queues 8 --conns 8 --no-check";
 
-/// Loads with the same backlog follow each other.
+/// All consumer loads. Those that share a backlog must be adjacent, so that it is filled only once.
 pub(in crate::compare) const CONSUMING: &[Consuming] = &[
     Consuming {
         key: "drain-evicted",

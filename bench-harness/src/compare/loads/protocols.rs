@@ -11,7 +11,7 @@ pub(in crate::compare) enum Protocol {
     Acl,
 }
 
-/// Each load's key, and its rows in pairs of a rate and its processor time.
+/// Each load's key, protocol and rows. Rows come in pairs: throughput and CPU time per message.
 pub(in crate::compare) const PROTOCOLS: &[(&str, Protocol, &[[Row; 2]])] = &[
     ("plain", Protocol::Plain, &[rows("Remoting, 8 x 32")]),
     ("tls", Protocol::Tls, &[rows("Remoting with TLS")]),

@@ -1,7 +1,7 @@
-//! `bench null --write FILE`: a server that only responds after a direct write, with no record encoding, checksum, queue or index. The disk
-//! does only the work that any log requires. Short writes go to blocks that are already written (the first 1/32 of the file), and long
-//! writes go to new blocks (the rest); both regions wrap around. Two writes run concurrently when much data is waiting, and a sync follows
-//! each MiB.
+//! `bench null --write FILE`: a server that only responds after a direct write, with no record encoding, checksum,
+//! queue or index. The disk does only the work that any log requires. Short writes go to blocks that are already
+//! written (the first 1/32 of the file), and long writes go to new blocks (the rest); both regions wrap around. Two
+//! writes run concurrently when much data is waiting, and a sync follows each MiB.
 use crate::support::error::BenchError;
 use glommio::io::{DmaFile, OpenOptions};
 use std::cell::{Cell, RefCell};
@@ -13,9 +13,9 @@ use uringmq_remoting::connection::Conn;
 use uringmq_remoting::turn::yield_to_io;
 
 const BLOCK_BYTES: usize = 4096;
-/// What waits gets a write beside the one under way from this size on.
+/// A second, concurrent write starts once this many bytes are pending.
 const BESIDE_BYTES_MIN: usize = 64 * 1024;
-/// From this size on a write goes to new blocks.
+/// Writes of at least this size go to the region that was not written in advance.
 const LONG_BYTES: usize = 32 * 1024;
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
@@ -26,7 +26,7 @@ struct Waiter {
     bytes: usize,
 }
 
-/// A part of the file.
+/// A region of the file in which the write position wraps around.
 struct Ring {
     range: Range<u64>,
     at: Cell<u64>,
@@ -37,7 +37,7 @@ impl Ring {
         Ring { at: Cell::new(range.start), range }
     }
 
-    /// The block in which the next `bytes` begin.
+    /// Advances the position by `bytes`, and returns the offset of the block in which those bytes begin.
     fn take(&self, bytes: u64) -> u64 {
         let at = Some(self.at.get()).filter(|at| at + bytes <= self.range.end).unwrap_or(self.range.start);
         self.at.set(at + bytes);
@@ -49,7 +49,7 @@ pub(super) struct Log {
     file: DmaFile,
     written: Ring,
     new: Ring,
-    /// Since the last sync began; `None` where each write is synced.
+    /// Bytes written since the last sync began, or `None` if every write is synced.
     unsynced: Cell<Option<usize>>,
     syncing: Cell<bool>,
     bytes: RefCell<Vec<u8>>,
@@ -58,14 +58,15 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Makes `path`, which must not exist, of `mib` MiB. With `sync` each write is on stable storage when it ends.
+    /// Creates a file of `mib` MiB at `path`, which must not exist. With `sync`, each write is durable when it
+    /// completes.
     pub(super) async fn make(path: &Path, mib: u32, sync: bool) -> Result<Rc<Log>, BenchError> {
         let (written_end, end) = (u64::from(mib / 32) << 20, u64::from(mib) << 20);
         let made = async {
             let (mut file, zeros) = (std::fs::File::create_new(path)?, vec![0; 1 << 20]);
             (0..mib / 32).try_for_each(|_| file.write_all(&zeros))?;
             file.sync_all()?;
-            // SAFETY: the file is open for the whole call, which touches no memory of ours.
+            // SAFETY: the file stays open for the whole call, which takes no pointers.
             unsafe { libc::posix_fadvise(std::os::fd::AsRawFd::as_raw_fd(&file), 0, 0, libc::POSIX_FADV_DONTNEED) };
             let flags = if sync { libc::O_DSYNC } else { 0 };
             let file = OpenOptions::new().write(true).custom_flags(flags).dma_open(path).await?;
@@ -104,7 +105,8 @@ impl Log {
     }
 
     async fn write_while_due(self: Rc<Self>) {
-        futures_lite::future::yield_now().await; // a task begins at once, in the middle of a connection's frames
+        // glommio runs a spawned task immediately. Yield, so that the connection's remaining frames join this write.
+        futures_lite::future::yield_now().await;
         while self.is_due(self.writing.get() - 1) {
             let waiters = self.waiters.take();
             let written = self.write().await;
@@ -116,7 +118,7 @@ impl Log {
                 glommio::spawn_local(self.clone().sync()).detach();
             }
             if self.writing.get() == 1 && self.is_due(0) {
-                yield_to_io().await; // as the broker: fewer and larger writes
+                yield_to_io().await; // Like the broker, read more requests first to get fewer, larger writes.
             }
         }
         self.writing.set(self.writing.get() - 1);

@@ -1,4 +1,4 @@
-//! The operator: changes topics, groups and offsets, and reads queues without being a consumer.
+//! The admin client: changes topics, groups and offsets, and reads queues without acting as a consumer.
 use super::link::{Link, field, records};
 use super::{id_in, invalid, lite_topic};
 use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Topic};
@@ -17,7 +17,7 @@ use uringmq_proto::{body, names};
 
 pub(crate) struct Admin(Link);
 
-/// A queue as the broker names it.
+/// A queue's topic name and queue id on the broker.
 pub(crate) struct Queue(String, i32);
 
 impl Queue {
@@ -76,7 +76,7 @@ impl Admin {
         self.0.succeed(request::DELETE_SUBSCRIPTIONGROUP, &header.ext(), b"").map(drop)
     }
 
-    /// Resets all queues to a time, where -1 is their end.
+    /// Resets the group's offsets in all queues of `topic` to a timestamp. -1 means the end of each queue.
     pub(crate) fn reset_to_time(&mut self, group: Group, topic: Topic, timestamp_ms: i64) -> Result<(), BenchError> {
         let (group, topic) = (group.name(), topic.name());
         let header = ResetConsumerOffset { group, topic, timestamp_ms, is_force: true, queue_id: -1, offset: -1 };
@@ -108,7 +108,8 @@ impl Admin {
         self.offset(request::GET_MAX_OFFSET, queue)
     }
 
-    /// Unlike a pull, this also reaches a queue beyond the topic's present number of queues.
+    /// Reads the message at a queue offset. Unlike a pull, this also works for a queue id beyond the topic's current
+    /// queue count.
     pub(crate) fn entry(&mut self, Queue(topic, id): &Queue, offset: u64) -> Result<Entry, BenchError> {
         let missing = || invalid("reading a queue", format!("queue {id} of {topic} has no message at offset {offset}"));
         let header = QueryConsumeQueue { topic, queue_id: *id, index: offset as i64, count: 1, consumer_group: None };
@@ -124,7 +125,8 @@ impl Admin {
         start.ok_or_else(|| invalid("the runtime info", "commitLogMinOffset is missing or not a number"))
     }
 
-    /// The sum over the group's topics and retry topics, as `uringmq admin lag` and the metrics have it.
+    /// Returns the group's total lag over its topics and retry topics, as `uringmq admin lag` and the metrics report
+    /// it.
     pub(crate) fn lag(&mut self, group: Group) -> Result<usize, BenchError> {
         if group.can_have(Mode::Lite) {
             return (0..QUEUES_MAX).map(|queue| self.lite_lag(group, queue)).sum();

@@ -1,4 +1,4 @@
-//! What all kinds of consumers have in common.
+//! The trait and helpers shared by all kinds of consumers.
 use crate::model::ops::{Topic, Verdict};
 use crate::model::reference::{Delivery, Position, Settlement, Source};
 use crate::model::subject::{Addresses, INVISIBLE_MS};
@@ -8,44 +8,45 @@ use uringmq_proto::receipt::{self, Receipt};
 
 /// How long a pop waits for messages.
 pub(super) const POLL_MS: i64 = 10;
-/// The first step of the default retry policy.
+/// The first delay of the default retry policy.
 const RETRY_MS: i64 = 1000;
 
 pub(crate) struct Receive {
     pub(crate) topic: Topic,
-    /// The topic's readable queues, as a route gives them.
+    /// The topic's number of readable queues, as in its route.
     pub(crate) queues: u32,
     pub(crate) most: u32,
     pub(crate) invisible_ms: i64,
 }
 
-/// A received message, with what its consumer needs to settle it.
+/// A received message, with the data needed to acknowledge or retry it.
 pub(crate) struct Handle {
     pub(crate) delivery: Delivery,
-    /// Empty for a pulled message.
+    /// The POP receipt handle; empty for a pulled message.
     pub(super) receipt: String,
-    /// Empty for a popped message.
+    /// The encoded record; empty for a popped message.
     pub(super) record: Vec<u8>,
 }
 
 pub(crate) trait Consumer {
-    /// After a restart of the broker. Handles stay valid.
+    /// Reconnects after a broker restart. Message handles stay valid.
     fn reconnect(&mut self, addresses: Addresses) -> Result<(), BenchError>;
     /// Sends a heartbeat with these subscriptions.
     fn subscribe(&mut self, topics: &[Topic]) -> Result<(), BenchError>;
     fn receive(&mut self, receive: &Receive) -> Result<Vec<Handle>, BenchError>;
     fn settle(&mut self, handle: &mut Handle, verdict: Verdict) -> Result<Settlement, BenchError>;
-    /// Drops what the client knows of a topic that was deleted or reset.
+    /// Drops the client's cached state for a topic that was deleted or whose offsets were reset.
     fn forget(&mut self, _: Topic) {}
     fn leave(&mut self) -> Result<(), BenchError>;
 }
 
-/// The invisible time by which a POP client fails a message or extends its lease.
+/// Returns the invisible time that a POP client sets to retry a message or to extend its lease.
 pub(super) fn new_invisible_ms(verdict: Verdict) -> i64 {
     if verdict == Verdict::Extend { INVISIBLE_MS } else { RETRY_MS }
 }
 
-/// Times `request`, which returns the broker's refusal, if any. The message may come again after `delay_ms`.
+/// Runs `request`, which returns the broker's rejection if any, and records its timing. The message may be redelivered
+/// after `delay_ms`.
 pub(super) fn timed(
     verdict: Verdict,
     delay_ms: i64,
@@ -65,7 +66,7 @@ pub(super) fn source_of(receipt: &Receipt<'_>) -> Source {
     if receipt.source == receipt::Source::Topic { Source::Queue(position) } else { Source::Retry }
 }
 
-/// Identifies one ordered pop.
+/// Returns a random `attemptId` for an ordered pop.
 pub(super) fn attempt_id() -> String {
     format!("{:x}", fastrand::u128(..))
 }

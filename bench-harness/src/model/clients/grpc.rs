@@ -13,7 +13,7 @@ pub(super) struct GrpcConsumer {
     client_id: String,
     group: Option<Resource>,
     mode: Mode,
-    /// The topics in the settings that the gateway has.
+    /// The topics in the settings last sent to the gateway, or `None` if the settings must be sent again.
     subscribed: Option<Vec<Topic>>,
 }
 

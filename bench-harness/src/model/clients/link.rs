@@ -1,4 +1,4 @@
-//! A remoting connection that also keeps the broker's transaction checks.
+//! A blocking remoting connection that also collects the broker's transaction check requests.
 use super::invalid;
 use crate::model::ops::Group;
 use crate::support::error::BenchError;
@@ -40,8 +40,8 @@ impl Link {
         connect().map_err(BenchError::io(format!("connecting to {broker}")))
     }
 
-    /// Makes a drop reset the connection. Otherwise the kernel keeps sending an abandoned request, which can then take
-    /// effect after a partition, behind the client's later requests.
+    /// Makes dropping the link reset the TCP connection. Otherwise the kernel keeps retransmitting an abandoned
+    /// request, which could take effect once a partition heals, after the client's later requests.
     pub(crate) fn reset_on_drop(self) -> std::io::Result<Self> {
         socket2::SockRef::from(&self.socket).set_linger(Some(Duration::ZERO)).map(|()| self)
     }
@@ -59,7 +59,7 @@ impl Link {
         self.socket.write_all(&frame).map_err(BenchError::io(format!("request {code}")))
     }
 
-    /// May be called again after a timeout.
+    /// Reads until the response to the latest request arrives. May be called again after a timeout.
     pub(crate) fn read_response(&mut self) -> io::Result<OwnedCommand> {
         loop {
             let decoded = Framing::default()
@@ -93,7 +93,7 @@ impl Link {
         refusal(&response).map_or(Ok(response), |why| Err(BenchError::Process(format!("request {code}: {why}"))))
     }
 
-    /// A consumer's heartbeat.
+    /// Sends a consumer heartbeat that subscribes `group` to `topics`.
     pub(super) fn join(&mut self, group: Group, consume_type: &str, topics: &[&str]) -> Result<(), BenchError> {
         let subscription = |topic| json!({"topic": topic, "subString": "*", "subVersion": now_ms()});
         let subscriptions = Vec::from_iter(topics.iter().map(subscription));

@@ -1,5 +1,5 @@
-//! Blocking clients that send the requests of Apache's Java clients and mqadmin. They report what they see and judge
-//! nothing.
+//! Blocking clients that send the same requests as Apache's Java clients and mqadmin. They only report their
+//! observations, which the reference model checks.
 mod admin;
 mod consumer;
 mod grpc;
@@ -31,7 +31,7 @@ pub(super) fn consumer(addresses: Addresses, group: Group, mode: Mode) -> Result
     })
 }
 
-/// The lite topic that takes the place of a queue.
+/// Returns the name of the lite topic that the model treats as queue `queue` of its parent topic.
 fn lite_topic(queue: u32) -> String {
     format!("room{queue}")
 }

@@ -1,4 +1,4 @@
-//! A remoting consumer that pops, in order or not.
+//! A remoting POP consumer, ordered or unordered.
 use super::consumer::*;
 use super::link::{Link, field, records, refusal};
 use super::{id_in, invalid};
@@ -20,7 +20,7 @@ pub(super) struct PopConsumer {
     is_ordered: bool,
 }
 
-/// The receipt that a pop or a change of the invisible time gives.
+/// Builds a receipt handle from the response to `POP_MESSAGE` or `CHANGE_MESSAGE_INVISIBLETIME`.
 fn receipt_in(
     response: &OwnedCommand,
     source: Source,
@@ -111,7 +111,8 @@ impl Consumer for PopConsumer {
             max_msg_nums: receive.most as i32,
             invisible_ms: receive.invisible_ms,
             poll_ms: POLL_MS,
-            // The poll then counts from its arrival, so a stalled broker does not drop it.
+            // With 0, the poll timeout counts from the request's arrival, so a stalled broker does not drop the request
+            // as expired.
             born_ms: 0,
             init_mode: 1,
             exp_type: Some("TAG"),

@@ -1,4 +1,4 @@
-//! Sends messages of every kind, by both protocols.
+//! Sends messages of every kind, over remoting and gRPC.
 use super::link::{Link, field};
 use super::session::{Session, check};
 use super::transactions::{Transaction, Transactions};
@@ -22,7 +22,7 @@ pub(crate) struct Outgoing {
     pub(crate) topic: Topic,
     pub(crate) queue: u32,
     pub(crate) kind: SendKind,
-    /// Of a timer message.
+    /// The delivery time of a timer message, in Unix milliseconds.
     pub(crate) due_ms: i64,
 }
 
@@ -78,7 +78,7 @@ impl Producer {
         self.session.await_route(topic, Some(queues))
     }
 
-    /// All messages have the same topic and kind.
+    /// Sends `messages`, which must all have the same topic and kind.
     pub(crate) fn send(&mut self, messages: &[Outgoing]) -> Result<(), BenchError> {
         match messages[0].kind {
             SendKind::Batch => self.send_batch(messages),
@@ -147,24 +147,25 @@ impl Producer {
         Ok(())
     }
 
-    /// Returns the newest timer message, if the broker accepts its recall.
+    /// Recalls the newest timer message. Returns its id if the broker accepts the recall.
     pub(crate) fn recall(&mut self) -> Result<Option<Id>, BenchError> {
         let Some((id, topic, handle)) = self.recall_handles.pop() else { return Ok(None) };
         let header = RecallMessage { producer_group: Some(GROUP), topic: topic.name(), recall_handle: &handle };
         Ok((self.link.call(request::RECALL_MESSAGE, &header.ext(), b"")?.code == response::SUCCESS).then_some(id))
     }
 
-    /// Returns the message of the oldest open transaction.
+    /// Applies `decision` to the oldest open transaction, if any, and returns its message id.
     pub(crate) fn decide(&mut self, decision: Decision) -> Result<Option<Id>, BenchError> {
         self.transactions.decide(&mut self.link, &self.session, decision)
     }
 
-    /// Sends heartbeats, and responds to the checks that have arrived.
+    /// Sends heartbeats, and responds to the transaction checks that have arrived.
     pub(crate) fn serve_checks(&mut self) -> Result<(), BenchError> {
         self.transactions.serve_checks(&mut self.link, &mut self.session)
     }
 
-    /// Sends two messages that cannot share a segment. Returns the start of the segment that has the second.
+    /// Forces a new commit log segment by sending two messages that cannot share one. Returns the start offset of the
+    /// second message's segment.
     pub(crate) fn roll(&mut self) -> Result<u64, BenchError> {
         let (header, body) = (send_header("filler", 0, ""), vec![0; SEGMENT_BYTES as usize / 2]);
         self.link.succeed(SEND, &header.ext(SEND), &body)?;

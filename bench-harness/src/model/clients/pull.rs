@@ -1,5 +1,6 @@
-//! A push consumer that pulls, with `CONSUME_FROM_LAST_OFFSET`. It commits at once instead of every 5 s. Whenever it
-//! holds no message of a queue, it continues from the broker's offset, as the next owner of the queue would.
+//! Imitates a Java push consumer in pull mode with `CONSUME_FROM_LAST_OFFSET`, but commits at once instead of every 5
+//! s. Whenever it holds no message of a queue, it resumes from the broker's offset, as the queue's next owner would
+//! after a rebalance.
 use super::consumer::{Consumer, Handle, Receive, timed};
 use super::link::{Link, field, records, refusal};
 use super::producer::send_header;
@@ -62,7 +63,8 @@ impl PullConsumer {
         self.link.succeed(request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"").map(drop)
     }
 
-    /// Fixes the start of the queue even if `most` is 0.
+    /// Pulls up to `most` messages and commits the offset. Even with `most` at 0, this establishes the group's start
+    /// offset in the queue.
     fn pull(&mut self, topic: &str, queue_id: i32, most: u32) -> Result<Vec<Handle>, BenchError> {
         if self.progress(topic, queue_id).held.is_empty() {
             self.progress(topic, queue_id).next = self.start(topic, queue_id)?;
@@ -95,7 +97,8 @@ impl PullConsumer {
         Ok(Delivery { id: id_in(record.body)?, topic, source })
     }
 
-    /// If the broker cannot find the message, the client sends its own copy to the retry topic.
+    /// Sends a message back for a retry, or with `is_final` to the dead-letter queue. If the broker rejects that, as
+    /// when it cannot find the message, the client sends its own copy to the retry topic.
     fn send_back(&mut self, record: &Record<'_>, topic: Topic, is_final: bool) -> Result<Option<String>, BenchError> {
         let max_reconsume_times = Some(RETRIES_MAX as i32);
         let header = ConsumerSendMsgBack {

@@ -12,7 +12,7 @@ use uringmq_gateway::api::*;
 use uringmq_gateway::client::{Client, Stream};
 use uringmq_security::Transport;
 
-/// Its thread serves the connections between calls.
+/// The shared tokio runtime. Its worker thread drives the connections between blocking calls.
 static RUNTIME: LazyLock<Runtime> =
     LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("one more thread"));
 
@@ -25,7 +25,7 @@ pub(super) fn check(what: &'static str, status: Option<Status>) -> Result<(), Be
     if status.is_ok() { Ok(()) } else { Err(BenchError::Refused { what, code: status.code, remark: status.message }) }
 }
 
-/// Waits until the gateway's cache has a change.
+/// Polls `is_current` until a metadata change has reached the gateway's cache.
 pub(super) fn await_cache(
     what: &'static str,
     mut is_current: impl FnMut() -> Result<bool, BenchError>,
@@ -76,7 +76,7 @@ impl Session {
         })
     }
 
-    /// Sends the client's settings, and returns the server's. Also collects the checks that have arrived.
+    /// Sends the client's settings, and returns the server's. Also collects the transaction checks that have arrived.
     pub(super) fn exchange(&mut self, settings: Settings) -> Result<Option<PubSub>, BenchError> {
         wait("Telemetry", async {
             let mut lasting = self.client.clone();
@@ -98,7 +98,7 @@ impl Session {
         })
     }
 
-    /// Waits until the topic has a route, with so many queues if that is given.
+    /// Waits until the topic has a route, with exactly `queues` queues if that is given.
     pub(super) fn await_route(&self, topic: Topic, queues: Option<u32>) -> Result<(), BenchError> {
         let addresses = vec![Address { host: self.address.ip().to_string(), port: self.address.port().into() }];
         let endpoints = Some(Endpoints { scheme: AddressScheme::Ipv4.into(), addresses });

@@ -13,7 +13,7 @@ use uringmq_proto::codes::request;
 use uringmq_proto::headers::transaction::EndTransaction;
 use uringmq_proto::message::sys_flag;
 
-/// Names a half message.
+/// Identifies a half message in the request that ends its transaction.
 pub(super) enum Transaction {
     Remoting { queue_offset: i64, log_offset: i64 },
     Grpc { topic: Option<Resource>, transaction_id: String },
@@ -22,7 +22,7 @@ pub(super) enum Transaction {
 #[derive(Default)]
 pub(super) struct Transactions {
     pub(super) open: VecDeque<(Id, Transaction)>,
-    /// The topics that have had half messages by gRPC.
+    /// The topics to which half messages were sent over gRPC.
     pub(super) published: BTreeSet<Topic>,
     decided: BTreeMap<Id, Decision>,
 }
@@ -42,7 +42,8 @@ impl Transactions {
         Ok(Some(id))
     }
 
-    /// Producers do not repeat this if it fails. They rely on the broker's checks.
+    /// Reports a transaction's outcome to the broker. Like a real producer, this does not retry, and relies on the
+    /// broker's transaction checks instead.
     fn end(
         &self,
         link: &mut Link,

@@ -1,18 +1,19 @@
-//! The consumers' side of the model: what one group is still owed.
+//! The consumer side of the reference model: the deliveries that one group still expects.
 use super::events::*;
 use super::log::Log;
 use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Topic, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One future delivery.
+/// A pending delivery: one that the broker must or may still make to the group.
 struct Debt {
     delivery: Delivery,
-    /// False where a race leaves it open, as after a late acknowledgement. It may then come, once.
+    /// Whether the delivery is required. After a race, such as a late acknowledgement, it is optional and may happen at
+    /// most once.
     is_certain: bool,
     not_before_ms: i64,
-    /// The serial of the lease that can settle it.
+    /// The serial number of the lease whose acknowledgement cancels this delivery.
     lease: Option<usize>,
-    /// A retry that may be in the retry topic of pull consumers, which is an ordinary topic once a message is in it.
+    /// Whether this retry may be in the pull consumers' retry topic, where it behaves like an ordinary message.
     may_be_pulled: bool,
 }
 
@@ -35,14 +36,15 @@ fn offset_in(delivery: &Delivery, topic: Topic, queue: u32) -> Option<u64> {
 
 pub(crate) struct Account {
     group: Group,
-    /// `None` while the group does not exist.
+    /// The group's consumption mode, or `None` while the group does not exist.
     mode: Option<Mode>,
-    /// The topics that it has begun to consume.
+    /// The topics that the group has begun to consume.
     topics: BTreeSet<Topic>,
     debts: Vec<Debt>,
     /// Every delivery so far. The index is the serial of its lease.
     history: Vec<Delivery>,
-    /// The deliveries that the next kill may repeat, and those that a kill so far may.
+    /// The deliveries that the next kill may cause to be repeated. A kill copies them to `repeatable`, the set of
+    /// allowed duplicates.
     exposed: BTreeSet<Delivery>,
     repeatable: BTreeSet<Delivery>,
     has_pulled: bool,
@@ -65,7 +67,7 @@ impl Account {
         }
     }
 
-    /// The existing topics that it consumes.
+    /// Returns the existing topics that the group consumes.
     pub(crate) fn topics(&self, log: &Log) -> Vec<Topic> {
         log.topics().into_iter().filter(|topic| self.topics.contains(topic)).collect()
     }
@@ -87,7 +89,8 @@ impl Account {
         self.repeatable.retain(|delivery| !selects(delivery));
     }
 
-    /// Ends the leases that only hold back a queue.
+    /// Ends the leases on messages still in their original queue, making them deliverable at once. Retries are
+    /// unaffected.
     fn release_queues(&mut self) {
         for debt in self.debts.iter_mut().filter(|debt| !debt.is_retry()) {
             (debt.lease, debt.not_before_ms) = (None, 0);
@@ -106,7 +109,8 @@ impl Account {
         }
     }
 
-    /// Offsets that are kept say only where the first unacknowledged message of each queue is.
+    /// Records the group's deletion. Kept offsets mark only the first unacknowledged message of each queue, so later
+    /// messages may be redelivered.
     pub(crate) fn delete(&mut self, log: &Log, offsets: Offsets) {
         (self.mode, self.has_pulled) = (None, false);
         let ends = |delivery: &Delivery| offsets == Offsets::Clean || delivery.source == Source::Retry;
@@ -127,8 +131,9 @@ impl Account {
         }
     }
 
-    /// The first receive fixes the group's start. It is owed all later messages, and the whole of each queue that still
-    /// has its first message. Elsewhere the start depends on the client.
+    /// Records the group's first receive from `topic`, which sets its start offsets. The group must get all later
+    /// messages, and all of each readable queue that still starts at offset 0. Other existing messages are optional,
+    /// because the start depends on the client.
     pub(crate) fn subscribe(&mut self, log: &Log, topic: Topic) {
         if !self.topics.insert(topic) {
             return;
@@ -154,7 +159,8 @@ impl Account {
         self.forbid_repeats(|delivery| delivery.topic == topic && !(has_pulled && delivery.source == Source::Retry));
     }
 
-    /// The group is owed the queue from `to` on. A retry of one of those messages may merge with that delivery.
+    /// Records an offset reset: the group must receive the queue again from `to`. A pending retry of one of those
+    /// messages becomes optional, since it may merge with the redelivery.
     pub(crate) fn reset(&mut self, log: &Log, topic: Topic, to: Position) {
         self.debts.retain(|debt| offset_in(&debt.delivery, topic, to.queue).is_none());
         self.forbid_repeats(|delivery| offset_in(delivery, topic, to.queue).is_some());
@@ -165,7 +171,8 @@ impl Account {
         }
     }
 
-    /// A reset to the end also drops what was popped and not acknowledged.
+    /// Drops the topic's pending retries, because a reset to the end also discards messages that were popped but not
+    /// acknowledged.
     pub(crate) fn skip_retries(&mut self, topic: Topic) {
         let is_skipped = |delivery: &Delivery| delivery.topic == topic && delivery.source == Source::Retry;
         self.debts.retain(|debt| !is_skipped(&debt.delivery) || debt.may_be_pulled);
@@ -175,7 +182,8 @@ impl Account {
         }
     }
 
-    /// Messages in queues expire. Those that waited inside the broker when the last segment was closed do not.
+    /// Drops the pending deliveries of expired messages. Retries that were still waiting in the broker at `closed_ms`,
+    /// when the last expired segment was closed, must survive.
     pub(super) fn expired(&mut self, log: &Log, closed_ms: i64) {
         let is_gone = |debt: &Debt| match debt.delivery.source {
             Source::Queue(position) => position.offset < log.bounds(debt.delivery.topic, position.queue).start,
@@ -192,7 +200,8 @@ impl Account {
         }
     }
 
-    /// Takes the messages of one response, which are invisible until `until_ms` at least.
+    /// Checks and records the messages of one response, and returns their leases. The messages are invisible at least
+    /// until `until_ms`.
     pub(crate) fn received(
         &mut self,
         log: &Log,
@@ -219,7 +228,8 @@ impl Account {
         Ok(leases)
     }
 
-    /// Copies of a message look alike, so this takes the debt whose removal demands the least of the broker.
+    /// Removes the pending delivery that matches `delivery`, or fails if none is due. Copies of a message are
+    /// indistinguishable, so this picks the match that leaves the weakest requirement on the broker.
     fn take_debt(&mut self, log: &Log, delivery: Delivery, now_ms: i64) -> Result<Debt, Fault> {
         let wrong = |symptom, why: &str| self.fault(symptom, format!("received {delivery}, {why}"));
         let Some(topic) = log.topic_of(delivery.id) else { return wrong(Symptom::Misdelivered, "which nobody sent") };
@@ -241,7 +251,8 @@ impl Account {
         self.history.iter().filter(|delivery| delivery.id == id).count()
     }
 
-    /// All that is owed earlier in the same queue must have a lease from `first_serial` on.
+    /// Checks that no earlier message of the queue was passed over: each one still required must have a lease with a
+    /// serial of at least `first_serial`.
     fn check_order(&self, delivery: Delivery, first_serial: usize) -> Result<(), Fault> {
         let Source::Queue(Position { queue, offset }) = delivery.source else { return Ok(()) };
         let is_earlier = |debt: &&Debt| offset_in(&debt.delivery, delivery.topic, queue).is_some_and(|at| at < offset);
@@ -269,7 +280,7 @@ impl Account {
             }
             (Some(_), ..) | (_, Verdict::Ignore, _) => {}
             (_, Verdict::Ack | Verdict::DeadLetter, Some(index)) => drop(self.debts.remove(index)),
-            // It may settle a later delivery of the same message, or nothing.
+            // A request with a stale handle may acknowledge a later delivery of the same message, or have no effect.
             (_, Verdict::Ack | Verdict::DeadLetter, None) => self.doubt(|debt| debt.delivery.id == id),
             _ if lease.until_ms.is_none() => {
                 self.debts.retain(|debt| debt.lease != Some(lease.serial));
@@ -287,7 +298,7 @@ impl Account {
         Ok(())
     }
 
-    /// A message has appeared in the group's dead-letter topic.
+    /// Records that a message appeared in the group's dead-letter topic, and fails if nothing justifies that.
     pub(crate) fn dead_lettered(&mut self, id: Id) -> Result<(), Fault> {
         if let Some((must, may @ 1..)) = self.dead_letters.get_mut(&id) {
             (*must, *may) = (must.saturating_sub(1), *may - 1);
@@ -301,7 +312,7 @@ impl Account {
         Ok(())
     }
 
-    /// Fails while the group is owed something that it can reach.
+    /// Fails if a required retry, delivery from a readable queue, or dead letter is outstanding.
     pub(crate) fn check_drained(&self, log: &Log) -> Result<(), Fault> {
         let is_reachable = |debt: &&Debt| match debt.delivery.source {
             Source::Queue(position) => position.queue < log.readable_queues(debt.delivery.topic),
@@ -316,7 +327,8 @@ impl Account {
         }
     }
 
-    /// The lag is the number of debts. What a kill repeats adds to it, until the group `is_drained`.
+    /// Checks the `reported` lag against the number of pending deliveries. Duplicates after a kill may add to the lag,
+    /// unless the group `is_drained`.
     pub(crate) fn check_lag(&self, reported: usize, is_drained: bool) -> Result<(), Fault> {
         let least = self.debts.iter().filter(|debt| debt.is_certain).count();
         let most = if is_drained { least } else { self.debts.len() };

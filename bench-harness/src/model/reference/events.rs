@@ -1,13 +1,13 @@
-//! What clients observe, and what the model concludes from it. Times are ms since the epoch.
+//! The types for client observations and for the violations that the model finds. Times are Unix milliseconds.
 use crate::model::ops::{Topic, Verdict};
 use std::fmt::{self, Display, Formatter};
 
 /// The number of a message, which is also its body.
 pub(crate) type Id = usize;
 
-/// A message is a dead letter when it fails after so many retries.
+/// A message is dead-lettered when it fails again after this many retries.
 pub(crate) const RETRIES_MAX: u32 = 2;
-/// The model draws no conclusion from times that are closer than this.
+/// Timing tolerance: the model assumes no order between times that are closer than this.
 pub(crate) const CLOCK_SLACK_MS: i64 = 250;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ pub(crate) struct Delivery {
     pub(crate) source: Source,
 }
 
-/// A consumer's right to settle one delivery.
+/// A delivery that a consumer holds, and may acknowledge, retry or extend.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lease {
     pub(super) serial: usize,
@@ -47,7 +47,8 @@ pub(crate) struct Lease {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settlement {
-    /// What the client did. It may be another verdict than the sequence asked for, since no client has all of them.
+    /// The action that the client took. It may differ from the one in the sequence, because not every client supports
+    /// every action.
     pub(crate) verdict: Verdict,
     /// After `Fail` and `Extend`, the earliest time of the next delivery.
     pub(crate) again_ms: i64,

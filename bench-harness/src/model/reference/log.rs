@@ -4,22 +4,23 @@ use crate::model::ops::{QUEUES_MAX, Topic};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// What the broker has promised about a message.
+/// The broker's guarantee about when a sent message appears in its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Promise {
-    /// Every read sees it from now on.
+    /// The message must be visible to every later read.
     Visible,
-    /// It appears at this time or later.
+    /// The message must appear, but not before this time.
     Due(i64),
-    /// It was recalled when it was about to be delivered.
+    /// The message may or may not appear, because its recall raced with its delivery.
     Either,
-    /// It must not appear, for this reason.
+    /// The message must not appear, for the given reason.
     Withheld(&'static str),
 }
 
 struct Message {
     topic: Topic,
-    /// Unknown if the gateway chooses it, or if it is removed while the message waits.
+    /// The expected queue. `None` if the gateway chooses the queue, or if the queue is removed before the message is
+    /// delivered.
     queue: Option<u32>,
     promise: Promise,
     is_stored: bool,
@@ -46,7 +47,7 @@ impl Log {
         self.topics.keys().copied().collect()
     }
 
-    /// 0 for a topic that does not exist.
+    /// Returns the topic's number of readable queues, or 0 if it does not exist.
     pub(crate) fn readable_queues(&self, topic: Topic) -> u32 {
         self.topics.get(&topic).map_or(0, |queues| queues.readable)
     }
@@ -103,7 +104,7 @@ impl Log {
         };
     }
 
-    /// A kill may repeat the timers, delays and commits that were due.
+    /// Records a kill, after which timer, delayed and committed messages that were already due may be stored again.
     pub(super) fn killed(&mut self, now_ms: i64) {
         for message in &mut self.messages {
             message.may_repeat |= match message.promise {
@@ -134,7 +135,7 @@ impl Log {
         }
     }
 
-    /// Fails if one of the selected messages is promised and has not appeared.
+    /// Fails if a selected message must appear in its topic but has not.
     pub(crate) fn check_stored(&self, selects: impl Fn(Id, Promise) -> bool) -> Result<(), Fault> {
         for (id, message) in self.messages.iter().enumerate() {
             let symptom = match message.promise {

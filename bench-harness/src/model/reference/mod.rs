@@ -31,7 +31,7 @@ impl Model {
         change(&mut self.accounts[group as usize], &self.log)
     }
 
-    /// The next entry of a queue has appeared.
+    /// Checks and records the next entry found in a queue.
     pub(crate) fn stored(&mut self, topic: Topic, queue: u32, entry: Entry, now_ms: i64) -> Result<(), Fault> {
         let delivery = self.log.append(topic, queue, entry, now_ms)?;
         self.accounts.iter_mut().for_each(|account| account.stored(delivery));
@@ -43,7 +43,7 @@ impl Model {
         self.accounts.iter_mut().for_each(|account| account.topic_deleted(topic, now_ms));
     }
 
-    /// The log now begins at `start`. Nothing below that was written after `closed_ms`.
+    /// Records that the log expired up to offset `start`. No expired record was written after `closed_ms`.
     pub(super) fn expired(&mut self, start: u64, closed_ms: i64) {
         self.log.start = start;
         self.accounts.iter_mut().for_each(|account| account.expired(&self.log, closed_ms));

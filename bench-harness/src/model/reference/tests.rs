@@ -1,4 +1,4 @@
-//! Histories that the model must reject, each beside the one that it must accept.
+//! Tests the reference model with invalid histories and their valid counterparts.
 use super::Symptom::*;
 use super::*;
 use crate::model::ops::{Mode, Offsets, Verdict};
@@ -39,7 +39,7 @@ impl History {
         h
     }
 
-    /// The group has received message 0, and settled it so.
+    /// A history in which the group has received message 0 and applied `verdict` to it.
     fn after(mode: Mode, verdict: Verdict) -> Self {
         let mut h = History::new(mode, 1);
         assert_eq!((h.receive(&[first(0)]), h.settle(0, verdict, None)), (None, None));

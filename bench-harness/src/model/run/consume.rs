@@ -7,11 +7,12 @@ use crate::model::subject::{Addresses, INVISIBLE_MS};
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 
-/// Outlasts the sequence.
+/// An invisible time that outlasts the sequence.
 const LONG_HOLD_MS: i64 = 3_600_000;
-/// After a kill, an ordered queue may stay blocked for this long even though its batch was acknowledged.
+/// The long invisible time of ordered consumers. It is kept small because, after a kill, an ordered queue may stay
+/// blocked for this long even though its batch was acknowledged.
 const LONG_ORDERED_HOLD_MS: i64 = 6000;
-/// The most receives from one topic in one round of a drain.
+/// Maximum number of receives from one topic in one pass of a drain.
 const RECEIVES_MAX: usize = 16;
 
 /// The only consumer of a group.
@@ -30,7 +31,8 @@ impl Member {
         self.consumer.reconnect(addresses)
     }
 
-    /// After a deletion or a reset, a pull client drops the topic's queues. Other clients go on to use stale handles.
+    /// Handles a topic deletion or an offset reset. A pull consumer drops the messages that it holds from the topic's
+    /// queues; other consumers keep their stale handles.
     pub(super) fn forget(&mut self, topic: Topic) {
         self.consumer.forget(topic);
         if self.mode == Mode::Pull {
@@ -71,7 +73,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the number of messages.
+    /// Receives up to `most` messages, checks them against the model, and returns their number.
     pub(super) fn receive(&mut self, group: Group, topic: Topic, most: u32, hold: Hold) -> Result<usize, Stop> {
         self.heartbeat(group, Some(topic))?;
         let (mode, queues) = (self.member(group).mode, self.model.log.readable_queues(topic));
@@ -112,7 +114,8 @@ impl Run<'_> {
             if matches!(settlement.verdict, Verdict::Fail | Verdict::Extend) {
                 self.horizon_ms = self.horizon_ms.max(settlement.again_ms);
             }
-            // A message with a long hold would not return in time, so it waits for another verdict.
+            // An ignored message with a long invisible time would not be redelivered during the run, so keep it for a
+            // later verdict.
             let is_kept = settlement.verdict == Verdict::Ignore && lease.until_ms > Some(self.horizon_ms);
             if is_kept || settlement.verdict == Verdict::Extend {
                 self.member(group).held.push((lease, handle));
@@ -121,7 +124,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// One round: acknowledges all that can be received now. The inner result is what is still missing.
+    /// Receives and acknowledges all currently available messages. The inner result is an error if the model expects
+    /// more.
     pub(super) fn drain(&mut self, group: Group) -> Result<Result<(), Fault>, Stop> {
         self.settle(group, &[Verdict::Ack])?;
         for topic in self.topics_of(group) {
@@ -159,7 +163,7 @@ impl Run<'_> {
             }
         } else {
             self.admin.reset_to_time(group, topic, if to == ResetTo::End { -1 } else { 0 })?;
-            // A timer may have moved the end during the request.
+            // A timer message may have been appended during the request, moving a queue's end.
             self.audit(topic)?;
         }
         let mut positions = Vec::new();

@@ -14,14 +14,14 @@ use std::fmt::Display;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// The pause between two looks at a condition.
+/// The polling interval when waiting for a condition.
 const ROUND: Duration = Duration::from_millis(500);
-/// How long after its time a wrong delivery is still looked for. A revival takes up to 2 s.
+/// How long to keep watching for wrong deliveries after the last due time. Reviving a popped message takes up to 2 s.
 const AFTERMATH_MS: i64 = 2500;
 
 #[derive(Clone, Copy)]
 pub(super) struct Options {
-    /// How long the broker may take for something that is due.
+    /// How long to wait for an expected event after it is due.
     pub(super) patience: Duration,
     pub(super) traces: bool,
 }
@@ -59,7 +59,7 @@ pub(super) enum Outcome {
         deliveries: usize,
     },
     Failed(Failure),
-    /// A request failed, which an overloaded machine can cause too.
+    /// The run is inconclusive: a request failed, which an overloaded machine can cause too.
     Undecided(Failure),
 }
 
@@ -74,13 +74,14 @@ struct Run<'a> {
     members: BTreeMap<Group, Member>,
     /// How far the dead-letter queue of each group has been read.
     dead_letters: BTreeMap<Group, u64>,
-    /// The log offset and the time of the last roll, until its segments expire.
+    /// The new segment's start offset and the time of the last `Op::Roll`. Cleared by `Op::Expire`.
     rolled: Option<(u64, i64)>,
     /// When the last timer, delay or short invisible time ends.
     horizon_ms: i64,
 }
 
-/// Fails only if the subject does not start.
+/// Runs a sequence against `subject`. Returns an error only if the first start or connection fails; violations are part
+/// of the outcome.
 pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Options) -> Result<Outcome, BenchError> {
     let addresses = subject.start(sequence.shards)?;
     let mut run = Run {
@@ -148,7 +149,8 @@ impl Run<'_> {
 
     fn perform(&mut self, op: &Op) -> Result<(), Stop> {
         self.trace(op);
-        // Not before every operation, so that some responses to checks come after the transaction's end.
+        // Serve transaction checks only before some operations, so that some responses arrive after their transaction
+        // has ended.
         if matches!(op, Op::Send { .. } | Op::Topic(..)) {
             self.producer.serve_checks()?;
         }
@@ -196,8 +198,8 @@ impl Run<'_> {
         self.audit_all()
     }
 
-    /// Repeats `look` until its inner result is no fault. Patience is counted in rounds that the broker has responded
-    /// to, so it grows with the machine's load.
+    /// Repeats `look` until its inner result is `Ok`. The timeout is counted in completed polls rather than elapsed
+    /// time, so it grows with the machine's load.
     fn eventually(&mut self, mut look: impl FnMut(&mut Self) -> Result<Result<(), Fault>, Stop>) -> Result<(), Stop> {
         let until_due = Duration::from_millis((self.horizon_ms - now_ms()).max(0) as u64);
         for _ in 0..(until_due + self.options.patience).div_duration_f64(ROUND) as u64 {
@@ -210,7 +212,8 @@ impl Run<'_> {
         Ok(look(self)??)
     }
 
-    /// Ends every sequence: all that is owed arrives, every lag returns to 0, and then nothing else arrives.
+    /// Runs the final checks of every sequence: all expected messages arrive, every lag returns to 0, and then nothing
+    /// else arrives.
     fn finish(&mut self) -> Result<(), Stop> {
         self.trace("the end: commit, restore queues and drain");
         while self.decide(Decision::Commit)? {}

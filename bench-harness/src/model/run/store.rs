@@ -36,7 +36,7 @@ impl Run<'_> {
         }
         self.producer.send(&messages)?;
         if kind == SendKind::OneWay {
-            // Without a response, only the audit shows when the broker has taken them.
+            // One-way sends get no response, so poll the queues until the messages are stored.
             return self.eventually(|run| {
                 run.audit(topic)?;
                 Ok(run.model.log.check_stored(|id, _| id >= messages[0].id))
@@ -46,13 +46,14 @@ impl Run<'_> {
         Ok(self.model.log.check_stored(|_, promise| promise == Promise::Visible)?)
     }
 
-    /// Returns whether a transaction was open.
+    /// Commits or rolls back the oldest open transaction. Returns whether there was one.
     pub(super) fn decide(&mut self, decision: Decision) -> Result<bool, Stop> {
         let decided = self.producer.decide(decision)?;
         Ok(decided.inspect(|id| self.model.log.decide(*id, decision != Decision::Rollback)).is_some())
     }
 
-    /// Reads the new entries of a topic, on another connection than the producer's.
+    /// Reads a topic's new queue entries and checks them against the model. Uses the admin connection, not the
+    /// producer's.
     pub(super) fn audit(&mut self, topic: Topic) -> Result<(), Stop> {
         for id in 0..QUEUES_MAX {
             let (queue, known) = (Queue::of(topic, id), self.model.log.bounds(topic, id).end);

@@ -67,7 +67,7 @@ impl Consumer {
         Ok(Self { client, topic: topic.into(), filter: FilterExpression::new(FilterType::Tag, "*") })
     }
 
-    /// Receives, without acknowledging, until `enough` holds for the bodies that came.
+    /// Receives messages, without acknowledging them, until `enough` accepts the bodies received so far.
     async fn receive(&self, invisible: Duration, enough: impl Fn(&[String]) -> bool) -> Result<Vec<MessageView>> {
         let begun = Instant::now();
         let mut received = Vec::new();
@@ -89,7 +89,7 @@ impl Consumer {
     }
 }
 
-/// The body is larger than HTTP/2's initial window.
+/// Sends and receives a normal message whose body is larger than HTTP/2's initial window.
 async fn normal(name: String) -> Result<()> {
     let (consumer, producer) = (Consumer::start(&name, &name).await?, producer(&name).await?);
     let body: Vec<u8> = (0..=250).cycle().take(300_000).collect();
@@ -172,7 +172,8 @@ async fn transaction(name: String) -> Result<()> {
     Ok(())
 }
 
-/// When the second message returns, the invisible time of the first has ended too.
+/// Checks that only the unacknowledged message is redelivered. By the time it is, the invisible time of the
+/// acknowledged message has ended too.
 async fn ack(name: String) -> Result<()> {
     let (consumer, producer) = (Consumer::start(&name, &name).await?, producer(&name).await?);
     for body in ["acknowledged", "left"] {
@@ -187,7 +188,8 @@ async fn ack(name: String) -> Result<()> {
     Ok(())
 }
 
-/// Message n has the property n, and the tags go red, green, blue. The last one matches.
+/// Sends six messages and checks which ones pass `filter`. Property `n` holds the message's number, and the tags cycle
+/// through red, green and blue. The filter must match the last message.
 async fn filtered(name: String, filter: FilterExpression, expected: &[&str]) -> Result<()> {
     let (consumer, producer) = (Consumer { filter, ..Consumer::start(&name, &name).await? }, producer(&name).await?);
     for n in 0..6 {
@@ -205,7 +207,7 @@ async fn filtered(name: String, filter: FilterExpression, expected: &[&str]) -> 
     Ok(())
 }
 
-/// A message that is never acknowledged returns twice. The receive that finds it for the fourth time makes it a dead letter.
+/// A message that is never acknowledged is redelivered twice. The fourth receive moves it to the dead-letter queue.
 async fn dead(name: String) -> Result<()> {
     let (consumer, producer) = (Consumer::start(&name, &name).await?, producer(&name).await?);
     let reader = Consumer::start(&format!("{name}-reader"), &format!("%DLQ%{name}")).await?;

@@ -20,7 +20,8 @@ fn resume(offset: i64) -> Event {
     Event::Resume { at_ms: 99_000, queue: 0, broker: 1, offset }
 }
 
-/// Messages 1 to 4: the first two acknowledged by broker 0 in epoch 3, the others by broker 1 in epoch 4; all consumed.
+/// A valid history of four messages, all consumed. Broker 0 acknowledged the first two in epoch 3, and broker 1 the
+/// others in epoch 4.
 fn good() -> (Vec<Event>, Vec<Replica>) {
     let events = vec![
         Event::Master { at_ms: 1, epoch: 3, broker: 0 },
@@ -36,7 +37,7 @@ fn good() -> (Vec<Event>, Vec<Replica>) {
     (events, vec![replica; 3])
 }
 
-/// The violations of a history, as they are told.
+/// Returns the descriptions of the violations in a history.
 fn told(events: &[Event], replicas: &[Replica]) -> Vec<String> {
     let verdict = check(events, replicas, 1, &ALL_ACK);
     assert_eq!(verdict.violations as usize, verdict.told.len());
@@ -80,17 +81,17 @@ fn another_message_in_its_place_is_a_loss() {
 
 #[test]
 fn two_masters_of_one_epoch_are_seen_each_way() {
-    // By what the broker says of itself.
+    // Detected from the epoch that the broker reports.
     let (mut events, replicas) = good();
     events[4] = acknowledged(3, 1, 3, 2, 200);
     let by_word = told(&events, &replicas);
     assert!(by_word.len() == 1 && by_word[0].contains("{0, 1} were masters of epoch 3"), "{by_word:?}");
-    // By the place in the log.
+    // Detected from the epoch that contains the message's log offset.
     let (mut events, replicas) = good();
     events[4] = acknowledged(3, 0, 3, 2, 200);
     let by_place = told(&events, &replicas);
     assert!(by_place.len() == 1 && by_place[0].contains("{0, 1} were masters of epoch 4"), "{by_place:?}");
-    // By the controllers.
+    // Detected from the master that the controllers named.
     let (mut events, replicas) = good();
     events.push(Event::Master { at_ms: 3, epoch: 4, broker: 2 });
     let by_controller = told(&events, &replicas);
@@ -147,7 +148,7 @@ fn a_consumer_goes_back_within_its_window_only() {
         events.extend_from_slice(more);
         check(&events, &replicas, 1, &ALL_ACK)
     };
-    // 3 was committed 20 s before the last commit, 4 no more than 10 s.
+    // Offset 3 was first committed 20 s before the last commit, and offset 4 only 10 s before it.
     let steps = (10..30).map(|second| commit(second * 1000, if second < 20 { 3 } else { 4 }));
     let commits: Vec<Event> = steps.chain([commit(30_000, 5)]).collect();
     let within = with(&[&commits[..], &[resume(3), pulled(&[(3, 4)])]].concat());
@@ -156,12 +157,12 @@ fn a_consumer_goes_back_within_its_window_only() {
     assert!(beyond.violations == 1 && beyond.told[0].contains("resumed at 2"), "{beyond:?}");
     let forgotten = with(&[&commits[..], &[resume(-1)]].concat());
     assert!(forgotten.violations == 1 && forgotten.told[0].contains("resumed at -1"), "{forgotten:?}");
-    // An hour in which nothing could be committed is no time.
+    // An outage of an hour without commits does not use up the window.
     let outage: Vec<Event> = [commit(1000, 3), commit(3_601_000, 4)].to_vec();
     assert_eq!(with(&[&outage[..], &[resume(0)]].concat()).violations, 0);
-    // What was forgotten once is not missed again.
+    // Commits lost at one resume are not expected at the next.
     assert_eq!(with(&[&commits[..], &[resume(3), commit(99_500, 4), resume(3)]].concat()).violations, 0);
-    // Without a new connection it does not go back at all.
+    // On the same connection, a consumer must never receive an earlier offset.
     let back = with(&[pulled(&[(2, 3)])]);
     assert!(back.violations == 1 && back.told[0].contains("offset 2 after 3"), "{back:?}");
 }

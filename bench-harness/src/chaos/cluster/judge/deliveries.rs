@@ -1,14 +1,15 @@
-//! A timer, a delayed message or a transaction must reach its topic once, or never, as the delivery model says.
+//! Checks that each timer, delayed or transactional message reaches its topic exactly once or never, as the reference
+//! model requires.
 use super::timeline::Timeline;
 use super::{Excuse, Judge};
 use crate::chaos::cluster::operation::{Action, Operation, Workload};
 use crate::model::ops::Topic;
 use crate::model::reference::{Entry, Fault, Model, Promise, Symptom};
 
-/// The model stops at its first fault, so each message gets a model of its own, with this topic.
+/// The topic used in the reference model. The model stops at its first violation, so each message gets its own model.
 const TOPIC: Topic = Topic::Orders;
 
-/// Judges the history of one message.
+/// Checks the history of one message.
 pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     let (timeline, sent) = (judge.timeline, history[0]);
     if !matches!(sent.action, Action::Send | Action::SendBack) {
@@ -42,13 +43,14 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
 }
 
 fn may_repeat(timeline: &Timeline<'_>, sent: &Operation, ended: Option<&Operation>, copy: &Operation) -> bool {
-    // A commit that its first master has acknowledged is no longer in flight.
+    // A commit acknowledged in the same epoch as its half message is no longer in flight.
     let is_settled = ended.is_some_and(|end| end.call.epoch == sent.call.epoch);
     timeline.is_in_crash(copy) && !is_settled
 }
 
-/// Release 42f71ec saves the progress of timers only in whole slots. And its shutdown writes the last op message without
-/// waiting for the commits in progress, so those can be stored and yet stay open.
+/// Returns the reason to tolerate a duplicate delivery, if an upgrade explains it. Release 42f71ec saves timer progress
+/// only in whole slots. Its shutdown also writes the last op message without waiting for commits in progress, so a
+/// transaction can be delivered and yet stay open.
 fn repeated_by_upgrade(timeline: &Timeline<'_>, history: &[&Operation], repeat: &Operation) -> Option<Excuse> {
     let mut at_older_master = history.iter().filter(|operation| timeline.spans_upgrade(operation, repeat));
     match repeat.workload {
@@ -64,7 +66,7 @@ fn repeated_by_upgrade(timeline: &Timeline<'_>, history: &[&Operation], repeat: 
     }
 }
 
-/// Gives the model the history up to the first delivery.
+/// Replays a message's history in the reference model, up to the first delivery.
 fn replay(history: &[&Operation]) -> Result<(), Fault> {
     let (mut model, sent) = (Model::new(), history[0]);
     let promise = match sent.workload {
@@ -77,7 +79,7 @@ fn replay(history: &[&Operation]) -> Result<(), Fault> {
         match operation.action {
             Action::Recall if operation.is_acknowledged() => model.log.recalled(id, done_ms),
             Action::Recall => is_owed = false,
-            // If the request is lost, the broker's check gets the same decision.
+            // The decision counts even if the request was lost, because a transaction check gets the same decision.
             Action::Commit | Action::Rollback => {
                 model.log.decide(id, operation.action == Action::Commit);
                 is_owed |= operation.is_acknowledged();

@@ -1,12 +1,12 @@
-//! A read of a key must return its last acknowledged value, or that of a later indeterminate change. A read confirms
-//! nothing, because a master shows changes before its slaves have them.
+//! Checks that each read of a key returns its last acknowledged value, or that of a later indeterminate change. A read
+//! does not prove a value durable, because a master shows changes before its slaves have them.
 use super::timeline::Timeline;
 use super::{Excuse, Judge};
 use crate::chaos::cluster::operation::{ABSENT, Action, Operation, RESET_PENDING, Workload};
 
 pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     let mut possible = vec![ABSENT];
-    // The changes, and the first read of each epoch.
+    // The operations to print with a violation: all changes, and the first read of each epoch.
     let mut evidence: Vec<&Operation> = Vec::new();
     for &operation in history {
         let value = operation.value.as_str();
@@ -29,7 +29,8 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     }
 }
 
-/// Release 42f71ec saves neither its locks nor the fact that a reset is pending. It does save the offset of the reset.
+/// Returns the reason to tolerate an unexpected `read`, if an upgrade explains it. Release 42f71ec saves neither queue
+/// locks nor the fact that an offset reset is pending. It does save the reset's offset.
 fn forgotten_in_upgrade(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> Option<Excuse> {
     let binding = earlier.iter().rposition(|change| change.action != Action::Read && change.is_acknowledged());
     let mut candidates = earlier[binding.unwrap_or(0)..].iter().filter(|change| timeline.spans_upgrade(change, read));

@@ -1,5 +1,5 @@
-//! A popped message comes again until it is acknowledged, but not while it is invisible, and not afterwards. The
-//! delivery model's accounts cannot judge this, because they need the response of every pop.
+//! Checks that a popped message is redelivered until it is acknowledged, but never while invisible or after the
+//! acknowledgement. The reference model cannot check this, because it needs the response to every pop.
 use super::{Excuse, Judge};
 use crate::chaos::cluster::operation::{Action, Operation, RETRY, Workload};
 use crate::model::reference::CLOCK_SLACK_MS;
@@ -10,7 +10,7 @@ fn is_within(operation: &Operation, pop: &Operation) -> bool {
     operation.call.done_ms + CLOCK_SLACK_MS < pop.due_ms
 }
 
-/// Judges the history of one message.
+/// Checks the history of one message.
 pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     let (timeline, sent) = (judge.timeline, history[0]);
     if sent.action != Action::Send {
@@ -27,22 +27,23 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
             _ if is_within(again, pop) => "was delivered again while it was invisible",
             _ => continue,
         };
-        // An unordered pop or a revival goes on if the slaves time out. An acknowledgement confirms all before it.
+        // An unordered pop or a revive proceeds even if replication times out. A successful ack proves that everything
+        // before it was replicated.
         let is_confirmed = ack.is_some_and(|ack| ack.call.epoch == pop.call.epoch);
         let was_in_flight = match again.call.epoch == pop.call.epoch {
             true => again.value == RETRY && sent.call.epoch < pop.call.epoch,
             false => !is_confirmed,
         };
         let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop);
-        // There are two copies from here on, which the history cannot tell apart.
+        // Stop checking: from here on the message has two copies, which the history cannot tell apart.
         return judge.violation_unless(is_excused.then_some(Excuse::InFlight), what, history);
     }
 }
 
-/// Judges the history of an ordered queue: a pop returns a message only together with all earlier unacknowledged ones,
-/// and only if no other pop holds them.
+/// Checks the history of an ordered queue. A pop may return a message only together with all earlier unacknowledged
+/// messages, and only if no other pop holds them.
 pub(super) fn check_order(judge: &mut Judge<'_>, history: &[&Operation]) {
-    // The send or the last pop of each message whose acknowledgement has not begun.
+    // For each message whose ack has not been sent yet: its latest pop, or else its send.
     let mut open = BTreeMap::<usize, &Operation>::new();
     for &operation in history {
         match operation.action {

@@ -1,23 +1,25 @@
-//! When the master changed and why, which decides what may have been repeated or lost.
+//! The times and causes of master changes, which determine the duplicates and losses that are tolerated.
 use crate::chaos::cluster::history::{Event, Impact};
 use crate::chaos::cluster::operation::{Operation, time_of_day};
 use std::ops::Range;
 
-/// What a client saw so shortly before a crash counts as in flight. Brokers log progress within 100 ms.
+/// An operation that completed at most this long before a crash counts as in flight. Brokers log their delivery
+/// progress within 100 ms.
 const IN_FLIGHT_MS: i64 = 250;
 /// The default of `timerPrecisionMs`.
 const TIMER_SLOT_MS: i64 = 1000;
-/// A violation also shows the faults that began so soon after its last operation.
+/// A violation report also lists the faults that began within this time after its last operation.
 const AFTERMATH_MS: i64 = 8000;
 
 #[derive(Default)]
 pub(super) struct Timeline<'a> {
     faults: Vec<(i64, &'a str)>,
-    /// From the start to the end of each unplanned fault that brought a new epoch.
+    /// The time span of each unplanned fault that led to a new epoch.
     crashes: Vec<Range<i64>>,
     /// The first epoch that began during an upgrade, and its master.
     upgrade: Option<(i32, usize)>,
-    /// From the start of the older master's last successful request to that epoch.
+    /// The time span from the start of the last successful request to the older release's master until the first
+    /// upgraded epoch.
     restart: Range<i64>,
 }
 
@@ -57,17 +59,18 @@ impl<'a> Timeline<'a> {
         self.upgrade == Some((after.epoch, after.broker)) && before.broker == after.broker && before.epoch < after.epoch
     }
 
-    /// Whether a timer may be of the slot that the older master was delivering when it stopped.
+    /// Whether a timer due at `due_ms` may belong to the slot that the older release's master was delivering when it
+    /// stopped.
     pub(super) fn is_in_last_slot(&self, due_ms: i64) -> bool {
         (self.restart.start - TIMER_SLOT_MS - IN_FLIGHT_MS..self.restart.end).contains(&due_ms)
     }
 
-    /// Whether a request to the older master failed when that stopped.
+    /// Whether a request to the older release's master failed at the time of its shutdown.
     pub(super) fn failed_in_restart(&self, operation: &Operation) -> bool {
         !operation.is_acknowledged() && operation.call.done_ms >= self.restart.start - IN_FLIGHT_MS
     }
 
-    /// The faults around a period, each with its time.
+    /// Returns the start time and report line of each fault in or near the given period.
     pub(super) fn context(&self, from_ms: i64, to_ms: i64) -> Vec<(i64, String)> {
         let first = self.faults.partition_point(|(at_ms, _)| *at_ms < from_ms).saturating_sub(1);
         let near = self.faults[first..].iter().take_while(|(at_ms, _)| *at_ms < to_ms + AFTERMATH_MS);

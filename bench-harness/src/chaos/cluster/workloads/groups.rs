@@ -6,7 +6,7 @@ use crate::chaos::cluster::operation::Action;
 use serde_json::json;
 use uringmq_proto::codes::{request, response};
 
-/// A group's value is its `retryMaxTimes`.
+/// The subscription group table. The value tracked for each group is its `retryMaxTimes`.
 pub(super) struct Groups;
 
 impl Table for Groups {
@@ -28,7 +28,7 @@ impl Table for Groups {
     }
 }
 
-/// The value is the mode and its `popShareQueueNum`.
+/// The message request mode table. The value tracked for each group is its mode and `popShareQueueNum`.
 pub(super) struct Modes;
 
 impl Table for Modes {

@@ -1,5 +1,5 @@
-//! Reads a queue to which the broker delivers waiting messages. It reads each offset once, so a message that it receives
-//! twice was stored twice.
+//! Reads a queue to which the broker delivers timer, delayed or transactional messages. Each offset is read once, so a
+//! message received twice was stored twice.
 use super::session::Session;
 use crate::chaos::cluster::operation::Action;
 use crate::support::peer::GROUP;
@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 #[derive(Default)]
 pub(super) struct Inbox {
     next: i64,
-    /// The messages that a drain waits for.
+    /// Ids of the messages that must arrive before the workload can finish.
     pub(super) awaited: BTreeSet<usize>,
 }
 
 impl Inbox {
-    /// Returns whether the queue is read to its end, and nothing is awaited.
+    /// Pulls and records the next messages. Returns whether the queue is exhausted and no message is outstanding.
     pub(super) fn read(&mut self, session: &mut Session, topic: &str) -> Option<bool> {
         let found = session.pull(GROUP, topic, self.next)?;
         for (offset, id) in &found {

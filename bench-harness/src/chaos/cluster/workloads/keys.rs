@@ -1,11 +1,12 @@
-//! Drives a table of keys. Each change follows a read of its key, so no change can hide the loss of an earlier one.
+//! A generic workload for a key-value table. Each change follows a read of its key, so no change can hide the loss of
+//! an earlier one.
 use super::Client;
 use super::session::Session;
 use crate::chaos::cluster::operation::{ABSENT, Action};
 use std::fmt::Display;
 
-/// For each key, one visit in so many changes it. The quiet keys must last through several faults, and reach new
-/// replicas with the tables.
+/// The average number of reads per change, for each key. The rarely changed keys must survive several faults, and reach
+/// new replicas when whole tables are copied.
 const VISITS_PER_CHANGE: [u32; 6] = [1, 1, 30, 1, 1, 200];
 pub(super) const KEYS: usize = VISITS_PER_CHANGE.len();
 
@@ -18,19 +19,20 @@ pub(super) trait Table {
     fn prepare(&mut self, _: &mut Session) -> Option<()> {
         Some(())
     }
-    /// `Some(None)` if the key does not exist.
+    /// Reads a key. Returns `Some(None)` if it does not exist, and `None` if a request fails.
     fn read(&mut self, session: &mut Session, key: usize) -> Option<Option<Self::Value>>;
-    /// The change is the last request that this sends, and is returned whatever its outcome. `None` if it sent none.
+    /// Attempts a change to a key, and returns it whether or not it succeeded. The change must be the last request
+    /// sent. Returns `None` if no change was sent.
     fn change(&mut self, session: &mut Session, key: usize, old: Option<Self::Value>) -> Option<Change<Self::Value>>;
 }
 
 pub(super) struct Keys<T: Table> {
     table: T,
     key: usize,
-    /// What this step has read.
+    /// The result of reading `key` in the current step.
     read: Option<Option<T::Value>>,
     was_changed: [bool; KEYS],
-    /// Since the last `produce`.
+    /// Whether each key has been read since the last `produce`.
     was_read: [bool; KEYS],
 }
 

@@ -8,22 +8,22 @@ use serde_json::json;
 use uringmq_proto::body::lock::LockBatchResponse;
 use uringmq_proto::codes::request;
 
-/// Of the topic and the group.
+/// The name of both the topic and the consumer group.
 const NAME: &str = "Locks";
 const HELD: &str = "held";
-/// For each queue, one visit in so many unlocks it.
+/// The average number of visits per unlock, for each queue.
 const VISITS_PER_UNLOCK: [u32; 4] = [2, 2, 2, 60];
 const QUEUES: usize = VISITS_PER_UNLOCK.len();
-/// A lock lasts 60 s. One that is older than this is not relied on.
+/// The age up to which a lock must still be held. Locks expire after 60 s.
 const TRUSTED_MS: i64 = 55_000;
-/// A refusal that takes longer may mean that the slaves did not confirm the grant.
+/// A lock refusal that takes longer than this may mean that the lock was granted but not confirmed by the slaves.
 const PROMPT_MS: i64 = 500;
 
 #[derive(Default)]
 struct Queue {
-    /// The clients that may hold it.
+    /// The clients that may hold the queue's lock.
     clients: Vec<usize>,
-    /// When its holder asked for it, unless that has begun to unlock it.
+    /// When the current holder requested the lock. Cleared when unlocking begins.
     granted_ms: Option<i64>,
 }
 
@@ -43,7 +43,8 @@ fn lock(session: &mut Session, key: usize, client: usize) -> Option<bool> {
     Some(!uringmq_proto::body::parse::<LockBatchResponse>(&response.body).ok()?.lock_ok_mq_set.is_empty())
 }
 
-/// For a queue that should be free. A refusal counts only if it is prompt, and lies between two confirmed sends.
+/// Locks a queue that should be free, with retries. A refusal yields `Some(false)` only if it is prompt and lies
+/// between two replicated sends; otherwise the outcome is unknown (`None`).
 fn insist(session: &mut Session, key: usize, client: usize) -> Option<bool> {
     // The second request is a renewal, which must not succeed before the grant is confirmed.
     if lock(session, key, client)? || lock(session, key, client)? {
@@ -95,7 +96,7 @@ impl Client for Locks {
 
     fn produce(&mut self, session: &mut Session) -> Option<()> {
         let queue = &mut self.queues[self.key];
-        // After a failed request the lock stays, so that the next master is asked for it.
+        // Keep the lock after a failed request, to check that the next master has it.
         let is_due = session.last.failure.is_none() && fastrand::u32(..VISITS_PER_UNLOCK[self.key]) == 0;
         if is_due && queue.granted_ms.is_some() { queue.unlock(session, self.key) } else { Some(()) }
     }

@@ -10,7 +10,7 @@ use uringmq_proto::headers::admin::ResetConsumerOffset;
 use uringmq_proto::headers::offset::{QueryConsumerOffset, UpdateConsumerOffset};
 
 const TOPIC: &str = "Offsets";
-/// Resets go to the first so many offsets, and commits to the next so many.
+/// Resets use offsets in `0..SPAN`, and commits use offsets in `SPAN..2 * SPAN`.
 const SPAN: i64 = 31;
 
 pub(super) struct Offsets;
@@ -26,7 +26,7 @@ impl fmt::Display for Offset {
     }
 }
 
-/// Returns whether the broker has ignored it because of a reset.
+/// Commits an offset, and returns whether the broker ignored the commit because a reset is pending.
 fn commit(session: &mut Session, consumer_group: &str, commit_offset: i64) -> Option<bool> {
     let header = UpdateConsumerOffset { consumer_group, topic: TOPIC, queue_id: 0, commit_offset };
     let response = session.change(request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"")?;
@@ -51,10 +51,11 @@ impl Table for Offsets {
         }
         let offset = field(&found, "offset").ok()?;
         if offset < SPAN {
-            // An indeterminate deletion may have removed only the group.
+            // Recreate the group: a failed deletion may have removed it but left its offset.
             session.put_group(consumer_group, RETRIES)?;
         }
-        // A master that forgets a pending reset lets a running consumer's next commit undo it.
+        // Probe for the pending reset with a commit. If a master loses that flag, a running consumer's next commit
+        // undoes the reset.
         Some(Some(Offset { offset, is_reset_pending: offset < SPAN && commit(session, consumer_group, offset)? }))
     }
 

@@ -1,5 +1,5 @@
-//! Sends, pops and acknowledges the messages of one queue. It pops again before it acknowledges, as a rival consumer
-//! would, so receipt handles are open at every fault.
+//! Sends, pops and acknowledges the messages of one queue. The client pops again before it acknowledges, as a competing
+//! consumer would, so that receipt handles are outstanding at every fault.
 use super::Client;
 use super::requests::RETRIES;
 use super::session::Session;
@@ -14,9 +14,9 @@ use uringmq_proto::names;
 use uringmq_proto::receipt::{Receipt, Source};
 
 const INVISIBLE_MS: i64 = 6000;
-/// Longer than the replacement of a silent master takes.
+/// The invisible time of ordered pops, which outlasts the failover from an unresponsive master.
 const ORDERED_INVISIBLE_MS: i64 = 25_000;
-/// One unordered message in so many is not acknowledged the first time, and must be revived.
+/// One in this many unordered messages is not acknowledged on its first delivery, so the broker must revive it.
 const ABANDON_EVERY: usize = 8;
 
 struct Held {
@@ -26,10 +26,11 @@ struct Held {
 }
 
 pub(super) struct Pops {
-    /// Of the topic and the group.
+    /// The name of both the topic and the consumer group.
     name: &'static str,
     is_ordered: bool,
-    /// Changes when a pop has returned messages, so a pop whose response was lost does not block its queue.
+    /// The `attemptId` of ordered pops. It changes only after a pop returns messages, so that a lost response does not
+    /// block the queue.
     attempt: usize,
     held: VecDeque<Held>,
     awaited: BTreeSet<usize>,

@@ -9,7 +9,7 @@ use uringmq_proto::headers::admin::DeleteSubscriptionGroup;
 use uringmq_proto::headers::pull::PullMessage;
 use uringmq_proto::message::{parse_offset_id, prop, push_property};
 
-/// The topic of messages that nobody reads.
+/// A topic for messages that are never consumed.
 pub(super) const SCRATCH: &str = "Scratch";
 /// The default of a group's `retryMaxTimes`.
 pub(super) const RETRIES: usize = 16;
@@ -32,7 +32,7 @@ impl Session {
         self.change(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], config.as_bytes()).map(drop)
     }
 
-    /// Also deletes its offsets.
+    /// Deletes a subscription group and its consumer offsets.
     pub(super) fn delete_group(&mut self, group_name: &str) -> Option<()> {
         let header = DeleteSubscriptionGroup { group_name, clean_offset: true };
         self.change(request::DELETE_SUBSCRIPTIONGROUP, &header.ext(), b"").map(drop)
@@ -63,7 +63,7 @@ impl Session {
         self.send(SCRATCH, 0, &[]).map(|_| self.has_unconfirmed = false)
     }
 
-    /// The queue offsets and numbers of some messages from `offset` on.
+    /// Pulls up to 32 messages from `offset`, and returns the queue offset and id of each.
     pub(super) fn pull(&mut self, group: &str, topic: &str, offset: i64) -> Option<Vec<(i64, usize)>> {
         let ask = PullAsk { queue: 0, offset, max_msgs: 32, hold: false };
         let header = PullMessage { consumer_group: group, ..ask.header(topic) };

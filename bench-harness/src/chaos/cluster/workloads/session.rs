@@ -1,8 +1,8 @@
 //! A workload's connection to the master.
 //!
-//! The judges rely on two properties. A session never returns to an older epoch, so every read goes to a master that
-//! must have all of the session's acknowledged changes. And it waits for a response as long as the epoch lasts, so a
-//! request that it has abandoned cannot overtake a later one.
+//! The checkers rely on two properties. A session never returns to an older epoch, so every read goes to a master that
+//! must have all of the session's acknowledged changes. A session also waits for a response as long as the epoch lasts,
+//! so an abandoned request cannot take effect after a later one.
 use super::Shared;
 use crate::chaos::cluster::history::Event;
 use crate::chaos::cluster::operation::{Action, Call, Operation, Workload, time_of_day};
@@ -21,7 +21,7 @@ use uringmq_security::signature::Credentials;
 
 /// How often a waiting session looks for a new epoch.
 const POLL: Duration = Duration::from_millis(250);
-/// How long it goes on with a deposed master, which must acknowledge nothing that its successor lacks.
+/// How long a session keeps using a deposed master, to check that it acknowledges nothing that its successor lacks.
 const LINGER: Duration = Duration::from_millis(500);
 
 pub(super) struct Session {
@@ -34,7 +34,7 @@ pub(super) struct Session {
     /// The latest request.
     pub(super) last: Call,
     pub(super) last_failure: String,
-    /// The master may have records that are not confirmed yet, and so hidden from pulls.
+    /// Whether the master may have records that the slaves have not confirmed, and that pulls therefore do not return.
     pub(super) has_unconfirmed: bool,
 }
 
@@ -66,7 +66,8 @@ impl Session {
             || is_deposed && self.deposed.get_or_insert_with(Instant::now).elapsed() > LINGER
     }
 
-    /// Keeps the connection, or opens one to the master that the controllers name, once that has taken its role.
+    /// Keeps the current connection, or connects to the master that the controllers name. Returns `None` until that
+    /// broker has assumed the role.
     pub(super) fn connect(&mut self) -> Option<()> {
         if self.link.is_some() && !self.must_leave() {
             return Some(());
@@ -100,7 +101,7 @@ impl Session {
         }
     }
 
-    /// Returns the response if it is a replicated success, or has one of the `expected` codes.
+    /// Sends a request. Returns the response if it reports a replicated success, or has one of the `expected` codes.
     pub(super) fn call(&mut self, code: i32, ext: &Fields<'_>, body: &[u8], expected: &[i32]) -> Option<OwnedCommand> {
         self.last.begun_ms = now_ms();
         let outcome = self.exchange(code, ext, body).and_then(|response| match refusal(&response) {
@@ -133,7 +134,8 @@ impl Session {
         second
     }
 
-    /// The body of the response. It is null if it is empty, or if the code is one of `absent`.
+    /// Sends a request and returns the JSON response body, or null if it is empty. `absent` lists the response codes
+    /// that mean "not found" and are not failures.
     pub(super) fn query(&mut self, code: i32, ext: &Fields<'_>, absent: &[i32]) -> Option<Json> {
         let response = self.call(code, ext, b"", absent)?;
         if response.body.is_empty() { Some(Json::Null) } else { uringmq_proto::body::parse(&response.body).ok() }
@@ -144,7 +146,7 @@ impl Session {
         self.link.as_mut().map(|link| std::mem::take(&mut link.checks)).unwrap_or_default()
     }
 
-    /// Makes the latest request indeterminate, whatever its code was.
+    /// Marks the latest request as indeterminate, regardless of its response code.
     pub(super) fn doubt(&mut self, why: &str) {
         self.last.failure.get_or_insert_with(|| why.to_owned());
     }

@@ -16,9 +16,9 @@ use uringmq_proto::names;
 
 const TIMERS: &str = "Timers";
 const DELAYS: &str = "Delays";
-/// The most new topics whose timers are not due yet.
+/// Maximum number of new topics whose timers are not due yet.
 const NEW_TOPICS_MAX: usize = 4;
-/// A new topic whose timer is so late no longer holds up a drain. The judge reports the loss.
+/// The final drain stops waiting for a new topic's timer once it is this late. The checker then reports it as lost.
 const OVERDUE_MS: i64 = 30_000;
 
 fn send_timer(session: &mut Session, topic: &str, id: usize, due_ms: i64) -> Option<OwnedCommand> {
@@ -26,7 +26,7 @@ fn send_timer(session: &mut Session, topic: &str, id: usize, due_ms: i64) -> Opt
     session.record(Action::Send, id, topic, due_ms).and(sent)
 }
 
-/// Every third timer is recalled in the next step.
+/// Sends timer messages, and recalls every third one in the next step.
 #[derive(Default)]
 pub(super) struct Timers {
     inbox: Inbox,
@@ -57,10 +57,10 @@ impl Client for Timers {
     }
 }
 
-/// Each timer has a topic that is created just before it, and deleted after its delivery.
+/// Sends each timer message to a topic that is created just before the send and deleted after the delivery.
 #[derive(Default)]
 pub(super) struct NewTopicTimers {
-    /// Each with the time at which its timer is due.
+    /// Each topic's name, the due time of its timer, and its reader.
     topics: VecDeque<(String, i64, Inbox)>,
 }
 

@@ -1,4 +1,5 @@
-//! Creates, resizes, deletes and recreates topics, and sends to them. A topic's value includes its messages.
+//! Creates, resizes, deletes and recreates topics, and sends to them. The value tracked for each topic is its queue
+//! count and its messages.
 use super::keys::{Change, Table};
 use super::session::Session;
 use crate::chaos::cluster::operation::Action;

@@ -75,7 +75,8 @@ impl Client for Transactions {
         let heartbeat = json!({"clientID": TOPIC, "producerDataSet": [{"groupName": GROUP}]});
         session.succeed(request::HEART_BEAT, &[], heartbeat.to_string().as_bytes())?;
         let is_complete = self.inbox.read(session, TOPIC)?;
-        // Like a real producer, it does not take a failed end to the next master. That one must check.
+        // Like a real producer, do not retry a failed `END_TRANSACTION` on the next master. That master must send a
+        // transaction check.
         let mut halves = std::mem::take(&mut self.to_end);
         for check in session.take_checks() {
             let id = id_in(records(&check.body).ok()?.first()?.body).ok()?;

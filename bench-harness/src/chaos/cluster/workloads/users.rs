@@ -11,14 +11,14 @@ use uringmq_security::signature::Credentials;
 
 #[derive(Default)]
 pub(super) struct Users {
-    /// The last password that each was seen with.
+    /// The last password read for each user.
     passwords: [String; KEYS],
 }
 
 #[derive(Default, PartialEq)]
 pub(super) struct User {
     password: Option<String>,
-    /// What its policy says about sending.
+    /// The decision of the user's policy on sending: `Allow` or `Deny`.
     decision: Option<String>,
     can_send: bool,
 }
