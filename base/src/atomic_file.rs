@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// How to replace a file.
+/// A builder for one atomic replacement of a file.
 pub struct AtomicFile<'a> {
     path: &'a Path,
     temporary: PathBuf,
@@ -34,12 +34,13 @@ impl<'a> AtomicFile<'a> {
         AtomicFile { path, temporary, backup: None, mode: 0o666 }
     }
 
-    /// Only the owner can read the new file.
+    /// Makes the new file accessible to its owner only (mode 0600).
     pub fn private(self) -> Self {
         AtomicFile { mode: 0o600, ..self }
     }
 
-    /// Renames the old file to `backup`. A crash can then leave the backup alone.
+    /// Makes `write` rename the old file to `backup` first. After a crash between the two renames, only the backup
+    /// holds the old content.
     pub fn with_backup(self, backup: PathBuf) -> Self {
         AtomicFile { backup: Some(backup), ..self }
     }
@@ -49,10 +50,11 @@ impl<'a> AtomicFile<'a> {
         fs::create_dir_all(self.dir()).map(|()| self)
     }
 
-    /// Returns the new file, open for writing at its end.
+    /// Replaces the file with `bytes`, and syncs the file and its directory. Returns the new file, open for writing at
+    /// its end.
     pub fn write(&self, bytes: &[u8]) -> Result<File, FailedStep> {
         let temporary = &self.temporary;
-        // A file left by a crash would keep its mode. If it cannot be removed, creating it fails.
+        // A temporary file left by a crash would keep its old mode. If it cannot be removed, `create_new` fails below.
         let _ = fs::remove_file(temporary);
         let created = File::options().write(true).create_new(true).mode(self.mode).open(temporary);
         let mut file = created.map_err(failed("create", temporary))?;

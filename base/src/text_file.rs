@@ -19,7 +19,8 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// By the byte order mark, or by the zero byte that an ASCII character has in UTF-16.
+    /// Detects the encoding from the byte order mark, or from the zero byte that an ASCII character has in UTF-16.
+    /// Fails for UTF-32.
     pub fn of(bytes: &[u8]) -> io::Result<Self> {
         match bytes {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] | [1..=255, 0, 0, 0, ..] | [0, 0, 0, 1..=255, ..] => {
@@ -31,8 +32,8 @@ impl Encoding {
         }
     }
 
-    /// Keeps a byte order mark. Comments of old files are in any encoding, so bytes that are not UTF-8 become U+FFFD,
-    /// which the caller must refuse in a value.
+    /// Decodes `bytes`, keeping any byte order mark. Comments in old files may be in any encoding, so bytes that are
+    /// not UTF-8 become U+FFFD. The caller must reject that character in a value.
     pub fn decode(self, bytes: &[u8]) -> io::Result<String> {
         let Encoding::Utf16 { big_endian } = self else { return Ok(decode_lossily(bytes)) };
         let (pairs, odd) = bytes.as_chunks();
@@ -53,7 +54,8 @@ impl Encoding {
 }
 
 fn decode_lossily(bytes: &[u8]) -> String {
-    // Bytes of GBK can spell these by chance. YAML refuses them, or ends a comment at them.
+    // GBK bytes can decode to these characters by chance. YAML either rejects them or treats them as the end of a
+    // comment.
     let is_accident = |c| matches!(c, '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}');
     match String::from_utf8_lossy(bytes) {
         Cow::Borrowed(valid) => valid.to_owned(),
@@ -73,16 +75,16 @@ pub fn read(path: &Path) -> io::Result<String> {
     decode(&fs::read(path)?)
 }
 
-/// Replaces the bytes of a file with what `edit` makes of them. A missing file is created with `mode`. The file is
-/// written in place, so that its mode, owner and links stay and a single-file bind mount works. Its previous content
-/// is kept in `<path>.bak` where the directory allows that.
+/// Replaces the content of a file with the result of `edit`, which receives the old content. A missing file is created
+/// with `mode`. The file is written in place, so that its mode, owner and links stay and a single-file bind mount
+/// works. Its previous content is kept in `<path>.bak` where the directory allows that.
 pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u8>>) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(dir)?;
     let is_new = !path.exists();
     let mut file = File::options().read(true).write(true).create(true).truncate(false).mode(mode).open(path)?;
     let about = file.metadata()?;
-    // The kernel lets root write to any file, but whoever cleared the write bits meant it.
+    // The kernel lets root write to any file, so check explicitly whether the operator made this one read-only.
     if about.permissions().readonly() || !about.is_file() {
         return Err(io::Error::new(ErrorKind::PermissionDenied, "it is read-only or not a regular file"));
     }
@@ -90,7 +92,8 @@ pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u
     file.read_to_end(&mut old)?;
     let new = edit(&old)?;
     if !old.is_empty() {
-        let _ = back_up(path, &old, about.permissions().mode()); // the file itself may be writable all the same
+        // The backup is best effort: the file may be writable although its directory is not.
+        let _ = back_up(path, &old, about.permissions().mode());
     }
     // Line feeds pad the shorter text, so the file is valid between any two of the following steps.
     let length = old.len().max(new.len());
@@ -98,7 +101,7 @@ pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u
         let line_feed = Encoding::of(text)?.encode("\n");
         io::Result::Ok(Vec::from_iter(line_feed.into_iter().cycle().take(length - text.len())))
     };
-    // Growing first: on a full disk this fails before an existing line is touched.
+    // Extend the file first, so that a full disk causes a failure before any existing line is overwritten.
     if let Err(error) = file.write_all(&padding(&old)?) {
         file.set_len(old.len() as u64)?;
         return Err(error);
@@ -112,8 +115,8 @@ pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u
 fn back_up(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".bak");
-    let _ = fs::remove_file(&name); // if it stays, creating it fails below
-    // The copy has this process's group, which may have other members than the file's.
+    let _ = fs::remove_file(&name); // If the removal fails, `create_new` fails below.
+    // Grant access to the owner only: the backup gets this process's group, which may differ from the original file's.
     let mut file = File::options().write(true).create_new(true).mode(mode & 0o600).open(name)?;
     file.write_all(bytes)?;
     file.sync_all()

@@ -1,5 +1,5 @@
-//! Wakes tasks of the same executor, without locks or atomics. [`Event`] has one waiter and never allocates, which suits
-//! the message path. Any number of tasks wait in a [`WaitQueue`], on which [`Progress`] is built.
+//! Wakes tasks of the same executor, without locks or atomics. [`Event`] has one waiter and never allocates, which
+//! suits the message path. Any number of tasks wait in a [`WaitQueue`], on which [`Progress`] is built.
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,7 +21,7 @@ impl Event {
         }
     }
 
-    /// Takes the notification, or has the next one wake the task of `cx`.
+    /// Consumes a pending notification, or registers the task of `cx` to be woken by the next one.
     #[inline]
     pub fn poll_wait(&self, cx: &Context<'_>) -> Poll<()> {
         if self.set.take() {

@@ -1,7 +1,8 @@
-//! The Bloom filter that records in a message's bitmap which subscriptions the message matches. Each subscription maps to a few bit
-//! positions, and a matching message has all of them set. Checked against Apache 5.5.0 (`BloomFilter`, `BitsArray`).
+//! The Bloom filter that records in a message's bitmap which subscriptions the message matches. Each subscription maps
+//! to a few bit positions, and a matching message has all of them set. Checked against Apache 5.5.0 (`BloomFilter`,
+//! `BitsArray`).
 
-/// How long the map is, and how many places each subscription has in it.
+/// The parameters of the Bloom filter: the number of bit positions per subscription, and the length of the bitmap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bloom {
     hashes: u32,
@@ -9,8 +10,9 @@ pub struct Bloom {
 }
 
 impl Bloom {
-    /// For `subscriptions` (`expectConsumerNumUseFilter`) and this rate of wrong hits in per cent (`maxErrorRateOfBloomFilter`). `None` where either
-    /// is out of its range (at least 1; 1 to 99), or the map would have more bits than a Java int counts.
+    /// Sizes a filter for `subscriptions` (`expectConsumerNumUseFilter`) and a false-positive rate in percent
+    /// (`maxErrorRateOfBloomFilter`). Returns `None` if `subscriptions` is 0, the rate is outside 1 to 99, or the
+    /// number of bits would overflow a Java `int`.
     pub fn new(subscriptions: u32, error_percent: u32) -> Option<Self> {
         if subscriptions == 0 || !(1..100).contains(&error_percent) {
             return None;
@@ -23,7 +25,7 @@ impl Bloom {
         (bits <= f64::from(i32::MAX)).then_some(Bloom { hashes, bits: bits as u32 })
     }
 
-    /// Length of the map in bits, a multiple of 8.
+    /// The length of the bitmap in bits, a multiple of 8.
     pub fn bits(self) -> u32 {
         self.bits
     }
@@ -32,12 +34,12 @@ impl Bloom {
         self.bits as usize / 8
     }
 
-    /// Whether these could be the places of a subscription.
+    /// Whether a subscription's bitmap length and bit positions (`places`) are compatible with this filter.
     pub fn fits(self, bits: u32, places: &[u32]) -> bool {
         bits == self.bits && places.len() == self.hashes as usize && places.iter().all(|place| *place < self.bits)
     }
 
-    /// The places of a group's subscription on a topic.
+    /// Returns the bit positions for a group's subscription to a topic.
     pub fn places(self, group: &str, topic: &str) -> Vec<u32> {
         let hash = murmur3(format!("{group}#{topic}").as_bytes());
         let (first, second) = (hash as u32 as i32, (hash >> 32) as u32 as i32);
@@ -49,19 +51,19 @@ impl Bloom {
     }
 }
 
-/// Marks a subscription in a message's map.
+/// Sets a subscription's bit positions (`places`) in a message's bitmap.
 pub fn set(map: &mut [u8], places: &[u32]) {
     for place in places {
         map[*place as usize / 8] |= 1 << (place % 8);
     }
 }
 
-/// Whether all places of a subscription are set. A map that is too short has none.
+/// Whether all of a subscription's bit positions are set. Positions beyond the end of the bitmap count as unset.
 pub fn is_set(map: &[u8], places: &[u32]) -> bool {
     places.iter().all(|place| map.get(*place as usize / 8).is_some_and(|byte| byte & (1 << (place % 8)) != 0))
 }
 
-/// The first half of MurmurHash3 of 128 bits for 64-bit machines, seed 0. Source: its public description (A. Appleby).
+/// Returns the first 64 bits of the 128-bit x64 MurmurHash3 with seed 0. Written from A. Appleby's public description.
 fn murmur3(bytes: &[u8]) -> u64 {
     const C1: u64 = 0x87c3_7b91_1142_53d5;
     const C2: u64 = 0x4cf5_ad43_2745_937f;
@@ -112,7 +114,7 @@ mod tests {
         assert!(!bloom.fits(120, &[105, 17, 70]) && !bloom.fits(112, &[105, 17]) && !bloom.fits(112, &[112, 17, 70]));
     }
 
-    /// What Apache's filter gives.
+    /// The expected bit positions come from Apache's filter.
     #[test]
     fn places_of_keys_of_all_lengths() {
         let places =

@@ -1,17 +1,17 @@
-//! Caches compiled expressions and compile errors by expression text, so that a subscription sent with every pull is compiled only once.
-//! The cache is bounded by keeping two generations. When the newer one is full, it replaces the older one, which evicts the entries that
-//! were not used since the previous rotation.
+//! Caches compiled expressions and compile errors by expression text, so that a subscription sent with every pull is
+//! compiled only once. The cache is bounded by keeping two generations. When the newer one is full, it replaces the
+//! older one, which evicts the entries that were not used since the previous rotation.
 use crate::{Expression, ParseError};
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// Texts in each half.
+/// The maximum number of entries in each of the two generations.
 const HALF: usize = 256;
 
 type Compiled = Result<Arc<Expression>, Arc<ParseError>>;
 
-/// One core's compiled expressions.
+/// A per-core cache of compiled expressions.
 #[derive(Debug, Default)]
 pub struct Cache {
     newer: RefCell<HashMap<Box<str>, Compiled>>,
@@ -19,17 +19,17 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// The expression that `text` says, compiled now or before.
+    /// Returns the compiled form of `text`, compiling it on a cache miss.
     ///
     /// # Errors
-    /// Those of [`Expression::parse`].
+    /// Returns the error of [`Expression::parse`].
     pub fn get(&self, text: &str) -> Compiled {
         if let Some(known) = self.newer.borrow().get(text) {
             return known.clone();
         }
         let moved = self.older.borrow_mut().remove(text);
         let compiled = moved.unwrap_or_else(|| Expression::parse(text).map(Arc::new).map_err(Arc::new));
-        // A text beyond the limit costs nothing to refuse again, and much to keep.
+        // Oversized expressions are not cached: rejecting them again is cheap, and storing them takes much memory.
         if text.len() <= crate::TEXT_BYTES_MAX {
             let mut newer = self.newer.borrow_mut();
             if newer.len() == HALF {

@@ -1,11 +1,11 @@
-//! Evaluates an expression for one message. A value that cannot be compared aborts the evaluation, but only if it is reached: AND and OR
-//! short-circuit.
+//! Evaluates an expression for one message. A value that cannot be compared aborts the evaluation, but only if it is
+//! reached: AND and OR short-circuit.
 use crate::number;
 use crate::parse::{Node, Order, Search};
 use crate::value::{Value, compare_numbers};
 use std::cmp::Ordering;
 
-/// Why an expression has no value for a message.
+/// Why an expression could not be evaluated for a message.
 #[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum EvaluateError {
     #[error("a property compared with a number cannot be parsed as that numeric type")]
@@ -14,10 +14,10 @@ pub enum EvaluateError {
     NoCommonType,
 }
 
-/// The value of a property.
+/// Looks up a message property by name.
 pub type Lookup<'v> = &'v dyn Fn(&str) -> Option<&'v str>;
 
-/// `node` as a condition: a text, and so a property, is never TRUE.
+/// Evaluates `node` as a condition; `None` is SQL's unknown. A string, and therefore a bare property, is never TRUE.
 pub fn truth<'v>(node: &'v Node, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
     Ok(match value(node, property)? {
         Value::Null => None,
@@ -48,7 +48,7 @@ fn value<'v>(node: &'v Node, property: Lookup<'v>) -> Result<Value<'v>, Evaluate
             property(name).map(|text| values.iter().any(|value| **value == *text) != *negated)
         }
         Node::Search { subject, how, text, negated } => Some(match value(subject, property)? {
-            // Without a text on either side both forms are FALSE.
+            // If the subject is not a string or the pattern is empty, both the plain and the NOT form are FALSE.
             Value::Text(subject) if !text.is_empty() => found(subject, *how, text) != *negated,
             _ => false,
         }),
@@ -65,7 +65,8 @@ fn negated(value: Value<'_>) -> Value<'_> {
     }
 }
 
-/// OR when `decides` is true, AND when it is false: the value that decides, else unknown if any part is, else the other one.
+/// Evaluates OR if `decides` is true, and AND if it is false. Returns `decides` as soon as an operand has that value.
+/// Otherwise the result is unknown if any operand is unknown, and `!decides` if none is.
 fn all<'v>(parts: &'v [Node], decides: bool, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
     let mut outcome = Some(!decides);
     for part in parts {
@@ -107,7 +108,8 @@ fn between<'v>(
     })
 }
 
-/// Not even-handed: a missing left side is unknown, a missing right side unequal, and two missing ones are equal.
+/// Evaluates `=`. NULL is handled asymmetrically: NULL on the left gives unknown, NULL on the right gives FALSE, and
+/// NULL on both sides gives TRUE.
 fn equal(left: Value<'_>, right: Value<'_>) -> Result<Option<bool>, EvaluateError> {
     Ok(match (left, right) {
         (Value::Null, Value::Null) => Some(true),
@@ -129,7 +131,8 @@ fn ordered(left: Value<'_>, order: Order, right: Value<'_>) -> Result<Option<boo
     })
 }
 
-/// Two values as numbers: a text becomes what the other side is, two texts become doubles.
+/// Compares two values numerically. A string is parsed as the other operand's numeric type, and two strings are parsed
+/// as doubles.
 fn numbers(left: Value<'_>, right: Value<'_>) -> Result<Ordering, EvaluateError> {
     let (left, right) = (as_number(left, right)?, as_number(right, left)?);
     compare_numbers(left, right).ok_or(EvaluateError::NoCommonType)

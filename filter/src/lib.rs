@@ -1,8 +1,8 @@
-//! SQL92 subscription filters: compiles text into an expression that tests a message's properties. The broker uses it for pulls and
-//! subscription checks. The crate does not depend on messages, brokers or files.
+//! SQL92 subscription filters: compiles text into an expression that tests a message's properties. The broker uses it
+//! for pulls and subscription checks. The crate does not depend on messages, brokers or files.
 //!
-//! It accepts, rejects and evaluates expressions exactly as Apache's filter does. `tests/golden` holds the results of Apache's filter for
-//! several hundred expressions, each with two dozen sets of properties.
+//! It accepts, rejects and evaluates expressions exactly as Apache's filter does. `tests/golden` holds the results of
+//! Apache's filter for several hundred expressions, each with two dozen sets of properties.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -14,8 +14,8 @@
 //! | `cache.rs` | cache of compiled expressions, keyed by text |
 //! | `bloom.rs` | bit positions of a subscription in a message's bitmap |
 //!
-//! Two limits that Apache lacks, [`TEXT_BYTES_MAX`] and [`DEPTH_MAX`], keep an expression from overflowing the broker's stack (known fault
-//! L01).
+//! Two limits that Apache lacks, [`TEXT_BYTES_MAX`] and [`DEPTH_MAX`], keep an expression from overflowing the broker's
+//! stack.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod bloom;
 mod cache;
@@ -38,24 +38,25 @@ pub struct Expression {
 }
 
 impl Expression {
-    /// Compiles `text`. As with Apache, what follows a complete expression is not looked at.
+    /// Compiles `text`. As in Apache's parser, tokens after a complete expression are ignored.
     ///
     /// # Errors
-    /// The text is no expression, gives neither a truth value nor a bare property, compares what cannot be compared, or is beyond a limit.
+    /// Fails if the text has a syntax error, is neither a condition nor a bare property, compares incompatible types,
+    /// or exceeds the length or depth limit.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         parse::parse(text).map(|root| Expression { root })
     }
 
-    /// Whether a message matches: only when the expression gives TRUE. `property` is the value of one of its properties.
+    /// Whether the expression evaluates to TRUE for a message. `property` looks up the message's properties by name.
     pub fn matches<'m>(&self, property: impl Fn(&str) -> Option<&'m str>) -> bool {
         matches!(self.evaluate(property), Ok(Some(true)))
     }
 
-    /// The expression's value; `None` is SQL's unknown.
+    /// Evaluates the expression; `None` is SQL's unknown.
     ///
     /// # Errors
-    /// A property is not the number it is compared with, or the two sides have nothing in common. Apache then takes the message for one
-    /// that does not match.
+    /// Fails if a property cannot be parsed as the numeric type that it is compared with, or if two operands have
+    /// incompatible types. Apache treats such a message as not matching.
     pub fn evaluate<'m>(&self, property: impl Fn(&str) -> Option<&'m str>) -> Result<Option<bool>, EvaluateError> {
         evaluate::truth(&self.root, &|name| property(name))
     }

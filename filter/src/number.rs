@@ -1,7 +1,8 @@
-//! Parses numbers in property values like Java's `Integer.parseInt`, `Long.parseLong` and `Double.parseDouble`. An input is an error here
-//! exactly when the Java method throws.
+//! Parses numbers in property values like Java's `Integer.parseInt`, `Long.parseLong` and `Double.parseDouble`. An
+//! input is an error here exactly when the Java method throws.
 
-/// The zeros of the decimal digits that Java knows in its 16-bit characters; nine more digits follow each.
+/// The code point of the digit zero in each script whose decimal digits Java recognizes in a 16-bit `char`. The digits
+/// 1 to 9 follow each zero.
 const ZEROS: [u16; 37] = [
     0x30, 0x660, 0x6f0, 0x7c0, 0x966, 0x9e6, 0xa66, 0xae6, 0xb66, 0xbe6, 0xc66, 0xce6, 0xd66, 0xde6, 0xe50, 0xed0,
     0xf20, 0x1040, 0x1090, 0x17e0, 0x1810, 0x1946, 0x19d0, 0x1a80, 0x1a90, 0x1b50, 0x1bb0, 0x1c40, 0x1c50, 0xa620,
@@ -14,7 +15,7 @@ fn digit(c: char) -> Option<i64> {
     (c - zero < 10).then_some(i64::from(c - zero))
 }
 
-/// A signed 64-bit number: an optional sign and digits of any script.
+/// Parses like `Long.parseLong`: an optional sign, then decimal digits of any script.
 pub fn long(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -24,17 +25,18 @@ pub fn long(text: &str) -> Option<i64> {
     if digits.is_empty() {
         return None;
     }
-    // Towards the smallest number, which has no positive twin.
+    // Accumulate the negated value, because `i64::MIN` has no positive counterpart.
     let negated = digits.chars().try_fold(0i64, |sum, c| sum.checked_mul(10)?.checked_sub(digit(c)?))?;
     if negative { Some(negated) } else { negated.checked_neg() }
 }
 
-/// A signed 32-bit number.
+/// Parses like `Integer.parseInt`.
 pub fn int(text: &str) -> Option<i32> {
     long(text).and_then(|value| value.try_into().ok())
 }
 
-/// A double: blanks around it, a sign, decimal or hexadecimal digits, an exponent and a type suffix are accepted.
+/// Parses like `Double.parseDouble`. Accepts surrounding whitespace, a sign, decimal or hexadecimal digits, an exponent
+/// and a type suffix.
 pub fn double(text: &str) -> Option<f64> {
     let text = text.trim_matches(|c| c <= ' ');
     let (negative, body) = match text.as_bytes().first()? {
@@ -48,7 +50,8 @@ pub fn double(text: &str) -> Option<f64> {
         _ => {
             let number = body.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(body);
             match body.strip_prefix("0x").or(body.strip_prefix("0X")) {
-                // The digits of a hexadecimal one may end in d or f, but its exponent may not.
+                // A hexadecimal literal ends in a decimal exponent, so a trailing `d` or `f` is a type suffix and never
+                // a digit.
                 Some(_) => hexadecimal(&number[2..])?,
                 None => decimal(number)?,
             }
@@ -58,20 +61,23 @@ pub fn double(text: &str) -> Option<f64> {
 }
 
 fn decimal(text: &str) -> Option<f64> {
-    // Rust also takes words and a lone exponent; digits, points and exponents mean the same in both.
+    // Rust's parser also accepts forms such as `inf` and `nan`, so filter the input first. Digits, points and exponents
+    // mean the same in Rust and Java.
     let plain = |c: u8| c.is_ascii_digit() || matches!(c, b'.' | b'e' | b'E' | b'+' | b'-');
     let starts = text.as_bytes().first().is_some_and(|c| c.is_ascii_digit() || *c == b'.');
     (starts && text.bytes().all(plain)).then(|| text.parse().ok()).flatten()
 }
 
-/// `digits.digits p exponent`, rounded to even like any other literal.
+/// Parses a hexadecimal floating-point literal after its `0x` prefix (`digits.digits p exponent`), rounding ties to
+/// even.
 fn hexadecimal(text: &str) -> Option<f64> {
     let (mantissa, exponent) = text.split_once(['p', 'P'])?;
     let unsigned = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
     if unsigned.is_empty() || !unsigned.bytes().all(|c| c.is_ascii_digit()) {
         return None;
     }
-    // Beyond this the result is 0 or infinite whatever the digits are: they are at most as many as a property is long.
+    // Beyond this exponent the result is 0 or infinite for any mantissa, because the length of a property limits the
+    // number of digits.
     let mut power: i64 = exponent.parse::<i64>().unwrap_or(i64::MAX).clamp(-1_000_000, 1_000_000);
     if exponent.starts_with('-') && power > 0 {
         power = -power;
@@ -88,7 +94,7 @@ fn hexadecimal(text: &str) -> Option<f64> {
             bits = bits << 4 | digit;
             power -= if in_fraction { 4 } else { 0 };
         } else {
-            // Dropped digits decide about rounding only by being there.
+            // For rounding, it only matters whether any dropped digit is nonzero.
             rest |= digit != 0;
             power += if in_fraction { 0 } else { 4 };
         }
@@ -96,7 +102,8 @@ fn hexadecimal(text: &str) -> Option<f64> {
     Some(scaled(bits, rest, power))
 }
 
-/// `bits * 2^power`, rounded to nearest, ties to even; `rest`: something lies below the last bit.
+/// Returns `bits * 2^power`, rounded to nearest with ties to even. `rest` is the sticky bit: whether nonzero digits
+/// were dropped below the lowest bit of `bits`.
 fn scaled(bits: u64, rest: bool, power: i64) -> f64 {
     if bits == 0 {
         return 0.0;
@@ -108,7 +115,7 @@ fn scaled(bits: u64, rest: bool, power: i64) -> f64 {
     if top < -1075 {
         return 0.0;
     }
-    // The double's last bit: 53 in all, or fewer for what is below the smallest normal one.
+    // The exponent of the result's lowest bit. A double has 53 significant bits, or fewer if it is subnormal.
     let last = (top - 52).max(-1074);
     let (sticky, power) = (u128::from(bits) << 1 | u128::from(rest), power - 1);
     let kept = match last - power {
@@ -118,11 +125,11 @@ fn scaled(bits: u64, rest: bool, power: i64) -> f64 {
         }
         up => sticky << -up,
     };
-    // At most 2^53, so exact; the factor is a power of two and the product is no rounding either.
+    // `kept` is at most 2^53, so the conversion is exact. Multiplying by a power of two does not round either.
     kept as f64 * power_of_two(last)
 }
 
-/// 2^power for -1074..=1023.
+/// Returns 2^`power`, for `power` in -1074..=1023.
 fn power_of_two(power: i64) -> f64 {
     match power {
         -1022.. => f64::from_bits(((power + 1023) as u64) << 52),
@@ -151,7 +158,7 @@ mod tests {
             (" 5", None),
             ("5.0", None),
             ("5L", None),
-            ("𝟓", None), // outside Java's 16 bits
+            ("𝟓", None), // This digit does not fit in a 16-bit Java `char`.
             ("½", None),
         ] {
             assert_eq!(long(text), want, "{text:?}");

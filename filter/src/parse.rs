@@ -1,5 +1,5 @@
-//! The grammar and the compile-time checks. The parser looks ahead exactly one token. As a result, a stray character directly after a
-//! complete expression is rejected, but input beyond the lookahead token is never examined.
+//! The grammar and the compile-time checks. The parser looks ahead exactly one token. As a result, a stray character
+//! directly after a complete expression is rejected, but input beyond the lookahead token is never examined.
 //!
 //! | precedence | form |
 //! | --- | --- |
@@ -13,12 +13,13 @@ use crate::value::{Value, compare_numbers};
 use logos::{Lexer, Logos};
 use std::cmp::Ordering;
 
-/// Longest text that is compiled.
+/// The maximum length of an expression, in bytes.
 pub const TEXT_BYTES_MAX: usize = 8192;
-/// Deepest nesting: parentheses, signs and NOTs, and left sides of left sides. Chains of AND and OR are one level however long they are.
+/// The maximum nesting depth. Each parenthesis, sign, NOT and chained comparison (`a = b = c`) adds a level. A chain of
+/// AND or OR is flat, however long it is.
 pub const DEPTH_MAX: usize = 100;
 
-/// Why a text is no expression.
+/// Why an expression failed to compile.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ParseError {
     #[error("the expression has {bytes} bytes, limit {TEXT_BYTES_MAX}")]
@@ -84,14 +85,14 @@ pub enum Search {
     EndsWith,
 }
 
-/// A compiled piece.
+/// A node of the syntax tree.
 #[derive(Debug)]
 pub enum Node {
     Constant(Constant),
     Property(Box<str>),
     Negate(Box<Node>),
     Not(Box<Node>),
-    /// Two or more.
+    /// A conjunction of two or more operands.
     And(Vec<Node>),
     Or(Vec<Node>),
     Equal {
@@ -128,7 +129,7 @@ pub enum Node {
 }
 
 impl Node {
-    /// It gives TRUE, FALSE or unknown and nothing else.
+    /// Whether the node can only evaluate to TRUE, FALSE or unknown.
     fn is_truth(&self) -> bool {
         match self {
             Node::Constant(constant) => matches!(constant, Constant::Null | Constant::Bool(_)),
@@ -149,13 +150,14 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
 
 struct Parser<'t> {
     lexer: Lexer<'t, Token<'t>>,
-    /// The next word, once it was looked at; the inner `None` is the end.
+    /// The lookahead token, once it has been peeked. The inner `None` is the end of the input.
     ahead: Option<Option<Token<'t>>>,
     depth: usize,
 }
 
 type Parsed = Result<Node, ParseError>;
-/// A node with what follows it; the inner error gives it back when nothing does.
+/// The result of trying to extend a node with a following operator. The inner `Ok` is the extended node. The inner
+/// `Err` returns the node unchanged if no such operator follows.
 type Grown = Result<Result<Node, Node>, ParseError>;
 
 impl<'t> Parser<'t> {
@@ -176,7 +178,7 @@ impl<'t> Parser<'t> {
         Ok(token)
     }
 
-    /// Takes the next word when it is this one.
+    /// Consumes the next token if it equals `token`, and returns whether it did.
     fn takes(&mut self, token: Token<'_>) -> Result<bool, ParseError> {
         let is = self.peek()? == Some(token);
         if is {
@@ -189,7 +191,7 @@ impl<'t> Parser<'t> {
         if self.takes(token)? { Ok(()) } else { Err(self.unexpected(wanted)) }
     }
 
-    /// The word that was looked at or taken last is not what is expected here.
+    /// Builds the error for an unexpected token, which is the one last peeked or consumed.
     fn unexpected(&self, wanted: &'static str) -> ParseError {
         match self.lexer.slice() {
             "" => ParseError::Ended { wanted },
@@ -212,7 +214,8 @@ impl<'t> Parser<'t> {
         node
     }
 
-    /// A truth value, or a property that is taken for one: no property's text is, so it gives FALSE or unknown.
+    /// Checks that `node` can be used as a condition: a boolean expression or a bare property. A bare property
+    /// evaluates to FALSE or unknown.
     fn condition(&self, node: Node) -> Parsed {
         if node.is_truth() || matches!(node, Node::Property(_)) {
             return Ok(node);
@@ -248,7 +251,8 @@ impl<'t> Parser<'t> {
         Ok(make(parts))
     }
 
-    /// Each turn of the loop puts what there is under a new node, so it counts as a level.
+    /// Parses a chain of left-associative operators by calling `turn` until no operator follows. Each iteration nests
+    /// the tree under a new node, so it counts against the depth limit.
     fn left_deep(&mut self, first: Node, turn: fn(&mut Self, Node) -> Grown) -> Parsed {
         let (mut node, before) = (first, self.depth);
         loop {
@@ -327,7 +331,8 @@ impl<'t> Parser<'t> {
         })
     }
 
-    /// The forms that a NOT may stand before; `left` comes back when none of them follows.
+    /// Parses an operator that NOT may precede: BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH. Returns `left` as the
+    /// inner `Err` if none of them follows.
     fn condition_on(&mut self, left: Node, negated: bool) -> Grown {
         let how = match self.peek()? {
             Some(Token::Between) => return self.between(left, negated).map(Ok),
@@ -377,7 +382,7 @@ impl<'t> Parser<'t> {
         Ok(Node::In { property, values, negated })
     }
 
-    /// A text in quotes.
+    /// Parses a quoted string literal.
     fn text(&mut self) -> Result<Box<str>, ParseError> {
         match self.next()? {
             Some(Token::Text(quoted)) => Ok(unquoted(quoted)),
@@ -453,7 +458,7 @@ mod tests {
         parse(text).expect_err(text)
     }
 
-    /// Known fault L01: Apache's own parser has no limit but its stack.
+    /// Apache's parser has no such limits, so a deeply nested expression can overflow its stack.
     #[test]
     fn long_and_deep_texts_are_refused_by_name() {
         let long = format!("a = '{}'", "x".repeat(TEXT_BYTES_MAX));

@@ -1,8 +1,8 @@
-//! The tokenizer for SQL92 filters. As in Apache's scanner, the longest match wins and keywords are case-insensitive. So `0x5` is a zero
-//! followed by an identifier, and `--` starts a comment only if a line break follows it.
+//! The tokenizer for SQL92 filters. As in Apache's scanner, the longest match wins and keywords are case-insensitive.
+//! So `0x5` is a zero followed by an identifier, and `--` starts a comment only if a line break follows it.
 use logos::Logos;
 
-/// A word. Its text is a slice of the source, where it matters.
+/// A token. Literals and identifiers borrow their text from the source.
 #[derive(Logos, Clone, Copy, Debug, PartialEq, Eq)]
 #[logos(skip r"[ \t\n\r\f]+")]
 #[logos(skip("--[^\\n\\r]*(\\n|\\r|\\r\\n)", allow_greedy = true))]
@@ -54,14 +54,14 @@ pub enum Token<'t> {
     Plus,
     #[token("-")]
     Minus,
-    /// Without leading zeros; an `L` behind it says nothing, and zero has none.
+    /// An integer literal without leading zeros. An `L` suffix has no effect, and is not accepted after `0`.
     #[regex(r"0|[1-9][0-9]*[lL]?")]
     Integer(&'t str),
     #[regex(r"[0-9]+\.[0-9]*([eE][+-]?[0-9]+)?")]
     #[regex(r"\.[0-9]+([eE][+-]?[0-9]+)?")]
     #[regex(r"[0-9]+[eE][+-]?[0-9]+")]
     Decimal(&'t str),
-    /// With its quotes; a quote inside is doubled.
+    /// A string literal, including its quotes. A quote inside it is escaped by doubling.
     #[regex(r"'([^']|'')*'")]
     Text(&'t str),
     #[regex(r"[a-zA-Z_$][a-zA-Z0-9_$]*")]

@@ -7,7 +7,7 @@ const PROPERTIES: &str = include_str!("golden/properties.txt");
 const ANSWERS: &str = include_str!("golden/answers.txt");
 const RANDOM: &str = include_str!("golden/random_answers.txt");
 
-/// Undoes the escapes of the files: `\t`, `\n`, `\r`, `\\`, and code units as Java writes them.
+/// Decodes the escapes in the golden files: `\t`, `\n`, `\r`, `\\`, and Java's `\uXXXX` code units.
 fn unescape(text: &str) -> String {
     let mut units: Vec<u16> = Vec::new();
     let mut chars = text.chars();
@@ -57,7 +57,8 @@ fn compare(table: &str, least: usize) {
     let (mut wrong, mut rows, mut refused) = (Vec::new(), 0, 0);
     for line in table.lines() {
         let (want, escaped) = line.split_once('\t').expect("answers, a tab, the expression");
-        // A bare property is no boolean to Apache's evaluation, and no match to its broker: it is FALSE here.
+        // `O` marks a non-boolean result, which Apache's filter returns for a bare property. The Apache broker treats
+        // it as no match, and this crate returns FALSE.
         let want = want.replace('O', "F");
         let got = answers(&unescape(escaped), &sets);
         if got != want {
@@ -75,7 +76,7 @@ fn every_cell_is_apaches() {
     compare(ANSWERS, 400);
 }
 
-/// Expressions that nobody thought of.
+/// Randomly generated expressions cover combinations that the fixed cases miss.
 #[test]
 fn every_cell_of_random_expressions_is_apaches() {
     compare(RANDOM, 400);

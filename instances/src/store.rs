@@ -1,4 +1,4 @@
-//! The store's opening functions on the real disk, as boxed futures.
+//! Wrappers for the functions that open the store. They use the real disk (`GlommioIo`) and return boxed futures.
 #![allow(deprecated)]
 use std::pin::Pin;
 use uringmq_proto::types::PhyOffset;
@@ -12,12 +12,12 @@ use uringmq_store::{StoreConfig, StoreError};
 
 pub type Opening<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + 'a>>;
 
-/// As [`replay::replay`].
+/// Calls [`replay::replay`] and boxes the future.
 pub fn replay<'a>(io: &'a GlommioIo, config: &'a StoreConfig) -> Opening<'a, Replay> {
     Box::pin(replay::replay(io, config))
 }
 
-/// As [`open::open_after`].
+/// Calls [`open::open_after`] and boxes the future.
 pub fn recover<'a>(
     io: GlommioIo,
     config: &'a StoreConfig,
@@ -27,7 +27,7 @@ pub fn recover<'a>(
     Box::pin(open::open_after(io, config, replay, progress))
 }
 
-/// As [`Appender::open`].
+/// Calls [`Appender::open`] and boxes the future.
 pub fn open_log(
     io: GlommioIo,
     config: &StoreConfig,
@@ -37,7 +37,7 @@ pub fn open_log(
     Box::pin(Appender::open(io, config, min, end))
 }
 
-/// As [`timer::open`].
+/// Calls [`timer::open`] and boxes the future.
 pub fn open_timers<'a>(
     io: GlommioIo,
     files: &'a TimerFiles,

@@ -1,5 +1,5 @@
-//! The NameServer's configuration, with Apache's keys and defaults. It is read once at startup. `UPDATE_NAMESRV_CONFIG` changes it and
-//! `GET_NAMESRV_CONFIG` returns it.
+//! The NameServer's configuration, with Apache's keys and defaults. It is read once at startup. `UPDATE_NAMESRV_CONFIG`
+//! changes it and `GET_NAMESRV_CONFIG` returns it.
 use crate::route_table::Rules;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,8 @@ use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home};
 use uringmq_security::{SecurityConfig, Transport};
 
-/// Apache's keys that have no meaning here: thread pools and sockets of the Java server, another environment.
+/// Apache's keys that are accepted but have no effect, with their defaults. They configure the Java server's thread
+/// pools, sockets and environment.
 const ACCEPTED: &[(&str, &str)] = &[
     ("clientRequestThreadPoolNums", "8"),
     ("clientRequestThreadPoolQueueCapacity", "50000"),
@@ -114,7 +115,7 @@ impl NamesrvConfig {
         SocketAddr::new(ip, self.listen_port)
     }
 
-    /// The switches that the route table obeys.
+    /// Returns the settings that affect the route table.
     pub fn rules(&self) -> Rules {
         Rules {
             delete_topic_with_broker_registration: self.delete_topic_with_broker_registration,

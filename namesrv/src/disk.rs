@@ -1,5 +1,6 @@
-//! Persists the NameServer's two small files without interpreting their content. Each write creates and syncs a new file, which then
-//! replaces the old one. The old file is kept as `.bak`. Blocking calls run on the runtime's blocking thread, never on the shard.
+//! Persists the NameServer's two small files without interpreting their content. Each write creates and syncs a new
+//! file, which then replaces the old one. The old file is kept as `.bak`. Blocking calls run on the runtime's blocking
+//! thread, never on the shard.
 use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
 use std::fs;
@@ -10,12 +11,12 @@ use thiserror::Error;
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::wake::Progress;
 
-/// Why a file cannot be used.
+/// Why a file could not be loaded.
 #[derive(Debug, Error)]
 pub enum DiskError {
     #[error("{path} cannot be read: {source}")]
     Read { path: PathBuf, source: io::Error },
-    /// Neither the file nor its `.bak` is readable; starting with nothing would lose what they held.
+    /// Neither the file nor its `.bak` can be parsed. Starting with an empty table would lose their data.
     #[error(
         "{path} is damaged ({why}) and so is its .bak; repair one of them, or move both away to start with an empty table"
     )]
@@ -28,14 +29,15 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Durable when it returns; at each moment the file or its `.bak` is a whole one. Blocking.
+/// Replaces the file durably. At any moment, either the file or its `.bak` is complete. Blocks.
 #[expect(clippy::disallowed_methods, reason = "runs on the blocking thread")]
 pub fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
     AtomicFile::new(path, beside(path, ".tmp")).with_backup(beside(path, ".bak")).create_dir()?.write(bytes)?;
     Ok(())
 }
 
-/// The file if `parse` takes it, else its `.bak` (the second value then says why); `None` when there is neither. Blocking.
+/// Loads and parses the file, falling back to its `.bak`. Returns the value (`None` if neither file exists), and a
+/// warning if the main file was damaged. Blocks.
 #[expect(clippy::disallowed_methods, reason = "runs on the blocking thread")]
 pub fn load<T>(
     path: &Path,
@@ -68,18 +70,19 @@ struct Job {
     done: Done,
 }
 
-/// Writes files in the order asked, one at a time. What is asked while a write runs is written together: of each path the newest
-/// content, once.
+/// Writes files one at a time, in submission order. Jobs submitted during a write are coalesced: only the newest
+/// content of each path is written.
 #[derive(Default)]
 pub struct Saver {
     jobs: RefCell<Vec<Job>>,
     running: Cell<bool>,
-    /// Counts the times that all jobs were done.
+    /// Incremented each time the job queue becomes empty.
     drained: Progress,
 }
 
 impl Saver {
-    /// `done` is called on this executor once `bytes`, or a newer content of the same file, is durable, or could not be written.
+    /// Queues a write. `done` is called on this executor once `bytes`, or newer content for the same file, is durable
+    /// or has failed to be written.
     pub fn submit(self: &Rc<Self>, path: &Path, bytes: Vec<u8>, done: impl FnOnce(&Result<(), String>) + 'static) {
         self.jobs.borrow_mut().push(Job { path: path.to_owned(), bytes, done: Box::new(done) });
         if !self.running.replace(true) {
@@ -87,7 +90,7 @@ impl Saver {
         }
     }
 
-    /// Resolves when nothing waits to be written.
+    /// Waits until all queued writes have finished.
     pub async fn idle(&self) {
         if self.running.get() {
             self.drained.changed().await;

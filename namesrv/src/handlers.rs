@@ -19,7 +19,8 @@ use uringmq_proto::settings::update::{self, Update};
 
 type Handled = Result<Answer, NamesrvError>;
 
-/// First version whose registration body is more than the topics (3.0.11).
+/// The first broker version (3.0.11) that registers with a full `RegisterBrokerBody`. Older brokers send only the topic
+/// table.
 const FULL_BODY_VERSION: i32 = 37;
 
 fn now(response: Response) -> Handled {
@@ -30,12 +31,12 @@ fn json<T: serde::Serialize>(value: &T) -> Handled {
     now(Response::ok().body(fastjson::to_vec(value)))
 }
 
-/// Refuses a name that is there and empty.
+/// Returns `text`, or an error that names the header field if `text` is blank.
 fn filled<'a>(field: &'static str, text: &'a str) -> Result<&'a str, NamesrvError> {
     if text.trim().is_empty() { Err(NamesrvError::Blank(field)) } else { Ok(text) }
 }
 
-// -- key-value table
+// Handlers for the key-value table.
 
 pub fn put_kv(server: &Namesrv, header: PutKvConfig<'_>, ask: &Ask<'_>) -> Handled {
     if header.namespace.is_empty() || header.key.is_empty() {
@@ -70,7 +71,7 @@ pub fn list_kv(server: &Namesrv, header: KvNamespace<'_>, _: &Ask<'_>) -> Handle
     }
 }
 
-// -- brokers
+// Handlers for broker registration and liveness.
 
 pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'_>) -> Handled {
     if header.body_crc32 != 0 && body_crc(ask.cmd.body) != header.body_crc32 as u32 {
@@ -105,7 +106,7 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'
     now(response)
 }
 
-/// No body is an empty table with version 0.
+/// Decodes the body of `REGISTER_BROKER`. A missing body means an empty topic table with data version 0.
 fn registration_body(header: &RegisterBroker<'_>, ask: &Ask<'_>) -> Result<RegisterBrokerBody, NamesrvError> {
     let (bytes, version) = (ask.cmd.body, ask.cmd.version);
     if bytes.is_empty() {
@@ -142,7 +143,7 @@ pub fn broker_heartbeat(server: &Namesrv, header: BrokerHeartbeat<'_>, _: &Ask<'
     now(Response::ok())
 }
 
-// -- topics
+// Handlers for topics and routes.
 
 pub fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, ask: &Ask<'_>) -> Handled {
     let route: TopicRouteData = body::parse_request(ask.cmd.body)?;
@@ -165,7 +166,7 @@ pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, ask: &Ask<'_>) -> Handl
     let mut route = found.ok_or_else(|| NamesrvError::NoRoute(header.topic.to_owned()))?;
     if config.order_message {
         let kv = server.kv.borrow();
-        // An empty text would break static topics, so it counts as none.
+        // An empty order configuration would break static topics, so treat it as absent.
         let order = kv.get(ORDER_TOPIC_CONFIG, header.topic).filter(|order| !order.is_empty());
         route.order_topic_conf = order.map(str::to_owned);
     }
@@ -197,7 +198,7 @@ pub fn add_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Ask<'_>)
     now(Response::ok().with("addTopicCount", count as u64))
 }
 
-/// A list, unless lists of its kind are switched off.
+/// Responds with a topic list, or with an error if the configuration disables this kind of list.
 fn list(enabled: bool, list: impl FnOnce() -> TopicList) -> Handled {
     if enabled { json(&list()) } else { Err(NamesrvError::Disabled) }
 }
@@ -223,7 +224,7 @@ pub fn unit_topics(server: &Namesrv, _: NoHeader, ask: &Ask<'_>) -> Handled {
     list(server.config.borrow().topic_list, || server.table.borrow().unit_topics(which))
 }
 
-// -- configuration
+// Handlers for the NameServer's configuration.
 
 pub fn update_config(server: &Namesrv, _: NoHeader, ask: &Ask<'_>) -> Handled {
     if ask.cmd.body.is_empty() {

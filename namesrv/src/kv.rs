@@ -1,10 +1,10 @@
-//! The key-value table, which holds the configuration of ordered topics and any entries that operators store. Values are opaque. The
-//! file format is `{"configTable":{namespace:{key:value}}}`.
+//! The key-value table, which holds the configuration of ordered topics and any entries that operators store. Values
+//! are opaque. The file format is `{"configTable":{namespace:{key:value}}}`.
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uringmq_proto::fastjson;
 
-/// Namespace of the order configuration: topic to `brokerA:4;brokerB:4`.
+/// The namespace for ordered topics. It maps a topic to its queue counts per broker, such as `brokerA:4;brokerB:4`.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,7 +12,8 @@ pub struct Kv {
     namespaces: BTreeMap<String, BTreeMap<String, String>>,
 }
 
-/// The file. Nulls, as Java may have left them, are left out.
+/// The JSON layout of the key-value file. Null entries, which Apache's NameServer may have written, are dropped on
+/// load.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct KvFile<T> {
@@ -20,7 +21,7 @@ struct KvFile<T> {
 }
 
 impl Kv {
-    /// Reads the text of the file; the error says what is wrong with it.
+    /// Parses the key-value file. Returns the JSON parser's message on failure.
     pub fn decode(text: &[u8]) -> Result<Kv, String> {
         type Read = KvFile<Option<BTreeMap<String, Option<String>>>>;
         let file: Read = fastjson::from_slice(text).map_err(|error| error.to_string())?;
@@ -43,7 +44,7 @@ impl Kv {
         self.namespaces.get(namespace)?.get(key).map(String::as_str)
     }
 
-    /// True when there was something to delete. An emptied namespace stays, as at Apache's.
+    /// Returns whether the key existed. A namespace that becomes empty is kept, as in Apache's NameServer.
     pub fn delete(&mut self, namespace: &str, key: &str) -> bool {
         self.namespaces.get_mut(namespace).is_some_and(|table| table.remove(key).is_some())
     }

@@ -1,5 +1,5 @@
-//! The NameServer, which tracks brokers and serves topic routes. All its state is local to one executor. It runs in its own process or,
-//! in standalone mode, on the broker's shard 0.
+//! The NameServer, which tracks brokers and serves topic routes. All its state is local to one executor. It runs in its
+//! own process or, in standalone mode, on the broker's shard 0.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
 pub mod disk;
@@ -42,15 +42,16 @@ use uringmq_remoting::{Limits, Service};
 use uringmq_security::Transport;
 use uringmq_security::tls::TlsError;
 
-/// Requests to a name server are small but for registrations.
+/// The size of one socket read. Apart from registrations, NameServer requests are small.
 const READ_BYTES: usize = 64 << 10;
-/// How long a stop waits for the answers of requests in flight.
+/// The time limit for each shutdown step: finishing pending saves, and then closing the connections.
 const STOP_MAX: Duration = Duration::from_secs(5);
 const RING_DEPTH: usize = 128;
-/// The least that the runtime takes: there is no direct I/O here, and these bytes count as locked memory three times.
+/// The smallest I/O buffer pool that glommio accepts. The NameServer does no direct I/O, and the pool counts three
+/// times against the locked-memory limit.
 const IO_MEMORY_BYTES: usize = 64 << 10;
 
-/// Why the name server does not start.
+/// Why the NameServer failed to start.
 #[derive(Debug, Error)]
 pub enum StartError {
     #[error("{}", bind_failure(.addr, .source))]
@@ -59,7 +60,8 @@ pub enum StartError {
     Disk(#[from] DiskError),
 }
 
-/// `Bind` also carries the errors of the port's TLS settings, which name their own keys.
+/// Formats `StartError::Bind`. That variant also carries TLS configuration errors, which are shown unchanged because
+/// they name their own keys.
 fn bind_failure(addr: &SocketAddr, source: &io::Error) -> String {
     match source.get_ref().is_some_and(|cause| cause.is::<TlsError>()) {
         true => source.to_string(),
@@ -67,7 +69,7 @@ fn bind_failure(addr: &SocketAddr, source: &io::Error) -> String {
     }
 }
 
-/// Why a request is not served; [`NamesrvError::response`] is what its caller sees.
+/// Why a request failed. [`NamesrvError::response`] converts it to the client's response.
 #[derive(Debug, Error)]
 pub enum NamesrvError {
     #[error(" request type {0} not supported")]
@@ -97,7 +99,7 @@ pub enum NamesrvError {
 }
 
 impl NamesrvError {
-    /// The one place where an error meets a response code.
+    /// Builds the error response, with the matching response code and the error text as its remark.
     pub fn response(&self) -> Response {
         let code = match self {
             NamesrvError::UnknownCode(_) => response::REQUEST_CODE_NOT_SUPPORTED,
@@ -123,10 +125,10 @@ pub struct Ask<'a> {
     pub cmd: &'a Command<'a>,
 }
 
-/// What a handler leaves behind.
+/// A handler's result: an immediate or a deferred response.
 pub enum Answer {
     Now(Response),
-    /// A task answers.
+    /// A background task sends the response.
     Later,
 }
 
@@ -136,7 +138,7 @@ pub struct Namesrv {
     kv: RefCell<Kv>,
     config: RefCell<NamesrvConfig>,
     pending: RefCell<Pending>,
-    /// Held while the configuration file is written, so that updates reach it in their order.
+    /// Held while the configuration file is written, so that updates are saved in order.
     config_file: Rc<Semaphore>,
     refusals: RefCell<RefusalLog>,
     conns: Rc<Conns>,
@@ -165,7 +167,7 @@ impl Namesrv {
         })
     }
 
-    /// A steady clock; ms since the start.
+    /// Milliseconds since startup, from a monotonic clock.
     fn now_ms(&self) -> i64 {
         self.started.elapsed().as_millis() as i64
     }
@@ -176,13 +178,13 @@ impl Namesrv {
         config.wait_for_service && self.started.elapsed().as_secs() < config.wait_seconds
     }
 
-    /// Answers `ask` once the key-value table is on disk.
+    /// Saves the key-value table, and responds to the request once the write has succeeded or failed.
     fn save_kv(&self, ask: &Ask<'_>) {
         let bytes = self.kv.borrow().encode();
         self.saver.submit(&self.config.borrow().kv_path, bytes, answer_saved(ask));
     }
 
-    /// Answers `ask` once the changes are in the configuration file, or could not be saved.
+    /// Saves `changes` to the configuration file, and responds to the request once the write has succeeded or failed.
     fn save_config(&self, changes: Changes, ask: &Ask<'_>) {
         let (conn, opaque, oneway) = (ask.conn.clone(), ask.cmd.opaque, ask.cmd.is_oneway());
         let (path, file) = (self.config.borrow().store_path.clone(), self.config_file.clone());
@@ -197,7 +199,7 @@ impl Namesrv {
         .detach();
     }
 
-    /// Tells brokers that the smallest id of their group changed; nobody answers.
+    /// Notifies brokers that the smallest broker id of their group changed, with one-way requests.
     fn tell(&self, notices: impl IntoIterator<Item = MinIdNotice>) {
         for notice in notices {
             let text = |text: &str| Value::from(text.to_owned());
@@ -214,7 +216,7 @@ impl Namesrv {
         }
     }
 
-    /// One look at who gave no sign for too long.
+    /// Removes the brokers whose heartbeat has timed out, and closes their connections.
     fn scan(&self) {
         let (late, notices) = self.table.borrow_mut().expire(self.now_ms());
         for conn in late.into_iter().filter_map(|id| self.conns.get(id)) {
@@ -264,18 +266,18 @@ impl Service for Namesrv {
         }
     }
 
-    /// A broker without connection is gone at once, not after its time.
+    /// Removes the brokers of this connection immediately, without waiting for their heartbeat timeout.
     fn on_close(&self, conn: &Rc<Conn>) {
         let notices = self.table.borrow_mut().connection_closed(conn.id());
         self.tell(notices);
     }
 }
 
-/// Starts the name server on this executor; it serves when this returns, with the address that it listens on, and stops when `gate`
-/// closes: no new connections, what is being saved gets its answer, connections end.
+/// Starts the NameServer on this executor, and returns its listening address once it is serving. When `gate` closes,
+/// the server stops accepting, responds to requests whose saves are pending, and closes its connections.
 ///
 /// # Errors
-/// An address that cannot be bound; a damaged key-value file.
+/// Fails if the TLS settings are invalid, the address cannot be bound, or the key-value file is unreadable or damaged.
 pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
     let (addr, security) = (config.listen_addr(), config.security.clone());
     let open = move || {
@@ -339,7 +341,8 @@ async fn close_connections(server: Rc<Namesrv>, gate: Rc<Gate>) {
     or(server.conns.emptied(), rest(STOP_MAX)).await;
 }
 
-/// Runs a name server on an executor of its own until `stop` resolves; the process's exit code. `ready` is called once it serves.
+/// Runs a NameServer on its own executor until `stop` resolves, and returns the process exit code. `ready` is called
+/// with the listening address once the server is serving.
 pub fn run(
     config: NamesrvConfig,
     stop: impl Future<Output = ()> + Send + 'static,

@@ -5,14 +5,15 @@ use uringmq_proto::codes::request as codes;
 use uringmq_proto::headers::route::*;
 use uringmq_proto::headers::{Header, NoHeader};
 
-/// A code that is served, for documents and tests.
+/// A supported request code and its name, for documentation and tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub code: i32,
     pub name: &'static str,
 }
 
-/// Who may send a request. Clients need routes before they can reach a broker, and many do not sign these requests.
+/// The senders that are allowed to use a request code. Lookups are open to anyone, because clients need routes before
+/// they can reach a broker, and many do not sign these requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
     Anyone,
@@ -42,7 +43,7 @@ macro_rules! requests {
 }
 
 requests! {
-    // code                               who     header                 handler
+    // Columns: request code, allowed senders, header type, handler.
     PUT_KV_CONFIG                      => Nodes,  PutKvConfig,           h::put_kv;
     GET_KV_CONFIG                      => Anyone, KvKey,                 h::get_kv;
     DELETE_KV_CONFIG                   => Nodes,  KvKey,                 h::delete_kv;

@@ -1,13 +1,13 @@
-//! The route table: topics, brokers, clusters and broker liveness. It uses no sockets, files or clock; callers pass the time in
-//! milliseconds of any monotonic clock. After a restart, brokers refill it within one registration period. It is used by the request
-//! handlers, by the expiry scan and when a connection closes. See known faults N01, N03 and A03.
+//! The route table: topics, brokers, clusters and broker liveness. It uses no sockets, files or clock; callers pass the
+//! time in milliseconds of any monotonic clock. After a restart, brokers refill it within one registration period. It
+//! is used by the request handlers, by the expiry scan and when a connection closes.
 //!
 //! Intentional differences from Apache's NameServer:
 //!
-//! - A first registration with exactly one topic is accepted (N03). `QUERY_DATA_VERSION` then reports "changed" until the broker has
-//!   registered a different number of topics, so a broker that queries first still sends its full table.
-//! - An unregistration is honoured only if it comes from the broker that registered last (N01).
-//! - Write permission wiped from a broker stays wiped until it is added again or the broker is removed (A03).
+//! - A first registration with exactly one topic is accepted. `QUERY_DATA_VERSION` then reports "changed" until the
+//!   broker has registered a different number of topics, so a broker that queries first still sends its full table.
+//! - An unregistration is ignored if a newer registration has replaced its connection or its broker id.
+//! - Write permission wiped from a broker stays wiped until it is added again or the broker is removed.
 mod lookup;
 #[cfg(test)]
 mod tests;
@@ -22,12 +22,12 @@ use uringmq_proto::body::topic::{DataVersion, TopicConfig};
 use uringmq_proto::names::perm;
 use uringmq_remoting::ConnId;
 
-/// How long a broker lives after its last sign when it names no time of its own.
+/// The heartbeat timeout for a broker that does not specify one in its registration.
 pub const BROKER_EXPIRY_MS: i64 = 120_000;
 /// The id of a master.
 const MASTER_ID: i64 = 0;
 
-/// A broker's address is unique within its cluster.
+/// Identifies a broker instance. An address is unique within its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct BrokerKey {
     cluster: String,
@@ -40,23 +40,23 @@ impl BrokerKey {
     }
 }
 
-/// A broker that registered and has not gone.
+/// The liveness state of a registered broker.
 #[derive(Clone, Debug)]
 struct Live {
     name: String,
     seen_ms: i64,
     timeout_ms: i64,
     data_version: DataVersion,
-    /// Whose end is the broker's end.
+    /// The connection of the latest registration. The broker is removed when it closes.
     conn: ConnId,
-    /// The connection of the registration before, while it may still be open: its late unregistration means nothing.
+    /// The connection of the previous registration, while it may still be open. A late unregistration on it is ignored.
     former: Option<ConnId>,
     ha_addr: String,
-    /// The table may lack topics: the broker is known by a registration of a single one.
+    /// The broker has sent only single-topic registrations so far, so the route table may lack some of its topics.
     partial: bool,
 }
 
-/// Which of Apache's switches the table obeys; see the configuration's keys of the same names.
+/// The settings that affect the route table. Each field mirrors the configuration key of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     pub delete_topic_with_broker_registration: bool,
@@ -73,23 +73,24 @@ pub struct Registration<'a> {
     pub id: i64,
     pub ha_addr: &'a str,
     pub zone: Option<&'a str>,
-    /// Lives so long after its last sign; [`BROKER_EXPIRY_MS`] when absent.
+    /// The broker's heartbeat timeout; [`BROKER_EXPIRY_MS`] if absent or not positive.
     pub timeout_ms: Option<i64>,
-    /// Absent: an old broker, which counts as false.
+    /// The broker's `enableActingMaster` flag. Old brokers omit it, which counts as false.
     pub acting_master: Option<bool>,
     pub body: &'a RegisterBrokerBody,
     pub conn: ConnId,
 }
 
-/// What a registering broker is told.
+/// The result of a registration: data for the response, and a notification to send to the broker's group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Registered {
-    /// For slaves whose master is known and alive: its address and its address for slaves.
+    /// The master's address and HA address, if the registering broker is a slave and its master is alive.
     pub master: Option<(String, String)>,
     pub notice: Option<MinIdNotice>,
 }
 
-/// The smallest id of a broker group changed: NOTIFY_MIN_BROKER_ID_CHANGE to `to`.
+/// A `NOTIFY_MIN_BROKER_ID_CHANGE` request to send on the connections in `to`, because the smallest id of a broker
+/// group changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MinIdNotice {
     pub to: Vec<ConnId>,
@@ -100,7 +101,7 @@ pub struct MinIdNotice {
     pub ha_addr: Option<String>,
 }
 
-/// Answer to QUERY_DATA_VERSION.
+/// The result of `QUERY_DATA_VERSION`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionAnswer {
     pub changed: bool,
@@ -110,7 +111,7 @@ pub struct VersionAnswer {
 #[derive(Debug, Default)]
 pub struct RouteTable {
     rules: Rules,
-    /// Topic, then broker name.
+    /// Queue data by topic, then by broker name.
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
     /// Broker name to its addresses.
     brokers: BTreeMap<String, BrokerData>,
@@ -118,11 +119,12 @@ pub struct RouteTable {
     clusters: BTreeMap<String, BTreeSet<String>>,
     live: HashMap<BrokerKey, Live>,
     filter_servers: HashMap<BrokerKey, Vec<String>>,
-    /// Topic, then broker name: static topics.
+    /// Static topic mappings by topic, then by broker name.
     mappings: BTreeMap<String, BTreeMap<String, TopicQueueMappingInfo>>,
-    /// Broker names whose write permission was taken until it is added again.
+    /// The names of brokers whose write permission has been wiped and not yet restored.
     wiped: BTreeSet<String>,
-    /// By broker name, the topics so far of a table that comes in parts; only with `deleteTopicWithBrokerRegistration`.
+    /// The topics received so far of a multi-part registration, by broker name. Used only with
+    /// `deleteTopicWithBrokerRegistration`.
     gathered: HashMap<String, BTreeSet<String>>,
 }
 
@@ -136,7 +138,7 @@ impl RouteTable {
         (self.live.len(), self.topics.len())
     }
 
-    /// Takes effect with the next change.
+    /// Replaces the settings. They apply to later operations; existing entries are not revisited.
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
     }
@@ -146,7 +148,8 @@ impl RouteTable {
         self.register_part(ask, None, now_ms)
     }
 
-    /// As `register`, for a request that may say which part of the broker's topics it has.
+    /// Like `register`. `part` identifies the request as an incremental update or as one part of a multi-part
+    /// registration.
     pub fn register_part(&mut self, ask: &Registration<'_>, part: Option<Part>, now_ms: i64) -> Registered {
         let key = BrokerKey::new(ask.cluster, ask.addr);
         let version = ask.body.topic_config_serialize_wrapper.data_version;
@@ -180,7 +183,8 @@ impl RouteTable {
         }
     }
 
-    /// Another address holds the id with a newer state: two brokers claim one place, and this one lost.
+    /// Whether the registration is stale, because a live broker at another address holds the same broker id with a
+    /// higher state version.
     fn is_outdated(&self, ask: &Registration<'_>, version: DataVersion) -> bool {
         let holder = self.brokers.get(ask.name).and_then(|broker| broker.broker_addrs.get(&ask.id));
         let Some(holder) = holder.filter(|holder| *holder != ask.addr) else { return false };
@@ -188,7 +192,7 @@ impl RouteTable {
         live.is_some_and(|live| live.data_version.state_version > version.state_version)
     }
 
-    /// Makes the broker known under its name, id and address.
+    /// Adds the broker to its cluster and to its broker group, under its id and address.
     fn join(&mut self, ask: &Registration<'_>) -> Joined {
         self.clusters.entry(ask.cluster.to_owned()).or_default().insert(ask.name.to_owned());
         let known = self.brokers.contains_key(ask.name);
@@ -200,7 +204,7 @@ impl RouteTable {
         broker.enable_acting_master = ask.acting_master.unwrap_or(false);
         broker.zone_name = ask.zone.map(str::to_owned);
         let min_before = broker.broker_addrs.keys().next().copied().unwrap_or(0);
-        // A slave that became master, or the other way round, keeps its address under one id only.
+        // After a change between master and slave, remove the address from the broker's previous id.
         broker.broker_addrs.retain(|id, addr| *id == ask.id || addr != ask.addr);
         let replaced = broker.broker_addrs.insert(ask.id, ask.addr.to_owned());
         let min_now = broker.broker_addrs.keys().next().copied();
@@ -212,7 +216,8 @@ impl RouteTable {
         }
     }
 
-    /// Takes the topics of a registration, if it comes from one who may change them.
+    /// Stores the topics of a registration. Only a master, or the lowest-id slave of a group without a master, may
+    /// change topics.
     fn write_topics(&mut self, ask: &Registration<'_>, part: Option<Part>, key: &BrokerKey, group: &Joined) {
         if ask.id != MASTER_ID && !group.prime_slave {
             return;
@@ -240,7 +245,8 @@ impl RouteTable {
         }
     }
 
-    /// All topics of a broker, once they are known.
+    /// Accumulates topic names over the parts of a registration. Returns the broker's full set of topics once it is
+    /// complete.
     fn gather(
         &mut self,
         broker: &str,
@@ -249,7 +255,7 @@ impl RouteTable {
     ) -> Option<BTreeSet<String>> {
         let names = table.keys().cloned();
         match part {
-            // A registration of one topic is a change of that topic, not a list of all.
+            // A registration with a single topic updates that topic and is not a full list.
             None if table.len() > 1 => return Some(names.collect()),
             None | Some(Part::Changed) => {}
             Some(Part::First) => drop(self.gathered.insert(broker.to_owned(), names.collect())),
@@ -277,15 +283,15 @@ impl RouteTable {
         }
     }
 
-    /// The master of the caller's group, if it is alive.
+    /// Returns the address and HA address of the master of the registering broker's group, if that master is alive.
     fn live_master(&self, ask: &Registration<'_>) -> Option<(String, String)> {
         let addr = self.brokers.get(ask.name)?.broker_addrs.get(&MASTER_ID)?;
         let live = self.live.get(&BrokerKey::new(ask.cluster, addr))?;
         Some((addr.clone(), live.ha_addr.clone()))
     }
 
-    /// UNREGISTER_BROKER on connection `conn`. A late one, from a connection or for an id that a newer registration has replaced, means
-    /// nothing (known fault N01).
+    /// Handles `UNREGISTER_BROKER` received on `conn`. The request is ignored if a newer registration has replaced that
+    /// connection or broker id, so that a late request cannot remove current routes.
     pub fn unregister(&mut self, cluster: &str, addr: &str, name: &str, id: i64, conn: ConnId) -> Option<MinIdNotice> {
         let key = BrokerKey::new(cluster, addr);
         if self.live.get(&key).is_some_and(|live| live.former == Some(conn)) {
@@ -295,7 +301,7 @@ impl RouteTable {
         if held.is_some_and(|held| held == addr) { self.remove(&key, name) } else { None }
     }
 
-    /// A connection ended: who registered last on it is gone at once.
+    /// Removes the brokers whose latest registration arrived on the closed connection.
     pub fn connection_closed(&mut self, conn: ConnId) -> Vec<MinIdNotice> {
         for live in self.live.values_mut().filter(|live| live.former == Some(conn)) {
             live.former = None;
@@ -303,7 +309,8 @@ impl RouteTable {
         self.remove_all(|live| live.conn == conn)
     }
 
-    /// Removes who gave no sign for its time; also returns their connections, which are to be closed.
+    /// Removes the brokers whose heartbeat has timed out. Returns their connections, which the caller must close, and
+    /// the notifications to send.
     pub fn expire(&mut self, now_ms: i64) -> (Vec<ConnId>, Vec<MinIdNotice>) {
         let late = |live: &Live| now_ms.saturating_sub(live.seen_ms) > live.timeout_ms;
         let conns = self.live.values().filter(|live| late(live)).map(|live| live.conn).collect();
@@ -321,7 +328,7 @@ impl RouteTable {
         gone.iter().filter_map(|(key, name)| self.remove(key, name)).collect()
     }
 
-    /// Takes one address out of every table.
+    /// Removes one broker instance from every table.
     fn remove(&mut self, key: &BrokerKey, name: &str) -> Option<MinIdNotice> {
         self.live.remove(key);
         self.filter_servers.remove(key);
@@ -346,7 +353,7 @@ impl RouteTable {
         self.notice(name, Some(key.addr.clone()), None)
     }
 
-    /// The last address of a broker is gone.
+    /// Removes a broker group and its routes, after its last instance has been removed.
     fn forget(&mut self, name: &str) {
         self.brokers.remove(name);
         self.wiped.remove(name);
@@ -363,7 +370,8 @@ impl RouteTable {
         self.mappings.retain(|topic, _| topics.contains_key(topic));
     }
 
-    /// To whom and what to tell of a broker's new smallest id; `None` when that is switched off.
+    /// Builds the notification about a broker group's new smallest id. Returns `None` if `notifyMinBrokerIdChanged` is
+    /// off.
     fn notice(&self, name: &str, offline_addr: Option<String>, ha_addr: Option<String>) -> Option<MinIdNotice> {
         let broker = self.brokers.get(name).filter(|_| self.rules.notify_min_broker_id_changed)?;
         let (min_id, min_addr) = broker.broker_addrs.iter().next()?;
@@ -380,14 +388,15 @@ impl RouteTable {
         })
     }
 
-    /// BROKER_HEARTBEAT: a sign of life of a broker that is known.
+    /// Handles `BROKER_HEARTBEAT`: restarts the timeout of a registered broker. Unknown brokers are ignored.
     pub fn heartbeat(&mut self, cluster: &str, addr: &str, now_ms: i64) {
         if let Some(live) = self.live.get_mut(&BrokerKey::new(cluster, addr)) {
             live.seen_ms = now_ms;
         }
     }
 
-    /// QUERY_DATA_VERSION: whether the broker has to register; a sign of life when not.
+    /// Handles `QUERY_DATA_VERSION`: reports whether the broker must register again. If not, the request counts as a
+    /// heartbeat.
     pub fn query_data_version(
         &mut self,
         cluster: &str,
@@ -405,7 +414,7 @@ impl RouteTable {
         VersionAnswer { changed, stored: Some(live.data_version) }
     }
 
-    /// REGISTER_TOPIC: all or nothing; every broker named must be known.
+    /// Handles `REGISTER_TOPIC_IN_NAMESRV`. Changes nothing unless every broker in `route` is registered.
     pub fn register_topic(&mut self, topic: &str, route: &TopicRouteData) {
         let known = |data: &QueueData| self.brokers.contains_key(&data.broker_name);
         if topic.is_empty() || !route.queue_datas.iter().all(known) {
@@ -420,7 +429,7 @@ impl RouteTable {
         }
     }
 
-    /// Deletes a topic, with `cluster` on its brokers only.
+    /// Deletes a topic's routes: only those on the brokers of `cluster` if it is given, otherwise all.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         let Some(cluster) = cluster else {
             self.topics.remove(topic);
@@ -435,7 +444,8 @@ impl RouteTable {
         }
     }
 
-    /// Takes the write permission of every topic of a broker, of later registrations too; the number of topics.
+    /// Removes write permission from all topics of a broker, including those in later registrations. Returns the number
+    /// of topics.
     pub fn wipe_write_perm(&mut self, broker: &str) -> usize {
         if self.brokers.contains_key(broker) {
             self.wiped.insert(broker.to_owned());
@@ -443,7 +453,7 @@ impl RouteTable {
         self.each_queue_data(broker, |data| data.perm &= !perm::WRITE)
     }
 
-    /// Makes every topic of a broker readable and writable, and nothing else; the number of topics.
+    /// Sets the permission of all topics of a broker to exactly read and write. Returns the number of topics.
     pub fn add_write_perm(&mut self, broker: &str) -> usize {
         self.wiped.remove(broker);
         self.each_queue_data(broker, |data| data.perm = perm::READ | perm::WRITE)
@@ -459,12 +469,13 @@ impl RouteTable {
     }
 }
 
-/// What joining its group made of a broker.
+/// A broker's status in its group after `join`.
 struct Joined {
-    /// Its name, or its id under that name, was not known.
+    /// The broker name, or this id under that name, was not registered before.
     first: bool,
     min_changed: bool,
-    /// No master, and the smallest id of those that know of acting masters.
+    /// The broker is the lowest-id slave of a group without a master, and its registration has the `enableActingMaster`
+    /// field.
     prime_slave: bool,
     acting: bool,
 }

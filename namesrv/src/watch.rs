@@ -1,4 +1,4 @@
-//! Answers the HTTP port's questions about health and metrics.
+//! Supplies the NameServer's health state and metrics to the HTTP port.
 use crate::Namesrv;
 use futures_lite::future::or;
 use std::net::SocketAddr;

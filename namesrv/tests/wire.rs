@@ -59,13 +59,13 @@ fn registrations_of_all_forms() {
     let refused = send(&mut client, "m:1", &flags[..1], &plain);
     assert_eq!(refused.code, 1);
     assert!(refused.remark.unwrap().contains("inflated"));
-    // A very old broker sends the topics alone.
+    // A broker older than 3.0.11 sends only the topic table.
     client.version = Some(36);
     let old = serde_json::to_vec(&body(9, &["OLD", "OLD2"]).topic_config_serialize_wrapper).unwrap();
     assert_eq!(send(&mut client, "m:1", &[], &old).code, 0);
     client.version = Some(479);
     assert!(client.route("OLD").is_some());
-    // No body refreshes with version 0.
+    // A registration without a body refreshes the broker and sets its data version to 0.
     assert_eq!(send(&mut client, "m:1", &[], b"").code, 0);
     let version = client.ok(QUERY_DATA_VERSION, &broker("0", "m:1"), br#"{"counter":0,"timestamp":0}"#);
     assert_eq!(version.get("changed"), Some("false"));
@@ -78,7 +78,7 @@ fn registrations_of_all_forms() {
     assert_eq!(server.stop(), 0);
 }
 
-/// Known fault N01, and that a dead broker vanishes with its connection.
+/// Also checks that a broker's routes are removed as soon as its current connection closes.
 #[test]
 fn the_end_of_an_old_connection_does_not_wipe_a_newer_registration() {
     let server = Server::start("");
@@ -89,7 +89,7 @@ fn the_end_of_an_old_connection_does_not_wipe_a_newer_registration() {
         second.register(newer.0, newer.1, &body(1, &["T", "U"]));
         first.oneway(UNREGISTER_BROKER, &broker("0", "m:1"));
         drop(first);
-        // A full turn of the server after the end of the first: what it does at a connection's end is done.
+        // Several round trips give the server time to process the close of the first connection.
         for _ in 0..20 {
             drop(server.client());
             client.ok(GET_BROKER_CLUSTER_INFO, &[], b"");
@@ -103,7 +103,7 @@ fn the_end_of_an_old_connection_does_not_wipe_a_newer_registration() {
     assert_eq!(server.stop(), 0);
 }
 
-/// Known fault N03.
+/// A first registration with a single topic must be accepted, and must not keep the broker from sending its full table.
 #[test]
 fn one_topic_first_is_taken_and_the_whole_table_too() {
     let server = Server::start("");
@@ -160,7 +160,7 @@ fn key_value_table_is_on_disk_before_the_answer() {
     assert_eq!(file, r#"{"configTable":{"ns":{"k":"v;:é"}}}"#);
     assert_eq!(put(&mut client, "ns", "long", &long).code, 0);
     assert_eq!(put(&mut client, "ORDER_TOPIC_CONFIG", "T", "broker-a:x;;:").code, 0);
-    // Known fault A04: no entry without a key.
+    // An empty namespace or key must be rejected.
     for (namespace, key) in [("ns", ""), ("", "k")] {
         let refused = put(&mut client, namespace, key, "v");
         assert_eq!((refused.code, refused.remark.as_deref()), (1, Some("namespace or key is null")));
@@ -183,13 +183,13 @@ fn key_value_table_is_on_disk_before_the_answer() {
     let list = client.ok(GET_KVLIST_BY_NAMESPACE, &[("namespace", "ns")], b"");
     assert_eq!(String::from_utf8(list.body).unwrap(), "{\"table\":{\"k\":\"v;:\u{e9}\"}}");
     assert_eq!(client.call(GET_KVLIST_BY_NAMESPACE, &[("namespace", "none")], b"").code, 22);
-    // A registering broker is told the order configuration.
+    // The response to a registration carries the configuration of ordered topics.
     let answer = client.register("0", "m:1", &body(1, &["T", "U"]));
     assert_eq!(answer.body, br#"{"table":{"T":"broker-a:x;;:"}}"#);
     drop(client);
     assert_eq!(server.stop(), 0);
 
-    // A damaged file: the one before is used.
+    // If the file is damaged, the server loads the previous version from the backup.
     std::fs::write(dir.join("kv.json"), "\0\0\0").unwrap();
     let server = Server::start_in(temp.clone(), "");
     assert_eq!(server.client().ok(GET_KV_CONFIG, &entry("ns", "long"), b"").get("value").map(str::len), Some(1 << 20));
@@ -276,7 +276,7 @@ fn permissions_topics_and_lists() {
     assert_eq!(server.stop(), 0);
 }
 
-/// Known fault P06.
+/// A missing or malformed request body must get an error response whose remark mentions the body.
 #[test]
 fn bodies_that_are_none_get_an_answer() {
     let server = Server::start("");
@@ -288,7 +288,7 @@ fn bodies_that_are_none_get_an_answer() {
     for (code, ext) in cases {
         for body in ["", "null", "[]", "7", "\"x\"", "{", "{\"a\":", "\0\0", "{}"] {
             let answer = client.call(code, ext, body.as_bytes());
-            // An empty object lacks nothing that a registration needs, and no body is a registration's refreshment.
+            // An empty object is valid because no field is required. A registration without a body is a refresh.
             let fine = body == "{}" || (body.is_empty() && code == REGISTER_BROKER);
             assert_eq!(answer.code, i32::from(!fine), "code {code}, body {body:?}: {:?}", answer.remark);
             if !fine {
@@ -301,7 +301,8 @@ fn bodies_that_are_none_get_an_answer() {
     assert_eq!(server.stop(), 0);
 }
 
-/// Known fault P08: every code with fields missing, unreadable, extreme and unknown.
+/// Sends every request code with missing, malformed, extreme and unknown header fields. Each failure must have a
+/// remark.
 #[test]
 fn header_fields_that_cannot_be_read_are_named() {
     let server = Server::start("");
@@ -363,7 +364,7 @@ fn header_fields_that_cannot_be_read_are_named() {
     assert_eq!(server.stop(), 0);
 }
 
-/// A value that every request can read.
+/// Returns a value for `field` that is valid in every request.
 fn plain(field: &str) -> &'static str {
     match field {
         "brokerId" | "heartbeatTimeoutMillis" | "bodyCrc32" | "epoch" | "maxOffset" => "0",
@@ -372,7 +373,7 @@ fn plain(field: &str) -> &'static str {
     }
 }
 
-/// Known fault P01 and what else a stranger sends: only that connection ends.
+/// A malformed frame or another protocol must close only the connection that sent it.
 #[test]
 fn garbage_ends_its_connection_only() {
     let server = Server::start("");
@@ -404,7 +405,7 @@ fn garbage_ends_its_connection_only() {
     }
     let answer = client.call(424242, &[], b"");
     assert_eq!((answer.code, answer.remark.as_deref()), (3, Some(" request type 424242 not supported")));
-    // Nothing is ever answered to a one-way request: the next answer is that of the next call.
+    // One-way requests never get a response, so the next frame must be the response to the following call.
     for code in [GET_ROUTEINFO_BY_TOPIC, PUT_KV_CONFIG, 424242, GET_NAMESRV_CONFIG] {
         client.oneway(code, &[("topic", "none"), ("namespace", "n"), ("key", "k"), ("value", "v")]);
     }

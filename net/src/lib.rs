@@ -2,7 +2,7 @@
 //! [`blocking`] and [`tokio`] add sockets to it. The driver for glommio is the crate `uringmq-remoting`.
 //!
 //! The modules are layers, listed from the lowest.
-#[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))] // it also runs on shards
+#[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))] // `client` also runs on shards.
 pub mod client;
 
 pub mod blocking;

@@ -1,5 +1,6 @@
-//! Measures protocol cost per message: decoding a send request and encoding its response. Run with `cargo bench -p uringmq-proto`. Under
-//! `cargo test` it runs only a few rounds, to check that it still works. Prints median and spread in ns, and a hash of the results.
+//! Measures protocol cost per message: decoding a send request and encoding its response. Run with
+//! `cargo bench -p uringmq-proto`. Under `cargo test` it runs only a few rounds, to check that it still works. Prints
+//! median and spread in ns, and a hash of the results.
 use std::hint::black_box;
 use std::time::Instant;
 use uringmq_proto::command::{Command, Response, write_request, write_response};

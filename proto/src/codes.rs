@@ -9,7 +9,7 @@ macro_rules! codes {
         /// Every code with its name, in ascending order.
         pub const ALL: &[(i32, &str)] = &[$(($code, stringify!($name)),)*];
 
-        /// The name of a code, for logs and metrics; `UNKNOWN` for a stranger.
+        /// Returns the name of a code for logs and metrics, or `UNKNOWN` if the code is not listed.
         pub fn name(code: i32) -> &'static str {
             match code {
                 $($code => stringify!($name),)*
@@ -19,7 +19,7 @@ macro_rules! codes {
     };
 }
 
-/// Request codes. 200050 and above do not fit the binary header.
+/// Request codes. Codes from 200050 up do not fit the 16-bit code field of the binary header.
 pub mod request {
     codes! {
         SEND_MESSAGE = 10,
@@ -281,12 +281,12 @@ pub mod response {
     }
 }
 
-/// As [`request::name`].
+/// Shorthand for [`request::name`].
 pub fn request_name(code: i32) -> &'static str {
     request::name(code)
 }
 
-/// As [`response::name`].
+/// Shorthand for [`response::name`].
 pub fn response_name(code: i32) -> &'static str {
     response::name(code)
 }

@@ -8,8 +8,8 @@ use crate::{header_binary, header_json};
 use std::borrow::Cow;
 
 impl<'a> Command<'a> {
-    /// Decodes the header of `frame` by its serialize type. An error means that the connection is to be closed: where the
-    /// header is unreadable there is no opaque to answer to.
+    /// Decodes the header of `frame` according to its serialize type. On an error the caller must close the connection,
+    /// because no response can be sent without the request's `opaque`.
     pub fn decode(frame: Frame<'a>) -> Result<Command<'a>, DecodeError> {
         match frame.serialize {
             Serialize::Json => header_json::decode(frame.header, frame.body),
@@ -21,7 +21,7 @@ impl<'a> Command<'a> {
 /// The FAQ link that Apache's servers append to some remarks.
 pub const FAQ: &str = "\nSee https://rocketmq.apache.org/docs/bestPractice/06FAQ for further details.";
 
-/// What a handler answers; the connection adds opaque, flag, language, version and the frame.
+/// A handler's response. The connection adds the opaque, flag, language, version and framing.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Response {
     pub code: i32,
@@ -37,10 +37,10 @@ impl Response {
     pub fn err(code: i32, remark: impl Into<Cow<'static, str>>) -> Self {
         Response { code, remark: Some(remark.into()), ..Response::default() }
     }
-    /// Chained: `Response::ok().with("offset", 7u64)`.
+    /// Adds a header field, as in `Response::ok().with("offset", 7u64)`.
     pub fn with(mut self, key: &'static str, value: impl Into<Value<'static>>) -> Self {
         if self.ext.capacity() == 0 {
-            self.ext.reserve(8); // no answer of a hot path has more
+            self.ext.reserve(8); // No response on a hot path has more than 8 fields.
         }
         self.ext.push((Cow::Borrowed(key), value.into()));
         self
@@ -51,7 +51,7 @@ impl Response {
     }
 }
 
-/// The head of a frame to write. `flag` 1 for a response, 0 for a request, 2 for a one-way request.
+/// The header of an outgoing frame. `flag` is 0 for a request, 1 for a response and 2 for a one-way request.
 #[derive(Clone, Debug)]
 pub struct Head<'a> {
     pub code: i32,
@@ -61,27 +61,31 @@ pub struct Head<'a> {
     pub ext: &'a [(Cow<'a, str>, Value<'a>)],
 }
 
-/// Appends a whole JSON frame whose body is the concatenation of `body` to `out`. Language JAVA, version [`VERSION`].
-/// Allocates nothing beyond `out`. A response that no peer could read (frame above [`FRAME_BYTES_MAX`], header above 24 bits)
-/// is replaced by a SYSTEM_ERROR that says so, unless its body is one message of that size.
+/// Appends a frame with a JSON header to `out`. The body is the concatenation of `body`, the language is JAVA and the
+/// version is [`VERSION`]. Allocates only to grow `out`.
+///
+/// A response that peers could not read (a frame above [`FRAME_BYTES_MAX`], or a header length above 24 bits) is
+/// replaced by a `SYSTEM_ERROR` response. A larger frame is allowed if its first message alone needs it.
 pub fn write_frame(out: &mut Vec<u8>, head: &Head<'_>, body: &[&[u8]]) {
     if write_head(out, head, body) {
         body.iter().for_each(|part| out.extend_from_slice(part));
     }
 }
 
-/// As [`write_frame`] without the body, which the caller sends behind it. False if the frame was replaced by an error, which has no body.
+/// Like [`write_frame`], but omits the body, which the caller sends next. Returns false if the frame was replaced by an
+/// error response; the body must then not be sent.
 pub fn write_head(out: &mut Vec<u8>, head: &Head<'_>, body: &[&[u8]]) -> bool {
     let ids = (head.code, head.flag, head.opaque);
     write_before_body(out, ids, head.remark, |ext| head.ext.iter().for_each(|(key, value)| ext.field(key, value)), body)
 }
 
-/// As [`write_frame`] for a response of nothing but the fields that `ext` writes: for the answers of which every message has one.
+/// Like [`write_frame`], for a response that has only the header fields written by `ext`. This is the fast path for
+/// per-message responses.
 pub fn write_fields(out: &mut Vec<u8>, code: i32, opaque: i32, ext: impl FnOnce(&mut ExtWriter<'_>)) {
     write_before_body(out, (code, FLAG_RESPONSE, opaque), None, ext, &[]);
 }
 
-/// Appends the frame of `response` to the request `opaque`.
+/// Appends the frame of `response`, addressed to the request with this `opaque`.
 pub fn write_response(out: &mut Vec<u8>, opaque: i32, response: &Response) {
     write_frame(
         out,
@@ -99,7 +103,7 @@ pub fn write_response(out: &mut Vec<u8>, opaque: i32, response: &Response) {
 /// Appends the frame of a request.
 ///
 /// # Panics
-/// When the header needs more than 24 bits for its length: a caller's bug, ext fields are small.
+/// Panics if the header length does not fit in 24 bits. Ext fields are small, so that is a bug in the caller.
 pub fn write_request(out: &mut Vec<u8>, code: i32, opaque: i32, oneway: bool, ext: &[(&str, Value<'_>)], body: &[u8]) {
     let flag = if oneway { FLAG_ONEWAY } else { 0 };
     write_before_body(
@@ -112,7 +116,8 @@ pub fn write_request(out: &mut Vec<u8>, code: i32, opaque: i32, oneway: bool, ex
     out.extend_from_slice(body);
 }
 
-/// Gives a frame of [`write_request`] another language, for a server that speaks for a client.
+/// Replaces the language in a frame built by [`write_request`], for a server that sends the request on a client's
+/// behalf.
 pub fn set_language(frame: &mut Vec<u8>, language: u8) {
     const FIELD: &[u8] = b"\"language\":\"";
     let header = u32::from_be_bytes([0, frame[5], frame[6], frame[7]]) as usize;
@@ -147,12 +152,14 @@ fn write_before_body(
         write_frame(out, &head, &[]);
         return false;
     }
-    let prefix = (((bytes - 4) as u64) << 32 | header as u64).to_be_bytes(); // the type byte, 0 for JSON, tops the header word
+    // The top byte of the header length word is the serialize type, which is 0 for JSON.
+    let prefix = (((bytes - 4) as u64) << 32 | header as u64).to_be_bytes();
     out[start..start + PREFIX_BYTES].copy_from_slice(&prefix);
     true
 }
 
-/// A message that a raised `maxMessageSize` has admitted can only be delivered in a larger frame.
+/// Whether `body` starts with a record too large for a normal frame, and still fits a large frame. A raised
+/// `maxMessageSize` admits such messages, and they must be deliverable.
 #[cold]
 fn starts_with_large_record(body: &[&[u8]]) -> bool {
     let fits = body.iter().map(|part| part.len()).sum::<usize>() <= LARGE_FRAME_BYTES_MAX;
@@ -160,7 +167,7 @@ fn starts_with_large_record(body: &[&[u8]]) -> bool {
     fits && bytes.is_some_and(|bytes| bytes > RECORDS_BYTES_MAX)
 }
 
-/// A command that outlives its frame: what a calling side hands to the waiter.
+/// An owned copy of a command, which can outlive its frame. Client calls return their responses in this form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnedCommand {
     pub code: i32,
@@ -174,7 +181,7 @@ pub struct OwnedCommand {
 }
 
 impl OwnedCommand {
-    /// As [`Ext::get`].
+    /// Looks up an ext field like [`Ext::get`]: the last duplicate wins.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.ext.iter().rev().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
@@ -262,7 +269,7 @@ mod tests {
         }
     }
 
-    /// Known fault P01 e and f, and their kind.
+    /// A header that is not JSON, or not a valid command object, must cause an error and never a panic.
     #[test]
     fn headers_that_are_no_command_are_errors() {
         let deep = format!(r#"{{"code":1,"opaque":1,"x":{}1{}}}"#, "[".repeat(10_000), "]".repeat(10_000));
@@ -324,7 +331,7 @@ mod tests {
         Command::decode(frame).map(|command| OwnedCommand::from(&command))
     }
 
-    /// Known fault P03.
+    /// The key length is a signed 16-bit number, so a key of 32768 bytes must be rejected.
     #[test]
     fn binary_keys_up_to_32767_bytes_work() {
         let long_value = vec![b'v'; 70_000];
@@ -359,7 +366,7 @@ mod tests {
             bad[at..at + 4].copy_from_slice(&bytes);
             assert!(decode_binary(&bad).is_err(), "{bytes:?} at {at}");
         }
-        // Java's nulls: an empty value or key is no entry.
+        // An empty key or value stands for Java's null, so the entry is dropped.
         assert_eq!(decode_binary(&binary(&[entry(b"a", b""), entry(b"", b"b")].concat())).unwrap().ext, []);
         let mut no_utf8 = good.clone();
         *no_utf8.last_mut().unwrap() = 0xFF;

@@ -3,7 +3,7 @@ use crate::frame::Serialize;
 use std::borrow::Cow;
 use thiserror::Error;
 
-/// Our own version on the wire: V5_5_0.
+/// The protocol version that UringMQ sends: `V5_5_0`.
 pub const VERSION: i32 = 513;
 pub const FLAG_RESPONSE: i32 = 1;
 pub const FLAG_ONEWAY: i32 = 2;
@@ -15,14 +15,14 @@ pub const LANGUAGE_NAMES: [&str; 14] = [
 ];
 pub const LANGUAGE_OTHER: u8 = 7;
 
-/// The code of a language's name or number; OTHER for a stranger.
+/// Returns the code of a language given by name or number, or `LANGUAGE_OTHER` if it is unknown.
 pub fn language_code(text: &str) -> u8 {
     let named = LANGUAGE_NAMES.iter().position(|name| *name == text);
     let known = |code: &usize| *code < LANGUAGE_NAMES.len();
     named.or_else(|| text.parse().ok().filter(known)).map_or(LANGUAGE_OTHER, |code| code as u8)
 }
 
-/// The name of a language code; OTHER for a stranger.
+/// Returns the name of a language code, or `OTHER` if it is unknown.
 pub fn language_name(code: u8) -> &'static str {
     LANGUAGE_NAMES.get(code as usize).copied().unwrap_or("OTHER")
 }
@@ -47,7 +47,7 @@ pub struct Command<'a> {
     pub body: &'a [u8],
 }
 
-/// The most extFields of one header. Each takes 48 bytes, and every look-up passes over them.
+/// The maximum number of ext fields in a header. Each takes 48 bytes, and lookups scan them linearly.
 pub const EXT_FIELDS_MAX: usize = 10_000;
 pub(crate) const TOO_MANY_FIELDS: &str = "more than 10000 extFields";
 
@@ -56,10 +56,11 @@ pub(crate) const TOO_MANY_FIELDS: &str = "more than 10000 extFields";
 pub struct Ext<'a>(pub Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Ext<'a> {
-    /// The value of `key`. A short list, so it is scanned; from the end, so that the last duplicate wins.
+    /// Returns the value of `key`. The list is short, so a linear scan suffices. Scanning from the end makes the last
+    /// duplicate win.
     #[inline]
     pub fn get(&self, key: &str) -> Option<&str> {
-        // The first byte saves a call of memcmp for nearly every other name of the same length.
+        // Comparing the first byte avoids a `memcmp` call for nearly all other names of the same length.
         let is_key = |name: &str| name.as_bytes().first() == key.as_bytes().first() && name == key;
         self.0.iter().rev().find(|(name, _)| is_key(name)).map(|(_, value)| value.as_ref())
     }

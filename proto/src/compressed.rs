@@ -1,11 +1,12 @@
-//! The bodies that clients compress.
+//! Decompresses message bodies that clients have compressed.
 use std::io::{self, Read};
 
 /// The bits of a record's `sys_flag` that name the compression.
 const METHOD: i32 = 0x700;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Decompresses the body of a record with this `sys_flag`: zlib, LZ4 or Zstandard from remoting clients, gzip from gRPC clients.
+/// Decompresses the body of a record with this `sys_flag`: zlib, LZ4 or Zstandard from remoting clients, gzip from gRPC
+/// clients.
 ///
 /// # Errors
 /// `FileTooLarge` if it would have more than `bytes_max` bytes, and another kind if it is damaged.

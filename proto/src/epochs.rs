@@ -1,23 +1,24 @@
-//! Master epochs (controller mode), which record which master wrote each range of the commit log. An epoch extends from its start
-//! offset to the start offset of the next one. Two logs with a common history are identical up to the end of the last epoch that has
-//! the same start offset in both.
+//! Master epochs (controller mode), which record which master wrote each range of the commit log. An epoch extends from
+//! its start offset to the start offset of the next one. Two logs with a common history are identical up to the end of
+//! the last epoch that has the same start offset in both.
 //!
-//! `epochFileCheckpoint` is a text file. Line 1 is the number of entries. Line 2 is the CRC-32 (31 bits) of all following lines, or 0
-//! to skip the check. Each further line is one `epoch-startOffset` entry, in ascending order.
+//! `epochFileCheckpoint` is a text file. Line 1 is the number of entries. Line 2 is the CRC-32 (31 bits) of all
+//! following lines, or 0 to skip the check. Each further line is one `epoch-startOffset` entry, in ascending order.
 use crate::record;
 use thiserror::Error;
 
-/// More is no broker's: an entry is an election with messages behind it, and Apache's handshake has room for about as many.
+/// The maximum number of epoch entries. Only an election followed by messages adds one, so real brokers stay below it.
+/// Apache's HA handshake can carry about as many.
 pub const EPOCHS_MAX: usize = 1000;
 
-/// The bytes from `start` on are of master epoch `epoch`.
+/// A master epoch, and the commit log offset at which it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Epoch {
     pub epoch: i32,
     pub start: u64,
 }
 
-/// Ascending in both fields.
+/// The epoch history of a commit log, in ascending order of both epoch and start offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Epochs(Vec<Epoch>);
 
@@ -36,8 +37,10 @@ pub enum EpochError {
 }
 
 impl Epochs {
+    /// Validates and collects the entries.
+    ///
     /// # Errors
-    /// `Order`, `TooMany`.
+    /// Returns `Order` if the entries are not ascending, and `TooMany` if there are more than `EPOCHS_MAX`.
     pub fn new(entries: impl IntoIterator<Item = Epoch>) -> Result<Self, EpochError> {
         let mut epochs = Epochs::default();
         for entry in entries {
@@ -60,16 +63,19 @@ impl Epochs {
         self.0.last().copied()
     }
 
-    /// The entry that the byte at `at` belongs to, and where the next one begins. Bytes before the first entry are older than controller mode;
-    /// they count as the first one's.
+    /// Returns the epoch that contains log offset `at`, and the start offset of the next epoch, if any. Offsets before
+    /// the first entry predate controller mode, and count as part of the first epoch.
     pub fn of(&self, at: u64) -> Option<(Epoch, Option<u64>)> {
         let index = self.0.partition_point(|entry| entry.start <= at).saturating_sub(1);
         let entry = *self.0.get(index)?;
         Some((entry, self.0.get(index + 1).map(|next| next.start).filter(|start| *start > at)))
     }
 
-    /// From `start` on the bytes are of `epoch`. What claimed to begin there or behind it, and later epochs, go: Apache's broker keeps an epoch
-    /// without bytes and drops the new one, and then takes two masters' bytes for one's. The oldest go beyond [`EPOCHS_MAX`].
+    /// Starts `epoch` at log offset `start`. Removes entries that start at or after `start` or whose epoch is not
+    /// older, and the oldest entries beyond [`EPOCHS_MAX`].
+    ///
+    /// An empty epoch is therefore replaced. The Apache broker keeps the empty epoch and drops the new one, and so
+    /// attributes the data of two masters to one epoch.
     pub fn begin(&mut self, epoch: i32, start: u64) {
         self.0.retain(|entry| entry.epoch < epoch && entry.start < start);
         self.0.push(Epoch { epoch, start });
@@ -77,30 +83,32 @@ impl Epochs {
         self.0.drain(..surplus);
     }
 
-    /// The broker of this log, which ends at `end`, is master in `epoch` now, and begins it there unless it has begun it before.
+    /// Records that this broker is master in `epoch`. Starts the epoch at the log's `end`, unless it has already
+    /// started.
     pub fn lead(&mut self, epoch: i32, end: u64) {
-        self.cut(end.max(1)); // an epoch without bytes is none, but the first of an empty log
+        self.cut(end.max(1)); // Drop empty epochs, except the first epoch of an empty log.
         if self.last().is_none_or(|last| last.epoch < epoch) {
             self.begin(epoch, end);
         }
     }
 
-    /// The log ends at `end` now: entries that begin there or behind it go. Whether there were any.
+    /// Removes the entries that start at or after `end`, the log's end after a truncation. Returns whether any were
+    /// removed.
     pub fn cut(&mut self, end: u64) -> bool {
         let before = self.0.len();
         self.0.retain(|entry| entry.start < end);
         self.0.len() < before
     }
 
-    /// The log begins at `min` now: entries that end at or before it go. Whether there were any.
+    /// Removes the entries that end at or before `min`, the log's new minimum offset. Returns whether any were removed.
     pub fn trim(&mut self, min: u64) -> bool {
         let gone = self.0.windows(2).take_while(|pair| pair[1].start <= min).count();
         self.0.drain(..gone);
         gone > 0
     }
 
-    /// Up to where a log with these epochs, which ends at `own`, is the same as one with the epochs `other` that ends at `end`. `None` when they
-    /// have no epoch in common.
+    /// Returns the offset up to which two logs are identical, or `None` if they share no epoch. This log ends at `own`;
+    /// the other has the epochs `other` and ends at `end`.
     pub fn agree(&self, own: u64, other: &Epochs, end: u64) -> Option<u64> {
         let ends = |of: &Epochs, index: usize, end: u64| of.0.get(index + 1).map_or(end, |next| next.start);
         self.0.iter().enumerate().rev().find_map(|(index, entry)| {
@@ -114,8 +122,10 @@ impl Epochs {
         format!("{}\n{}\n{lines}", self.0.len(), record::body_crc(lines.as_bytes()))
     }
 
+    /// Parses the text of `epochFileCheckpoint`. An empty file has no entries.
+    ///
     /// # Errors
-    /// What is wrong with the file's text. An empty file has no entries.
+    /// Fails on a malformed line, a wrong count or checksum, or entries that are out of order or too many.
     pub fn parse(text: &str) -> Result<Self, EpochError> {
         if text.trim().is_empty() {
             return Ok(Epochs::default());
@@ -210,17 +220,18 @@ mod tests {
         assert!(!all.trim(5000), "the last one has no end");
     }
 
-    /// Each row: own epochs and end, the other's epochs and end, up to where they are the same.
+    /// Each row has the local log's epochs and end, the other log's epochs and end, and the expected end of their
+    /// common prefix.
     #[test]
     fn two_logs_agree_up_to_the_end_of_their_last_common_epoch() {
         type Side<'a> = (&'a [(i32, u64)], u64);
         let rows: [(Side<'_>, Side<'_>, Option<u64>); 8] = [
-            ((&[(1, 0)], 500), (&[(1, 0)], 800), Some(500)),           // behind
-            ((&[(1, 0)], 900), (&[(1, 0)], 800), Some(800)),           // ahead in one epoch
-            ((&[(1, 0)], 900), (&[(1, 0), (2, 700)], 800), Some(700)), // the old master has more
-            ((&[(1, 0)], 600), (&[(1, 0), (2, 700)], 800), Some(600)), // and less
-            ((&[(1, 0), (2, 500)], 900), (&[(1, 0), (3, 400)], 1000), Some(400)), // another was elected meanwhile
-            ((&[(1, 0), (2, 500)], 900), (&[(1, 0), (2, 450), (3, 600)], 1000), Some(450)), // one number, two beginnings
+            ((&[(1, 0)], 500), (&[(1, 0)], 800), Some(500)),           // The local log is behind.
+            ((&[(1, 0)], 900), (&[(1, 0)], 800), Some(800)),           // The local log is ahead.
+            ((&[(1, 0)], 900), (&[(1, 0), (2, 700)], 800), Some(700)), // The local epoch 1 extends too far.
+            ((&[(1, 0)], 600), (&[(1, 0), (2, 700)], 800), Some(600)), // The local log ends before epoch 2.
+            ((&[(1, 0), (2, 500)], 900), (&[(1, 0), (3, 400)], 1000), Some(400)), // The logs diverge after epoch 1.
+            ((&[(1, 0), (2, 500)], 900), (&[(1, 0), (2, 450), (3, 600)], 1000), Some(450)), // Epoch 2 starts differ.
             ((&[(2, 0)], 900), (&[(1, 0), (3, 10)], 1000), None),
             ((&[], 900), (&[(1, 0)], 1000), None),
         ];

@@ -1,27 +1,29 @@
 //! Reads and writes fastjson's JSON dialect, in which numeric keys and object keys are unquoted.
 //!
-//! Java's fastjson writes integer keys as `{0:"a"}` and object keys as `{{"brokerName":"b"}:5}`. For reading, [`to_strict`] converts
-//! such keys to strings, and serde_json parses the result. For writing, a key marked with [`bare_key`] is emitted without quotes or
-//! escapes.
+//! Java's fastjson writes integer keys as `{0:"a"}` and object keys as `{{"brokerName":"b"}:5}`. For reading,
+//! [`to_strict`] converts such keys to strings, and serde_json parses the result. For writing, a key marked with
+//! [`bare_key`] is emitted without quotes or escapes.
 use crate::json_string::push_text;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::ser::{CharEscape, Formatter, PrettyFormatter, Serializer};
 use std::borrow::Cow;
 use std::io;
 
-/// Deepest nesting looked at; serde_json's own limit is the same.
+/// The maximum nesting depth, which equals serde_json's own limit.
 const DEPTH_MAX: usize = 128;
-/// Object keys inside object keys: real bodies have one level, and each level doubles the escapes of the one below.
+/// The maximum nesting of objects used as keys. Real bodies have one level, and each level doubles the escapes of the
+/// level inside it.
 const KEY_DEPTH_MAX: usize = 3;
-/// In front of a key to be written bare.
+/// The prefix that marks a map key to be written without quotes.
 const MARK: char = '\u{1}';
 
-/// Rewrites fastjson text to strict JSON: a bare number key becomes `"0"`, a bare object key becomes a string holding that
-/// object's JSON. Text that is strict already is borrowed. Garbage stays garbage for the strict parser to refuse.
+/// Rewrites fastjson text as strict JSON: an unquoted number key becomes `"0"`, and an object used as a key becomes a
+/// string that holds the object's JSON. Text that is already strict is borrowed. Malformed text stays malformed, for
+/// the strict parser to reject.
 pub fn to_strict(text: &[u8]) -> Cow<'_, [u8]> {
     let mut scan = Rewriter { src: text, at: 0, bare: false };
     let mut out = Vec::new();
-    // The first pass writes nothing: most texts hold no bare key.
+    // The first pass only scans, because most inputs have no unquoted key.
     if scan.value(&mut None, DEPTH_MAX, KEY_DEPTH_MAX).is_none() || !scan.bare {
         return Cow::Borrowed(text);
     }
@@ -35,11 +37,12 @@ pub fn to_strict(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(out)
 }
 
-/// One pass over the text, writing compact strict JSON to `out` when there is one. `None` ends it: not JSON of either kind.
+/// One pass over the input, which writes compact strict JSON if a sink is given. Its methods return `None` if the input
+/// is neither strict JSON nor fastjson's dialect.
 struct Rewriter<'a> {
     src: &'a [u8],
     at: usize,
-    /// A bare key was met.
+    /// Whether an unquoted key has been seen.
     bare: bool,
 }
 
@@ -143,7 +146,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// A number or a name.
+    /// Consumes an unquoted token: a number or a name.
     fn word(&mut self, out: &mut Sink<'_>) -> Option<()> {
         let start = self.at;
         while let Some(b'-' | b'+' | b'.' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z') = self.src.get(self.at) {
@@ -154,23 +157,24 @@ impl Rewriter<'_> {
     }
 }
 
-/// Marks a map key to be written bare by [`to_vec`]: an integer or a JSON object.
+/// Marks a map key, an integer or a JSON object, so that [`to_vec`] writes it without quotes.
 pub fn bare_key(key: impl std::fmt::Display) -> String {
     format!("{MARK}{key}")
 }
 
-/// Writes `value` as fastjson does, compact: keys of maps that parse as an integer or as a JSON object are written bare when
-/// they carry the mark of [`bare_key`].
+/// Serializes `value` as compact JSON in fastjson's dialect. Integer and object keys marked with [`bare_key`] are
+/// written without quotes.
 pub fn to_vec<T: Serialize>(value: &T) -> Vec<u8> {
     write(value, Dialect::new(serde_json::ser::CompactFormatter, Keys::Bare))
 }
 
-/// Like [`to_vec`], but quotes the marked keys, for clients that request standard JSON. Apache 5.5.0 applies no further escaping.
+/// Like [`to_vec`], but quotes the marked keys, for clients that request standard JSON. Apache 5.5.0 applies no further
+/// escaping.
 pub fn to_vec_strict<T: Serialize>(value: &T) -> Vec<u8> {
     write(value, Dialect::new(serde_json::ser::CompactFormatter, Keys::Quoted))
 }
 
-/// As [`to_vec`], laid out like Java's configuration files: TAB indentation, `"key":value` without a blank.
+/// Like [`to_vec`], but formatted like Apache's configuration files: tab indentation, and no space after a colon.
 pub fn to_vec_pretty<T: Serialize>(value: &T) -> Vec<u8> {
     write(value, Dialect::new(Tabs(PrettyFormatter::with_indent(b"\t")), Keys::Bare))
 }
@@ -193,16 +197,16 @@ enum Keys {
     Quoted,
 }
 
-/// Where in a string the writer stands.
+/// The formatter's state within the current string.
 #[derive(Clone, Copy, PartialEq)]
 enum At {
-    /// In a value, or in a key that goes with its quotes.
+    /// In a value or in a quoted key.
     Plain,
     /// At the start of a key; its quote is not written yet.
     KeyStart,
-    /// Behind the mark of a key; only `{`, `-` or a digit may go bare.
+    /// Just after a key's `MARK`. The key is left unquoted only if `{`, `-` or a digit follows.
     Marked,
-    /// In a key written bare.
+    /// In an unquoted key.
     Bare,
 }
 
@@ -218,7 +222,7 @@ impl<F> Dialect<F> {
         Dialect { layout, keys, in_key: false, at: At::Plain }
     }
 
-    /// Writes what was held back, now that `next` is known to follow.
+    /// Decides from the `next` byte whether the current key is quoted, and writes the deferred opening quote if so.
     fn settle<W: ?Sized + io::Write>(&mut self, w: &mut W, next: Option<u8>) -> io::Result<()> {
         match self.at {
             At::Plain | At::Bare => return Ok(()),
@@ -317,7 +321,7 @@ impl<F: Formatter> Formatter for Dialect<F> {
     }
 }
 
-/// The pretty layout without the blank behind a colon.
+/// A pretty formatter that omits the space after a colon.
 struct Tabs(PrettyFormatter<'static>);
 
 impl Formatter for Tabs {

@@ -15,13 +15,13 @@ use thiserror::Error;
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Largest frame that a raised `maxMessageSize` allows.
 pub const LARGE_FRAME_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// What a frame with messages keeps free for its header.
+/// The space reserved for the header in a frame that carries messages.
 pub const HEADER_ROOM_BYTES: usize = 1024 * 1024;
-/// Most bytes of several records in one response.
+/// The maximum total size of the records in a response with several records.
 pub const RECORDS_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_ROOM_BYTES;
-/// Length prefix and header word, in front of the header.
+/// The size of the fields before the header: frame length, serialize type and header length.
 pub const PREFIX_BYTES: usize = 8;
-/// Largest header the 24-bit header word can tell of.
+/// The largest header size that the 24-bit length field can express.
 pub const HEADER_BYTES_MAX: usize = 0xFF_FFFF;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,10 +37,10 @@ pub struct Frame<'a> {
     pub body: &'a [u8],
 }
 
-/// What the start of a buffer holds.
+/// The result of looking for a frame at the start of a buffer.
 #[derive(Debug)]
 pub enum Split<'a> {
-    /// Not a whole frame yet; the frame will be `need` bytes long in all (0 when even that is not known).
+    /// The frame is incomplete. `need` is its total size in bytes, or 0 if that is not known yet.
     More { need: usize },
     /// A frame of `bytes` bytes, its prefix included.
     Whole { frame: Frame<'a>, bytes: usize },
@@ -61,7 +61,7 @@ pub enum FrameError {
     OtherProtocol(&'static str),
 }
 
-/// How other protocols begin. As the length of a frame, each of these would be above 200 MiB.
+/// The first bytes of other protocols, each with a diagnostic. Read as a frame length, each would exceed 200 MiB.
 const OTHERS: &[(&[u8], &str)] = &[
     (&[0x16, 0x03], "a TLS handshake on a port without TLS"),
     (b"PRI * HTTP/2.0", "an HTTP/2 (gRPC) client on the remoting port; it needs grpcPort"),
@@ -75,8 +75,8 @@ const OTHERS: &[(&[u8], &str)] = &[
     (b"\r\n\r\n\0\r\nQUIT\n", "a HAProxy PROXY v2 preamble, which is not supported here"),
 ];
 
-/// Splits the first frame off `buf`. `first` is true while nothing was read from this connection before: then the
-/// start is also tested for TLS, HTTP and HTTP/2 (known fault P04), so that it is refused at once.
+/// Splits the first frame off `buf`. Pass `first` for the first frame of a connection: the input is then also checked
+/// for TLS, HTTP and HTTP/2, so that such a client is rejected immediately.
 pub fn split(buf: &[u8], first: bool) -> Result<Split<'_>, FrameError> {
     split_within(buf, first, FRAME_BYTES_MAX)
 }
@@ -92,7 +92,7 @@ pub fn split_within(buf: &[u8], first: bool, bytes_max: usize) -> Result<Split<'
     let length = u32::from_be_bytes(*prefix);
     let bytes = length as usize + 4;
     if bytes > FRAME_BYTES_MAX {
-        // Judged on what is here: four bytes of a longer greeting are enough to name it.
+        // Compare only the bytes received so far: four are enough to identify the protocol.
         let other = OTHERS.iter().find(|(start, _)| {
             let seen = start.len().min(buf.len());
             start[..seen] == buf[..seen]
@@ -166,7 +166,7 @@ mod tests {
         }
     }
 
-    /// Known fault P01, a to d; e and f are header faults.
+    /// Covers invalid frame prefixes. Invalid headers are tested in `command.rs`.
     #[test]
     fn short_long_and_garbled_frames_are_errors() {
         assert_eq!(split(&[0, 0, 0, 0], true).unwrap_err(), FrameError::TooShort(0));
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(split(&beyond, true).unwrap_err(), FrameError::TooLong { bytes: FRAME_BYTES_MAX as u64 + 1 });
     }
 
-    /// Known fault P04.
+    /// A TLS, HTTP or PROXY protocol client must be identified from its first bytes, without waiting for a full frame.
     #[test]
     fn other_protocols_are_named_at_once_on_a_fresh_connection_only() {
         let greetings: [&[u8]; 8] = [

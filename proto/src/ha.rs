@@ -1,7 +1,8 @@
-//! Frames of Apache's default HA protocol, with which a slave replicates its master's commit log. The slave opens a TCP connection to
-//! the master's haListenPort. Integers are big-endian.
+//! Frames of Apache's default HA protocol, with which a slave replicates its master's commit log. The slave opens a TCP
+//! connection to the master's haListenPort. Integers are big-endian.
 //!
-//! The slave sends only offset reports: 8 bytes that hold the end offset of its log. The first report tells the master where to start.
+//! The slave sends only offset reports: 8 bytes that hold the end offset of its log. The first report tells the master
+//! where to start.
 //!
 //! The master sends:
 //!
@@ -14,10 +15,11 @@ use thiserror::Error;
 
 pub const REPORT_BYTES: usize = 8;
 pub const HEAD_BYTES: usize = 12;
-/// More in one body is no master's: Apache's default is 32 KiB, and its slave has a buffer of 4 MiB.
+/// The maximum body size of a transfer frame. Apache's master sends 32 KiB by default, and its slave has a 4 MiB
+/// buffer.
 pub const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// What no peer of this protocol sends; the connection is of no more use.
+/// A violation of the HA protocol. The connection must be closed.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum HaError {
     #[error("offset {0} is negative")]
@@ -26,11 +28,11 @@ pub enum HaError {
     Body { at: u64, bytes: i32 },
 }
 
-/// The head of a transfer frame.
+/// The header of a transfer frame. `at` is the commit log offset of the body's first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferHead {
     pub at: u64,
-    /// 0: a heartbeat.
+    /// The body length, which is 0 for a heartbeat.
     pub body_bytes: usize,
 }
 
@@ -43,10 +45,10 @@ impl TransferHead {
         out
     }
 
-    /// The head at the start of `bytes`; `None` when it is not all there yet.
+    /// Decodes the header at the start of `bytes`. Returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`HaError`].
+    /// Returns [`HaError`] if the offset is negative or the body length is out of range.
     pub fn decode(bytes: &[u8]) -> Result<Option<Self>, HaError> {
         let Some((at, rest)) = bytes.split_first_chunk::<8>() else { return Ok(None) };
         let Some(body_bytes) = rest.first_chunk::<4>() else { return Ok(None) };
@@ -60,10 +62,11 @@ impl TransferHead {
     }
 }
 
-/// Takes the whole reports off the front of `bytes`: the newest offset, if there is one, and how many bytes they are.
+/// Decodes the complete offset reports at the start of `bytes`. Returns the latest offset, if any, and the number of
+/// bytes consumed.
 ///
 /// # Errors
-/// A negative offset.
+/// Fails if an offset is negative.
 pub fn take_reports(bytes: &[u8]) -> Result<(Option<u64>, usize), HaError> {
     let whole = bytes.len() - bytes.len() % REPORT_BYTES;
     let mut newest = None;

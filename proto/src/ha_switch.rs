@@ -1,5 +1,5 @@
-//! Frames of Apache's auto-switch HA protocol, with which a slave replicates its master's commit log in controller mode. The slave
-//! opens a TCP connection to the master's haListenPort. Integers are big-endian.
+//! Frames of Apache's auto-switch HA protocol, with which a slave replicates its master's commit log in controller
+//! mode. The slave opens a TCP connection to the master's haListenPort. Integers are big-endian.
 //!
 //! The slave starts with a handshake:
 //!
@@ -51,7 +51,7 @@ const ENTRY_BYTES: usize = 12;
 const HANDSHAKE: i32 = 1;
 const TRANSFER: i32 = 2;
 
-/// What no peer of this protocol sends; the connection is of no more use.
+/// A violation of the auto-switch HA protocol. The connection must be closed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum SwitchError {
     #[error("unexpected HA frame state {got}, expected {wanted}")]
@@ -70,7 +70,7 @@ pub struct Handshake {
     pub broker_id: i64,
 }
 
-/// The master's answer.
+/// The master's response to the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub end: u64,
@@ -78,7 +78,7 @@ pub struct Reply {
     pub epochs: Epochs,
 }
 
-/// The head of a transfer frame.
+/// The header of a transfer frame. `at` is the commit log offset of the body, and `confirm` is the confirm offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     pub body_bytes: usize,
@@ -87,7 +87,7 @@ pub struct Head {
     pub confirm: u64,
 }
 
-/// Reads fields off the front of bytes that are all there.
+/// A cursor over big-endian fields. The caller must have checked that the input is long enough.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -132,10 +132,10 @@ impl Handshake {
         out
     }
 
-    /// The handshake at the start of `bytes`; `None` when it is not all there yet.
+    /// Decodes the handshake at the start of `bytes`. Returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`SwitchError`].
+    /// Returns [`SwitchError`] if the frame is not in the handshake state.
     pub fn decode(bytes: &[u8]) -> Result<Option<Self>, SwitchError> {
         if bytes.len() < HANDSHAKE_BYTES {
             return Ok(None);
@@ -162,10 +162,11 @@ impl Reply {
         out
     }
 
-    /// The answer at the start of `bytes`, and how many bytes it has; `None` when it is not all there yet.
+    /// Decodes the handshake response at the start of `bytes`, and returns it with its size in bytes. Returns `None` if
+    /// it is incomplete.
     ///
     /// # Errors
-    /// [`SwitchError`].
+    /// Returns [`SwitchError`] if the state, a length, an offset or the order of the epochs is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, SwitchError> {
         if bytes.len() < REPLY_HEAD_BYTES {
             return Ok(None);
@@ -185,7 +186,7 @@ impl Reply {
     }
 }
 
-/// A slave's report that its log ends at `end`.
+/// Encodes a slave's report that its log ends at `end`.
 pub fn report(end: u64) -> [u8; REPORT_BYTES] {
     let mut out = [0; REPORT_BYTES];
     out[..4].copy_from_slice(&TRANSFER.to_be_bytes());
@@ -193,10 +194,11 @@ pub fn report(end: u64) -> [u8; REPORT_BYTES] {
     out
 }
 
-/// Takes the whole reports off the front of `bytes`: the newest offset, if there is one, and how many bytes they are.
+/// Decodes the complete offset reports at the start of `bytes`. Returns the latest offset, if any, and the number of
+/// bytes consumed.
 ///
 /// # Errors
-/// A frame that is no report.
+/// Fails if a frame is not in the transfer state or has a negative offset.
 pub fn take_reports(bytes: &[u8]) -> Result<(Option<u64>, usize), SwitchError> {
     let whole = bytes.len() - bytes.len() % REPORT_BYTES;
     let mut newest = None;
@@ -221,10 +223,10 @@ impl Head {
         out
     }
 
-    /// The head at the start of `bytes`; `None` when it is not all there yet.
+    /// Decodes the header at the start of `bytes`. Returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`SwitchError`].
+    /// Returns [`SwitchError`] if the state, the body length or an offset is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Option<Self>, SwitchError> {
         if bytes.len() < HEAD_BYTES {
             return Ok(None);
@@ -234,7 +236,7 @@ impl Head {
         let body_bytes = fields.bytes("body length", BODY_BYTES_MAX)?;
         let at = fields.offset("body offset")?;
         let epoch = Epoch { epoch: fields.i32(), start: fields.offset("epoch start offset")? };
-        // Apache's master says -1 before it has a confirm offset.
+        // Apache's master sends -1 until it has a confirm offset.
         let confirm = u64::try_from(fields.i64()).unwrap_or(0);
         Ok(Some(Head { body_bytes, at, epoch, confirm }))
     }

@@ -1,5 +1,5 @@
-//! Decodes the ROCKETMQ binary header (serialize type 1). There is no encoder: every client picks its decoder by the frame's type byte,
-//! so responses are always JSON.
+//! Decodes the ROCKETMQ binary header (serialize type 1). There is no encoder: every client picks its decoder by the
+//! frame's type byte, so responses are always JSON.
 //!
 //! | bytes | field                                                                                              |
 //! | ----- | -------------------------------------------------------------------------------------------------- |
@@ -11,7 +11,8 @@
 //! | 4 + n | remark: length, UTF-8                                                                              |
 //! | 4 + n | ext fields: length of the block, then entries of i16 key length, key, i32 value length, value      |
 //!
-//! A string of length 0 stands for Java's null, and such an entry is dropped. Bytes after the ext block are ignored, as in Java.
+//! A string of length 0 stands for Java's null, and such an entry is dropped. Bytes after the ext block are ignored, as
+//! in Java.
 use crate::command_types::{Command, DecodeError, Ext, LANGUAGE_NAMES, LANGUAGE_OTHER};
 use crate::frame::Serialize;
 use std::borrow::Cow;
@@ -35,7 +36,7 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
     let mut block = Reader(r.bytes(bytes, "ext fields length")?);
     let mut ext = Ext::default();
     while !block.0.is_empty() {
-        // A key of 32768 bytes shows as a negative length (known fault P03).
+        // The key length is signed, so a key of 32768 bytes reads as a negative length and is rejected.
         let bytes = i16::from_be_bytes(block.array()?) as i32;
         let key = block.text(bytes, "ext key length")?;
         let bytes = i32::from_be_bytes(block.array()?);
@@ -86,7 +87,7 @@ impl<'a> Reader<'a> {
     /// Bytes that are not UTF-8 become U+FFFD, as in Java.
     fn text(&mut self, bytes: i32, what: &'static str) -> Result<Cow<'a, str>> {
         let bytes = self.bytes(bytes, what)?;
-        // `from_utf8` is the faster of the two on valid text.
+        // Try `from_utf8` first, because it is faster than `from_utf8_lossy` on valid text.
         Ok(std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed))
     }
 }

@@ -1,8 +1,8 @@
-//! Decodes and encodes the JSON header (serialize type 0). The parser is a custom single-pass one because it is on the path of every
-//! message.
+//! Decodes and encodes the JSON header (serialize type 0). The parser is a custom single-pass one because it is on the
+//! path of every message.
 //!
-//! It accepts the following because some clients send it: any key order, unknown keys with nested values, `null`, numbers in place of
-//! strings, quoted numbers, an empty `remark`, and raw control characters inside strings.
+//! It accepts the following because some clients send it: any key order, unknown keys with nested values, `null`,
+//! numbers in place of strings, quoted numbers, an empty `remark`, and raw control characters inside strings.
 mod compact;
 
 use crate::command_types::{Command, DecodeError, Ext, Value, language_code};
@@ -10,15 +10,17 @@ use crate::frame::Serialize;
 use crate::json_string::{needs_escape, push_text};
 use std::borrow::Cow;
 
-/// Room for the fields of a send, so that its list grows once.
+/// The initial capacity of the ext field list. It fits a send request, so the list is allocated only once.
 pub(crate) const EXT_FIELDS: usize = 16;
 /// Deepest nesting of an unknown key's value.
 const DEPTH_MAX: usize = 32;
 
-/// Quotes and backslashes are looked for in so many bytes at once: a send has some forty strings of a few bytes each.
+/// The number of bytes scanned at once for quotes and backslashes. A send header has about forty strings of a few bytes
+/// each, so one scan serves several strings.
 const BLOCK_BYTES: usize = 64;
 
-/// A bit for each quote and backslash in the block that begins at `at`; what the header lacks of it has none.
+/// Returns a bit mask of the quotes and backslashes in the block that starts at `at`. Bits past the end of `bytes` are
+/// zero.
 fn marks_from(bytes: &[u8], at: usize) -> u64 {
     let rest = bytes.get(at..).unwrap_or_default();
     match rest.first_chunk() {
@@ -37,7 +39,8 @@ fn marks(block: &[u8; BLOCK_BYTES]) -> u64 {
     use std::arch::x86_64::*;
     let mut marks = 0;
     for (index, bytes) in block.as_chunks::<{ size_of::<__m128i>() }>().0.iter().enumerate() {
-        // SAFETY: SSE2 belongs to every x86-64, and a vector may be read from any address, here from one of 16 bytes.
+        // SAFETY: every x86-64 CPU has SSE2. `_mm_loadu_si128` needs no alignment, and `bytes` is exactly 16 bytes
+        // long.
         let hits = unsafe {
             let vector = _mm_loadu_si128(bytes.as_ptr().cast());
             let equal = |byte: u8| _mm_cmpeq_epi8(vector, _mm_set1_epi8(byte as i8));
@@ -139,9 +142,9 @@ struct Parser<'a> {
     text: &'a str,
     bytes: &'a [u8],
     at: usize,
-    /// Where the marked block begins: at or before `at` whenever a string is looked through.
+    /// The start of the block that `marks` describes. It is at or before `at` whenever a string is scanned.
     block: usize,
-    /// A bit for each quote and backslash of the block.
+    /// A bit mask of the quotes and backslashes in the current block.
     marks: u64,
 }
 
@@ -153,7 +156,7 @@ impl<'a> Parser<'a> {
 
     #[inline(always)]
     fn blanks(&mut self) {
-        // Peers write none, so the common case is one comparison.
+        // Clients normally send no whitespace, and `b <= b' '` settles that case with one comparison.
         while self.bytes.get(self.at).is_some_and(|&b| b <= b' ' && matches!(b, b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
         }
@@ -166,7 +169,7 @@ impl<'a> Parser<'a> {
         hit
     }
 
-    /// Runs `each` with the reader standing on each member's value.
+    /// Parses an object. Calls `each` with every key, with the parser positioned at the key's value.
     fn object(&mut self, mut each: impl FnMut(&mut Self, &str) -> Result<()>) -> Result<()> {
         let mut more = self.open()?;
         while more {
@@ -177,7 +180,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Passes the brace that opens an object; whether it has members.
+    /// Consumes an object's opening brace, and returns whether the object has members.
     #[inline(always)]
     fn open(&mut self) -> Result<bool> {
         self.blanks();
@@ -188,7 +191,7 @@ impl<'a> Parser<'a> {
         Ok(!self.eat(b'}'))
     }
 
-    /// Passes a key with its colon.
+    /// Consumes a key and its colon, and returns the key.
     #[inline(always)]
     fn key(&mut self) -> Result<Cow<'a, str>> {
         self.blanks();
@@ -201,7 +204,7 @@ impl<'a> Parser<'a> {
         Ok(key)
     }
 
-    /// Passes what follows a value; whether that is another member.
+    /// Consumes the comma or closing brace after a value, and returns whether another member follows.
     #[inline(always)]
     fn more(&mut self) -> Result<bool> {
         self.blanks();
@@ -211,7 +214,8 @@ impl<'a> Parser<'a> {
         if self.eat(b'}') { Ok(false) } else { bad("no comma between members") }
     }
 
-    /// The next member if it reads `"key":"value"`, without blanks or escapes, as nearly all of a send's do; else nothing is passed.
+    /// The fast path for a member of the form `"key":"value"` without whitespace or escapes, which covers nearly all
+    /// fields of a send. For any other member it consumes nothing and returns `None`.
     #[inline(always)]
     fn plain_member(&mut self) -> Option<(&'a str, &'a str)> {
         let start = self.at;
@@ -248,14 +252,16 @@ impl<'a> Parser<'a> {
         if self.bytes[stop] == b'"' { Ok(Cow::Borrowed(plain)) } else { self.unescape(plain) }
     }
 
-    /// The rest of a string whose first escape was met behind `plain`.
+    /// Parses the rest of a string that has escapes. `plain` is the text before the first backslash.
     #[inline(never)]
     fn unescape(&mut self, plain: &str) -> Result<Cow<'a, str>> {
-        // Escapes shrink, so what is left of the header is enough; property strings are rarely longer than the guess.
+        // Unescaping only shrinks the text, so the rest of the header bounds its size. Property strings rarely need
+        // more than 256 further bytes.
         let mut out = String::with_capacity(plain.len() + (self.bytes.len() - self.at).min(256));
         out.push_str(plain);
         loop {
-            // Stands behind the backslash. Controls between properties are by far the most frequent escapes.
+            // The parser is just past a backslash. The control characters that separate properties are by far the most
+            // frequent escapes.
             match self.bytes.get(self.at..).and_then(|rest| rest.first_chunk()) {
                 Some([b'u', b'0', b'0', b'0', digit @ b'0'..=b'9']) => {
                     out.push((digit - b'0') as char);
@@ -273,7 +279,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The place of the next quote or backslash.
+    /// Returns the index of the next quote or backslash.
     #[inline(always)]
     fn string_stop(&mut self) -> Result<usize> {
         let mut at = self.at;
@@ -354,7 +360,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Everything up to a blank or a mark of punctuation.
+    /// Consumes an unquoted token, such as a number, `true` or `null`.
     fn word(&mut self) -> &'a str {
         let start = self.at;
         while let Some(b'-' | b'+' | b'.' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z') = self.peek() {
@@ -367,7 +373,7 @@ impl<'a> Parser<'a> {
         let negative = self.eat(b'-');
         let start = self.at;
         let mut n: i32 = 0;
-        // Nine digits cannot overflow; what is longer or odd goes the slow way.
+        // Nine digits cannot overflow an `i32`. Longer or unusual input takes the slow path below.
         while let Some(digit @ b'0'..=b'9') = self.peek()
             && self.at - start < 9
         {
@@ -386,7 +392,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A language's name or number; a stranger is OTHER, never an error.
+    /// Parses a language name or number. An unknown language becomes `OTHER` instead of an error.
     fn language(&mut self) -> Result<u8> {
         let text = self.scalar("language is not text")?;
         Ok(language_code(text.as_deref().unwrap_or_default()))
@@ -416,7 +422,8 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// A member of any kind. Never inlined: with one push for both, a plain member would be put together on the stack first.
+    /// The slow path for an ext field in any form. It is never inlined: if it shared one `push` with the fast path,
+    /// plain members would be assembled on the stack first.
     #[inline(never)]
     fn odd_member(&mut self, ext: &mut Ext<'a>) -> Result<()> {
         let key = self.key()?;
@@ -426,7 +433,8 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Passes over a value of any kind, without recursion. Brackets must match; what stands between them is not judged.
+    /// Skips a value of any type, without recursion. Brackets must match, but the structure between them is not
+    /// validated.
     fn skip(&mut self) -> Result<()> {
         let mut open = [0; DEPTH_MAX];
         let mut depth = 0;
@@ -435,7 +443,7 @@ impl<'a> Parser<'a> {
             match self.peek() {
                 Some(bracket @ (b'{' | b'[')) => {
                     let Some(slot) = open.get_mut(depth) else { return bad("nested too deep") };
-                    *slot = bracket + 2; // its counterpart in ASCII
+                    *slot = bracket + 2; // In ASCII, the closing bracket is the opening one plus 2.
                     depth += 1;
                     self.at += 1;
                     continue;
@@ -475,7 +483,7 @@ pub struct ExtWriter<'o> {
 }
 
 impl ExtWriter<'_> {
-    /// Adds one field. Inlined, so that of a literal key and a known kind of value little more than a copy is left.
+    /// Adds one field. It is inlined so that a literal key and a known value type compile to little more than a copy.
     #[inline(always)]
     pub fn field(&mut self, key: &str, value: &Value<'_>) {
         self.key(key);
@@ -513,14 +521,15 @@ impl ExtWriter<'_> {
     }
 }
 
-/// Appends the header object, its keys in Java's (alphabetical) order. Nothing is written for no remark and no ext fields.
+/// Appends the JSON header, with its keys in Java's (alphabetical) order. `remark` and `extFields` are omitted if there
+/// are none.
 pub(crate) fn write(
     out: &mut Vec<u8>,
     (code, flag, opaque): (i32, i32, i32),
     remark: Option<&str>,
     ext: impl FnOnce(&mut ExtWriter<'_>),
 ) {
-    out.reserve(512); // most headers
+    out.reserve(512); // Enough for most headers.
     out.extend_from_slice(b"{\"code\":");
     push_int(out, code);
     let mut fields = ExtWriter { out, open: false };
@@ -549,7 +558,7 @@ fn push_int(out: &mut Vec<u8>, n: i32) {
     }
 }
 
-/// For text that needs no escape.
+/// Appends `text` in quotes. The text must need no escaping.
 #[inline(always)]
 fn push_quoted(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
@@ -562,7 +571,8 @@ mod tests {
     use super::*;
     use crate::json_string::next_escape;
 
-    /// Eight bytes at a time finds what one byte at a time finds, wherever it stands and whatever follows.
+    /// Scanning by words or blocks must find the same characters as scanning byte by byte, at any position and with any
+    /// neighbours.
     #[test]
     fn word_scans_agree_with_byte_scans() {
         let telling = [b'"', b'\\', 0, 1, 0x1F, 0x20, 0x21, 0x22, 0x23, 0x5B, 0x5D, 0x7F, 0x80, 0xA2, 0xDC, 0xFF, b'a'];

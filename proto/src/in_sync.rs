@@ -1,88 +1,99 @@
-//! The SyncStateSet rules (controller mode), free of sockets and clocks. They decide whether an update from the controller is new,
-//! which state a change of the set is based on, and which replicas an acknowledgement waits for. Both the broker and the model in
-//! `controller/tests/model` use them.
+//! The SyncStateSet rules (controller mode), free of sockets and clocks. They decide whether an update from the
+//! controller is new, which state a change of the set is based on, and which replicas an acknowledgement waits for.
+//! Both the broker and the model in `controller/tests/model` use them.
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How new a SyncStateSet is: the controller counts `epoch` up with each change of masters and `set_epoch` with each change of the set, and
-/// makes a change only where both are those of the set that it was made from.
+/// The version of a SyncStateSet. The controller increments `epoch` when the master changes, and `set_epoch` when the
+/// set changes. It accepts a change only if the change is based on the current value of both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp {
     pub epoch: i32,
     pub set_epoch: i32,
 }
 
-/// A change that a master asks for (1001).
+/// A change of the SyncStateSet that a master requests with `CONTROLLER_ALTER_SYNC_STATE_SET`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Change {
     pub set: BTreeSet<i64>,
-    /// Of the set that it was made from: when that is replaced, the change is refused.
+    /// The version that the change is based on. The controller rejects the change once that version has been
+    /// superseded.
     pub of: Stamp,
 }
 
-/// Whether it is settled, where the set `known` is known, what became of every change that was asked for: `unanswered` is the newest set that
-/// one without an answer was made from. Such a change may still be made while that set stands, however late; once it is replaced the
-/// controller refuses what is left of it.
+/// Whether the outcome of every requested change is certain, given the latest `known` version of the set. `unanswered`
+/// is the newest base version of a request that got no response. The controller may apply such a request at any later
+/// time while its base version is current, and rejects it afterwards.
 pub fn is_settled(unanswered: Option<Stamp>, known: Stamp) -> bool {
     unanswered.is_none_or(|of| known > of)
 }
 
-/// Replicas that are waited for beside the SyncStateSet: those that are about to be proposed, and those of which the controller may say any
-/// moment that they are members.
+/// Replicas that acknowledgements wait for in addition to the SyncStateSet: those about to be proposed as members, and
+/// those that the controller may add at any moment. The value is the base version of the proposal, once one is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Joining(BTreeMap<i64, Option<Stamp>>);
 
 impl Joining {
-    /// Replica `id` counts from now on.
+    /// Starts waiting for replica `id`, before it is proposed.
     pub fn begin(&mut self, id: i64) {
         self.0.entry(id).or_default();
     }
 
-    /// It is proposed by a change of the set `of`, and the controller may make it a member until another set replaces that one.
+    /// Records that replica `id` is proposed in a change based on version `of`. The controller may add the replica
+    /// until that version is superseded.
     pub fn propose(&mut self, id: i64, of: Stamp) {
         self.0.insert(id, Some(of));
     }
 
-    /// It is not proposed after all. One that was proposed goes on counting.
+    /// Stops waiting for replica `id`, unless it has already been proposed.
     pub fn give_up(&mut self, id: i64) {
         if self.0.get(&id) == Some(&None) {
             self.0.remove(&id);
         }
     }
 
-    /// The change that proposed it is answered, or will never be made: the set says whether it is a member.
+    /// Stops tracking replica `id`, because its proposal got a response or can never be applied. The SyncStateSet alone
+    /// then decides whether it is waited for.
     pub fn answered(&mut self, id: i64) {
         self.0.remove(&id);
     }
 
-    /// A set as new as `known` stands: who was proposed for an older one is a member of it, or is none.
+    /// Stops tracking replicas whose proposal is based on a version older than `known`. Such a proposal has either been
+    /// applied or will be rejected.
     pub fn settle(&mut self, known: Stamp) {
         self.0.retain(|_, of| !of.is_some_and(|of| is_settled(Some(of), known)));
     }
 
-    /// The replicas whose copies count beside `own`: the other members of `set`, and these.
+    /// Returns the replicas that acknowledgements wait for: the members of `set` and the joining replicas, except the
+    /// master's `own` id.
     pub fn counted(&self, set: &BTreeSet<i64>, own: i64) -> BTreeSet<i64> {
         set.iter().chain(self.0.keys()).copied().filter(|id| *id != own).collect()
     }
 }
 
-/// Whether a broker that has just started may be master in the epoch `given`, where `own` is the newest one of its log. In an epoch that it led before
-/// it may not: its log may have lost its end, as in a power cut, and what it would write there again would look to replicas like what they
-/// have of it; and it has forgotten which changes of the set may still be made. With a new epoch replicas see where the logs part, and
-/// such changes are refused.
+/// Whether a broker that has just started may be master in epoch `given`. `own` is the newest epoch in its log.
+///
+/// It must not resume an epoch that it led before. Its log may have lost its tail, as in a power failure, and replicas
+/// could not distinguish new data at those offsets from their copy of the old data. It has also forgotten its pending
+/// SyncStateSet changes. With a new epoch, replicas can see where the logs diverge, and the controller rejects those
+/// changes.
 pub fn may_lead(own: Option<i32>, given: i32) -> bool {
     own != Some(given)
 }
 
-/// The mark of a master that counts nobody beside itself: all that it has is acknowledged at once.
+/// The confirm watermark of a master that waits for no replica, and so can acknowledge everything immediately.
 pub const ALONE: u64 = u64::MAX;
 
-/// The lowest of what others have confirmed; `None` when that is not known of one of them, [`ALONE`] when there are none.
+/// Returns the lowest offset that the replicas have confirmed: `None` if any replica's offset is unknown, and [`ALONE`]
+/// if there are no replicas.
 pub fn lowest(mut confirmed: impl Iterator<Item = Option<u64>>) -> Option<u64> {
     confirmed.try_fold(ALONE, |lowest, one| one.map(|end| lowest.min(end)))
 }
 
-/// Up to where a master may acknowledge and show what it has: no further than every replica that counts has confirmed, connected or not.
-/// `before` is the mark as it is, `lowest` what [`lowest`] says now. The mark never goes back, but from [`ALONE`] to `shown`, what was shown until then.
+/// Returns the new confirm watermark, up to which a master may acknowledge messages and expose them to consumers. It
+/// advances only as far as every awaited replica has confirmed, whether connected or not.
+///
+/// `before` is the current watermark, and `lowest` is the result of [`lowest`]. The watermark never decreases, except
+/// that it falls from [`ALONE`] to `shown`, the offset exposed so far.
 pub fn next_mark(before: u64, lowest: Option<u64>, shown: u64) -> u64 {
     let before = if before == ALONE { shown } else { before };
     lowest.map_or(before, |lowest| lowest.max(before))

@@ -1,6 +1,6 @@
 //! Scans and escapes the content of JSON strings.
 
-/// Strings are scanned eight bytes at a time: most are shorter than what makes a call of memchr pay.
+/// Strings are scanned eight bytes at a time, because most are too short for a `memchr` call to pay off.
 const WORD_BYTES: usize = 8;
 const EACH: u64 = 0x0101_0101_0101_0101;
 const TOPS: u64 = 0x80 * EACH;
@@ -9,7 +9,8 @@ pub(crate) fn word_at(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().map(|word| u64::from_le_bytes(*word))
 }
 
-/// Top bits of the bytes below `limit` (at most 0x80), exact up to the first: a borrow can only make later ones wrong.
+/// Returns a mask with the top bit set in each byte of `word` that is below `limit` (at most 0x80). Only the first
+/// match is exact: a borrow can cause false matches after it.
 fn below(word: u64, limit: u8) -> u64 {
     word.wrapping_sub(EACH * limit as u64) & !word & TOPS
 }
@@ -19,12 +20,12 @@ pub(crate) fn equal(word: u64, byte: u8) -> u64 {
     below(word ^ (EACH * byte as u64), 1)
 }
 
-/// Index of the first byte marked.
+/// Returns the index of the first matching byte in a mask from `below` or `equal`.
 pub(crate) fn first_byte(hits: u64) -> usize {
     hits.trailing_zeros() as usize / 8
 }
 
-/// Appends `text` as a JSON string; what is not ASCII stays UTF-8.
+/// Appends `text` as a JSON string. Non-ASCII characters are written as UTF-8, without escapes.
 pub(crate) fn push_text(out: &mut Vec<u8>, text: &str) {
     out.reserve(text.len() + 2);
     out.push(b'"');
@@ -39,7 +40,7 @@ pub(crate) fn push_text(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
-/// The place of the next byte that must be escaped: a control, a quote, a backslash.
+/// Returns the index of the next byte that must be escaped: a control character, a quote or a backslash.
 #[inline]
 pub(crate) fn next_escape(bytes: &[u8], mut at: usize) -> Option<usize> {
     while let Some(word) = word_at(bytes, at) {

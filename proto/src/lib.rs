@@ -1,5 +1,5 @@
-//! Encoding and decoding of the RocketMQ remoting protocol and of stored records. This crate uses no async code, sockets or clocks. Its
-//! only file access is to configuration files, in `settings`.
+//! Encoding and decoding of the RocketMQ remoting protocol and of stored records. This crate uses no async code,
+//! sockets or clocks. Its only file access is to configuration files, in `settings`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod body;
 pub mod codes;

@@ -1,7 +1,7 @@
 //! Message properties, sysFlag, message ids and client batches.
 //!
-//! A property string is a sequence of `name 0x01 value 0x02`, where the last 0x02 is optional. The broker does not re-encode it. It
-//! only looks up, appends or removes properties.
+//! A property string is a sequence of `name 0x01 value 0x02`, where the last 0x02 is optional. The broker does not
+//! re-encode it. It only looks up, appends or removes properties.
 //!
 //! Each item of a client batch body has this layout (big-endian):
 //!
@@ -29,7 +29,7 @@ pub mod sys_flag {
     pub const STORE_HOST_V6: i32 = 0x20;
     pub const NEED_UNWRAP: i32 = 0x40;
     pub const INNER_BATCH: i32 = 0x80;
-    /// What a client's request cannot set: the broker does, by what it knows of the message.
+    /// The bits that only the broker sets. They are cleared from the sysFlag of a client's request.
     pub const OF_BROKER: i32 = BORN_HOST_V6 | STORE_HOST_V6 | TRANSACTION_MASK;
 }
 
@@ -76,9 +76,9 @@ pub mod prop {
         INNER_MULTI_DISPATCH = "INNER_MULTI_DISPATCH";
         INNER_MULTI_QUEUE_OFFSET = "INNER_MULTI_QUEUE_OFFSET";
         LITE_TOPIC = "__LITE_TOPIC";
-        /// From 0: the queue of a message that is nothing else but a plain one.
+        /// The message's priority, from 0 up. It selects the queue, and applies only to otherwise normal messages.
         PRIORITY = "_SYS_MSG_PRIORITY_";
-        /// Which messages of a topic are to stay in order.
+        /// The message group. Messages of a topic with the same sharding key stay in order.
         SHARDING_KEY = "__SHARDINGKEY";
         TIMER_DELAY_SEC = "TIMER_DELAY_SEC";
         TIMER_DELAY_MS = "TIMER_DELAY_MS";
@@ -98,18 +98,18 @@ pub mod prop {
     }
 }
 
-/// Between a property's name and its value.
+/// The separator between a property's name and its value.
 pub const NAME_END: char = '\u{1}';
-/// Behind a property's value.
+/// The terminator after a property's value.
 pub const VALUE_END: char = '\u{2}';
 
 fn split_property(item: &str) -> Option<(&str, &str)> {
-    let at = item.bytes().position(|byte| byte == 1)?; // names are too short for memchr
+    let at = item.bytes().position(|byte| byte == 1)?; // Names are too short for `memchr` to pay off.
     let (name, value) = (&item[..at], &item[at + 1..]);
     (!name.is_empty() && !value.is_empty()).then_some((name, value))
 }
 
-/// `name 0x01 value 0x02` pairs; entries with an empty name or value are skipped. Borrowing, no allocation.
+/// Iterates over the `name 0x01 value 0x02` pairs without allocating. Entries with an empty name or value are skipped.
 pub fn properties(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let (ends, mut start) = (memchr::memchr_iter(VALUE_END as u8, text.as_bytes()).chain([text.len()]), 0);
     ends.filter_map(move |end| split_property(&text[std::mem::replace(&mut start, end + 1)..end]))
@@ -117,7 +117,7 @@ pub fn properties(text: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// The value of one property (the last one given wins, as in Java's map).
 pub fn property<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    // Candidates are found by the end of their name, which is faster than splitting every property.
+    // Search for the name's last byte followed by the separator, which is faster than splitting every property.
     let (bytes, mut limit) = (text.as_bytes(), text.len());
     let ending = [*name.as_bytes().last()?, NAME_END as u8];
     let mut name_ends = std::iter::from_fn(|| rfind_pair(&bytes[..limit], ending).inspect(|at| limit = *at));
@@ -128,7 +128,8 @@ pub fn property<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
-/// The index of the second byte of the last `pair`. The compiler turns the test of 16 places into vector instructions.
+/// Finds the last occurrence of `pair`, and returns the index of its second byte. It tests 16 positions at a time,
+/// which the compiler vectorizes.
 fn rfind_pair(mut bytes: &[u8], pair: [u8; 2]) -> Option<usize> {
     while let Some(last) = bytes.last_chunk::<17>()
         && !(0..16).fold(false, |found, at| found | ((last[at] == pair[0]) & (last[at + 1] == pair[1])))
@@ -138,13 +139,13 @@ fn rfind_pair(mut bytes: &[u8], pair: [u8; 2]) -> Option<usize> {
     bytes.windows(2).rposition(|two| two == pair).map(|at| at + 1)
 }
 
-/// A property that should be a whole number: `None` when absent, the text itself when it is no number (known fault S08), so that
-/// the caller refuses or ignores it as a whole and never works on half of it.
+/// Parses an integer property. Returns `None` if it is absent, and `Err` with the raw value if it is not an integer.
+/// The caller can then reject or ignore a value such as `4x`, and never acts on its numeric prefix.
 pub fn number_property<'a>(text: &'a str, name: &str) -> Option<Result<i64, &'a str>> {
     property(text, name).map(|value| value.parse().map_err(|_| value))
 }
 
-/// Appends one property to encoded text, separator first when the text lacks its final 0x02.
+/// Appends one property to an encoded property string, first adding the final 0x02 if the string lacks it.
 pub fn push_property(text: &mut String, name: &str, value: &str) {
     if !text.is_empty() && !text.ends_with(VALUE_END) {
         text.push(VALUE_END);
@@ -155,7 +156,7 @@ pub fn push_property(text: &mut String, name: &str, value: &str) {
     text.push(VALUE_END);
 }
 
-/// Copies `text` without the properties named in `drop`; what cannot be read as a property is dropped too.
+/// Copies `text` without the properties named in `drop`. Malformed entries are dropped too.
 pub fn without(text: &str, drop: &[&str]) -> String {
     let mut out = String::with_capacity(text.len() + 1);
     for (name, value) in properties(text) {
@@ -169,7 +170,7 @@ pub fn without(text: &str, drop: &[&str]) -> String {
 /// Java's `String.hashCode`, over UTF-16 units. `seed` continues an earlier hash: hash(a+b) = hash(b, seed = hash(a)).
 pub fn java_hash(text: &str, seed: i32) -> i32 {
     let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit as i32);
-    // Four characters a step, so that each multiplication does not wait for the one before.
+    // Hash four characters per step, to shorten the chain of dependent multiplications.
     let (fours, rest) = text.as_bytes().as_chunks::<4>();
     let (mut hash, mut bits) = (seed, 0);
     for four in fours {
@@ -184,7 +185,7 @@ pub fn java_hash(text: &str, seed: i32) -> i32 {
     if is_ascii { hash } else { text.encode_utf16().fold(seed, add) }
 }
 
-/// What a consume-queue entry holds for TAGS: 0 for none, else the sign-extended hash.
+/// Returns the tags code of a consume queue entry: the sign-extended Java hash of `TAGS`, or 0 if there is no tag.
 pub fn tags_code(tags: Option<&str>) -> i64 {
     match tags {
         Some(t) if !t.is_empty() => java_hash(t, 0) as i64,
@@ -199,7 +200,7 @@ fn push_hex(out: &mut String, bytes: &[u8]) {
     out.extend(bytes.iter().flat_map(|b| [b >> 4, b & 15]).map(|digit| char::from(HEX[usize::from(digit)])));
 }
 
-/// The eight upper-case hex digits of a number, computed side by side in one word.
+/// Returns the eight upper-case hex digits of a number, computed in parallel within one 64-bit word.
 fn hex_of(number: u32) -> [u8; 8] {
     const EACH: u64 = 0x0101_0101_0101_0101;
     let halves = (u64::from(number) << 16 | u64::from(number)) & 0x0000_FFFF_0000_FFFF;
@@ -209,7 +210,7 @@ fn hex_of(number: u32) -> [u8; 8] {
     (digits + u64::from(b'0') * EACH + letters * u64::from(b'A' - b'9' - 1)).to_be_bytes()
 }
 
-/// As [`write_offset_id`], straight into a frame.
+/// Like [`write_offset_id`], but appends to a byte buffer such as an outgoing frame.
 pub fn push_offset_id(out: &mut Vec<u8>, store_host: SocketAddr, phy: u64) {
     let mut push = |number: u32| out.extend_from_slice(&hex_of(number));
     match store_host.ip().to_canonical() {
@@ -226,7 +227,8 @@ fn push_ip_hex(out: &mut String, ip: IpAddr) {
     }
 }
 
-/// Upper-case hex of host, port and offset: 32 characters for IPv4, 56 for IPv6. Appended to `out`.
+/// Appends an offset message id to `out`: the store host, port and commit log offset in upper-case hex. It has 32
+/// characters for IPv4 and 56 for IPv6.
 pub fn write_offset_id(out: &mut String, store_host: SocketAddr, phy: u64) {
     out.reserve(56);
     push_ip_hex(out, store_host.ip());
@@ -254,8 +256,9 @@ pub fn parse_offset_id(id: &str) -> Option<(SocketAddr, u64)> {
     Some((SocketAddr::new(ip, port), u64::from_be_bytes(*tail.last_chunk()?)))
 }
 
-/// A UNIQ_KEY in the client's shape (32 hex characters for IPv4), for messages that come without one: IP, low 16 bits of the
-/// process id, 4 bytes that tell makers apart, milliseconds since the month began (UTC), counter.
+/// Generates a `UNIQ_KEY` in the client's format for messages that arrive without one. A key has the IP address, the
+/// low 16 bits of the process id, a 4-byte generator id, the milliseconds since the start of the UTC month, and a
+/// counter. With IPv4 that is 32 hex characters.
 pub struct UniqKeys {
     prefix: String,
     month_start_ms: i64,
@@ -264,7 +267,7 @@ pub struct UniqKeys {
 }
 
 impl UniqKeys {
-    /// `ip` of this host, `pid`, and a number that differs between makers in one process.
+    /// `ip` is this host's address. `maker` is the generator id, which must be unique within the process.
     pub fn new(ip: IpAddr, pid: u32, maker: u32) -> Self {
         let mut prefix = String::with_capacity(44);
         push_ip_hex(&mut prefix, ip);
@@ -273,7 +276,7 @@ impl UniqKeys {
         UniqKeys { prefix, month_start_ms: 0, month_end_ms: 0, counter: 0 }
     }
 
-    /// The next key. Keys differ as long as one maker makes at most 65536 of them in a millisecond.
+    /// Returns the next key. Keys are unique as long as one generator produces at most 65536 per millisecond.
     pub fn next(&mut self, now_ms: i64) -> String {
         if !(self.month_start_ms..self.month_end_ms).contains(&now_ms) {
             (self.month_start_ms, self.month_end_ms) = month_of(now_ms);
@@ -309,7 +312,8 @@ pub struct BatchItem<'a> {
     pub properties: &'a str,
 }
 
-/// The items of a client batch in order; the first broken one ends the iteration with an error. An empty body has no items.
+/// The items of a client batch in order; the first broken one ends the iteration with an error. An empty body has no
+/// items.
 pub fn batch_items(body: &[u8]) -> impl Iterator<Item = Result<BatchItem<'_>, BatchError>> {
     let (mut at, mut item) = (0, 0);
     std::iter::from_fn(move || {
@@ -331,7 +335,7 @@ pub fn batch_items(body: &[u8]) -> impl Iterator<Item = Result<BatchItem<'_>, Ba
     })
 }
 
-/// Head of an item: size, magic, CRC, flag, body length.
+/// The size of a batch item's fixed fields: size, magic, CRC, flag and body length.
 const BATCH_HEAD_BYTES: usize = 20;
 
 fn batch_item(buf: &[u8]) -> Result<(BatchItem<'_>, usize), &'static str> {
@@ -351,10 +355,10 @@ fn batch_item(buf: &[u8]) -> Result<(BatchItem<'_>, usize), &'static str> {
     Ok((BatchItem { flag, body, properties }, size))
 }
 
-/// Appends one item to a client batch body: what a producer does.
+/// Appends one item to a batch body, encoded as a producer does.
 ///
 /// # Panics
-/// When body or properties are longer than their length fields can tell (2 GiB, 32767): a caller's bug.
+/// Panics if the body or the properties overflow their length field (2 GiB and 32767 bytes).
 pub fn push_batch_item(out: &mut Vec<u8>, item: &BatchItem<'_>) {
     let body_bytes = i32::try_from(item.body.len()).expect("a batch body below 2 GiB");
     let properties_bytes = i16::try_from(item.properties.len()).expect("properties below 32 KiB");
@@ -405,7 +409,7 @@ mod tests {
         assert_eq!(property("", "TAGS"), None);
     }
 
-    /// Known fault S08.
+    /// A numeric property with other characters in it must be reported as invalid, not parsed in part.
     #[test]
     fn number_properties_are_whole_or_refused() {
         let delay = |value: &str| {
@@ -418,13 +422,13 @@ mod tests {
         for wrong in ["4x", "4Pinpoint", " 4", "1e3", "9223372036854775808", "4\u{1}5"] {
             assert_eq!(delay(wrong), Some(Err(wrong.to_owned())));
         }
-        // A separator inside a value ends it, and one inside a name ends the name.
+        // 0x02 always ends a value, but only the first 0x01 of a property ends its name.
         let text = "DELAY\u{1}4\u{2}x\u{2}A\u{1}B\u{1}C\u{2}";
         assert_eq!(number_property(text, prop::DELAY), Some(Ok(4)));
         assert_eq!(property(text, "A"), Some("B\u{1}C"));
     }
 
-    /// Known fault S07: what the broker adds must not be glued to a value that came without its separator.
+    /// A property that the broker appends must not merge with a client's last value that lacks its separator.
     #[test]
     fn pushing_and_dropping_keeps_the_others_whole() {
         for text in ["A\u{1}1\u{2}TAGS\u{1}t", "A\u{1}1\u{2}TAGS\u{1}t\u{2}"] {
@@ -486,7 +490,8 @@ mod tests {
     #[test]
     fn months_begin_where_the_calendar_says() {
         const DAY: i64 = 86_400_000;
-        // Days since 1970 of: 1 Feb 2024 and 1 Mar 2024 (leap), 1 Feb and 1 Mar 2023, 1 Dec 2023 and 1 Jan 2024, 1 Feb and 1 Mar 2100.
+        // Days since 1970 of: 1 Feb 2024 and 1 Mar 2024 (leap), 1 Feb and 1 Mar 2023, 1 Dec 2023 and 1 Jan 2024, 1 Feb
+        // and 1 Mar 2100.
         for (first, next) in
             [(19754, 19783), (19389, 19417), (19692, 19723), (47513, 47541), (0, 31), (-31, 0), (10988, 11017)]
         {
@@ -502,7 +507,7 @@ mod tests {
         out
     }
 
-    /// Known fault S07: entries with and without the trailing 0x02 keep their text as it came.
+    /// The properties of batch items must be returned unchanged, with or without the trailing 0x02.
     #[test]
     fn batch_items_come_back_as_they_were_put() {
         let items = [

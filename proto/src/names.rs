@@ -28,7 +28,8 @@ pub const ROCKSDB_TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOP
 pub const TRANS_CHECK_MAX_TIME_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const WHEEL_TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
-/// UringMQ only: carries state from a master to its slaves. It is in no table, so clients cannot use it.
+/// UringMQ only: the topic that replicates state from a master to its slaves. It is not in the topic table, so clients
+/// cannot use it.
 pub const STATE_LOG_TOPIC: &str = "rmq_sys_STATE_LOG";
 /// UringMQ only. While this topic exists and is not writable, the broker takes no new sends.
 pub const DRAIN_TOPIC: &str = "rmq_sys_DRAIN";
@@ -38,7 +39,8 @@ pub const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
 
 pub const TOOLS_CONSUMER: &str = "TOOLS_CONSUMER";
 pub const TRANS_CONSUMER: &str = "CID_RMQ_SYS_TRANS";
-/// Groups that exist from the start; those for which `true` stands may consume broadcasting by their own setting.
+/// The subscription groups that a broker creates at startup. The flag says whether broadcast consumption is explicitly
+/// enabled for the group.
 pub const BOOT_GROUPS: &[(&str, bool)] = &[
     (TOOLS_CONSUMER, false),
     ("FILTERSRV_CONSUMER", false),
@@ -77,7 +79,7 @@ const SEND_FORBIDDEN: &[&str] = &[
     OFFSET_MOVED_EVENT,
 ];
 
-/// Why a name is refused; the text is fit for a remark.
+/// Why a name is invalid. The error text is suitable as a response remark.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum NameError {
     #[error("The specified {0} is blank.")]
@@ -88,15 +90,16 @@ pub enum NameError {
     Character { kind: &'static str, found: char },
 }
 
-/// One rule for creating and sending (known fault A01): blank, length (255 for retry and dead-letter topics, else 127), characters.
-/// `+` is legal in retry topics only: the newer names of pop retry topics hold one.
+/// Validates a topic name, by the same rule for creating and for sending. It must not be blank, have illegal
+/// characters, or exceed 127 bytes (255 for retry and dead-letter topics). `+` is legal only in retry topics, because
+/// V2 pop retry topic names contain it.
 pub fn check_topic(topic: &str) -> Result<(), NameError> {
     let long = topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX);
     let max = if long { TOPIC_BYTES_MAX } else { PLAIN_TOPIC_BYTES_MAX };
     check("topic", topic, max, topic.starts_with(RETRY_PREFIX))
 }
 
-/// Blank, length above 120, characters.
+/// Validates a group name. It must not be blank, have illegal characters, or exceed 120 bytes.
 pub fn check_group(group: &str) -> Result<(), NameError> {
     check("group", group, GROUP_BYTES_MAX, false)
 }
@@ -115,19 +118,22 @@ fn check(kind: &'static str, name: &str, max: usize, plus: bool) -> Result<(), N
     }
 }
 
-/// The names every broker knows as its own. Those made of cluster and broker name come from [`boot_topics`].
+/// Whether `topic` is a system topic on every broker. Topics named after the cluster or the broker are not covered; see
+/// [`boot_topics`].
 pub fn is_system_topic(topic: &str) -> bool {
     topic.starts_with(SYSTEM_TOPIC_PREFIX) || SYSTEM_TOPICS.contains(&topic)
 }
 
-/// The rule of [`is_light_queue`], for remarks.
+/// A description of the names that [`is_light_queue`] accepts, for error remarks.
 pub const LIGHT_QUEUE_RULE: &str = "%LMQ% followed by 1 to 250 bytes that do not begin with '$' and hold no '/', ',', \
                                     '@%LMQ%' or control character";
 
-/// Whether this names a light queue (LMQ) or a light group, by [`LIGHT_QUEUE_RULE`], or the queue of a lite topic.
+/// Whether `name` is a valid light message queue (LMQ) or LMQ consumer group under [`LIGHT_QUEUE_RULE`], or the queue
+/// of a lite topic.
 ///
-/// The name becomes a directory, an item of a list with commas, and a part of [a key](split_topic_group). Apache's
-/// dispatcher stops at a name that begins like a lite topic's and is none.
+/// The name must be usable as a directory name, in a comma-separated list, and in [a `topic@group`
+/// key](split_topic_group). A name that starts with `%LMQ%$` but is not a valid lite topic would stop Apache's
+/// dispatcher.
 pub fn is_light_queue(name: &str) -> bool {
     let Some(rest) = name.strip_prefix(LMQ_PREFIX) else { return false };
     if name.starts_with(LITE_PREFIX) {
@@ -151,19 +157,20 @@ pub fn lite_queue(parent: &str, lite: &str) -> String {
     [LITE_PREFIX, parent, "$", lite].concat()
 }
 
-/// Parent and name of the lite topic whose queue this is.
+/// Splits the LMQ name of a lite topic into the parent topic and the lite topic name.
 pub fn lite_parts(queue: &str) -> Option<(&str, &str)> {
     queue.strip_prefix(LITE_PREFIX)?.split_once('$')
 }
 
-/// The characters of topics, and so few that the name of its queue can be a directory's.
+/// Validates a lite topic and its parent. The name may have the same characters as a topic, and must be short enough
+/// for its LMQ name to be a directory name.
 pub fn check_lite(parent: &str, lite: &str) -> Result<(), NameError> {
     check_topic(parent)?;
     check("lite topic", lite, TOPIC_BYTES_MAX.saturating_sub(LITE_PREFIX.len() + parent.len() + 1), false)
 }
 
-/// Whether messages of this topic may also be dispatched to light message queues. The broker's internal topics are excluded: a
-/// message that waits in one is dispatched when it reaches its real topic.
+/// Whether messages of this topic may also be dispatched to light message queues. The broker's internal topics are
+/// excluded: a message that waits in one is dispatched when it reaches its real topic.
 pub fn may_dispatch(topic: &str) -> bool {
     let excluded = [RETRY_PREFIX, DLQ_PREFIX, LMQ_PREFIX];
     !excluded.iter().any(|prefix| topic.starts_with(prefix)) && !is_system_topic(topic)
@@ -217,25 +224,26 @@ pub mod perm {
     pub const INHERIT: i32 = 1;
 }
 
-/// What decides which built-in topics a broker has.
+/// The configuration that determines a broker's built-in topics.
 #[derive(Clone, Copy, Debug)]
 pub struct BootNames<'a> {
     pub cluster: &'a str,
     pub broker: &'a str,
-    /// `autoCreateTopicEnable`: TBW102 exists.
+    /// `autoCreateTopicEnable`: whether to create the template topic `TBW102`.
     pub auto_create: bool,
-    /// `clusterTopicEnable`, `brokerTopicEnable`: those topics may be read and written.
+    /// `clusterTopicEnable`: whether the topic named after the cluster is readable and writable. `broker_topic`
+    /// (`brokerTopicEnable`) does the same for the topic named after the broker.
     pub cluster_topic: bool,
     pub broker_topic: bool,
-    /// `msgTraceTopicName` when `traceTopicEnable`.
+    /// The value of `msgTraceTopicName`, if `traceTopicEnable` is set.
     pub trace_topic: Option<&'a str>,
-    /// `timerWheelEnable`.
+    /// `timerWheelEnable`: whether to create the timer topic.
     pub timer_wheel: bool,
     pub default_queues: u32,
     pub revive_queues: u32,
 }
 
-/// A topic made at boot; read and write queues are the same number.
+/// A topic created at startup. `queues` is the number of both its read and its write queues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootTopic {
     pub name: String,
@@ -277,7 +285,6 @@ pub fn boot_topics(names: &BootNames<'_>) -> Vec<BootTopic> {
 mod tests {
     use super::*;
 
-    /// Known fault A01.
     #[test]
     fn odd_topic_names_are_refused_with_a_reason() {
         for bad in [

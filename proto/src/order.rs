@@ -1,4 +1,5 @@
-//! Names of release 42f71ec for the standard library's sorts, kept for outside programs.
+//! Deprecated wrappers for the standard library's sorting and collecting, kept for external programs written against
+//! release 42f71ec.
 #![allow(deprecated)]
 use std::cmp::Ordering;
 

@@ -1,5 +1,6 @@
-//! The Java properties format, used by configuration files and by the bodies of `UPDATE_BROKER_CONFIG`, `GET_BROKER_CONFIG`,
-//! `UPDATE_NAMESRV_CONFIG` and `GET_NAMESRV_CONFIG`. See known fault A05.
+//! The Java properties format, used by configuration files and by the bodies of `UPDATE_BROKER_CONFIG`,
+//! `GET_BROKER_CONFIG`, `UPDATE_NAMESRV_CONFIG` and `GET_NAMESRV_CONFIG`. A byte order mark, carriage returns and
+//! trailing whitespace never become part of a key or value.
 use std::fmt::Write;
 use thiserror::Error;
 
@@ -7,7 +8,7 @@ use thiserror::Error;
 pub struct Property {
     pub key: String,
     pub value: String,
-    /// 1-based line on which the key stands.
+    /// The 1-based line number of the key.
     pub line: usize,
 }
 
@@ -21,8 +22,9 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\u{c}')
 }
 
-/// Reads `key=value` lines: `#`/`!` comments, `=`, `:` or blank as separator, `\` continuation, `\uXXXX`. A BOM, CR and blanks
-/// around key and value are dropped. All pairs in order; of duplicates the last wins (the caller decides).
+/// Parses `key=value` lines. Supports `#` and `!` comments, `=`, `:` or whitespace as the separator, `\` continuations
+/// and `\uXXXX` escapes. Drops a byte order mark, carriage returns, and whitespace around keys and values. Returns all
+/// pairs in order, including duplicates, so that the caller can let the last one win.
 pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut lines = lines(text);
@@ -49,7 +51,8 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
     Ok(pairs)
 }
 
-/// `text` with these values set. The last line that sets a key is replaced, a new key is appended, and all else stays.
+/// Returns `text` with `changes` applied. The last line that sets a key is replaced, new keys are appended, and all
+/// other lines are kept.
 pub fn edit(text: &str, changes: &[(String, String)]) -> Result<String, PropertiesError> {
     let pairs = parse(text)?;
     let (mark, text) = text.split_at(if text.starts_with('\u{feff}') { '\u{feff}'.len_utf8() } else { 0 });
@@ -77,7 +80,7 @@ pub fn edit(text: &str, changes: &[(String, String)]) -> Result<String, Properti
     Ok(kept.iter().chain(&added).fold(mark.to_owned(), |text, line| text + line + ending))
 }
 
-/// Numbered lines, ended by LF, CR or both.
+/// Yields each line with its 1-based number. A line ends with LF, CR or CRLF.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut rest = Some(text);
     let mut number = 0;
@@ -99,7 +102,8 @@ fn continues(line: &str) -> bool {
     line.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1
 }
 
-/// Splits at the first unescaped separator: blanks with at most one `=` or `:` among them.
+/// Splits a line into key and value at the first unescaped separator: `=`, `:` or whitespace. Whitespace around the
+/// separator is dropped.
 fn split_key(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let is_end = |c: char| {
@@ -114,10 +118,10 @@ fn split_key(line: &str) -> (&str, &str) {
     (key, rest.trim_start_matches(is_blank))
 }
 
-/// Resolves escapes and drops the blanks at the end that are not escaped.
+/// Resolves escapes and trims unescaped trailing whitespace.
 fn unescape(text: &str) -> Result<String, &'static str> {
     let mut out = String::with_capacity(text.len());
-    let mut kept = 0; // bytes of `out` up to its last character that is no plain blank
+    let mut kept = 0; // The length of `out` without unescaped trailing whitespace.
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         if c != '\\' {
@@ -142,7 +146,7 @@ fn unescape(text: &str) -> Result<String, &'static str> {
     Ok(out)
 }
 
-/// The character behind `\u`; a surrogate pair is two such escapes.
+/// Decodes the character after `\u`. A surrogate pair consists of two such escapes.
 fn unicode(chars: &mut std::str::Chars<'_>) -> Result<char, &'static str> {
     let first = unit(chars)?;
     let mut units = vec![first];
@@ -157,7 +161,7 @@ fn unicode(chars: &mut std::str::Chars<'_>) -> Result<char, &'static str> {
     }
 }
 
-/// Four hex digits.
+/// Consumes four hex digits and returns them as a UTF-16 code unit.
 fn unit(chars: &mut std::str::Chars<'_>) -> Result<u16, &'static str> {
     let bad = "bad \\u escape";
     let digits = chars.as_str().get(..4).filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit())).ok_or(bad)?;
@@ -166,8 +170,8 @@ fn unit(chars: &mut std::str::Chars<'_>) -> Result<u16, &'static str> {
     Ok(unit)
 }
 
-/// Sorted `key=value` lines, as Java's broker answers code 26; escaped so that reading gives the same pairs. What is not ASCII is
-/// written as `\uXXXX`, since Java reads such bodies as Latin-1.
+/// Formats sorted `key=value` lines, as in Apache's response to `GET_BROKER_CONFIG`, escaped so that parsing returns
+/// the same pairs. Non-ASCII characters are written as `\uXXXX`, because Java reads such bodies as Latin-1.
 pub fn write(pairs: &mut Vec<(String, String)>) -> String {
     pairs.sort();
     let mut out = String::new();
@@ -215,7 +219,6 @@ mod tests {
         all.remove(0)
     }
 
-    /// Known fault A05.
     #[test]
     fn blanks_bom_and_carriage_returns_do_not_reach_the_value() {
         for text in

@@ -1,5 +1,5 @@
-//! The handle with which a producer recalls a timer message. It is the padded, URL-safe base64 encoding of `v1 <topic> <broker> <time>
-//! <UNIQ_KEY>`, with single spaces between the fields.
+//! The handle with which a producer recalls a timer message. It is the padded, URL-safe base64 encoding of
+//! `v1 <topic> <broker> <time> <UNIQ_KEY>`, with single spaces between the fields.
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
@@ -12,12 +12,12 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// What a handle says.
+/// The decoded fields of a recall handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recall {
     pub topic: String,
     pub broker_name: String,
-    /// One ms behind the time of the message's slot, as text.
+    /// The message's scheduled time in the timer wheel plus 1, in milliseconds, as text.
     pub time: String,
     pub uniq_key: String,
 }
@@ -26,7 +26,7 @@ pub fn handle(topic: &str, broker_name: &str, time_ms: i64, uniq_key: &str) -> S
     BASE64.encode(format!("{VERSION} {topic} {broker_name} {time_ms} {uniq_key}"))
 }
 
-/// `None` when it is no handle of this version.
+/// Decodes a recall handle. Returns `None` if it is malformed or its version is not `v1`.
 pub fn parse(handle: &str) -> Option<Recall> {
     let text = String::from_utf8(decode(handle)?).ok()?;
     let mut parts = text.split(' ').map(str::to_owned);
@@ -38,7 +38,7 @@ pub fn parse(handle: &str) -> Option<Recall> {
     parts.next().is_none().then_some(recall)
 }
 
-/// The bytes of URL-safe base64, padded or not; `None` when it is none, or empty.
+/// Decodes URL-safe base64, with or without padding. Returns `None` for invalid or empty input.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok().filter(|bytes| !bytes.is_empty())
 }
@@ -47,7 +47,7 @@ pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// Of Apache's broker 5.5.0.
+    /// The expected handle comes from the Apache broker 5.5.0.
     #[test]
     fn handles_are_apaches() {
         let golden = "djEgVCBicm9rZXItYSAxNzk2MDQ0MjQyMDAxIEZEMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAyMUQ1NjFEQkQxNkE2OTgyQzUw\

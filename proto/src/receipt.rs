@@ -1,16 +1,17 @@
-//! The receipt handle, which links an acknowledgement to its pop, and the pop response strings from which clients build the handle.
+//! The receipt handle, which links an acknowledgement to its pop, and the pop response strings from which clients build
+//! the handle.
 use std::fmt::Write as _;
 use thiserror::Error;
 
-/// The revive queue of ordered pops, which have no check point.
+/// The revive queue id that marks an ordered pop, which has no checkpoint.
 pub const ORDER_REVIVE_QUEUE: i32 = 999;
 
-/// Which topic's queue a popped message was in.
+/// Whether a message was popped from the requested topic or from one of its retry topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Source {
-    /// The topic's own.
+    /// The requested topic itself.
     Topic,
-    /// The group's retry topic of this topic, by its older name.
+    /// The pop retry topic with the V1 name, `%RETRY%group_topic`.
     RetryV1,
     RetryV2,
 }
@@ -32,11 +33,12 @@ impl Source {
 #[error("extraInfo: {0}")]
 pub struct ReceiptError(&'static str);
 
-/// `startOffset popTime invisibleTime reviveQid r brokerName queueId msgQueueOffset`; the last may be missing in older ones.
-/// Further fields are ignored: Apache's proxy appends the commit log offset.
+/// A parsed receipt handle: `startOffset popTime invisibleTime reviveQid retryFlag brokerName queueId msgQueueOffset`.
+/// Older handles may lack the last field. Extra fields are ignored, because Apache's proxy appends the commit log
+/// offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt<'a> {
-    /// Of the pop, on the message's queue.
+    /// The offset at which the pop started in the message's queue.
     pub start_offset: i64,
     pub pop_ms: i64,
     pub invisible_ms: i64,
@@ -48,16 +50,19 @@ pub struct Receipt<'a> {
 }
 
 impl<'a> Receipt<'a> {
+    /// Parses a receipt handle.
+    ///
     /// # Errors
-    /// When it has too few fields, or one that is no number.
+    /// Fails if a field is missing or a numeric field is invalid.
     pub fn parse(text: &'a str) -> Result<Self, ReceiptError> {
         Self::parse_at(text, "")
     }
 
-    /// As [`Receipt::parse`], at the broker of this name. A name may hold spaces; any name but `broker` ends before the first number.
+    /// Like [`Receipt::parse`], given the name of the local `broker`. Broker names may contain spaces, so `broker` is
+    /// matched first. Any other name is assumed to end before the next numeric field.
     ///
     /// # Errors
-    /// When it has too few fields, or one that is no number.
+    /// Fails if a field is missing or a numeric field is invalid.
     pub fn parse_at(text: &'a str, broker: &str) -> Result<Self, ReceiptError> {
         fn number<T: std::str::FromStr>(text: Option<&str>, what: &'static str) -> Result<T, ReceiptError> {
             text.and_then(|text| text.parse().ok()).ok_or(ReceiptError(what))
@@ -97,7 +102,7 @@ impl<'a> Receipt<'a> {
     }
 }
 
-/// `startOffsetInfo`, `msgOffsetInfo` and `orderCountInfo` of a pop's answer.
+/// Builds the `startOffsetInfo`, `msgOffsetInfo` and `orderCountInfo` fields of a pop response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Infos {
     pub starts: String,
@@ -110,11 +115,11 @@ impl Infos {
         if !text.is_empty() {
             text.push(';');
         }
-        // A string takes all.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{} {queue} ", source.mark());
     }
 
-    /// The messages that one queue gave, in the order of the body.
+    /// Adds the messages popped from one queue. `offsets` must be in the order of the response body.
     pub fn push(&mut self, source: Source, queue: u32, start: i64, offsets: impl Iterator<Item = i64>) {
         Self::part(&mut self.starts, source, queue);
         let _ = write!(self.starts, "{start}");
@@ -124,7 +129,8 @@ impl Infos {
         }
     }
 
-    /// How often the messages of an ordered pop were given before: by offset where any was, and the queue's own count.
+    /// Adds the redelivery counts of an ordered pop: one entry for each offset with a nonzero count, then `of_queue` as
+    /// the count for the whole queue.
     pub fn push_counts(&mut self, queue: u32, by_offset: impl Iterator<Item = (i64, i32)>, of_queue: i32) {
         for (offset, count) in by_offset.filter(|(_, count)| *count > 0) {
             if !self.counts.is_empty() {

@@ -1,5 +1,5 @@
-//! The stored message record: layout, encoding, patching and validation. The commit log and pull responses use the same big-endian
-//! format.
+//! The stored message record: layout, encoding, patching and validation. The commit log and pull responses use the same
+//! big-endian format.
 //!
 //! B and S are 8 or 20 bytes: an IPv4 or IPv6 address plus an i32 port. Bits 4 and 5 of sysFlag select the size.
 //!
@@ -34,10 +34,11 @@ pub const MAGIC_BLANK: u32 = 0xCBD4_3194;
 /// Smallest record: V1, IPv4 hosts, everything else empty.
 pub const RECORD_BYTES_MIN: usize = 91;
 pub const PROPERTIES_BYTES_MAX: usize = 32767;
-/// Length of the blank record's head; a record never touches the last 8 bytes of a segment.
+/// The size of a blank record's header. The last 8 bytes of a segment are reserved for it, so no message extends into
+/// them.
 pub const BLANK_BYTES_MIN: usize = 8;
 
-/// Everything of a record but what only the writer knows (queue offset, physical offset, store time).
+/// The fields of a record to encode. The writer adds the queue offset, physical offset and store time later.
 #[derive(Clone, Copy, Debug)]
 pub struct NewRecord<'a> {
     pub topic: &'a str,
@@ -51,8 +52,8 @@ pub struct NewRecord<'a> {
     pub reconsume_times: i32,
     pub prepared_transaction_offset: i64,
     pub body: &'a [u8],
-    /// Encoded properties. Concatenated without change: the second part is what the broker adds (may be empty). A separator
-    /// 0x02 is put between when the first lacks it.
+    /// The message's encoded properties. `more_properties`, which the broker adds and which may be empty, is appended
+    /// unchanged, with a 0x02 separator in between if this string lacks one.
     pub properties: &'a str,
     pub more_properties: &'a str,
 }
@@ -67,7 +68,7 @@ pub enum EncodeError {
 
 /// Longest topic of a V1 record; Java reads the length byte as signed.
 const TOPIC_V1_BYTES_MAX: usize = 127;
-/// Longest topic of all.
+/// The maximum topic length in any record version.
 pub const TOPIC_BYTES_MAX: usize = 255;
 
 const QUEUE_OFFSET_AT: usize = 20;
@@ -77,8 +78,8 @@ const BORN_HOST_AT: usize = 48;
 /// `0x02`, which ends a property.
 const SEPARATOR: u8 = 2;
 
-/// Appends the record to `out` with its body CRC, leaving queue offset, physical offset and store time zero. Returns its size.
-/// V2 only when the topic is longer than 127 bytes. On an error `out` is as before.
+/// Appends the record to `out` with its body CRC, and returns its size. The queue offset, physical offset and store
+/// time are left zero. Uses the V2 format only for topics longer than 127 bytes. On an error, `out` is unchanged.
 pub fn encode(out: &mut Vec<u8>, r: &NewRecord<'_>) -> Result<usize, EncodeError> {
     if r.topic.len() > TOPIC_BYTES_MAX {
         return Err(EncodeError::Topic { bytes: r.topic.len(), max: TOPIC_BYTES_MAX });
@@ -147,10 +148,10 @@ pub fn body_crc(body: &[u8]) -> u32 {
     crc32fast::hash(body) & 0x7FFF_FFFF
 }
 
-/// Writes what only the writer knows into an encoded record.
+/// Fills in the fields of an encoded record that the writer assigns: queue offset, physical offset and store time.
 ///
 /// # Panics
-/// When `record` is shorter than a record: it comes from [`encode`].
+/// Panics if `record` is shorter than the smallest record. It must come from [`encode`].
 pub fn patch(record: &mut [u8], queue_offset: u64, phy_offset: u64, store_timestamp_ms: i64) {
     assert!(record.len() >= RECORD_BYTES_MIN, "an encoded record");
     let store_at = store_timestamp_at(record).expect("the length was just checked");
@@ -159,11 +160,11 @@ pub fn patch(record: &mut [u8], queue_offset: u64, phy_offset: u64, store_timest
     record[store_at..store_at + 8].copy_from_slice(&store_timestamp_ms.to_be_bytes());
 }
 
-/// Puts the last of a record's properties, which only the writer knows, in the place of the `reserved` bytes that [`encode`] was given for
-/// them at the properties' end. Returns the record's size, which may be smaller now.
+/// Replaces a placeholder with `text`, the final properties that only the writer can compute. The placeholder is the
+/// last `reserved` bytes of the properties passed to [`encode`]. Returns the record's new size, which may be smaller.
 ///
 /// # Panics
-/// When `record` is not the whole record, or `text` is longer than what is reserved.
+/// Panics if `record` is not a whole record, or `text` is longer than `reserved`.
 pub fn finish(record: &mut [u8], reserved: usize, text: &str) -> usize {
     assert!(text.len() <= reserved && reserved < record.len(), "{} bytes for {}", reserved, text.len());
     let (at, less) = (record.len() - reserved, reserved - text.len());
@@ -177,7 +178,7 @@ pub fn finish(record: &mut [u8], reserved: usize, text: &str) -> usize {
     bytes
 }
 
-/// Where the length of the properties stands in a record of [`encode`].
+/// Returns the position of the properties length field in a record built by [`encode`].
 fn properties_length_at(record: &[u8]) -> usize {
     let number = |at: usize| i32::from_be_bytes(*record[at..].first_chunk().expect("an encoded record"));
     let sys_flag = number(SYS_FLAG_AT);
@@ -224,7 +225,7 @@ pub struct Record<'a> {
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum RecordError {
-    /// `bytes` says how long the record claims to be, when its head could be read.
+    /// The input is truncated. `wants` is the record's stated size, or 8 if even its size and magic are incomplete.
     #[error("record cut short: has {has}, wants {wants}")]
     Short { has: usize, wants: usize },
     #[error("not a record: {0}")]
@@ -233,17 +234,17 @@ pub enum RecordError {
     Crc { found: u32, stored: u32 },
 }
 
-/// What stands at the start of `buf`.
+/// The result of parsing: a message record, or the blank record that ends a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Found<'a> {
     Record(Record<'a>),
-    /// The rest of the segment is filler; `bytes` to its end.
+    /// Padding that fills the remaining `bytes` of the segment.
     Blank {
         bytes: usize,
     },
 }
 
-/// Reads fields in order; the caller's total says that they are all there, and each read checks it again.
+/// A cursor over a record's fields. Each read is checked against the record's stated size.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -258,7 +259,7 @@ impl<'a> Fields<'a> {
     fn i64(&mut self) -> Result<i64, RecordError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
-    /// The lower 16 bits of the port field: Java writes no others.
+    /// Reads an address and a port. Only the low 16 bits of the port field are used, since Java sets no others.
     fn host(&mut self, v6: bool) -> Result<SocketAddr, RecordError> {
         let ip = if v6 {
             IpAddr::V6(Ipv6Addr::from(self.array::<16>()?))
@@ -275,11 +276,11 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Parses one record; the body CRC is checked when `check_crc` (an empty body never is). All lengths are checked against each
-/// other and against the total: the sum must be exact. Never panics, never allocates.
+/// Parses one record. With `check_crc`, it verifies the CRC of a non-empty body. The field lengths must add up exactly
+/// to the total size. Never panics or allocates.
 ///
-/// `Short` is only answered to a plausible head, so that its `wants` is worth reading; it may still be larger than any segment.
-/// A property text that is not UTF-8 throughout (some clients' batches) is given up to where it stops being so.
+/// `Short` reports a record's size only if its size and magic are plausible, but that size may still exceed any
+/// segment. Properties with invalid UTF-8, as in some clients' batches, are truncated at the first invalid byte.
 #[inline]
 pub fn parse(buf: &[u8], check_crc: bool) -> Result<Found<'_>, RecordError> {
     let Some(head) = buf.first_chunk::<BLANK_BYTES_MIN>() else {
@@ -353,15 +354,16 @@ fn utf8_prefix(bytes: &[u8]) -> &str {
     }
 }
 
-/// Store time of an encoded record without parsing the rest (search by time). `record` holds at least its first 84 bytes;
-/// `None` when it is too short for the field.
+/// Reads the store time of an encoded record without parsing the rest, for searches by time. The record's first 84
+/// bytes are enough. Returns `None` if `record` is too short for the field.
 pub fn store_timestamp_ms(record: &[u8]) -> Option<i64> {
     let at = store_timestamp_at(record)?;
     Some(i64::from_be_bytes(*record.get(at..)?.first_chunk()?))
 }
 
-/// The index key strings' hashes of a record, as Java's index computes them: `abs(hash(topic#key))` for UNIQ_KEY, each piece of
-/// KEYS, and `topic#T#tags` for the tag; i32 minimum becomes 0. A rollback record has no keys.
+/// Calls `each` with the hash of every index key of a record, computed as in Apache's index: the absolute value of the
+/// Java hash, with `i32::MIN` mapped to 0. The keys are `topic#key` for `UNIQ_KEY` and each word of `KEYS`, and
+/// `topic#T#tags` for the tag. A rollback record has no keys.
 pub fn index_key_hashes(topic: &str, properties: &str, sys_flag: i32, each: impl FnMut(u32)) {
     if sys_flag & sys_flag::TRANSACTION_MASK == sys_flag::TRANSACTION_ROLLBACK {
         return;
@@ -378,7 +380,7 @@ pub fn index_key_hashes(topic: &str, properties: &str, sys_flag: i32, each: impl
     index_hashes(topic, uniq_key, keys, tags, each);
 }
 
-/// As [`index_key_hashes`], of properties that were looked up already. Empty ones count as absent.
+/// Like [`index_key_hashes`], for property values that the caller has already extracted. Empty values count as absent.
 pub fn index_hashes(
     topic: &str,
     uniq_key: Option<&str>,
@@ -404,12 +406,12 @@ pub fn index_hash(topic: &str, key: &str) -> u32 {
     positive(java_hash(key, java_hash("#", java_hash(topic, 0))))
 }
 
-/// Java's `Math.abs`, whose one negative answer becomes 0.
+/// Like Java's `Math.abs`, but maps `i32::MIN`, whose result would be negative, to 0.
 fn positive(hash: i32) -> u32 {
     hash.checked_abs().unwrap_or(0) as u32
 }
 
-/// The size in the head of a record; `None` where `bytes` do not start with a record's size and magic.
+/// Returns a record's total size field, or `None` if `bytes` does not start with a size and a message magic number.
 pub fn stated_bytes(bytes: &[u8]) -> Option<usize> {
     let head = u64::from_be_bytes(*bytes.first_chunk()?);
     matches!(head as u32, MAGIC_V1 | MAGIC_V2).then_some((head >> 32) as usize)
@@ -607,7 +609,7 @@ mod tests {
         assert!(matches!(parse(&blank, true), Err(RecordError::Bad(_))));
     }
 
-    /// Also covers spaces in KEYS (known fault S04).
+    /// Also covers leading, trailing and repeated spaces in `KEYS`.
     #[test]
     fn index_hashes_in_java_s_order() {
         assert_eq!(index_hash("TopicTest", "key1"), 1_655_984_460);
@@ -625,7 +627,7 @@ mod tests {
         }
         assert!(hashes(0xC).is_empty());
         assert_eq!(positive(i32::MIN), 0);
-        // Known fault S01: these two collide, so a finder must compare the text.
+        // These two keys collide, so a query must compare the key text as well as the hash.
         assert_eq!(index_hash("AaTopic", "BB"), index_hash("BBTopic", "Aa"));
     }
 }

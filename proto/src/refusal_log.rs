@@ -17,13 +17,14 @@ pub struct RefusalLog {
 }
 
 impl RefusalLog {
-    /// The line to log about this response, if it is a refusal and the rate allows one. The clock is read only for a refusal.
+    /// The line to log about this response, if it is a refusal and the rate allows one. The clock is read only for a
+    /// refusal.
     pub fn line(&mut self, peer: SocketAddr, code: i32, response: &Response, now: fn() -> Instant) -> Option<String> {
         if !is_refusal(code, response.code) {
             return None;
         }
         self.paced(now(), || {
-            // The reason repeats what the client sent, which must not be able to start a line of its own.
+            // The remark may echo client input, so it is truncated and escaped to prevent log injection.
             let reason: String =
                 response.remark.as_deref().unwrap_or_default().chars().take(REASON_CHARS_MAX).collect();
             let (request, refusal) = (request::name(code), response::name(response.code));
@@ -31,7 +32,7 @@ impl RefusalLog {
         })
     }
 
-    /// Any other line, if the rate allows one.
+    /// Builds an arbitrary log line if the rate limit allows one, and appends the number of lines suppressed before it.
     pub fn paced(&mut self, now: Instant, line: impl FnOnce() -> String) -> Option<String> {
         let elapsed = now - *self.origin.get_or_insert(now);
         Some(match self.limiter.admit(elapsed.as_millis() as i64)? {
@@ -41,7 +42,7 @@ impl RefusalLog {
     }
 }
 
-/// False for responses that healthy clients get all the time.
+/// Whether a response is an error worth logging. False for response codes that healthy clients get routinely.
 fn is_refusal(request: i32, code: i32) -> bool {
     match code {
         response::SUCCESS

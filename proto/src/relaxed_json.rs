@@ -1,16 +1,18 @@
-//! Rewrites the JSON syntax that only fastjson reads. It runs only on a header or body that the strict parser has refused.
+//! Rewrites the JSON syntax that only fastjson reads. It runs only on a header or body that the strict parser has
+//! refused.
 //!
-//! It handles single quotes, trailing and repeated commas, comments, control characters in and between tokens, the escapes `\'`, `\v`
-//! and `\xNN`, unpaired surrogates, which become U+FFFD, a byte order mark, and Java's number suffixes. Garbage stays garbage.
+//! It handles single quotes, trailing and repeated commas, comments, control characters in and between tokens, the
+//! escapes `\'`, `\v` and `\xNN`, unpaired surrogates, which become U+FFFD, a byte order mark, and Java's number
+//! suffixes. Garbage stays garbage.
 use crate::fastjson;
 use crate::json_string::push_text;
 use std::str::Chars;
 
-/// Strict JSON for `text`; `None` if a string or a comment does not end, or an escape is unknown.
+/// Converts `text` to strict JSON. Returns `None` for an unterminated string or comment, or an unknown escape.
 pub(crate) fn to_strict(text: &str) -> Option<Vec<u8>> {
     let mut chars = text.trim_start_matches('\u{feff}').chars();
     let mut out: Vec<u8> = Vec::with_capacity(text.len());
-    // The last byte that is no white space, and whether a comma follows it.
+    // The last non-whitespace byte written, and whether a comma is pending after it.
     let (mut last, mut comma) = (0u8, false);
     while let Some(c) = chars.next() {
         let rest = chars.as_str();

@@ -33,7 +33,7 @@ pub enum Place {
     },
     Flag(&'static str),
     Environment(&'static str),
-    /// Nobody gave it.
+    /// No source set the key, so it has its default value.
     Default,
 }
 
@@ -48,31 +48,31 @@ impl fmt::Display for Place {
     }
 }
 
-/// Why the broker does not start with this configuration.
+/// A configuration error that prevents startup.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     #[error("configuration file {path} cannot be read: {source}")]
     Read { path: PathBuf, source: std::io::Error },
     #[error("configuration file {path}, {source}")]
     Syntax { path: PathBuf, source: PropertiesError },
-    /// `why` stands after the value: "is not a whole number".
+    /// An invalid value. `why` continues the sentence after the value, as in "is not a whole number".
     #[error("{place}: {key} = '{value}' {why}")]
     Value { place: Place, key: String, value: String, why: String },
 }
 
 /// A type that a configuration key may have.
 pub trait ConfigValue: Sized {
-    /// The value of a trimmed text, or what is wrong with it, to stand after the text: "is not a whole number".
+    /// Parses trimmed text. The error is a phrase that follows the value in a message, such as "is not a whole number".
     fn read(text: &str) -> Result<Self, String>;
-    /// The text that `read` takes back.
+    /// Formats the value so that `read` can parse it back.
     fn show(&self) -> String;
-    /// The texts that `read` takes, in words, for the manual.
+    /// Describes the accepted values, for the configuration reference.
     fn values() -> String {
         "text".to_owned()
     }
 }
 
-/// For [`listed_config!`](crate::listed_config).
+/// Parses `text` into `field`. A helper for [`listed_config!`](crate::listed_config).
 #[doc(hidden)]
 pub fn read_into<T: ConfigValue>(field: &mut T, text: &str) -> Result<(), String> {
     T::read(text).map(|value| *field = value)
@@ -137,8 +137,7 @@ impl ConfigValue for PathBuf {
     }
 }
 
-/// The trimmed value, unless it holds what no value may: control characters (they would add lines when written back) or bytes that
-/// were no UTF-8.
+/// Trims a value. Rejects invalid UTF-8, and control characters, which could add lines when the value is saved.
 pub fn readable(value: &str) -> Result<&str, String> {
     let value = value.trim();
     if value.contains(char::is_control) {
@@ -150,36 +149,40 @@ pub fn readable(value: &str) -> Result<&str, String> {
     Ok(value)
 }
 
-/// A configuration by its list and what is its own.
+/// Loading, validating and updating a server's configuration. It combines the key table from `Listed` with the server's
+/// own rules.
 pub trait Settings: Listed {
-    /// No update at run time may name these, whatever the black list says.
+    /// Keys that can never be updated at run time, regardless of `configBlackList`.
     const NEVER_UPDATED: &'static [&'static str];
-    /// Apache's keys that are ignored here, with their defaults. Another value is listed back, with a warning.
+    /// Apache's keys that this server ignores, with their defaults. A non-default value causes a warning, but still
+    /// appears in the reported configuration.
     const ACCEPTED: &'static [(&'static str, &'static str)];
     const ACCEPTED_BY_CORES: &'static [ByCores] = &[];
-    /// Whether an ignored key's value must be of its default's type. Otherwise another type only warns.
+    /// Whether an ignored key's value must have the same type as its default. If false, a wrong type only causes a
+    /// warning.
     const CHECKS_IGNORED: bool = false;
-    /// Values that stop the start, besides [`security::PROMISES`].
+    /// Values that prevent startup, in addition to [`security::PROMISES`].
     const REFUSED: &'static [Refused] = &[];
-    /// Keys of old articles that no release understands, with the right one.
+    /// Wrong key names that appear in old tutorials and that no release understands, each paired with the correct name.
     const MISSPELT: &'static [(&'static str, &'static str)] = &[];
 
-    /// What must hold beyond the limits of single keys: the key that is wrong, and why.
+    /// Validates constraints that the per-key limits cannot express. The error has the offending key and the reason.
     fn check(&self) -> Result<(), (&'static str, String)>;
-    /// Keys, separated by `;`, that a run-time update may not touch, either.
+    /// Additional keys, separated by `;`, that cannot be updated at run time.
     fn black_list(&self) -> &str;
-    /// It was read from this file, which names these keys.
+    /// Called after the file at `path` has been read. `names` reports whether a key was set explicitly.
     fn read_from(&mut self, path: &Path, names: impl Fn(&str) -> bool);
 
-    /// Whether a server has stored something under these paths. A doubtful value then only warns.
+    /// Whether the configured paths already hold data. If so, a suspicious value causes a warning instead of preventing
+    /// startup.
     fn has_data(&self) -> bool {
         false
     }
 
-    /// Defaults, then the file. The second value holds warnings, to be logged once each.
+    /// Loads the defaults, overridden by `file`. Also returns warnings, which the caller should log once each.
     ///
     /// # Errors
-    /// A file that cannot be read, and a value that cannot be: with key, file and line.
+    /// Fails if the file cannot be read or a value is invalid. The error for a value names its key, file and line.
     fn load(file: Option<&Path>) -> Result<(Self, Vec<String>), ConfigError> {
         Self::load_marked(file).map(Loaded::into_parts)
     }
@@ -189,12 +192,12 @@ pub trait Settings: Listed {
         Self::read_marked(file, &file.map(file::read).transpose()?.unwrap_or_default())
     }
 
-    /// [`Settings::load`] with the file's text given.
+    /// Like [`Settings::load`], but parses `text` instead of reading the file.
     fn from_text(path: &Path, text: &str) -> Result<(Self, Vec<String>), ConfigError> {
         Self::read_marked(Some(path), text).map(Loaded::into_parts)
     }
 
-    /// [`Settings::load_marked`] with the file's text given.
+    /// Like [`Settings::load_marked`], but parses `text` instead of reading the file.
     fn read_marked(path: Option<&Path>, text: &str) -> Result<Loaded<Self>, ConfigError> {
         let mut reader = Reader::new(1);
         if let Some(path) = path {
@@ -208,7 +211,7 @@ pub trait Settings: Listed {
         self.put_within_limit(key, readable(value)?).map(drop)
     }
 
-    /// Sets a key from trimmed text. Returns the value that was used instead of one that is clamped.
+    /// Sets a key from trimmed text. If the value was clamped to the key's range, returns the clamped value.
     fn put_within_limit(&mut self, key: &str, text: &str) -> Result<Option<i64>, String> {
         let clamped = Self::key(key).map_or(Ok(None), |key| key.admit(text))?;
         let used = clamped.map(|number| number.to_string());
@@ -231,12 +234,12 @@ pub trait Settings: Listed {
         fixed.or_else(|| Self::ACCEPTED_BY_CORES.iter().find(|row| row.0 == key).map(|row| row.1(cpus).to_string()))
     }
 
-    /// Every value that stops the start.
+    /// All rules for values that prevent startup.
     fn refused() -> impl Iterator<Item = &'static Refused> {
         security::PROMISES.iter().chain(Self::REFUSED)
     }
 
-    /// The first key with a refused value: the key, the value, and the text that follows it in the message.
+    /// Finds the first value that prevents startup. Returns the key, the value and the reason for the error message.
     fn refusal(&self) -> Option<(&str, &str, String)> {
         self.others().iter().find_map(|(key, value)| {
             let refused = Self::refused().find(|refused| refused.hits(key, value))?;
@@ -244,12 +247,13 @@ pub trait Settings: Listed {
         })
     }
 
-    /// Applies an update's text to a copy: all of it or nothing. Keys that nobody knows are left out.
+    /// Returns a copy with the properties in `text` applied, all or nothing. Unknown keys are skipped.
     fn update(&self, text: &str) -> Result<Self, UpdateError> {
         Update::of_request(self, &Pending::new(), text).map(|update| update.next)
     }
 
-    /// Every known key with its value, and the unknown keys of the file, on a machine with so many cores. Secrets are hidden.
+    /// Returns the values of all known keys and of the file's unknown keys, with secrets masked. `cpus` determines the
+    /// defaults that depend on the core count.
     fn values(&self, cpus: usize) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         all.extend(Self::ACCEPTED.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())));
@@ -265,7 +269,7 @@ pub trait Settings: Listed {
         self.values(1).into_iter().collect()
     }
 
-    /// One value; `None` for a key that nobody knows.
+    /// Returns the value of `key`, or `None` if the key is neither known nor set.
     fn get(&self, key: &str) -> Option<String> {
         self.values(1).remove(key)
     }

@@ -1,7 +1,7 @@
 //! Chooses the queue of a message group or a lite topic, as Apache's proxy does.
 use crate::message::java_hash;
 
-/// An index into the writable queues of a topic, sorted by broker name and queue id.
+/// Maps `key` to an index into a topic's writable queues, which must be sorted by broker name and queue id.
 pub fn queue_of(key: &str, queues: usize) -> usize {
     jump_hash(java_hash(key, 0), queues)
 }

@@ -9,7 +9,7 @@ pub struct PhyOffset(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueOffset(pub u64);
 
-/// A topic as this process numbers it; never reused while the process lives, so a topic deleted and made again is another one.
+/// A process-local topic id. Ids are never reused within a process, so a deleted and recreated topic gets a new one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub u32);
 

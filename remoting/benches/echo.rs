@@ -1,7 +1,7 @@
 //! Measures requests per second between two executors, one server and one client: `cargo bench -p uringmq-remoting`.
 //!
-//! On a busy machine, compare CPU time rather than the rate. Each request has the header fields of a small send and a 100-byte body. Each
-//! response has the header fields of a send response.
+//! On a busy machine, compare CPU time rather than the rate. Each request has the header fields of a small send and a
+//! 100-byte body. Each response has the header fields of a send response.
 use glommio::{LocalExecutorBuilder, Placement};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -50,20 +50,20 @@ fn main() {
         }
     });
     client.expect("an executor").join().expect("the calling executor");
-    drop(server); // it serves until the process ends
+    drop(server); // The server thread keeps running until the process exits.
     std::process::exit(0);
 }
 
-/// Seconds of processor time.
+/// Returns the CPU time of `clock`, in seconds.
 fn cpu(clock: libc::clockid_t) -> f64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `time` is a timespec to be filled.
+    // SAFETY: `time` is a valid, writable `timespec`.
     let failed = unsafe { libc::clock_gettime(clock, &mut time) };
     assert_eq!(failed, 0, "no such clock");
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// Requests answered, and their number per second.
+/// Returns the number of completed requests and their rate per second.
 async fn measure(addr: std::net::SocketAddr, conns: usize, inflight: usize) -> (u64, f64) {
     let table = Rc::new(Conns::default());
     let done = Rc::new(Cell::new(0u64));

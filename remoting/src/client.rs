@@ -12,7 +12,8 @@ use uringmq_security::tls::Purpose;
 /// Connects and runs the connection as a detached task of this executor.
 ///
 /// # Errors
-/// [`CallError::Connect`] when refused, unreachable or not answered within `timeout` (at least a millisecond is given).
+/// Returns [`CallError::Connect`] if the TCP connection or the TLS handshake fails or exceeds `timeout`, which is
+/// raised to at least 1 ms.
 pub async fn connect<S: Service>(
     peer: SocketAddr,
     conns: &Rc<Conns>,
@@ -36,7 +37,7 @@ pub async fn connect<S: Service>(
     Ok(conn)
 }
 
-/// For clients that expect no requests: answers each with code 3.
+/// A service for clients that expect no requests from their peer. It responds with `REQUEST_CODE_NOT_SUPPORTED`.
 pub struct NoService;
 
 impl Service for NoService {

@@ -1,5 +1,5 @@
-//! A framed connection, which reads frames and writes responses in batches. Each socket has one owner. A connection can also send
-//! requests, as a client or from server to client, and matches their responses by `opaque`.
+//! A framed connection, which reads frames and writes responses in batches. Each socket has one owner. A connection can
+//! also send requests, as a client or from server to client, and matches their responses by `opaque`.
 mod backlog;
 mod conns;
 mod detach;
@@ -45,11 +45,13 @@ use waiters::Waiters;
 pub use backlog::Reserved;
 pub use conns::Conns;
 
-/// While the memory for responses is half used, a connection with more than this to send is not read.
+/// While at least half of the response memory is in use, reading pauses on connections with more unsent bytes than
+/// this.
 const PRESSED_OUT_BYTES: usize = 64 * 1024;
-/// A smaller body is copied, so that it shares one write with the other output of its turn.
+/// The minimum body size for a vectored write. A smaller body is copied, so that it shares one write with the other
+/// output of the same event loop iteration.
 const VECTORED_BYTES_MIN: usize = 16 * 1024;
-/// The address of an end of a local connection.
+/// The placeholder address for an endpoint of an in-process connection.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 #[derive(Debug, Error)]
@@ -69,19 +71,20 @@ pub enum CallError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// Takes no more output, sends what waits.
+    /// The connection accepts no new output, but flushes its buffered output.
     Closing,
-    /// The socket is shut.
+    /// The socket has been shut down.
     Shut,
 }
 
-/// A live (or just closed) connection. Every method is cheap and synchronous but `call`.
+/// An open or recently closed connection. Apart from `call` and `reserve`, its public methods are cheap and
+/// synchronous.
 pub struct Conn {
     id: ConnId,
     peer: Cell<SocketAddr>,
     local: SocketAddr,
     is_servers_own: Cell<bool>,
-    /// Its PROXY protocol header and TLS handshake, if any, have been read.
+    /// Whether the PROXY protocol header and the TLS handshake, if any, have been processed.
     is_greeted: Cell<bool>,
     /// Requests that were read and await a response.
     unanswered: Cell<usize>,
@@ -89,30 +92,30 @@ pub struct Conn {
     shared: Rc<Shared>,
     calls: Waiters,
     phase: Cell<Phase>,
-    /// Gone once the connection has ended. Reader and writer borrow it within a poll only.
+    /// `None` once the connection has ended. The read and write tasks borrow it only for the duration of a poll.
     socket: RefCell<Option<TcpStream>>,
     tls: RefCell<Option<Session>>,
-    /// Of an outgoing connection: what signs its requests.
+    /// For an outgoing connection, the transport whose credentials sign its requests.
     signer: Option<Arc<Transport>>,
     out: RefCell<Vec<u8>>,
     out_bytes: Cell<usize>,
-    /// Of the output being written, what is left.
+    /// The unsent remainder of the buffer that the write task is sending.
     sending_bytes: Cell<usize>,
     backlog: Backlog,
-    /// What is read and not handed over.
+    /// Accounts for the memory of input that has been read but not yet dispatched.
     input: Holding,
     held_bytes: Cell<usize>,
     congested: Cell<bool>,
-    /// Of the last read.
+    /// The size of the requests from the last read that were rejected because of overload.
     refused_bytes: Cell<usize>,
     paused: Cell<bool>,
     reader: Event,
     writer: Event,
-    /// Waits for `phase` to leave `Open`, and for the reader's end.
+    /// Tasks that wait for `phase` to leave `Open`, or for the read or write task to end.
     closing: WaitQueue,
     read_ended: Cell<bool>,
     write_ended: Cell<bool>,
-    /// Read or written since the idle timer last looked.
+    /// Whether the socket has been read or written since the last idle check.
     active: Cell<bool>,
     quiet_since: Cell<Instant>,
     frame_since: Cell<Option<Instant>>,
@@ -131,7 +134,7 @@ impl Conn {
         self.local
     }
 
-    /// Whether it is a local connection of [`Party::Server`].
+    /// Whether this is an in-process connection that carries the server's own requests ([`Party::Server`]).
     pub fn is_servers_own(&self) -> bool {
         self.is_servers_own.get()
     }
@@ -140,8 +143,8 @@ impl Conn {
         self.phase.get() == Phase::Open
     }
 
-    /// Lets `fill` append whole frames to the output; they leave in one write with all else of this turn. Nothing happens when closed.
-    /// `fill` must not write to this connection itself.
+    /// Calls `fill` to append whole frames to the output buffer. All output of one event loop iteration is sent in one
+    /// write. Does nothing if the connection is closed. `fill` must not call this connection's write methods.
     pub fn write(&self, fill: impl FnOnce(&mut Vec<u8>)) {
         if !self.is_open() {
             return;
@@ -160,8 +163,9 @@ impl Conn {
         self.check_overdraft(out.len().saturating_sub(before));
     }
 
-    /// Sends a frame whose body is the concatenation of `body`. A large body goes from where it lies to the socket by one vectored write; only
-    /// what the socket does not take at once is copied. So a slow reader keeps no cache memory alive.
+    /// Sends a frame whose body is the concatenation of `body`. A large body is sent without a copy, in one vectored
+    /// write. Only the part that the socket does not accept immediately is copied, so a slow reader does not pin cache
+    /// memory.
     pub fn write_frame(&self, head: &Head<'_>, body: &[&[u8]]) {
         self.count_responses(usize::from(head.flag & command::FLAG_RESPONSE != 0));
         let body_bytes: usize = body.iter().map(|part| part.len()).sum();
@@ -186,7 +190,8 @@ impl Conn {
         self.backlog_shrank();
     }
 
-    /// How many bytes the socket took. The write task meets an error again, and handles it.
+    /// Tries one non-blocking vectored write, and returns the number of bytes sent. Errors are ignored here, because
+    /// the write task will encounter and handle them.
     fn send_vectored(&self, first: &[u8], rest: &[&[u8]]) -> usize {
         let parts = std::iter::once(first).chain(rest.iter().copied());
         let slices: Vec<IoSlice<'_>> = parts.take(libc::UIO_MAXIOV as usize).map(IoSlice::new).collect();
@@ -208,7 +213,8 @@ impl Conn {
         self.respond_with(|out| command::write_response(out, opaque, response));
     }
 
-    /// As [`Conn::write`], for exactly one response.
+    /// Like [`Conn::write`], but `fill` must append exactly one response, and one pending request is counted as
+    /// complete.
     pub fn respond_with(&self, fill: impl FnOnce(&mut Vec<u8>)) {
         self.count_responses(1);
         self.write(fill);
@@ -218,7 +224,7 @@ impl Conn {
         self.unanswered.update(|left| left.saturating_sub(count));
     }
 
-    /// A request that nobody answers.
+    /// Sends a one-way request.
     pub fn oneway(&self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) {
         let request = Request { code, ext, body, signer: self.credentials() };
         self.write(|out| request.write_oneway(out, self.calls.next_opaque()));
@@ -228,11 +234,11 @@ impl Conn {
         self.signer.as_deref().and_then(Transport::credentials)
     }
 
-    /// A request and its answer. Opaques are this connection's own.
+    /// Sends a request and waits for its response. The connection assigns the `opaque`.
     ///
     /// # Errors
-    /// [`CallError::Closed`] when the connection is or gets closed first, [`CallError::Timeout`] after `timeout`; an answer that comes
-    /// later is dropped.
+    /// Returns [`CallError::Closed`] if the connection closes before the response arrives, and [`CallError::Timeout`]
+    /// after `timeout`. A late response goes to `Service::on_answer`, which drops it by default.
     pub async fn call(
         &self,
         code: i32,
@@ -252,7 +258,8 @@ impl Conn {
         .await
     }
 
-    /// Counts `bytes` of a request in flight; reading pauses above `held_bytes_high`. Each `hold` is matched by a `release`.
+    /// Counts `bytes` of a request in flight; reading pauses above `held_bytes_high`. Each `hold` is matched by a
+    /// `release`.
     pub fn hold(&self, bytes: usize) {
         self.held_bytes.set(self.held_bytes.get() + bytes);
         self.congested.set(false);
@@ -268,17 +275,19 @@ impl Conn {
         self.wake_if_paused();
     }
 
-    /// Whether it is read although it holds too much: see [`Service::refuses_when_congested`]. A `hold` pauses it again.
+    /// Whether reading continues although requests in flight hold too many bytes; see
+    /// [`Service::refuses_when_congested`]. The next `hold` clears this state, which pauses reading again.
     pub fn is_congested(&self) -> bool {
         self.congested.get()
     }
 
-    /// Counts a request that was refused as overload. A connection with many of them is read more slowly.
+    /// Records a request that was rejected because of overload. Reading is throttled on a connection with many such
+    /// requests.
     pub fn note_refused(&self, frame_bytes: usize) {
         self.refused_bytes.set(self.refused_bytes.get() + frame_bytes.max(refusals::REQUEST_BYTES_MIN));
     }
 
-    /// Sends what waits, then closes. `why` goes to the log.
+    /// Flushes buffered output, then closes the connection. `why` is logged at debug level.
     pub fn close(&self, why: &'static str) {
         if self.is_open() {
             debug!(peer = %self.peer(), why, "closing");
@@ -287,7 +296,7 @@ impl Conn {
     }
 }
 
-/// What reader, writer and the idle timer do with a connection.
+/// Internal methods for the read task, the write task and the idle timer.
 impl Conn {
     pub(crate) fn limits(&self) -> &Limits {
         &self.limits
@@ -309,12 +318,12 @@ impl Conn {
         &self.input
     }
 
-    /// Set when reading may go on, or must end.
+    /// The event that wakes the read task when it can resume or must stop.
     pub(crate) fn reader_wakeup(&self) -> &Event {
         &self.reader
     }
 
-    /// Set when there is output, or writing must end.
+    /// The event that wakes the write task when there is output or it must stop.
     pub(crate) fn writer_wakeup(&self) -> &Event {
         &self.writer
     }
@@ -362,7 +371,7 @@ impl Conn {
         self.tls.replace(Some(session));
     }
 
-    /// For a connection that stands for the client at this address.
+    /// Overrides the peer address, for a connection that is proxied or forwarded on behalf of the client at `peer`.
     pub fn set_peer(&self, peer: SocketAddr) {
         self.peer.set(peer);
     }
@@ -371,7 +380,7 @@ impl Conn {
         self.out_bytes.get() > 0
     }
 
-    /// Output that the writer has not taken.
+    /// The number of buffered output bytes that the write task has not taken yet.
     pub(crate) fn gathered_bytes(&self) -> usize {
         self.out_bytes.get()
     }
@@ -380,7 +389,8 @@ impl Conn {
         self.out_bytes.get() + self.sending_bytes.get()
     }
 
-    /// The output gathered so far, with `spare` (empty) in its place; `None` when there is none or it cannot leave any more.
+    /// Takes the output buffer and replaces it with the empty `spare`. Returns `None` if there is no output or the
+    /// socket is shut down.
     pub(crate) fn take_output(&self, spare: Vec<u8>) -> Option<Vec<u8>> {
         if !self.has_output() || self.phase.get() == Phase::Shut {
             return None;
@@ -404,7 +414,8 @@ impl Conn {
         self.frame_since.set(since);
     }
 
-    /// Above the high mark of output or held bytes; once so, until both are at half.
+    /// Whether reading must pause because unsent output or requests in flight exceed their high watermark, or response
+    /// memory is low. Once paused, reading resumes only when both are down to half their watermark.
     pub(crate) fn must_pause(&self) -> bool {
         let divisor = if self.paused.get() { 2 } else { 1 };
         let unsent = self.unsent_bytes();
@@ -415,7 +426,7 @@ impl Conn {
         high
     }
 
-    /// How long reading waits for the refusals since the last call.
+    /// Returns how long to pause reading for the requests that were rejected as overload since the previous call.
     pub(crate) fn take_refusal_pause(&self) -> Option<Duration> {
         match self.refused_bytes.take() {
             0 => None,
@@ -423,7 +434,8 @@ impl Conn {
         }
     }
 
-    /// Held bytes do not pause it any more, until they fall or grow.
+    /// Lets reading resume although requests in flight hold too many bytes. This lasts until the held bytes grow, or
+    /// fall to half their limit.
     pub(crate) fn set_congested(&self) {
         self.congested.set(self.held_bytes.get() > self.limits.held_bytes_high / 2);
     }
@@ -434,7 +446,7 @@ impl Conn {
         }
     }
 
-    /// Ends the connection at once; what waits is not sent.
+    /// Closes the connection immediately, discarding unsent output.
     pub(crate) fn abort(&self) {
         if self.phase.get() != Phase::Shut {
             self.leave_open(Phase::Shut);
@@ -442,11 +454,13 @@ impl Conn {
         }
     }
 
-    /// Aborts it for the peer's fault, with a log line. A reset also frees what the kernel keeps for it.
+    /// Aborts the connection of a misbehaving peer, and logs `fault`. It sends a TCP reset, which also frees the
+    /// kernel's socket buffers.
     pub(crate) fn evict(&self, fault: &str) {
         if self.phase.get() != Phase::Shut {
             self.shared.complain(self.peer(), fault);
-            let _ = self.with_socket(|socket| socket.set_linger(Some(Duration::ZERO))); // it is closed either way
+            // If this fails, the socket is still closed, only without a reset.
+            let _ = self.with_socket(|socket| socket.set_linger(Some(Duration::ZERO)));
             self.abort();
         }
     }
@@ -459,7 +473,8 @@ impl Conn {
         self.closing.wake_all();
     }
 
-    /// Shuts the socket (and with it wakes who waits for it); false when it was shut or gone before.
+    /// Shuts the socket down, which wakes the tasks that wait on it. Returns false if it is already disconnected or
+    /// dropped.
     pub(crate) fn shut(&self, how: Shutdown) -> bool {
         self.with_socket(|socket| socket.shutdown(how)).is_ok()
     }
@@ -484,7 +499,8 @@ impl Conn {
         self.closing.waiter().until(|| done(self)).await
     }
 
-    /// Called now and then: closes the connection when nothing moved for `idle_ms`, or one frame takes as long.
+    /// Called periodically. Closes the connection if it has been idle for `idle_ms`, or if an incoming frame or its
+    /// unread responses have been pending for that long.
     pub(crate) fn check_idle(&self, now: Instant) {
         let idle = Duration::from_millis(self.limits.idle_ms);
         if self.active.take() {
@@ -515,12 +531,14 @@ impl std::fmt::Debug for Conn {
     }
 }
 
-/// Runs one accepted or connected socket to its end: reads, hands requests to `service`, routes answers to their callers.
+/// Serves an accepted or connected socket until it closes. Dispatches requests to `service`, and responses to their
+/// callers.
 pub async fn run<S: Service>(stream: TcpStream, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
     run_for(None, stream, shard, conns, service, limits).await;
 }
 
-/// As [`run`]. A local connection has a party, and neither TCP options nor a greeting.
+/// Like [`run`]. `party` is set for an in-process connection, which has no TCP options, PROXY protocol header or TLS
+/// handshake.
 pub(crate) async fn run_for<S: Service>(
     party: Option<Party>,
     stream: TcpStream,
@@ -551,7 +569,7 @@ pub(crate) async fn run_for<S: Service>(
     }
 }
 
-/// Makes a connection of a connected socket and registers it.
+/// Wraps a connected socket in a `Conn`, and registers it in `conns`.
 pub(crate) fn open(
     stream: TcpStream,
     conns: &Rc<Conns>,
@@ -608,15 +626,15 @@ fn register(
     conn
 }
 
-/// How a connection begins.
+/// The input that a new connection expects first.
 pub(crate) enum Start {
-    /// It was accepted, and may have a PROXY protocol header or a TLS handshake.
+    /// A newly accepted socket, which may start with a PROXY protocol header or a TLS handshake.
     Greeting(Arc<Transport>),
-    /// With frames, of which these bytes were read before.
+    /// Remoting frames, starting with these bytes that have already been read.
     With(Vec<u8>),
 }
 
-/// Runs an open connection to its end.
+/// Runs a connection's read and write tasks until it closes, and then releases its resources.
 pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service: Rc<S>, start: Start) {
     service.on_open(&conn);
     let writing = conn.clone();
@@ -662,7 +680,7 @@ pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service:
     service.on_close(&conn);
 }
 
-/// An IPv4 peer of an IPv6 socket by its IPv4 address.
+/// Converts an IPv4-mapped IPv6 address to plain IPv4.
 fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

@@ -1,8 +1,9 @@
-//! Framed connections on glommio, used by the broker, the NameServer and UringMQ's own clients. This crate handles sockets, frames and
-//! commands, but does not interpret the commands.
+//! Framed connections on glommio, used by the broker, the NameServer and UringMQ's own clients. This crate handles
+//! sockets, frames and commands, but does not interpret the commands.
 //!
-//! A connection runs as two tasks on the shard that owns its socket. One reads and dispatches frames, and the other writes the buffered
-//! output. Queuing output is synchronous, so all responses produced in one event loop iteration go out in one write.
+//! A connection runs as two tasks on the shard that owns its socket. One reads and dispatches frames, and the other
+//! writes the buffered output. Queuing output is synchronous, so all responses produced in one event loop iteration go
+//! out in one write.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod client;
 pub mod connection;
@@ -23,40 +24,41 @@ use tracing::debug;
 use uringmq_proto::command::Command;
 use uringmq_proto::frame::FRAME_BYTES_MAX;
 
-/// Names a connection from any core. `serial` is never reused while the process lives.
+/// Identifies a connection across shards. `serial` is never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnId {
     pub shard: u16,
     pub serial: u64,
 }
 
-/// What a server does with its connections; one value per shard. All calls are synchronous and happen on the shard that owns the
-/// socket; what needs to wait is spawned or sent elsewhere.
+/// A server's connection callbacks, with one instance per shard. All calls are synchronous and run on the shard that
+/// owns the socket. Work that must wait has to be spawned or sent elsewhere.
 pub trait Service: 'static {
     fn on_open(&self, conn: &Rc<Conn>) {
         let _ = conn;
     }
-    /// A request, in the order of reading. `frame` is the whole frame, its length prefix included.
+    /// Called for each request, in arrival order. `frame` is the whole frame, including its length prefix.
     fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, frame: &[u8]);
-    /// A larger frame closes its connection. At least [`FRAME_BYTES_MAX`].
+    /// The maximum frame size, which must be at least [`FRAME_BYTES_MAX`]. A larger frame closes its connection.
     fn frame_bytes_max(&self) -> usize {
         FRAME_BYTES_MAX
     }
-    /// True if `on_request` refuses what would add to the held bytes while [`Conn::is_congested`]. A connection whose held bytes do not fall
-    /// within a second is then read again, so that its other requests pass.
+    /// Whether `on_request` rejects requests that would hold more memory while [`Conn::is_congested`]. If so, a
+    /// connection that has been paused for a second by its requests in flight is read again, so that its other requests
+    /// are served.
     fn refuses_when_congested(&self) -> bool {
         false
     }
-    /// An answer that no [`Conn::call`] waits for: a late one, or one to a request written by [`Conn::write`] with an opaque of its
-    /// maker's choice (do not mix the two on one connection).
+    /// Called for a response that no [`Conn::call`] awaits. It is either late, or belongs to a request sent through
+    /// [`Conn::write`] with an `opaque` that the caller chose. Do not mix such requests with `call` on one connection.
     fn on_answer(&self, conn: &Rc<Conn>, answer: &Command<'_>) {
         debug!(peer = %conn.peer(), opaque = answer.opaque, code = answer.code, "response matches no pending request");
     }
-    /// Everything that one read brought was handed over: the place to push what was gathered.
+    /// Called after the frames from one socket read have been dispatched, so that the service can flush batched work.
     fn on_turn(&self, conn: &Rc<Conn>) {
         let _ = conn;
     }
-    /// The socket is gone (peer, error, idle or `Conn::close`); called once.
+    /// Called once when the connection has ended, whether by the peer, an error, the idle timeout or `Conn::close`.
     fn on_close(&self, conn: &Rc<Conn>) {
         let _ = conn;
     }
@@ -65,14 +67,17 @@ pub trait Service: 'static {
 /// Limits of a server's or client's connections.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Closed when nothing was read or written for so long, or when one large frame takes longer to arrive; 0 for never.
+    /// A connection is closed after this long without reads or writes, or if one large frame takes longer to arrive. 0
+    /// disables the timeout.
     pub idle_ms: u64,
-    /// One read takes at most so much. The buffer is the shard's; a connection keeps only the start of a frame not yet whole.
+    /// The maximum size of one read into the shard's shared buffer. A connection itself buffers only input that is not
+    /// yet dispatched.
     pub read_bytes: usize,
-    /// A connection stops reading while more than this waits to be sent, or is held by requests in flight.
+    /// Reading pauses while a connection's unsent output exceeds this. `held_bytes_high` is the corresponding limit for
+    /// requests in flight.
     pub out_bytes_high: usize,
     pub held_bytes_high: usize,
-    /// All partly received frames of a shard together. A frame takes its memory as its bytes arrive.
+    /// The memory budget for all partly received frames of a shard. A frame is charged as its bytes arrive.
     pub receive_budget_bytes: usize,
 }
 

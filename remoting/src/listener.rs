@@ -1,7 +1,7 @@
 //! Accepts connections on one shard and hands each socket to the least loaded shard.
 //!
-//! Listening on every shard with SO_REUSEPORT could put two or three connections on the same core. This module balances by connection
-//! count instead.
+//! Listening on every shard with SO_REUSEPORT could put two or three connections on the same core. This module balances
+//! by connection count instead.
 use crate::connection::{self, Conns, Start};
 use crate::party::Party;
 use crate::stop::Gate;
@@ -23,23 +23,24 @@ use tracing::{debug, warn};
 use uringmq_proto::refusal_log::RefusalLog;
 
 const BACKLOG: i32 = 1024;
-/// Accepted sockets that a shard has not taken yet.
+/// The maximum number of accepted sockets queued for one shard.
 const HANDED_MAX: usize = 1024;
-/// How long a port in use is asked for, and how often.
+/// How long `bind` retries a port that is in use. `IN_USE_REST` is the interval between attempts.
 const IN_USE_PATIENCE: Duration = Duration::from_millis(1500);
 const IN_USE_REST: Duration = Duration::from_millis(10);
-/// How long accepting rests when the process or the system has no more descriptors or memory.
+/// How long accepting pauses when the process or the system is out of file descriptors or memory.
 const EXHAUSTED_REST: Duration = Duration::from_millis(200);
 
-/// The connections that all listeners of the process have accepted and not ended, and their limit.
+/// The number of open accepted connections, over all listeners of the process.
 static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
 static CONNECTIONS_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static CONFIGURED_MAX: AtomicUsize = AtomicUsize::new(CONNECTIONS_DEFAULT_MAX);
 
-/// Whatever the open-file limit allows.
+/// The default of `maxConnections`. It applies even if the open-file limit would allow more.
 pub const CONNECTIONS_DEFAULT_MAX: usize = 100_000;
 
-/// From now on a connection beyond so many is closed at once, so that its client can try another server and files can still be opened.
+/// Sets the connection limit that follows from the open-file limit. Excess connections are closed immediately, so that
+/// their clients can try another server and the process can still open files.
 pub fn limit_connections(most: usize) {
     CONNECTIONS_MAX.store(most, Ordering::Relaxed);
 }
@@ -49,11 +50,11 @@ pub fn configure_connections(most: usize) {
     CONFIGURED_MAX.store(most, Ordering::Relaxed);
 }
 
-/// One of the connections that the process may have, until it is dropped.
+/// A permit for one connection under the process-wide limit, released on drop.
 pub struct Seat(());
 
 impl Seat {
-    /// The error names the limit.
+    /// Acquires a permit. The error says which limit was reached.
     pub fn take() -> Result<Self, String> {
         let by_files = CONNECTIONS_MAX.load(Ordering::Relaxed);
         let most = by_files.min(CONFIGURED_MAX.load(Ordering::Relaxed));
@@ -72,20 +73,22 @@ impl Drop for Seat {
     }
 }
 
-/// Sockets handed to one shard, and how many it has. Made once per server before the shards start; cloned into each.
+/// Balances connections across shards, with a socket queue and a connection count for each shard. Create one per server
+/// before the shards start, and clone it into each.
 #[derive(Clone)]
 pub struct Spread {
     lanes: Arc<[Lane]>,
-    /// The shard that wins among equals, and those behind it: where a request has the shortest way.
+    /// The preferred shard, where requests have the shortest path. Ties go to it, and then to the following shards in
+    /// order.
     first: usize,
-    /// The shards that get none.
+    /// The shards that are assigned no connections.
     spared: Range<usize>,
 }
 
 struct Lane {
     sender: flume::Sender<(Handed, Counted)>,
     receiver: flume::Receiver<(Handed, Counted)>,
-    /// Connections handed over and not ended.
+    /// The number of open connections assigned to this shard.
     count: Arc<AtomicUsize>,
 }
 
@@ -94,7 +97,7 @@ impl Spread {
         Self::preferring(shards, 0)
     }
 
-    /// As `new`; among shards with equally few connections `first` gets the next one, then the one behind it.
+    /// Like `new`, but ties between equally loaded shards go to `first`, and then to the following shards in order.
     pub fn preferring(shards: usize, first: usize) -> Self {
         assert!(first < shards, "a server without shards, or a preference for none of them");
         let lane = |_| {
@@ -104,7 +107,8 @@ impl Spread {
         Spread { lanes: (0..shards).map(lane).collect(), first, spared: 0..0 }
     }
 
-    /// As `new`, with no connection for the shard `spared`, of at least two; the one behind it wins among equals.
+    /// Like `new`, but assigns no connections to shard `spared`. Ties go to the shard after it. Requires at least two
+    /// shards.
     pub fn sparing(shards: usize, spared: usize) -> Self {
         Self::sparing_range(shards, spared..spared + 1)
     }
@@ -115,7 +119,7 @@ impl Spread {
         Spread { spared: spared.clone(), ..Self::preferring(shards, spared.end % shards) }
     }
 
-    /// The shard with the fewest connections; among equals the first one from `first` on.
+    /// Returns the shard with the fewest connections. Ties are broken in order, starting at `first`.
     fn least(&self) -> usize {
         let shards = self.lanes.len();
         let in_order = (0..shards).map(|step| (self.first + step) % shards);
@@ -123,7 +127,8 @@ impl Spread {
         open.min_by_key(|shard| self.lanes[*shard].count.load(Ordering::Relaxed)).expect("there are shards")
     }
 
-    /// The way to the shard that gets the next connection.
+    /// Assigns a connection to the least loaded shard. Returns that shard's socket queue, and a guard that counts the
+    /// connection.
     pub(crate) fn assign(&self, seat: Seat) -> (&flume::Sender<(Handed, Counted)>, Counted) {
         let lane = &self.lanes[self.least()];
         lane.count.fetch_add(1, Ordering::Relaxed);
@@ -136,35 +141,38 @@ impl Spread {
     }
 }
 
-/// A bound listening socket; plain, so that binding errors are known before any shard runs.
+/// A bound listening socket. It needs no executor, so bind errors can be reported before any shard starts.
 pub struct Bound {
     pub addr: SocketAddr,
     socket: std::net::TcpListener,
 }
 
 impl Bound {
-    /// Takes a socket that listens already.
+    /// Wraps a socket that is already listening.
     pub fn from_socket(socket: std::net::TcpListener) -> std::io::Result<Self> {
         Ok(Bound { addr: socket.local_addr()?, socket })
     }
 
-    /// For a server on another runtime.
+    /// Returns the standard listener, for a server that runs on another runtime.
     pub fn into_socket(self) -> std::net::TcpListener {
         self.socket
     }
 }
 
-/// SO_REUSEADDR, backlog 1024; port 0 picks a free one (see `addr`). Blocking, for the start of a server: a port in use is asked for
-/// again for a moment, since the sockets that a killed process's rings refer to are closed by a worker of the kernel when that
-/// process is long gone to its parent (10 ms later on a quiet machine), and whoever restarts it at once would be refused.
+/// Binds a listening socket with `SO_REUSEADDR` and a backlog of 1024. Port 0 picks a free port, which `Bound::addr`
+/// reports.
+///
+/// Call it only at startup, because it blocks while it briefly retries a port that is in use. A kernel worker closes
+/// the sockets that a killed process's io_uring refers to only after the parent has seen the exit (10 ms later on an
+/// idle machine), so an immediate restart would otherwise fail.
 ///
 /// # Errors
-/// `AddrInUse` when the port is another's; what socket(2), bind(2) and listen(2) say.
+/// Returns `AddrInUse` if the port stays in use, or the error of socket(2), bind(2) or listen(2).
 pub fn bind(addr: SocketAddr) -> std::io::Result<Bound> {
     bind_within(addr, IN_USE_PATIENCE)
 }
 
-/// As [`bind`], asking for a port in use for so long.
+/// Like [`bind`], but retries a port that is in use for up to `patience`.
 #[expect(clippy::disallowed_methods, reason = "runs before the server takes requests")]
 pub fn bind_within(addr: SocketAddr, patience: Duration) -> std::io::Result<Bound> {
     let begun = Instant::now();
@@ -184,7 +192,8 @@ fn bind_once(addr: SocketAddr) -> std::io::Result<Bound> {
     Bound::from_socket(socket.into())
 }
 
-/// The accepting task of one shard: runs until `gate` closes. Each accepted socket goes to the shard with the fewest connections.
+/// The accepting task of one shard: runs until `gate` closes. Each accepted socket goes to the shard with the fewest
+/// connections.
 pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
     let mut accepting = Accepting::new(bound, gate);
     let mut refusals = RefusalLog::default();
@@ -217,7 +226,7 @@ pub async fn resume(spread: &Spread, socket: OwnedFd, peer: SocketAddr, unread: 
     assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
 }
 
-/// A listening socket of this executor, for a protocol that is not this crate's.
+/// Accepts sockets on this executor until the gate closes. It does no framing, so other protocols can use it too.
 pub struct Accepting {
     listener: TcpListener,
     addr: SocketAddr,
@@ -232,7 +241,8 @@ impl Accepting {
         Accepting { listener, addr: bound.addr, gate, exhausted: false }
     }
 
-    /// The next connection; `None` once the gate is closed. While the system has no descriptors or memory it rests and tries again.
+    /// Waits for the next connection, or returns `None` once the gate is closed. Pauses and retries while file
+    /// descriptors or memory are exhausted.
     pub async fn next(&mut self) -> Option<AcceptedTcpStream> {
         loop {
             let accepted = or(async { Some(self.listener.shared_accept().await) }, async {
@@ -263,13 +273,13 @@ impl Accepting {
     }
 }
 
-/// No descriptor or memory for one more socket: trying again at once would only spin.
+/// Whether the error means that file descriptors or memory ran out, in which case an immediate retry would only spin.
 fn is_exhaustion(error: &std::io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS))
 }
 
-/// The serving task of shard `shard`: takes the sockets handed to it and runs each as a task of its own, until `gate` closes.
-/// The connections outlive it: [`Conns::close_all`] ends them, [`Conns::emptied`] waits for their end.
+/// The serving task of shard `shard`: takes the sockets handed to it and runs each as a task of its own, until `gate`
+/// closes. The connections outlive it: [`Conns::close_all`] ends them, [`Conns::emptied`] waits for their end.
 pub async fn serve<S: Service>(
     spread: Spread,
     shard: u16,
@@ -292,7 +302,7 @@ pub async fn serve<S: Service>(
         })
         .detach();
     }
-    // What was handed over and not taken is closed, since nothing else owns those descriptors.
+    // Close the sockets that are still queued for this shard, because nothing else owns their descriptors.
     for (handed, _) in receiver.try_iter() {
         if let Handed::Accepted(stream) = handed {
             drop(stream.bind_to_executor());
@@ -304,7 +314,7 @@ pub async fn serve<S: Service>(
 pub(crate) enum Handed {
     Accepted(AcceptedTcpStream),
     Local(UnixStream, Party),
-    /// With its peer, and the frames that were read from it before.
+    /// The socket of a detached connection, its peer address, and the frames already read from it.
     Resumed(OwnedFd, SocketAddr, Vec<u8>),
 }
 

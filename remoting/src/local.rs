@@ -1,4 +1,5 @@
-//! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it as any other.
+//! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it as
+//! any other.
 use crate::listener::{Handed, Seat, Spread};
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -16,7 +17,8 @@ impl Entrance {
         Entrance { spread }
     }
 
-    /// A non-blocking socket. The shard's end counts as an accepted connection.
+    /// Opens an in-process connection, and returns the caller's non-blocking end. It counts against the connection
+    /// limit like an accepted connection.
     pub fn connect(&self, party: Party) -> io::Result<UnixStream> {
         let seat = Seat::take().map_err(io::Error::other)?;
         let (ours, theirs) = UnixStream::pair()?;

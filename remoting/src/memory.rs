@@ -1,17 +1,17 @@
-//! Counts the bytes of one kind that a process holds, across its cores. Counting refuses nothing: the code that is about to take memory
-//! compares the count with the limit.
+//! Memory accounting across the cores of a process, with one pool for each category of memory. Pools do not enforce
+//! their limits: code that is about to allocate compares the usage with the limit.
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-/// A core tells the others of its changes once they add up to so much.
+/// A core publishes its usage to the shared pool once it has changed by this many bytes.
 const STEP_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Default)]
 pub struct Pool {
     limit: AtomicUsize,
     used: AtomicIsize,
-    /// How often somebody was held back for lack of this memory.
+    /// How often a connection has been delayed or throttled because this pool was short of memory.
     shortages: AtomicU64,
 }
 
@@ -20,7 +20,8 @@ impl Pool {
         Arc::new(Pool { limit: limit_bytes.into(), ..Pool::default() })
     }
 
-    /// For slow paths whose memory moves between cores: the others see it at once.
+    /// Charges the pool directly, so that all cores see the change immediately. This suits slow paths whose memory
+    /// moves between cores.
     pub fn add(&self, bytes: usize) {
         self.used.fetch_add(bytes as isize, Relaxed);
     }
@@ -29,7 +30,7 @@ impl Pool {
         self.used.fetch_sub(bytes as isize, Relaxed);
     }
 
-    /// As `add`, until the result is dropped.
+    /// Like `add`, but returns a guard that releases the bytes when dropped.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         self.add(bytes);
         Charge { pool: self.clone(), bytes }
@@ -63,12 +64,12 @@ impl Drop for Charge {
     }
 }
 
-/// One core's part of a [`Pool`]. It rarely writes to memory that the cores share.
+/// One core's usage of a [`Pool`]. Updates are batched, so the shared atomic counter is rarely written.
 #[derive(Debug, Default)]
 pub struct Account {
     pool: Arc<Pool>,
     own: Cell<usize>,
-    /// What the pool has of `own`.
+    /// The value of `own` that was last published to the pool.
     published: Cell<usize>,
 }
 
@@ -96,12 +97,12 @@ impl Account {
         }
     }
 
-    /// What this core holds.
+    /// The number of bytes in use on this core.
     pub fn own(&self) -> usize {
         self.own.get()
     }
 
-    /// What the process holds.
+    /// The number of bytes in use in the whole process, apart from other cores' unpublished changes.
     pub fn used(&self) -> usize {
         (self.pool.used.load(Relaxed) - self.published.get() as isize).max(0) as usize + self.own.get()
     }
@@ -110,7 +111,7 @@ impl Account {
         self.pool.limit()
     }
 
-    /// Whether the process holds less than so many quarters of the limit.
+    /// Whether the process's usage is below `quarters` / 4 of the limit.
     pub fn is_below(&self, quarters: usize) -> bool {
         self.used() < (self.limit() / 4).saturating_mul(quarters)
     }

@@ -1,10 +1,10 @@
-//! The sender behind a local connection.
+//! Identifies the sender of the requests on an in-process connection.
 use std::net::SocketAddr;
 
-/// Whose requests a local connection carries.
+/// The party on whose behalf an in-process connection sends requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Party {
-    /// The client at this address. The requests need that client's rights.
+    /// The client at this address. Requests are authorized with that client's permissions.
     Client(SocketAddr),
     /// The server itself.
     Server,

@@ -3,8 +3,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use uringmq_base::wake::WaitQueue;
 
-/// One per kind of work and executor. Only tasks count behind it, not connections (those end by
-/// [`Conns::close_all`](crate::connection::Conns::close_all)), so that `drained` may be awaited while answers still have a way out.
+/// A shutdown gate for one kind of work on one executor. It counts tasks but not connections, which
+/// [`Conns::close_all`](crate::connection::Conns::close_all) closes. A server can therefore await `drained` while
+/// responses can still be sent.
 #[derive(Default)]
 pub struct Gate {
     closed: Cell<bool>,
@@ -17,7 +18,7 @@ impl Gate {
         Rc::default()
     }
 
-    /// A pass held while a task runs; `None` once closed.
+    /// Returns a guard that a task holds while it runs, or `None` if the gate is closed.
     pub fn enter(self: &Rc<Self>) -> Option<Pass> {
         if self.closed.get() {
             return None;
@@ -35,12 +36,12 @@ impl Gate {
         self.line.wake_all();
     }
 
-    /// Resolves when the gate was closed (not when it is empty).
+    /// Waits until the gate is closed. Tasks may still be running.
     pub async fn closed(&self) {
         self.wait_until(|gate| gate.closed.get()).await;
     }
 
-    /// Resolves when it is closed and no pass is left.
+    /// Waits until the gate is closed and every `Pass` has been dropped.
     pub async fn drained(&self) {
         self.wait_until(|gate| gate.closed.get() && gate.inside.get() == 0).await;
     }
@@ -50,7 +51,7 @@ impl Gate {
     }
 }
 
-/// Held by a task while it runs.
+/// A guard that a running task holds. The gate is not drained until it is dropped.
 pub struct Pass {
     gate: Rc<Gate>,
 }

@@ -1,4 +1,4 @@
-//! Names of release 42f71ec for glommio's functions, kept for outside programs.
+//! Deprecated wrappers for glommio's functions, kept for external programs written against release 42f71ec.
 #![allow(deprecated)]
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Task, TaskQueueHandle};
 use std::any::Any;
@@ -19,12 +19,12 @@ impl AnyResult {
     }
 }
 
-/// As [`glommio::spawn_local`].
+/// Calls [`glommio::spawn_local`].
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     glommio::spawn_local(future)
 }
 
-/// As [`glommio::spawn_local_into`].
+/// Calls [`glommio::spawn_local_into`].
 pub fn spawn_into<T: 'static>(
     future: impl Future<Output = T> + 'static,
     queue: TaskQueueHandle,
@@ -42,7 +42,7 @@ impl<T: 'static> Executor<T> {
     }
 }
 
-/// As [`LocalExecutorBuilder::spawn`].
+/// Runs `work` on a new executor thread, through [`LocalExecutorBuilder::spawn`].
 pub fn spawn_executor<T: Send + 'static, F: Future<Output = T> + 'static>(
     builder: LocalExecutorBuilder,
     work: impl FnOnce() -> F + Send + 'static,

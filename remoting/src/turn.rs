@@ -1,15 +1,17 @@
-//! Yields to network and disk I/O. glommio's own yield functions only yield to tasks that are already runnable. While any task is
-//! runnable, the executor neither submits I/O nor reaps completions until its preemption timer fires after 100 ms.
+//! Yields to network and disk I/O. glommio's own yield functions only yield to tasks that are already runnable. While
+//! any task is runnable, the executor neither submits I/O nor reaps completions until its preemption timer fires after
+//! 100 ms.
 use futures_lite::future::poll_once;
 use glommio::timer::Timer;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Goes on when the executor has submitted what was asked of the kernel and has woken those whose requests are complete. For a loop that
-/// may never have to wait. Another future of the same task that is woken meanwhile ends the wait early.
+/// Yields until the executor has submitted pending I/O and woken the tasks whose I/O is complete. Call it in loops that
+/// might otherwise never suspend. It returns early if another future of the same task is woken first.
 pub async fn yield_to_io() {
-    // Timers fire where the rings are polled, but one that is due at its first poll never gets there.
+    // glommio fires timers when it polls its rings, but a timer that is already due completes without being registered.
+    // So register a long timer first, and then reset it to zero.
     let mut timer = Timer::new(Duration::from_secs(3600));
     poll_once(&mut timer).await;
     timer.reset(Duration::ZERO);

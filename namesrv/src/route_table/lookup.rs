@@ -5,13 +5,14 @@ use uringmq_proto::body::route::{BrokerData, BrokerMemberGroup, ClusterInfo, Top
 use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::names::perm;
 
-/// Topics that acting masters coordinate by; their routes are shown as they are.
+/// The prefix of the topics through which a broker group discovers its members. Their routes keep the real broker ids,
+/// even with an acting master.
 const SYNC_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 /// Bits of a topic's sysFlag.
 const UNIT: i32 = 1;
 const UNIT_SUB: i32 = 2;
 
-/// Which topics of units are listed (311, 312, 313).
+/// Selects the topics for `GET_UNIT_TOPIC_LIST`, `GET_HAS_UNIT_SUB_TOPIC_LIST` or `GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnitTopics {
     Unit,
@@ -20,7 +21,8 @@ pub enum UnitTopics {
 }
 
 impl RouteTable {
-    /// The queues of a topic and the brokers that hold them, whatever the permissions; `None` without either.
+    /// Returns a topic's queues and their brokers, regardless of permissions. Returns `None` if the topic has no queues
+    /// or no registered broker.
     pub fn route(&self, topic: &str) -> Option<TopicRouteData> {
         let queue_datas: Vec<_> = self.topics.get(topic)?.values().cloned().collect();
         let held = queue_datas.iter().filter_map(|data| self.brokers.get(&data.broker_name));
@@ -56,7 +58,8 @@ impl RouteTable {
         }
     }
 
-    /// All ids and addresses of a broker name; no addresses when it is unknown.
+    /// Returns the ids and addresses registered under a broker name. The map is empty if the name is unknown in
+    /// `cluster`.
     pub fn member_group(&self, cluster: &str, name: &str) -> BrokerMemberGroup {
         let broker = self.brokers.get(name).filter(|broker| broker.cluster == cluster);
         BrokerMemberGroup {
@@ -77,7 +80,7 @@ impl RouteTable {
         TopicList { topic_list: there.map(|(topic, _)| topic.clone()).collect(), ..TopicList::default() }
     }
 
-    /// Names of clusters and brokers, which are topics too, and the address of one broker.
+    /// Returns the cluster names and broker names, which are also system topics, and the address of one broker.
     pub fn system_topics(&self) -> TopicList {
         let names = self.clusters.iter().flat_map(|(cluster, names)| std::iter::once(cluster).chain(names));
         let addr = self.brokers.values().find_map(|broker| broker.broker_addrs.values().next());
@@ -91,14 +94,15 @@ impl RouteTable {
             UnitTopics::UnitSubNotUnit => flag & UNIT_SUB != 0 && flag & UNIT == 0,
         };
         let there = self.topics.iter().filter(|(_, brokers)| {
-            brokers.values().next().is_some_and(|data| wanted(data.topic_sys_flag)) // one of them speaks for all
+            // The first broker's flag decides for the whole topic.
+            brokers.values().next().is_some_and(|data| wanted(data.topic_sys_flag))
         });
         TopicList { topic_list: there.map(|(topic, _)| topic.clone()).collect(), ..TopicList::default() }
     }
 }
 
-/// Shows the smallest id of a group without master as its master, so that clients pull from it; nobody can write, as its queues lack
-/// the permission.
+/// Presents the lowest-id slave of a group without a master as the master, so that consumers pull from it. Producers do
+/// not send to it, because its queues lack write permission.
 fn show_acting_master(broker: &mut BrokerData) {
     if !broker.enable_acting_master || broker.broker_addrs.contains_key(&MASTER_ID) {
         return;

@@ -45,7 +45,7 @@ fn table(rules: Rules) -> RouteTable {
     RouteTable::new(rules)
 }
 
-/// A table with a master of topics T1 and T2, registered on A.
+/// Returns a table with one master, which registered topics T1 and T2 on connection `A`.
 fn with_master() -> RouteTable {
     let mut table = table(Rules::default());
     table.register(&from(0, "m:1", A, &body(1, &["T1", "T2"])), 0);
@@ -115,7 +115,7 @@ fn only_the_last_part_of_a_table_deletes_what_no_part_had() {
     assert_eq!(routes_after(Part::Last, 6, &["T4"]), [true, false, true, true]);
 }
 
-/// Known fault N03.
+/// A first registration with a single topic must be accepted, and must not keep the broker from sending its full table.
 #[test]
 fn a_single_topic_first_then_the_whole_table() {
     let mut table = table(Rules::default());
@@ -132,11 +132,11 @@ fn a_single_topic_first_then_the_whole_table() {
     assert!(!table.query_data_version("c", "m:1", version(6), 5).changed, "one topic of a table that is whole");
 }
 
-/// Known fault N01: late news of an old connection means nothing.
+/// A late unregistration or close on an old connection must not remove the routes of a newer registration.
 #[test]
 fn an_old_connection_cannot_wipe_a_newer_registration() {
     let topics = body(1, &["T1", "T2"]);
-    // The same broker again on another connection.
+    // The same broker registers again on another connection.
     let mut table = with_master();
     table.register(&from(0, "m:1", B, &topics), 1);
     assert_eq!(table.unregister("c", "m:1", "b", 0, A), None);
@@ -146,7 +146,7 @@ fn an_old_connection_cannot_wipe_a_newer_registration() {
     table.unregister("c", "m:1", "b", 0, B);
     assert!(table.route("T1").is_none(), "the newer one may");
 
-    // The same address under another id.
+    // The same address registers under another id.
     let mut table = with_master();
     table.register(&from(1, "m:1", B, &topics), 1);
     table.unregister("c", "m:1", "b", 0, C);
@@ -154,7 +154,7 @@ fn an_old_connection_cannot_wipe_a_newer_registration() {
     assert_eq!(addrs(&table), [(1, "m:1".to_owned())]);
     assert!(table.route("T1").is_some());
 
-    // Another address under the same id, and another id.
+    // Another address registers, first under the same id and then under another id.
     for id in [0, 1] {
         let mut table = with_master();
         table.register(&from(id, "m:2", B, &topics), 1);
@@ -163,7 +163,8 @@ fn an_old_connection_cannot_wipe_a_newer_registration() {
         assert_eq!(addrs(&table), [(id, "m:2".to_owned())]);
     }
 
-    // A connection that never registered it speaks for it (a tool, or a broker that opened a new one).
+    // A connection that never registered the broker may unregister it, such as a tool's or a new connection of the
+    // broker.
     let mut table = with_master();
     table.unregister("c", "m:1", "b", 0, C);
     assert!(table.route("T1").is_none());
@@ -192,7 +193,7 @@ fn who_gives_no_sign_for_its_time_expires() {
     assert!(table.query_data_version("c", "m:1", version(9), 300).changed, "but not that of one who will register");
     assert_eq!(table.expire(BROKER_EXPIRY_MS + 201).0, [A]);
     assert!(table.route("T1").is_none());
-    // A time of the broker's own.
+    // A broker can specify its own heartbeat timeout.
     let topics = body(1, &["T1", "T2"]);
     table.register(&Registration { timeout_ms: Some(50), ..from(0, "m:1", A, &topics) }, 0);
     table.register(&Registration { timeout_ms: Some(-1), name: "other", ..from(0, "o:1", B, &topics) }, 0);
@@ -263,7 +264,7 @@ fn acting_masters() {
         |topic: &str| table.route(topic).unwrap().broker_datas[0].broker_addrs.keys().copied().collect::<Vec<_>>();
     assert_eq!(shown("T1"), [0, 2], "the smallest id is shown as master");
     assert_eq!(shown("rmq_sys_SYNC_BROKER_MEMBER_b"), [1, 2], "the group sees itself as it is");
-    // The prime slave registers the topics, without write permission.
+    // The lowest-id slave registers the topics, which get no write permission.
     table.register(&acting(1, "s:1", B, &body(2, &["T1", "T5"])), 1);
     assert_eq!(perm_of(&table, "T5"), Some(4));
     // The master is back.
@@ -271,7 +272,7 @@ fn acting_masters() {
     assert_eq!((notice.to, notice.min_id, notice.offline_addr), (vec![B, C], 0, None));
     assert_eq!(notice.ha_addr.as_deref(), Some("ha:1"));
     assert_eq!(perm_of(&table, "T1"), Some(6));
-    // One of several slaves gone changes no minimum.
+    // Losing a slave does not change the smallest id here, so no notification is sent.
     assert_eq!(table.connection_closed(C), []);
 }
 
@@ -284,7 +285,7 @@ fn no_notice_unless_switched_on() {
     assert_eq!(table.connection_closed(A), []);
 }
 
-/// Known fault A03.
+/// A broker's periodic registration must not undo `WIPE_WRITE_PERM_OF_BROKER`.
 #[test]
 fn wiped_write_permission_stays_wiped_until_it_is_added() {
     let mut table = with_master();
@@ -390,7 +391,7 @@ fn a_zone_keeps_its_own_and_those_without_master() {
     assert_eq!(kept(&table), ["b1", "b3"]);
 }
 
-/// Whatever is asked in whatever order, no table names a broker that another does not know.
+/// After any sequence of operations, every broker that one table refers to must exist in the others.
 #[test]
 fn random_operations_leave_the_tables_consistent() {
     let mut seed = 0x9E37_79B9_7F4A_7C15_u64;

@@ -1,5 +1,5 @@
 //! Test support: a NameServer on its own thread, and its requests.
-#![allow(dead_code)] // each test file uses its part
+#![allow(dead_code)] // Each test file uses only some of these helpers.
 #[path = "../../../remoting/tests/integration/common/client.rs"]
 mod client;
 
@@ -24,12 +24,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// With the lines of `text` as its file, in a directory of its own.
+    /// Starts a server in a new temporary directory, with `text` as its configuration file.
     pub fn start(text: &str) -> Self {
         Self::start_in(Rc::new(TempDir::new().unwrap()), text)
     }
 
-    /// On the key-value table that an earlier server left there.
+    /// Starts a server in `temp`, loading any key-value table that an earlier server saved there.
     pub fn start_in(temp: Rc<TempDir>, text: &str) -> Self {
         let dir = temp.path().to_owned();
         let text =
@@ -39,7 +39,7 @@ impl Server {
         let (ready, served) = flume::bounded(1);
         let thread = std::thread::spawn(move || {
             let stop = async move {
-                let _ = stopped.recv_async().await; // a dropped sender stops it too
+                let _ = stopped.recv_async().await; // Dropping the sender also stops the server.
             };
             uringmq_namesrv::run(config, stop, move |addr| ready.send(addr).unwrap())
         });
@@ -53,7 +53,8 @@ impl Server {
         client
     }
 
-    /// Stops in order; the exit status. The directory stays.
+    /// Shuts the server down gracefully and returns its exit code. The directory survives while a clone of `temp`
+    /// exists.
     pub fn stop(mut self) -> i32 {
         self.end()
     }
@@ -79,7 +80,7 @@ impl Client {
         self.ok(request::REGISTER_BROKER, &broker(id, addr), &body.encode_plain())
     }
 
-    /// The body of the route of a topic, or `None` for code 17.
+    /// Returns a topic's route as JSON, or `None` for `TOPIC_NOT_EXIST`.
     pub fn route(&mut self, topic: &str) -> Option<String> {
         let answer = self.call(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"");
         match answer.code {

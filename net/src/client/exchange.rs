@@ -32,7 +32,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    /// How much a driver reads at a time.
+    /// The size of one socket read in the blocking and tokio clients.
     pub(crate) const READ_BYTES: usize = 16 << 10;
 
     pub(crate) fn new(framing: Framing) -> Self {

@@ -6,7 +6,7 @@ use uringmq_proto::frame::{FRAME_BYTES_MAX, FrameError, Split, split_within};
 /// The frames that a connection accepts.
 #[derive(Clone, Copy, Debug)]
 pub struct Framing {
-    /// At least [`FRAME_BYTES_MAX`].
+    /// The maximum frame size in bytes, which must be at least [`FRAME_BYTES_MAX`].
     pub bytes_max: usize,
     /// Whether input that begins like TLS or HTTP is reported as such, and not as an oversized frame.
     pub detects_protocols: bool,

@@ -13,10 +13,11 @@ use tokio_rustls::rustls::ClientConfig;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_security::transport::HANDSHAKE_MAX;
 
-/// The head start of each address over the next, as in RFC 8305.
+/// The delay before a connection attempt to the next address starts, as in RFC 8305 (Happy Eyeballs).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Attempts overlap, because a host that has vanished sends no refusal and would use up the caller's time.
+/// Returns the first connection that succeeds. Attempts overlap, because an unreachable host sends no reset and would
+/// use up the caller's timeout.
 async fn first_to_accept(addresses: &Addresses) -> io::Result<TcpStream> {
     let (mut untried, mut attempts) = (addresses.iter().copied(), JoinSet::new());
     loop {

@@ -16,7 +16,7 @@ use uringmq_security::{SecurityConfig, Transport};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const TIMEOUTS: Timeouts = Timeouts { connect: MINUTE, write: MINUTE, read: MINUTE };
-/// The last one takes several reads.
+/// Request bodies. The second is large enough to need several reads.
 const BODIES: [&[u8]; 2] = [b"small", &[7; 100_000]];
 
 fn request(body: &[u8]) -> Request<'_> {

@@ -1,10 +1,11 @@
-//! Request and response bodies of the controller protocol (request codes 1001 to 1008).
+//! Request and response bodies of the controller protocol.
 use super::nullable;
 use super::route::BrokerMemberGroup;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The replicas that have all that is acknowledged, by controller id, and how often the set has changed.
+/// The replicas that hold all acknowledged data, by their controller-assigned broker ids, and the epoch that counts
+/// changes of the set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncStateSet {
@@ -14,32 +15,32 @@ pub struct SyncStateSet {
     pub sync_state_set_epoch: i32,
 }
 
-/// One controller; the body of the response to 31010 is a list of these.
+/// One member of a controller group. The response body of `CONTROLLER_GET_MEMBERS` is a list of these.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ControllerMember {
     pub id: String,
     pub address: String,
     pub leader: bool,
-    /// False while it is being added.
+    /// Whether the member is a voter. False while it is being added.
     pub votes: bool,
     pub responds: bool,
-    /// Entries of the leader's log that it has not confirmed.
+    /// The number of entries in the leader's log that this member has not acknowledged.
     pub entries_behind: u64,
 }
 
-/// Body of the answer to 1002.
+/// Response body of `CONTROLLER_ELECT_MASTER`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Elected {
-    /// Absent when nobody was elected because the master lives.
+    /// Absent if no election took place because the current master is alive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_member_group: Option<BrokerMemberGroup>,
     #[serde(deserialize_with = "nullable")]
     pub sync_state_set: BTreeSet<i64>,
 }
 
-/// Body of the answer to 1006: by broker name.
+/// Response body of `CONTROLLER_GET_SYNC_STATE_DATA`, keyed by broker name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerReplicasInfo {
@@ -47,7 +48,7 @@ pub struct BrokerReplicasInfo {
     pub replicas_info_table: BTreeMap<String, ReplicasInfo>,
 }
 
-/// One group. Master fields are absent while there is none.
+/// The replica state of one broker group. The master's address and id are absent while the group has no master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplicasInfo {
@@ -68,7 +69,7 @@ pub struct ReplicasInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Replica {
-    /// The controller has heard of it within its time.
+    /// Whether the controller has received a heartbeat from the replica within its timeout.
     pub alive: bool,
     #[serde(deserialize_with = "nullable")]
     pub broker_address: String,
@@ -77,7 +78,7 @@ pub struct Replica {
     pub broker_name: String,
 }
 
-/// Body of the answer to 1007, by a broker.
+/// Response body of `GET_BROKER_EPOCH_CACHE`, which brokers serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EpochCache {
@@ -91,7 +92,7 @@ pub struct EpochCache {
     pub max_offset: i64,
 }
 
-/// The bytes of the log that one master wrote; half-open.
+/// The commit log range `start_offset..end_offset` (end exclusive) that was written in one master epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EpochEntry {

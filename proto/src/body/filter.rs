@@ -1,4 +1,5 @@
-//! The contents of `consumerFilter.json`: each group's filter expression and its bit positions in the messages' filter bitmaps.
+//! The contents of `consumerFilter.json`: each group's filter expression and its bit positions in the messages' filter
+//! bitmaps.
 use super::nullable;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -13,27 +14,27 @@ pub struct ConsumerFilterFile {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicFilterData {
-    /// By group.
+    /// Keyed by consumer group.
     #[serde(deserialize_with = "nullable")]
     pub group_filter_data: BTreeMap<String, ConsumerFilterData>,
     #[serde(deserialize_with = "nullable")]
     pub topic: String,
 }
 
-/// What one group subscribes on one topic. Times in ms.
+/// The filter of one consumer group on one topic. Timestamps are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerFilterData {
     #[serde(deserialize_with = "nullable")]
     pub bloom_filter_data: BloomFilterData,
-    /// Messages stored later have its places in their maps, if they have a map.
+    /// The time from which the filter applies. Only the bitmaps of messages stored later include its bit positions.
     pub born_time: i64,
     /// Version of the subscription.
     pub client_version: i64,
     #[serde(deserialize_with = "nullable")]
     pub consumer_group: String,
     pub dead: bool,
-    /// Since when nobody of the group is there, if that is later than `born_time`.
+    /// When the group's last consumer left. Meaningful only if it is not before `born_time`.
     pub dead_time: i64,
     #[serde(deserialize_with = "nullable")]
     pub expression: String,

@@ -1,5 +1,4 @@
-//! Subscription group configuration, as sent in admin requests and responses (request codes 200, 201, 225, 352, 353) and stored in
-//! `subscriptionGroup.json`.
+//! Subscription group configuration, as sent in admin requests and responses and stored in `subscriptionGroup.json`.
 use super::topic::DataVersion;
 use super::{nullable, text_enum};
 use serde::{Deserialize, Serialize};
@@ -75,7 +74,7 @@ pub struct GroupRetryPolicy {
     pub kind: RetryPolicyType,
 }
 
-/// Delays of the tries, ms.
+/// An explicit delay for each retry, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CustomizedRetryPolicy {
@@ -83,7 +82,8 @@ pub struct CustomizedRetryPolicy {
     pub next: Vec<i64>,
 }
 
-/// Delays in ms: from `initial`, times `multiplier` each time, up to `max`.
+/// Exponential backoff: the delay starts at `initial` ms and is multiplied by `multiplier` for each retry, up to `max`
+/// ms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExponentialRetryPolicy {
@@ -110,27 +110,28 @@ pub struct SimpleSubscriptionData {
     pub version: i64,
 }
 
-/// All groups: body of 201 and `subscriptionGroup.json`.
+/// All subscription groups: the response body of `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`, and the content of
+/// `subscriptionGroup.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SubscriptionGroupWrapper {
     #[serde(deserialize_with = "nullable")]
     pub data_version: DataVersion,
-    /// Group to topic to forbidden bits.
+    /// The bit mask of forbidden permissions, by group and then by topic.
     #[serde(deserialize_with = "nullable")]
     pub forbidden_table: BTreeMap<String, BTreeMap<String, i32>>,
     #[serde(deserialize_with = "nullable")]
     pub subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
 }
 
-/// Body of 225.
+/// Request body of `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionGroupList {
     pub group_config_list: Vec<SubscriptionGroupConfig>,
 }
 
-/// Body of the answer to 353.
+/// Response body of `UPDATE_AND_GET_GROUP_FORBIDDEN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupForbiddenBody {

@@ -35,12 +35,12 @@ pub struct HeartbeatData {
     pub client_id: String,
     #[serde(default, deserialize_with = "nullable")]
     pub consumer_data_set: Vec<ConsumerData>,
-    /// 0: an ordinary heartbeat.
+    /// The fingerprint of a V2 heartbeat, or 0 for an ordinary heartbeat.
     #[serde(default, deserialize_with = "nullable")]
     pub heartbeat_fingerprint: i32,
     #[serde(default, deserialize_with = "nullable")]
     pub producer_data_set: Vec<ProducerData>,
-    /// Subscriptions were left out and must not be erased.
+    /// The client omitted its subscriptions, so the broker must keep the ones that it has.
     #[serde(default, deserialize_with = "nullable")]
     pub without_sub: bool,
 }
@@ -79,7 +79,7 @@ pub struct SubscriptionData {
     pub expression_type: String,
     #[serde(default, deserialize_with = "nullable")]
     pub sub_string: String,
-    /// Time of its last change, ms by the client's clock.
+    /// When the subscription last changed, in milliseconds by the client's clock.
     #[serde(default, deserialize_with = "nullable")]
     pub sub_version: i64,
     #[serde(default, deserialize_with = "nullable")]
@@ -96,7 +96,7 @@ fn tag_if_null<'de, D: Deserializer<'de>>(d: D) -> Result<String, D::Error> {
     Ok(Option::deserialize(d)?.unwrap_or_else(tag))
 }
 
-/// Clients with unsigned hashes send them beyond 31 bits.
+/// Deserializes tag hashes given as numbers or strings. Some clients send them unsigned, so values wrap to `i32`.
 fn numbers<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<i32>, D::Error> {
     let number = |value: Value| match value {
         Value::Number(n) => n.as_i64().map(|n| n as i32),
@@ -123,7 +123,7 @@ impl Default for SubscriptionData {
 }
 
 impl SubscriptionData {
-    /// Takes every message without looking at its tag.
+    /// Whether the subscription is `*`, which matches every message.
     pub fn takes_all(&self) -> bool {
         self.sub_string == SUB_ALL
     }
@@ -133,7 +133,7 @@ impl SubscriptionData {
     }
 }
 
-/// Body of 46.
+/// Request body of `CHECK_CLIENT_CONFIG`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CheckClientRequest {

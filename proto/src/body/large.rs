@@ -1,15 +1,18 @@
-//! Bodies that list a whole table and would not fit a frame. Their shorter forms read as the same table in every client.
+//! Compact encodings for metadata tables that would not fit in a frame. Omitting default values works with every
+//! client; zlib compression is used between UringMQ brokers.
 use super::register::{RegisterError, deflate, inflate};
 use crate::fastjson;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The request field by which a UringMQ broker says that it reads a zlib body, and the response field that marks one.
+/// A header field. In a request, it says that the sending UringMQ broker accepts a zlib body. In a response, it marks
+/// the body as compressed.
 pub const COMPRESSED: &str = "compressed";
-/// The request field that continues a table behind a name, whatever has changed before it. A response to such a request has it too.
+/// A request header field for paging: the page starts after this name, so changes to earlier entries do not shift it.
+/// The response has the field too, to confirm that it was honoured.
 pub const AFTER: &str = "afterName";
-/// Of a compressed table.
+/// The maximum size of a table after decompression.
 const TABLE_BYTES_MAX: usize = 512 << 20;
 
 pub fn compress(body: &[u8]) -> Vec<u8> {
@@ -23,7 +26,8 @@ pub fn decompress(body: &[u8]) -> Result<Vec<u8>, String> {
     })
 }
 
-/// The text of `rest` with `entries` as its member `name`. Each entry is written without the members that have their default value.
+/// Serializes `rest` as JSON, with its member `name` replaced by `entries`. Each entry omits the members that have
+/// their default value.
 pub fn without_defaults<T: Serialize + Default>(
     rest: &impl Serialize,
     name: &str,

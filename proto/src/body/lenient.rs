@@ -18,10 +18,10 @@ use serde_json::{Error, Map, Value};
 
 pub(crate) struct Lenient(pub(crate) Value);
 
-/// As much of a member's name as an error repeats.
+/// The maximum number of characters of a member name quoted in an error.
 const SHOWN_CHARS: usize = 40;
 
-/// The name of a newtype by which [`value_and_source`] recognises [`Lenient`].
+/// A sentinel newtype name, with which [`value_and_source`] detects that its deserializer is [`Lenient`].
 const SOURCE: &str = "$source";
 
 /// Reads any value, and whether it comes from a request rather than from a stored table or a peer's response.
@@ -46,7 +46,8 @@ fn is_null_text(text: &str) -> bool {
     matches!(text, "" | "null")
 }
 
-/// The conversions return what they cannot convert unchanged, so that the visitor reports it with the type that it expects.
+/// Coerces a value to an integer. Like the other conversions, it returns an unconvertible value unchanged, so that the
+/// visitor reports the type error.
 fn to_integer(value: Value) -> Value {
     // Beyond 2^53 a float no longer holds the integer that was written.
     let truncated = |number: f64| (number.abs() < 2f64.powi(53)).then(|| Value::from(number as i64));
@@ -81,7 +82,7 @@ fn to_text(value: Value) -> Value {
     }
 }
 
-/// Gives members the spelling of the field that they match.
+/// Renames each JSON member to the struct field that it matches, ignoring case, `_` and `-`. Other members are dropped.
 fn match_names(members: Map<String, Value>, fields: &[&str]) -> Map<String, Value> {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|byte| !matches!(byte, b'_' | b'-')).map(|byte| byte.to_ascii_lowercase())
@@ -305,7 +306,7 @@ mod tests {
         assert_eq!((change.action, change.offset_option), (Some(Action::CompleteAdd), Some(OffsetOption::TailN(3))));
     }
 
-    /// In a stored table such bytes are damage, which must lead to its backup.
+    /// In a stored table, invalid UTF-8 means corruption. Parsing must fail so that the backup file is used.
     #[test]
     fn only_a_request_may_hold_bytes_that_are_not_utf8() {
         let body = b"{\"clientID\":\"a\xD6\"}";

@@ -1,49 +1,49 @@
-//! Lite topic bodies: subscription changes (`LITE_SUBSCRIPTION_CTL`) and admin query responses (request codes 200074 to 200078).
-//! Checked against the Apache broker 5.5.0.
+//! Lite topic bodies: subscription changes (`LITE_SUBSCRIPTION_CTL`) and admin query responses. Checked against the
+//! Apache broker 5.5.0.
 use super::nullable;
 use super::stats::{OffsetWrapper, TopicOffset, bodies};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a client does to its set of lite topics.
+/// The kind of change to a client's set of subscribed lite topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Action {
     PartialAdd,
     PartialRemove,
-    /// These and no others.
+    /// Replaces the client's subscriptions with the given set.
     CompleteAdd,
-    /// The client leaves.
+    /// Removes all of the client's subscriptions.
     CompleteRemove,
 }
 
-/// Where a group goes on in a lite topic that is being subscribed.
+/// How to set the group's consumer offset when it subscribes to a lite topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", content = "value", rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum OffsetOption {
-    /// [`OffsetOption::MIN`], [`OffsetOption::MAX`], else where it is.
+    /// [`OffsetOption::MIN`] or [`OffsetOption::MAX`]. Any other value keeps the current offset.
     Policy(i64),
     Offset(i64),
-    /// So many messages before where it is.
+    /// Rewinds the current offset by this number of messages.
     TailN(i64),
-    /// Moves nothing in 5.5.0.
+    /// Leaves the offset unchanged, as in Apache 5.5.0.
     Timestamp(i64),
 }
 
 impl OffsetOption {
-    /// At the first message.
+    /// Starts at the first message.
     pub const MIN: Self = Self::Policy(1);
-    /// Behind the last message.
+    /// Starts after the last message.
     pub const MAX: Self = Self::Policy(2);
 }
 
 bodies! {
-    /// Body of 200071.
+    /// Request body of `LITE_SUBSCRIPTION_CTL`.
     pub struct SubscriptionChanges {
         #[serde(deserialize_with = "nullable")]
         subscription_set: Vec<SubscriptionChange>,
     }
-    /// One client's part of it.
+    /// A change to the lite topic subscriptions of one client.
     pub struct SubscriptionChange {
         action: Option<Action>,
         #[serde(deserialize_with = "nullable")]
@@ -56,63 +56,64 @@ bodies! {
         #[serde(deserialize_with = "nullable")]
         topic: String,
     }
-    /// Body of the answer to 200074.
+    /// Response body of `GET_BROKER_LITE_INFO`.
     pub struct BrokerLiteInfo {
-        /// Topics and light queues that have a consume queue.
+        /// The number of topics and light message queues that have a consume queue.
         cq_table_size: usize,
         current_lmq_num: usize,
-        /// Clients.
+        /// The number of clients with lite subscriptions.
         event_map_size: usize,
-        /// Bound groups by parent topic.
+        /// The consumer groups bound to each parent topic.
         group_meta: BTreeMap<String, BTreeSet<String>>,
         lite_subscription_count: usize,
         max_lmq_num: usize,
         offset_table_size: usize,
         order_info_count: usize,
         store_type: String,
-        /// Expiration in minutes by parent topic.
+        /// The lite topic expiration of each parent topic, in minutes.
         topic_meta: BTreeMap<String, i32>,
     }
-    /// Body of the answer to 200075.
+    /// Response body of `GET_PARENT_TOPIC_INFO`.
     pub struct ParentTopicInfo {
         #[serde(skip_serializing_if = "BTreeSet::is_empty")]
         groups: BTreeSet<String>,
         lite_topic_count: usize,
-        /// Light queues of the whole broker.
+        /// The number of light message queues on the whole broker.
         lmq_num: usize,
         topic: String,
-        /// Minutes.
+        /// The expiration of the parent's lite topics, in minutes.
         ttl: i32,
     }
-    /// Body of the answer to 200076.
+    /// Response body of `GET_LITE_TOPIC_INFO`.
     pub struct LiteTopicInfo {
         lite_topic: String,
         parent_topic: String,
-        /// Proxies send its messages to this broker.
+        /// Whether proxies route this lite topic's messages to this broker.
         sharding_to_broker: bool,
         subscriber: Vec<Subscriber>,
         topic_offset: TopicOffset,
     }
-    /// A client, or `*` for a wildcard group.
+    /// A subscriber of a lite topic. For a wildcard group, `client_id` is `*`.
     pub struct Subscriber {
         client_id: String,
         group: String,
     }
-    /// Body of the answer to 200077.
+    /// Response body of `GET_LITE_CLIENT_INFO`.
     pub struct LiteClientInfo {
         client_id: String,
         group: String,
-        /// -1 for an unknown client, as the count is.
+        /// The time of the client's last request, in milliseconds. For an unknown client, this and `lite_topic_count`
+        /// are -1.
         last_access_time: i64,
-        /// Always 0 in 5.5.0.
+        /// Always 0, as in Apache 5.5.0.
         last_consume_time: i64,
         lite_topic_count: i64,
-        /// By the names of their light queues.
+        /// The subscribed lite topics, given as the names of their light message queues.
         #[serde(skip_serializing_if = "Option::is_none")]
         lite_topic_set: Option<Vec<String>>,
         parent_topic: String,
     }
-    /// Body of the answer to 200078.
+    /// Response body of `GET_LITE_GROUP_INFO`.
     pub struct LiteGroupInfo {
         earliest_unconsumed_timestamp: i64,
         group: String,

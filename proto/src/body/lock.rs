@@ -13,7 +13,7 @@ pub struct LockBatchRequest {
     pub only_this_broker: bool,
 }
 
-/// The queues that could be locked; the others are just missing.
+/// Response body of `LOCK_BATCH_MQ`. It lists only the queues that were locked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockBatchResponse {
     #[serde(rename = "lockOKMQSet", default, deserialize_with = "nullable")]

@@ -4,7 +4,7 @@ use super::{BareMap, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// `topicQueueMapping.json`.
+/// The content of `topicQueueMapping.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicQueueMappingFile {
@@ -14,7 +14,7 @@ pub struct TopicQueueMappingFile {
     pub topic_queue_mapping_info_map: BTreeMap<String, TopicQueueMappingDetail>,
 }
 
-/// What a route tells of a broker's part in a static topic.
+/// One broker's queue mapping for a static topic, as included in routes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicQueueMappingInfo {
@@ -66,12 +66,12 @@ pub struct LogicQueueMappingItem {
 }
 
 impl LogicQueueMappingItem {
-    /// From logical to physical offsets: subtract it.
+    /// The logical offset minus the physical offset.
     pub fn delta(&self) -> i64 {
         self.logic_offset.saturating_sub(self.start_offset)
     }
 
-    /// The logical offset behind its last message; `None` while it still grows.
+    /// The logical offset after this item's last message, or `None` while the item is still being written to.
     pub fn end(&self) -> Option<i64> {
         (self.end_offset >= 0).then(|| self.end_offset.saturating_add(self.delta()))
     }

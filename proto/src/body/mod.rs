@@ -1,7 +1,8 @@
-//! JSON bodies, one file per request family. The table types also define the format of the broker's JSON configuration files.
+//! JSON bodies, one file per request family. The table types also define the format of the broker's JSON configuration
+//! files.
 //!
-//! Fields are in alphabetical order, as Java writes them. Parsing is tolerant: unknown fields are ignored, and absent or null fields
-//! take their default. A missing required field causes an error that names it.
+//! Fields are in alphabetical order, as Java writes them. Parsing is tolerant: unknown fields are ignored, and absent
+//! or null fields take their default. A missing required field causes an error that names it.
 use crate::body::lenient::Lenient;
 use crate::fastjson::{self, bare_key};
 use crate::relaxed_json;
@@ -31,7 +32,7 @@ pub mod timer;
 pub mod topic;
 mod version;
 
-/// Why a request's body cannot be used; the text is fit for a remark (known fault P06).
+/// Why a request body is invalid. The error text is suitable as a response remark.
 #[derive(Debug, Error)]
 pub enum BodyError {
     #[error("the request body is missing")]
@@ -42,8 +43,8 @@ pub enum BodyError {
     Json(#[from] serde_json::Error),
 }
 
-/// Parses a request's body, which must be a JSON object in fastjson's dialect. Values are converted as fastjson converts them (numbers
-/// in quotes, for example), and bytes that are not UTF-8 become U+FFFD, as in Java.
+/// Parses a request's body, which must be a JSON object in fastjson's dialect. Values are converted as fastjson
+/// converts them (numbers in quotes, for example), and bytes that are not UTF-8 become U+FFFD, as in Java.
 pub fn parse_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     match request_value(body)? {
         object @ Value::Object(_) => Ok(T::deserialize(Lenient(object))?),
@@ -56,12 +57,12 @@ pub fn parse_request_list<T: DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, Bo
     Ok(Vec::deserialize(Lenient(request_value(body)?))?)
 }
 
-/// The most values and member names in a request's JSON. Each takes about 100 bytes while it is parsed.
+/// The maximum number of values and member names in a request's JSON. Each takes about 100 bytes during parsing.
 pub const REQUEST_ITEMS_MAX: usize = 500_000;
-/// The deepest nesting of it.
+/// The maximum nesting depth of a request's JSON.
 pub const REQUEST_DEPTH_MAX: usize = 100;
 
-/// Refuses a text beyond those two limits before anything is built from it.
+/// Rejects JSON that exceeds `REQUEST_ITEMS_MAX` or `REQUEST_DEPTH_MAX`, before parsing allocates memory for it.
 fn check_size(body: &[u8]) -> Result<(), BodyError> {
     let refused = |why: String| Err(BodyError::Json(serde_json::Error::custom(why)));
     let (mut bytes, mut items, mut depth) = (body.iter(), 0, 0usize);
@@ -94,7 +95,8 @@ fn request_value(body: &[u8]) -> Result<Value, BodyError> {
     let text = String::from_utf8_lossy(body);
     let relaxed = || {
         let strict = relaxed_json::to_strict(&text)?;
-        check_size(&strict).ok()?; // a quote in a comment may have hidden the rest
+        // Check again: a quote inside a JSON comment may have hidden the rest of the text from the first check.
+        check_size(&strict).ok()?;
         serde_json::from_slice(&strict).ok()
     };
     fastjson::from_slice(text.as_bytes()).or_else(|error| {
@@ -106,7 +108,8 @@ fn request_value(body: &[u8]) -> Result<Value, BodyError> {
     })
 }
 
-/// Parses a JSON object in fastjson's dialect whose values have exactly their types, as in the tables that a broker stores.
+/// Parses a JSON object in fastjson's dialect without type coercion. This suits the metadata files that a broker
+/// stores.
 pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     match body.trim_ascii_start().first() {
         None => Err(BodyError::Missing),
@@ -115,7 +118,7 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     }
 }
 
-/// For members that may be null: null is the default.
+/// Deserializes JSON `null` as the type's default value.
 pub(crate) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(d: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(d)?.unwrap_or_default())
 }
@@ -125,7 +128,7 @@ pub(crate) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>
 #[serde(rename_all = "camelCase")]
 pub struct MessageQueue {
     pub broker_name: String,
-    /// The .NET client leaves out a 0.
+    /// The .NET client omits this field when it is 0.
     #[serde(default)]
     pub queue_id: i32,
     pub topic: String,
@@ -234,10 +237,14 @@ impl<'de, K: BareKey, V: Deserialize<'de>> Visitor<'de> for Filling<K, V> {
     }
 }
 
-/// Declares an enum that travels by its constant's name. The name in any case is read too, and so is the number behind `at`, its
-/// ordinal in Java, which the C++ client sends. Null reads as the first one. So does an unknown name or number, on which peers of
-/// another version and stored tables must not fail. But with `saved` behind the enum's name, a request with one is refused.
-/// With `required`, so is a request with null or an empty name.
+/// Declares an enum that is serialized as the name of its Java constant. Deserialization accepts the name in any case,
+/// and also the Java ordinal (the number after `at`), which the C++ client sends.
+///
+/// Null, and an unknown name or ordinal, deserialize as the first variant, so that stored metadata and peers of other
+/// versions do not cause failures. A keyword after the enum's name makes request bodies stricter:
+///
+/// - `saved` rejects an unknown name or ordinal.
+/// - `required` also rejects null and an empty name.
 macro_rules! text_enum {
     ($($(#[$meta:meta])* pub enum $name:ident $($saved:ident)? {
         $first:ident = $first_text:literal at $first_ordinal:literal,
@@ -262,7 +269,7 @@ macro_rules! text_enum {
                 }
             }
 
-            /// The constant of that name, upper-case.
+            /// Returns the variant with exactly this upper-case name.
             pub fn from_name(name: &str) -> Option<Self> {
                 Self::ALL.iter().find(|(text, ..)| *text == name).map(|(.., value)| *value)
             }

@@ -1,5 +1,6 @@
-//! Offset tables, as returned by `GET_ALL_CONSUMER_OFFSET` and `GET_ALL_DELAY_OFFSET` and stored in `consumerOffset.json` and
-//! `delayOffset.json`. Also the bodies for resetting and correcting offsets (request codes 220 to 223 and 308).
+//! Offset tables, as returned by `GET_ALL_CONSUMER_OFFSET` and `GET_ALL_DELAY_OFFSET` and stored in
+//! `consumerOffset.json` and `delayOffset.json`. Also the bodies for resetting, querying and correcting consumer
+//! offsets.
 use super::topic::DataVersion;
 use super::{BareMap, MessageQueue, nullable};
 use serde::{Deserialize, Serialize};
@@ -19,16 +20,17 @@ pub struct ConsumerOffsetTable {
     pub group_topic_map: BTreeMap<String, Vec<String>>,
     #[serde(deserialize_with = "nullable")]
     pub offset_table: BTreeMap<String, QueueOffsets>,
-    /// Of groups with light queues' names (`lmqConsumerOffset.json` only): the offset in queue 0.
+    /// The offsets in queue 0 of groups whose names start with `%LMQ%`. Used only in `lmqConsumerOffset.json`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub lmq_offset_table: BTreeMap<String, i64>,
-    /// Offsets of pulls that carried no commit; not read back at start.
+    /// Pull offsets, which the Apache broker tracks separately from committed offsets. They are not restored at
+    /// startup.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub pull_offset_table: BTreeMap<String, QueueOffsets>,
 }
 
 impl ConsumerOffsetTable {
-    /// `topic@group`, queue and offset of each row; rows of negative queues are left out.
+    /// Yields the `topic@group` key, queue id and offset of each entry, skipping negative queue ids.
     pub fn rows(&self) -> impl Iterator<Item = (&str, u32, i64)> + Clone {
         let plain = self.offset_table.iter().flat_map(|(name, queues)| {
             let queues = queues.iter().filter_map(|(queue, at)| Some((u32::try_from(*queue).ok()?, *at)));
@@ -48,7 +50,7 @@ pub struct DelayOffsetTable {
     pub offset_table: BareMap<i32, i64>,
 }
 
-/// Body of the answer to 222, and of 220 to a client.
+/// Response body of `INVOKE_BROKER_TO_RESET_OFFSET`, and request body of `RESET_CONSUMER_CLIENT_OFFSET`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResetOffsetBody {
@@ -56,7 +58,8 @@ pub struct ResetOffsetBody {
     pub offset_table: BareMap<MessageQueue, i64>,
 }
 
-/// Body of 220 when a CPP client asked for the reset: a list instead of a table.
+/// Request body of `RESET_CONSUMER_CLIENT_OFFSET` when a C++ client requested the reset. It has a list instead of a
+/// map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResetOffsetBodyForC {
@@ -72,18 +75,18 @@ pub struct MessageQueueForC {
     pub topic: String,
 }
 
-/// Body of the answers to 221 and 223.
+/// Response body of `GET_CONSUMER_STATUS_FROM_CLIENT` and `INVOKE_BROKER_TO_GET_CONSUMER_STATUS`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerStatusBody {
-    /// By client id.
+    /// Each client's offsets, keyed by client id.
     #[serde(deserialize_with = "nullable")]
     pub consumer_table: BTreeMap<String, BareMap<MessageQueue, i64>>,
     #[serde(deserialize_with = "nullable")]
     pub message_queue_table: BareMap<MessageQueue, i64>,
 }
 
-/// Body of the answer to 308.
+/// Response body of `QUERY_CORRECTION_OFFSET`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CorrectionOffsetBody {

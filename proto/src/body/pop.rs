@@ -13,7 +13,7 @@ text_enum! {
     }
 }
 
-/// Body of 400.
+/// Request body of `QUERY_ASSIGNMENT`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryAssignmentRequest {
@@ -26,7 +26,7 @@ pub struct QueryAssignmentRequest {
     pub topic: String,
 }
 
-/// Body of the answer to 400; no set at all makes the client keep what it has.
+/// Response body of `QUERY_ASSIGNMENT`. If the list is absent, the client keeps its current assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueryAssignmentResponse {
@@ -43,7 +43,7 @@ pub struct MessageQueueAssignment {
     pub mode: MessageRequestMode,
 }
 
-/// Body of 401, and an entry of 402.
+/// Request body of `SET_MESSAGE_REQUEST_MODE`, and an entry in the response to `GET_ALL_MESSAGE_REQUEST_MODE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SetMessageRequestMode {
@@ -54,7 +54,8 @@ pub struct SetMessageRequestMode {
     pub topic: String,
 }
 
-/// Body of the answer to 402 and `messageRequestMode.json`: topic to group to mode.
+/// Response body of `GET_ALL_MESSAGE_REQUEST_MODE`, and the content of `messageRequestMode.json`. Keyed by topic, then
+/// by group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MessageRequestModeTable {
@@ -62,7 +63,7 @@ pub struct MessageRequestModeTable {
     pub message_request_mode_map: BTreeMap<String, BTreeMap<String, SetMessageRequestMode>>,
 }
 
-/// Body of 200151.
+/// Request body of `BATCH_ACK_MESSAGE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BatchAckRequest {
@@ -72,11 +73,12 @@ pub struct BatchAckRequest {
     pub broker_name: String,
 }
 
-/// Acknowledged offsets of one pop: `so` + i for each bit i set. Long spellings are read as well.
+/// The acknowledged offsets of one pop: bit `i` of `bit_set` stands for `start_offset + i`. Both the short and the full
+/// field names are accepted when reading.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BatchAck {
-    /// Base64 of the little-endian byte form of the bits.
+    /// The bit set as little-endian bytes, encoded in base64.
     #[serde(rename = "b", alias = "bitSet")]
     pub bit_set: String,
     #[serde(rename = "c", alias = "consumerGroup")]
@@ -98,30 +100,31 @@ pub struct BatchAck {
 }
 
 impl BatchAck {
-    /// With these bytes as its bit set, the lowest bits first.
+    /// Sets the bit set from little-endian bytes.
     pub fn with_bits(self, bytes: &[u8]) -> Self {
         BatchAck { bit_set: base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes), ..self }
     }
 
-    /// The bytes of the bit set, the lowest bits first; `None` when there is none, or it is no base64.
+    /// Decodes the bit set to little-endian bytes. Returns `None` if it is empty or not valid base64.
     pub fn bits(&self) -> Option<Vec<u8>> {
         recall::decode(&self.bit_set.replace('+', "-").replace('/', "_"))
     }
 }
 
-/// Body of a checkpoint in the revive topic, which records the messages that one pop took from one queue. Fields are written under the
-/// names that the Apache broker uses (checked against 5.5.0). The full names are also accepted when reading.
+/// Body of a checkpoint in the revive topic, which records the messages that one pop took from one queue. Fields are
+/// written under the names that the Apache broker uses (checked against 5.5.0). The full names are also accepted when
+/// reading.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CheckPoint {
-    /// Bit i: message i is acknowledged. Set in memory only.
+    /// Bit `i` is set if message `i` is acknowledged. Bits are only set in memory.
     #[serde(rename = "bm", alias = "bitMap")]
     pub bits: i32,
     #[serde(rename = "bn", alias = "brokerName", deserialize_with = "nullable")]
     pub broker_name: String,
     #[serde(rename = "c", alias = "cid", alias = "CId")]
     pub group: String,
-    /// Of each message, from the start offset. Empty: they follow each other.
+    /// Each message's queue offset relative to `start_offset`. Empty if the offsets are consecutive.
     #[serde(rename = "d", alias = "queueOffsetDiff", deserialize_with = "nullable")]
     pub diffs: Vec<i32>,
     #[serde(rename = "it", alias = "invisibleTime")]
@@ -136,12 +139,12 @@ pub struct CheckPoint {
     pub revive_ms: i64,
     #[serde(rename = "ro", alias = "reviveOffset")]
     pub revive_offset: i64,
-    /// How often it was put again.
+    /// How many times the checkpoint has been written to the revive topic again.
     #[serde(rename = "rp", alias = "rePutTimes", skip_serializing_if = "Option::is_none")]
     pub put_again: Option<String>,
     #[serde(rename = "so", alias = "startOffset")]
     pub start_offset: i64,
-    /// The next delivery is not a further attempt.
+    /// If set, redelivery does not increment the messages' reconsume count.
     #[serde(rename = "sp", alias = "suspend")]
     pub suspended: bool,
     #[serde(rename = "t", alias = "topic")]
@@ -149,7 +152,7 @@ pub struct CheckPoint {
 }
 
 impl CheckPoint {
-    /// The queue offsets of its messages.
+    /// The queue offsets of the popped messages.
     pub fn offsets(&self) -> impl Iterator<Item = i64> {
         let contiguous = (self.diffs.is_empty()).then_some(0..self.count.max(0).into());
         let diffs = self.diffs.iter().map(|diff| i64::from(*diff));
@@ -157,13 +160,14 @@ impl CheckPoint {
         contiguous.into_iter().flatten().chain(diffs).map(move |diff| start.saturating_add(diff))
     }
 
-    /// When its messages are visible again. Never the member that it was read with.
+    /// The time in milliseconds at which the messages become visible again. It is always computed; the stored
+    /// `revive_ms` is ignored.
     pub fn visible_ms(&self) -> i64 {
         self.pop_ms.saturating_add(self.invisible_ms)
     }
 }
 
-/// Body of an acknowledgement in the revive topic, of one message or, with `aol`, of several.
+/// Body of an acknowledgement in the revive topic. It covers one message (`offset`) or several (`offsets`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AckBody {
@@ -196,20 +200,21 @@ pub struct AckBody {
 pub struct OrderInfo {
     #[serde(rename = "a", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub attempt: String,
-    /// Bit i: message i is acknowledged.
+    /// Bit `i` is set if message `i` is acknowledged.
     #[serde(rename = "cm")]
     pub acked: i64,
     #[serde(rename = "i", deserialize_with = "nullable")]
     pub invisible_ms: i64,
     #[serde(rename = "l")]
     pub last_ms: i64,
-    /// The first one's offset, then the distances of the others from it.
+    /// The first message's queue offset, followed by the other messages' offsets relative to it.
     #[serde(rename = "o", deserialize_with = "nullable")]
     pub offsets: Vec<i64>,
-    /// How often messages were given before, by offset.
+    /// The number of earlier deliveries of each message, by queue offset.
     #[serde(rename = "oc", deserialize_with = "nullable", skip_serializing_if = "is_empty")]
     pub counts: BareMap<i64, i32>,
-    /// When messages are visible again, where that was changed.
+    /// The time at which each message becomes visible again, by queue offset. Lists only messages whose invisible time
+    /// was changed.
     #[serde(rename = "ot", deserialize_with = "nullable", skip_serializing_if = "is_empty")]
     pub visible_ms: BareMap<i64, i64>,
     #[serde(rename = "popTime")]
@@ -220,11 +225,11 @@ fn is_empty<K: Ord, V>(map: &BareMap<K, V>) -> bool {
     map.is_empty()
 }
 
-/// `consumerOrderInfo.json`: `topic@group` to queue to its last ordered pop.
+/// The content of `consumerOrderInfo.json`: the last ordered pop, by `topic@group` and then by queue id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OrderInfoTable {
-    /// Entries; not read.
+    /// The number of entries. Ignored on load.
     pub order_info_count: i64,
     #[serde(deserialize_with = "nullable")]
     pub ordered_consumption_level: String,
@@ -237,7 +242,7 @@ mod tests {
     use super::*;
     use crate::fastjson;
 
-    /// As Apache's broker 5.5.0 wrote it.
+    /// A checkpoint written by the Apache broker 5.5.0.
     const CHECK_POINT: &str = "{\"bm\":0,\"bn\":\"broker-a\",\"c\":\"g1\",\"d\":[0,1],\"it\":3000,\"n\":2,\"pt\":1796054990968,\"q\":0,\
          \"reviveTime\":1796054993968,\"ro\":0,\"so\":7,\"sp\":false,\"t\":\"T1\"}";
     const ACK: &str = "{\"ao\":0,\"bn\":\"broker-a\",\"c\":\"g1\",\"pt\":1796054990968,\"q\":0,\"so\":0,\"t\":\"T1\"}";
@@ -252,7 +257,7 @@ mod tests {
         assert_eq!((full.offsets().collect::<Vec<_>>(), full.queue_id), (vec![5, 6, 7], 1));
     }
 
-    /// As Apache's broker 5.5.0 wrote it.
+    /// The JSON was written by the Apache broker 5.5.0.
     #[test]
     fn ordered_pops_are_stored_as_apaches() {
         let text = "{\"orderInfoCount\":1,\"orderedConsumptionLevel\":\"QUEUE\",\"table\":{\"T3@g3\":{0:{\"a\":\"A4\",\"cm\":1,\"i\":20000,\

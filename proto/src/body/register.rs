@@ -1,7 +1,7 @@
 //! The body of `REGISTER_BROKER`, in plain and compressed form.
 //!
-//! The compressed form is a zlib stream of the blocks below. Integers are big-endian. Each block is an int32 length followed by that
-//! many bytes.
+//! The compressed form is a zlib stream of the blocks below. Integers are big-endian. Each block is an int32 length
+//! followed by that many bytes.
 //!
 //! | block           | layout                                                                                  |
 //! | --------------- | --------------------------------------------------------------------------------------- |
@@ -23,22 +23,23 @@ use thiserror::Error;
 
 /// First version whose compressed body ends with queue mappings (5.0.0).
 pub const MAPPING_VERSION: i32 = 413;
-/// Largest body after inflating: about a million topics. A zip bomb stops here.
+/// The maximum size of a decompressed body, which guards against zip bombs. It allows about a million topics.
 pub const INFLATED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Which of its topics a UringMQ broker registers with one request, in the field [`Part::FIELD`]. Apache's NameServer ignores the field.
+/// The portion of a UringMQ broker's topics that one registration carries, sent in the header field [`Part::FIELD`].
+/// Apache's NameServer ignores the field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// Those that changed.
+    /// Only the topics that changed.
     Changed,
-    /// The parts of a table that is sent in several requests.
+    /// The first part of a full topic table that is split over several requests.
     First,
     Middle,
     Last,
 }
 
 impl Part {
-    /// Absent when one request has all topics.
+    /// The name of the header field. The field is absent when one request carries all topics.
     pub const FIELD: &str = "topicsPart";
 
     pub fn name(self) -> &'static str {
@@ -50,7 +51,7 @@ impl Part {
         }
     }
 
-    /// A name of a later version counts as `Changed`, which deletes nothing.
+    /// Parses the header field. An unknown value, as from a newer broker, counts as `Changed`, which deletes no topics.
     pub fn of(name: &str) -> Part {
         [Part::First, Part::Middle, Part::Last].into_iter().find(|part| part.name() == name).unwrap_or(Part::Changed)
     }
@@ -59,7 +60,7 @@ impl Part {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RegisterBrokerBody {
-    /// `None` leaves the list as it is, an empty one removes it.
+    /// `None` keeps the broker's registered filter servers, and an empty list removes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter_server_list: Option<Vec<String>>,
     #[serde(deserialize_with = "nullable")]
@@ -86,11 +87,13 @@ impl RegisterBrokerBody {
     }
 
     pub fn decode_plain(body: &[u8]) -> Result<Self, RegisterError> {
-        // Exact types first: a registration has thousands of topics, and an unknown filter type in one must not refuse them all.
+        // Try the parser without coercion first. It tolerates an unknown filter type, which must not cause thousands of
+        // other topics to be rejected.
         Ok(super::parse(body).or_else(|_| super::parse_request(body))?)
     }
 
-    /// The compressed form for a broker of `version`. A topic's order flag and sysFlag do not travel in it.
+    /// Encodes the compressed form as a broker of `version` sends it. This form omits each topic's order flag and
+    /// sysFlag.
     pub fn encode_compressed(&self, version: i32) -> Vec<u8> {
         let wrapper = &self.topic_config_serialize_wrapper;
         let mut plain = Vec::new();
@@ -108,7 +111,8 @@ impl RegisterBrokerBody {
         deflate(&plain, Compression::default())
     }
 
-    /// Reads the compressed form from a broker of `version`. No length is believed before it is checked against what is there.
+    /// Decodes the compressed form from a broker of `version`. Every length is checked against the remaining input
+    /// before it is used.
     pub fn decode_compressed(body: &[u8], version: i32) -> Result<Self, RegisterError> {
         if body.is_empty() {
             return Err(BodyError::Missing.into());
@@ -164,7 +168,7 @@ fn topic_text(topic: &TopicConfig) -> String {
 
 fn parse_topic(block: &[u8]) -> Result<TopicConfig, RegisterError> {
     let text = std::str::from_utf8(block).map_err(|_| RegisterError::Malformed("a topic is not UTF-8"))?;
-    // The attributes are JSON and may hold blanks themselves.
+    // Limit the split, because the last field (the attributes) is JSON and may contain spaces.
     let mut pieces = text.splitn(6, ' ');
     let name = pieces.next().unwrap_or_default().to_owned();
     let mut number = || {

@@ -1,12 +1,13 @@
-//! Topic routes and cluster tables: `GET_ROUTEINFO_BY_TOPIC`, `GET_BROKER_CLUSTER_INFO`, `REGISTER_TOPIC_IN_NAMESRV` and
-//! `GET_BROKER_MEMBER_GROUP`.
+//! Topic routes and cluster tables: `GET_ROUTEINFO_BY_TOPIC`, `GET_BROKER_CLUSTER_INFO`, `REGISTER_TOPIC_IN_NAMESRV`
+//! and `GET_BROKER_MEMBER_GROUP`.
 use super::mapping::TopicQueueMappingInfo;
 use super::{BareMap, nullable};
 use crate::fastjson;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Response body of `GET_ROUTEINFO_BY_TOPIC`. `filter_server_table` is always written, `order_topic_conf` only when set.
+/// Response body of `GET_ROUTEINFO_BY_TOPIC`. `filter_server_table` is always written, `order_topic_conf` only when
+/// set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicRouteData {
@@ -14,7 +15,7 @@ pub struct TopicRouteData {
     pub broker_datas: Vec<BrokerData>,
     #[serde(deserialize_with = "nullable")]
     pub filter_server_table: BTreeMap<String, Vec<String>>,
-    /// `brokerA:4;brokerB:4`
+    /// The queue count per broker of an ordered topic, such as `brokerA:4;brokerB:4`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_topic_conf: Option<String>,
     #[serde(deserialize_with = "nullable")]
@@ -23,11 +24,12 @@ pub struct TopicRouteData {
     pub topic_queue_mapping_by_broker: Option<BTreeMap<String, TopicQueueMappingInfo>>,
 }
 
-/// First version that gets strict JSON without asking (4.9.4).
+/// The first client version (4.9.4) that receives standard JSON without sending `acceptStandardJsonOnly`.
 pub const STRICT_VERSION: i32 = 401;
 
 impl TopicRouteData {
-    /// The body for a caller of `version` that sent `acceptStandardJsonOnly` or not.
+    /// Encodes the route as standard JSON if the client's version or flag allows it, and otherwise in fastjson's
+    /// dialect.
     pub fn encode(&self, version: i32, accept_standard_json_only: bool) -> Vec<u8> {
         if version >= STRICT_VERSION || accept_standard_json_only {
             fastjson::to_vec_strict(self)
@@ -40,7 +42,7 @@ impl TopicRouteData {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerData {
-    /// By broker id; 0 is the master.
+    /// Addresses by broker id; 0 is the master.
     #[serde(deserialize_with = "nullable")]
     pub broker_addrs: BareMap<i64, String>,
     #[serde(deserialize_with = "nullable")]
@@ -66,7 +68,7 @@ pub struct QueueData {
     pub write_queue_nums: i32,
 }
 
-/// Body of the answer to 106, in fastjson's form for everybody.
+/// Response body of `GET_BROKER_CLUSTER_INFO`. It uses fastjson's dialect for all clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterInfo {
@@ -76,7 +78,7 @@ pub struct ClusterInfo {
     pub cluster_addr_table: BTreeMap<String, Vec<String>>,
 }
 
-/// Body of the answer to 901.
+/// Response body of `GET_BROKER_MEMBER_GROUP`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerMemberGroupBody {

@@ -4,7 +4,7 @@ use super::{BareMap, MessageQueue, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Declares bodies: serde's derives, defaults for what is absent, camel case.
+/// Declares body structs with serde derives, camel-case field names, and defaults for absent fields.
 macro_rules! bodies {
     ($($(#[$meta:meta])* pub struct $name:ident { $($(#[$note:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$meta])*
@@ -18,37 +18,38 @@ macro_rules! bodies {
 pub(super) use bodies;
 
 bodies! {
-    /// Body of the answers to 28, 219 and 103.
+    /// Response body of `GET_BROKER_RUNTIME_INFO`, `GET_KVLIST_BY_NAMESPACE` and `REGISTER_BROKER`.
     pub struct KvTable {
         #[serde(deserialize_with = "nullable")]
         table: BTreeMap<String, String>,
     }
-    /// Body of the answers to 206, 224, 304, 305, 311 to 313, 343.
+    /// Response body of the requests that list topics, such as `GET_ALL_TOPIC_LIST_FROM_NAMESERVER`,
+    /// `GET_TOPICS_BY_CLUSTER` and `QUERY_TOPICS_BY_CONSUMER`.
     pub struct TopicList {
         #[serde(skip_serializing_if = "Option::is_none")]
         broker_addr: Option<String>,
         #[serde(deserialize_with = "nullable")]
         topic_list: Vec<String>,
     }
-    /// Body of the answer to 300.
+    /// Response body of `QUERY_TOPIC_CONSUME_BY_WHO`.
     pub struct GroupList {
         #[serde(deserialize_with = "nullable")]
         group_list: Vec<String>,
     }
-    /// Body of the answer to 38.
+    /// Response body of `GET_CONSUMER_LIST_BY_GROUP`.
     pub struct ConsumerIdList {
         #[serde(deserialize_with = "nullable")]
         consumer_id_list: Vec<String>,
     }
     pub struct Connection {
-        /// `ip:port`
+        /// Formatted as `ip:port`.
         client_addr: String,
         client_id: String,
-        /// Name of a language code.
+        /// The client's language, such as `JAVA`.
         language: String,
         version: i32,
     }
-    /// Body of the answer to 203; message model and consume type must be there.
+    /// Response body of `GET_CONSUMER_CONNECTION_LIST`. It must always include the message model and the consume type.
     pub struct ConsumerConnection {
         #[serde(deserialize_with = "nullable")]
         connection_set: Vec<Connection>,
@@ -58,12 +59,12 @@ bodies! {
         #[serde(deserialize_with = "nullable")]
         subscription_table: BTreeMap<String, SubscriptionData>,
     }
-    /// Body of the answer to 204.
+    /// Response body of `GET_PRODUCER_CONNECTION_LIST`.
     pub struct ProducerConnection {
         #[serde(deserialize_with = "nullable")]
         connection_set: Vec<Connection>,
     }
-    /// Body of the answer to 328, by group.
+    /// Response body of `GET_ALL_PRODUCER_INFO`, keyed by producer group.
     pub struct ProducerTable {
         #[serde(deserialize_with = "nullable")]
         data: BTreeMap<String, Vec<ProducerInfo>>,
@@ -72,19 +73,19 @@ bodies! {
         client_id: String,
         language: String,
         last_update_timestamp: i64,
-        /// `/ip:port`
+        /// Formatted as `/ip:port`.
         #[serde(rename = "remoteIP")]
         remote_ip: String,
         version: i32,
     }
-    /// Body of the answer to 345.
+    /// Response body of `QUERY_SUBSCRIPTION_BY_CONSUMER`.
     pub struct QuerySubscriptionBody {
         group: String,
         #[serde(skip_serializing_if = "Option::is_none")]
         subscription_data: Option<SubscriptionData>,
         topic: String,
     }
-    /// Body of the answer to 208.
+    /// Response body of `GET_CONSUME_STATS`.
     pub struct ConsumeStats {
         consume_tps: f64,
         #[serde(deserialize_with = "nullable")]
@@ -97,7 +98,7 @@ bodies! {
         last_timestamp: i64,
         pull_offset: i64,
     }
-    /// Body of the answer to 317: a table per group, in it statistics per topic.
+    /// Response body of `GET_BROKER_CONSUME_STATS`. Each list element maps a group to its statistics per topic.
     pub struct BrokerConsumeStats {
         broker_addr: String,
         #[serde(deserialize_with = "nullable")]
@@ -105,7 +106,7 @@ bodies! {
         total_diff: i64,
         total_inflight_diff: i64,
     }
-    /// Body of the answer to 202.
+    /// Response body of `GET_TOPIC_STATS_INFO`.
     pub struct TopicStatsTable {
         #[serde(deserialize_with = "nullable")]
         offset_table: BareMap<MessageQueue, TopicOffset>,
@@ -116,12 +117,13 @@ bodies! {
         max_offset: i64,
         min_offset: i64,
     }
-    /// Body of the answer to 303.
+    /// Response body of `QUERY_CONSUME_TIME_SPAN`.
     pub struct ConsumeTimeSpanBody {
         #[serde(deserialize_with = "nullable")]
         consume_time_span_set: Vec<ConsumeTimeSpan>,
     }
-    /// Times in ms, -1 when unknown.
+    /// The time span of one queue's messages, and a group's position in it. Times are in milliseconds, or -1 if
+    /// unknown.
     pub struct ConsumeTimeSpan {
         consume_time_stamp: i64,
         delay_time: i64,
@@ -129,7 +131,7 @@ bodies! {
         message_queue: MessageQueue,
         min_time_stamp: i64,
     }
-    /// Body of the answer to 315.
+    /// Response body of `VIEW_BROKER_STATS_DATA`.
     pub struct BrokerStatsData {
         stats_day: BrokerStatsItem,
         stats_hour: BrokerStatsItem,
@@ -140,7 +142,7 @@ bodies! {
         sum: i64,
         tps: f64,
     }
-    /// Body of the answer to 321.
+    /// Response body of `QUERY_CONSUME_QUEUE`.
     pub struct QueryConsumeQueueBody {
         #[serde(skip_serializing_if = "Option::is_none")]
         filter_data: Option<String>,
@@ -163,7 +165,7 @@ bodies! {
         physic_size: i32,
         tags_code: i64,
     }
-    /// Body of the answer to 907.
+    /// Response body of `GET_BROKER_HA_STATUS`.
     pub struct HaRuntimeInfo {
         #[serde(skip_serializing_if = "Option::is_none")]
         ha_client_runtime_info: Option<HaClientRuntimeInfo>,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub struct TimerMetrics {
     #[serde(deserialize_with = "nullable")]
     pub data_version: DataVersion,
-    /// By real topic.
+    /// Keyed by the messages' destination topic (`REAL_TOPIC`).
     #[serde(deserialize_with = "nullable")]
     pub timing_count: BTreeMap<String, TimerMetric>,
 }
@@ -17,10 +17,10 @@ pub struct TimerMetrics {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TimerMetric {
-    /// Messages that wait.
+    /// The number of pending timer messages.
     #[serde(deserialize_with = "nullable")]
     pub count: i64,
-    /// When it changed last, ms.
+    /// When `count` last changed, in milliseconds.
     #[serde(deserialize_with = "nullable")]
     pub time_stamp: i64,
 }

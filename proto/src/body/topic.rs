@@ -1,5 +1,4 @@
-//! Topic configuration, as sent in topic administration and broker registration (request codes 17 to 21, 103, 351) and stored in
-//! `topics.json`.
+//! Topic configuration, as sent in topic administration and broker registration and stored in `topics.json`.
 use super::mapping::{TopicQueueMappingDetail, TopicQueueMappingInfo};
 pub use super::version::DataVersion;
 use super::{nullable, text_enum};
@@ -17,7 +16,7 @@ text_enum! {
 pub const QUEUE_TYPE: &str = "queue.type";
 pub const QUEUE_TYPE_BATCH: &str = "BatchCQ";
 
-/// A topic on a broker. The numbers are as Java's: nothing but their type is checked here.
+/// A topic's configuration on a broker. The numbers are signed, as in Java, and their ranges are not validated here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicConfig {
@@ -30,7 +29,7 @@ pub struct TopicConfig {
     pub topic_filter_type: TopicFilterType,
     #[serde(deserialize_with = "nullable")]
     pub topic_name: String,
-    /// Bit 0 unit, bit 1 has unit subscribers.
+    /// Bit 0 marks a unit topic, and bit 1 a topic with unit subscribers.
     pub topic_sys_flag: i32,
     pub write_queue_nums: i32,
 }
@@ -58,7 +57,8 @@ impl TopicConfig {
     }
 }
 
-/// All topics of a broker: body of 21, part of 103. `topics.json` has the members without mapping only: leave those `None`.
+/// All topics of a broker: the response body of `GET_ALL_TOPIC_CONFIG`, and part of the body of `REGISTER_BROKER`.
+/// Leave the mapping fields `None` when writing `topics.json`, which does not have them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicConfigSerializeWrapper {
@@ -74,14 +74,14 @@ pub struct TopicConfigSerializeWrapper {
     pub topic_queue_mapping_info_map: Option<BTreeMap<String, TopicQueueMappingInfo>>,
 }
 
-/// Body of 18. Attribute keys carry their `+` or `-`.
+/// Request body of `UPDATE_AND_CREATE_TOPIC_LIST`. Attribute keys have a `+` (set) or `-` (delete) prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CreateTopicList {
     pub topic_config_list: Vec<TopicConfig>,
 }
 
-/// Body of the answer to 351.
+/// Response body of `GET_TOPIC_CONFIG`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicConfigAndMapping {

@@ -2,16 +2,17 @@
 use super::nullable;
 use serde::{Deserialize, Serialize};
 
-/// Version of a table; two are the same only if all three match. Ordered by state version, counter, timestamp.
+/// The version of a metadata table. Versions are equal only if all three fields match, and are ordered by state
+/// version, then counter, then timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataVersion {
     #[serde(deserialize_with = "nullable")]
     pub counter: i64,
-    /// Absent from 4.9 peers.
+    /// RocketMQ 4.9 peers do not send this field.
     #[serde(deserialize_with = "nullable")]
     pub state_version: i64,
-    /// ms.
+    /// The time of the last change, in milliseconds.
     #[serde(deserialize_with = "nullable")]
     pub timestamp: i64,
 }

@@ -1,5 +1,5 @@
-//! The fast path of [`crate::header_json`], for headers as clients write their requests: known keys, no blanks, and only strings in
-//! `extFields`. It gives up on anything else, and the general parser starts again.
+//! The fast path of [`crate::header_json`], for headers as clients write their requests: known keys, no blanks, and
+//! only strings in `extFields`. It gives up on anything else, and the general parser starts again.
 use super::EXT_FIELDS;
 use crate::command_types::{Command, Ext, LANGUAGE_OTHER, language_code};
 use crate::frame::Serialize;
@@ -31,7 +31,7 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Option<Command<'a>
     Some(Command { code, language, version, opaque, flag, remark: None, ext, serialize: Serialize::Json, body })
 }
 
-/// Takes `key` and the number behind it off `rest`.
+/// Consumes `key` and the non-negative integer after it from `rest`.
 #[inline(always)]
 fn number(rest: &mut &str, key: &str) -> Option<i32> {
     let text = rest.strip_prefix(key)?;
@@ -44,7 +44,7 @@ fn number(rest: &mut &str, key: &str) -> Option<i32> {
     Some(value)
 }
 
-/// The members of an object that is open; returns what follows it.
+/// Parses the members of `extFields`, whose opening brace has been consumed. Returns the input after the closing brace.
 fn fields<'a>(mut rest: &'a str, ext: &mut Vec<(Cow<'a, str>, Cow<'a, str>)>) -> Option<&'a str> {
     *ext = Vec::with_capacity(EXT_FIELDS);
     loop {
@@ -55,7 +55,8 @@ fn fields<'a>(mut rest: &'a str, ext: &mut Vec<(Cow<'a, str>, Cow<'a, str>)>) ->
         };
         rest = rest.get(key.len() + 4..)?;
         let end = stop(rest.as_bytes())?;
-        // Two pushes, or the common pair would be put together on the stack first.
+        // Each branch has its own `push`. With a shared one, the common borrowed pair would be assembled on the stack
+        // first.
         if rest.as_bytes()[end] == b'"' {
             ext.push((Cow::Borrowed(key), Cow::Borrowed(rest.get(..end)?)));
             rest = rest.get(end + 1..)?;
@@ -72,7 +73,7 @@ fn fields<'a>(mut rest: &'a str, ext: &mut Vec<(Cow<'a, str>, Cow<'a, str>)>) ->
     }
 }
 
-/// Takes `key`, which ends with the opening quote, and a string without escapes off `rest`.
+/// Consumes `key`, which includes the value's opening quote, and then a string without escapes from `rest`.
 #[inline(always)]
 fn string<'a>(rest: &mut &'a str, key: &str) -> Option<&'a str> {
     let text = rest.strip_prefix(key)?;
@@ -81,7 +82,8 @@ fn string<'a>(rest: &mut &'a str, key: &str) -> Option<&'a str> {
     Some(value)
 }
 
-/// The string at the start of `rest`, whose first backslash is at `end`, and what follows its closing quote.
+/// Unescapes the string at the start of `rest`, whose first backslash is at index `end`. Returns the string and the
+/// input after its closing quote.
 #[inline(never)]
 fn unescape(mut rest: &str, mut end: usize) -> Option<(String, &str)> {
     let mut value = String::with_capacity(rest.len().min(end + 256));
@@ -99,7 +101,7 @@ fn unescape(mut rest: &str, mut end: usize) -> Option<(String, &str)> {
     }
 }
 
-/// The place of the first quote or backslash.
+/// Returns the index of the first quote or backslash.
 #[inline(always)]
 fn stop(bytes: &[u8]) -> Option<usize> {
     let mut at = 0;
@@ -123,7 +125,7 @@ mod tests {
         r#"{"code":11,"language":"GO","version":317,"opaque":7,"flag":2,"extFields":{"topic":"T","queueOffset":"12"}}"#,
     ];
 
-    /// Whether the fast path took it.
+    /// Returns whether the fast path accepts `header`. If so, asserts that the general parser gives the same result.
     fn agrees(header: &[u8]) -> bool {
         let Some(fast) = decode(header, b"") else { return false };
         let general = decode_strict(header, b"").map(|command| format!("{command:?}"));

@@ -1,12 +1,12 @@
-//! Headers for message lookup, subscription groups, consumption state and statistics. Topic administration headers are in `topic`, and
-//! connection queries are in `client`.
+//! Headers for message lookup, subscription groups, consumption state and statistics. Topic administration headers are
+//! in `topic`, and connection queries are in `client`.
 //!
 //! These requests have no header: `GET_BROKER_RUNTIME_INFO`, `GET_BROKER_CONFIG`, `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`,
 //! `CLEAN_EXPIRED_CONSUMEQUEUE`, `CLEAN_UNUSED_TOPIC`, `GET_ALL_PRODUCER_INFO` and `DELETE_EXPIRED_COMMITLOG`.
 use crate::headers::header;
 
 header! {
-    /// 12. The end may be `i64::MAX`, so no arithmetic may overflow on it.
+    /// Header of `QUERY_MESSAGE`. The end timestamp may be `i64::MAX`, so arithmetic on it must guard against overflow.
     pub struct QueryMessage<'c> {
         topic: &'c str = "topic",
         key: &'c str = "key",
@@ -18,110 +18,113 @@ header! {
         index_type: Option<&'c str> = "indexType",
         last_key: Option<&'c str> = "lastKey",
     }
-    /// 33.
+    /// Header of `VIEW_MESSAGE_BY_ID`.
     pub struct ViewMessage<'c> {
         /// Commit-log offset.
         offset: i64 = "offset",
         topic: Option<&'c str> = "topic",
     }
-    /// 207.
+    /// Header of `DELETE_SUBSCRIPTIONGROUP`.
     pub struct DeleteSubscriptionGroup<'c> {
         group_name: &'c str = "groupName",
         clean_offset: bool = "cleanOffset" or false,
     }
-    /// 201. Without `group_seq` everything is answered at once.
+    /// Header of `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`. Without `group_seq`, the response is not paged.
     pub struct GetAllSubscriptionGroup<'c> {
         group_seq: Option<i32> = "groupSeq",
-        /// JSON.
+        /// The requester's `DataVersion`, as JSON.
         data_version: Option<&'c str> = "dataVersion",
         max_group_num: Option<i32> = "maxGroupNum",
     }
-    /// 343, 352: a group and nothing more.
+    /// Header of `QUERY_TOPICS_BY_CONSUMER` and `GET_SUBSCRIPTIONGROUP_CONFIG`.
     pub struct GroupOnly<'c> {
         group: &'c str = "group",
     }
-    /// 353. Without `readable` it only asks.
+    /// Header of `UPDATE_AND_GET_GROUP_FORBIDDEN`. Without `readable`, the request only queries the current state.
     pub struct GroupForbidden<'c> {
         group: &'c str = "group",
         topic: &'c str = "topic",
         readable: Option<bool> = "readable",
     }
-    /// 208.
+    /// Header of `GET_CONSUME_STATS`.
     pub struct GetConsumeStats<'c> {
         consumer_group: &'c str = "consumerGroup",
-        /// Absent: all topics that have offsets.
+        /// If absent, the response covers all topics for which the group has offsets.
         topic: Option<&'c str> = "topic",
-        /// Joined by `;`.
+        /// Topic names separated by `;`.
         topic_list: Option<&'c str> = "topicList",
     }
-    /// 317.
+    /// Header of `GET_BROKER_CONSUME_STATS`.
     pub struct GetBrokerConsumeStats {
         is_order: bool = "isOrder",
     }
-    /// 222, and 220 to a client.
+    /// Header of `INVOKE_BROKER_TO_RESET_OFFSET`, and of `RESET_CONSUMER_CLIENT_OFFSET`, which the broker sends to
+    /// clients.
     pub struct ResetConsumerOffset<'c> {
         group: &'c str = "group",
         topic: &'c str = "topic",
         timestamp_ms: i64 = "timestamp",
         is_force: bool = "isForce" or false,
-        /// -1 means all.
+        /// -1 selects all queues.
         queue_id: i32 = "queueId" or -1,
-        /// -1 means by timestamp.
+        /// The new offset, or -1 to find it by `timestamp_ms`.
         offset: i64 = "offset" or -1,
     }
-    /// 223.
+    /// Header of `INVOKE_BROKER_TO_GET_CONSUMER_STATUS`.
     pub struct GetConsumerStatus<'c> {
         topic: &'c str = "topic",
         group: &'c str = "group",
-        /// A client id; absent means all.
+        /// A client id, despite the field's name. If absent, all clients of the group are queried.
         client_addr: Option<&'c str> = "clientAddr",
     }
-    /// 303, 345.
+    /// Header of `QUERY_CONSUME_TIME_SPAN` and `QUERY_SUBSCRIPTION_BY_CONSUMER`.
     pub struct TopicAndGroup<'c> {
         topic: &'c str = "topic",
         group: &'c str = "group",
     }
-    /// 308.
+    /// Header of `QUERY_CORRECTION_OFFSET`.
     pub struct QueryCorrectionOffset<'c> {
-        /// Joined by `,`.
+        /// Group names separated by `,`.
         filter_groups: Option<&'c str> = "filterGroups",
         compare_group: &'c str = "compareGroup",
         topic: &'c str = "topic",
     }
-    /// 314.
+    /// Header of `CLONE_GROUP_OFFSET`.
     pub struct CloneGroupOffset<'c> {
         src_group: &'c str = "srcGroup",
         dest_group: &'c str = "destGroup",
-        /// Absent: all topics.
+        /// If absent, the offsets of all topics are cloned.
         topic: Option<&'c str> = "topic",
         offline: bool = "offline" or false,
     }
-    /// 315.
+    /// Header of `VIEW_BROKER_STATS_DATA`.
     pub struct ViewBrokerStats<'c> {
         stats_name: &'c str = "statsName",
         stats_key: &'c str = "statsKey",
     }
-    /// 908.
+    /// Header of `RESET_MASTER_FLUSH_OFFSET`.
     pub struct ResetMasterFlushOffset {
         master_flush_offset: i64 = "masterFlushOffset",
     }
-    /// 906. Empty from a slave that asks, filled from a master that tells.
+    /// Header of `EXCHANGE_BROKER_HA_INFO`. A slave leaves the fields out to query them, and a master fills them in to
+    /// announce them.
     pub struct ExchangeHaInfo<'c> {
         master_ha_address: Option<&'c str> = "masterHaAddress",
         master_flush_offset: Option<i64> = "masterFlushOffset",
         master_address: Option<&'c str> = "masterAddress",
     }
-    /// 31000. Without a field, the report covers all topics and groups.
+    /// Header of `GET_BROKER_REPORT`. If no field is set, the report covers all topics and groups.
     pub struct GetBrokerReport<'c> {
         topic: Option<&'c str> = "topic",
         consumer_group: Option<&'c str> = "consumerGroup",
         node_only: bool = "nodeOnly" or false,
     }
-    /// 31002.
+    /// Header of `FORWARD_FOR_CLIENT`.
     pub struct ForwardForClient<'c> {
         client_address: &'c str = "clientAddress",
     }
-    /// 31005. With `repair`, the broker first repairs its own log from the record at `offset` on.
+    /// Header of `READ_COMMIT_LOG`. With `repair`, the broker first repairs its own log, starting at the record at
+    /// `offset`.
     pub struct ReadCommitLog<'c> {
         offset: i64 = "offset",
         length: i32 = "length",
@@ -129,7 +132,7 @@ header! {
         crc: Option<i64> = "crc",
         repair: bool = "repair" or false,
     }
-    /// 31006. Without the field it changes nothing.
+    /// Header of `DRAIN_BROKER`. Without `draining`, the request only queries the current state.
     pub struct DrainBroker {
         draining: Option<bool> = "draining",
     }

@@ -1,30 +1,30 @@
-//! Headers for requests about clients and their groups (request codes 35, 38, 40, 203, 204, 307, 309). `HEART_BEAT`, `LOCK_BATCH_MQ`,
-//! `UNLOCK_BATCH_MQ` and `CHECK_CLIENT_CONFIG` have only a body.
+//! Headers for requests about clients and their groups. `HEART_BEAT`, `LOCK_BATCH_MQ`, `UNLOCK_BATCH_MQ` and
+//! `CHECK_CLIENT_CONFIG` have only a body.
 use crate::headers::header;
 
 header! {
-    /// 35.
+    /// Header of `UNREGISTER_CLIENT`.
     pub struct UnregisterClient<'c> {
-        /// The connection identifies the client; the .NET client sends no id.
+        /// Optional, because the .NET client sends no id. The broker identifies the client by its connection.
         client_id: &'c str = "clientID" or "",
         producer_group: Option<&'c str> = "producerGroup",
         consumer_group: Option<&'c str> = "consumerGroup",
     }
-    /// 38, 203, and 40 to a client: a consumer group and nothing more.
+    /// Header of `GET_CONSUMER_LIST_BY_GROUP`, `GET_CONSUMER_CONNECTION_LIST` and `NOTIFY_CONSUMER_IDS_CHANGED`.
     pub struct ConsumerGroupOnly<'c> {
         consumer_group: &'c str = "consumerGroup",
     }
-    /// 204.
+    /// Header of `GET_PRODUCER_CONNECTION_LIST`.
     pub struct ProducerGroupOnly<'c> {
         producer_group: &'c str = "producerGroup",
     }
-    /// 307, both to the broker and on to the client.
+    /// Header of `GET_CONSUMER_RUNNING_INFO`, which the broker receives and forwards to the client.
     pub struct GetConsumerRunningInfo<'c> {
         consumer_group: &'c str = "consumerGroup",
         client_id: &'c str = "clientId",
         jstack_enable: bool = "jstackEnable" or false,
     }
-    /// 309, both to the broker and on to the client.
+    /// Header of `CONSUME_MESSAGE_DIRECTLY`, which the broker receives and forwards to the client.
     pub struct ConsumeMessageDirectly<'c> {
         consumer_group: &'c str = "consumerGroup",
         client_id: Option<&'c str> = "clientId",

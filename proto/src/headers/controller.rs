@@ -1,57 +1,61 @@
-//! Headers for requests to a controller and for its notifications to brokers. `BROKER_HEARTBEAT` uses the same header for controllers
-//! and NameServers, and is defined with the NameServer requests.
+//! Headers for requests to a controller and for its notifications to brokers. `BROKER_HEARTBEAT` uses the same header
+//! for controllers and NameServers, and is defined with the NameServer requests.
 use crate::headers::header;
 
-/// In `broker_id` of [`ElectMaster`]: an operator or a controller asks, the controller chooses.
+/// The `broker_id` in [`ElectMaster`] when an operator or a controller requests the election, leaving the choice to the
+/// controller.
 pub const NO_BROKER_ID: i64 = -1;
-/// UringMQ only: the `confirmOffset` in the heartbeats of a broker whose log may have lost its end. Apache's brokers
-/// send nothing below -1, and Apache's controller does not elect by this field.
+/// UringMQ only: the `confirmOffset` in the heartbeats of a broker whose commit log may have lost its tail. Apache's
+/// brokers send nothing below -1, and Apache's controller does not use this field in elections.
 pub const UNVERIFIED_LOG: i64 = -2;
 
-/// UringMQ only: a field of [`ElectMaster`] by which the master resigns, if so many other replicas are alive.
+/// UringMQ only: an extra field of [`ElectMaster`] with which the master resigns. Its value is the number of other
+/// replicas that must be alive for that.
 pub const RESIGN_IF_ALIVE: &str = "resignIfAlive";
 
 /// UringMQ only: the longest time that a master takes for `PREPARE_HAND_OVER`.
 pub const HAND_OVER_PREPARATION_MS: u64 = 1000;
 
-/// The most controllers of one group.
+/// The maximum number of controllers in a group.
 pub const CONTROLLERS_MAX: usize = 15;
 /// The default of `wait_seconds` in [`ChangeControllerMembers`].
 pub const CHANGE_WAIT_SECONDS: i64 = 30;
-/// UringMQ only: a field of the responses to 1003 and 1004 with the addresses of all controllers, separated by `;`. It is present once
-/// the members of the group have changed.
+/// UringMQ only: a response field of `CONTROLLER_REGISTER_BROKER` and `CONTROLLER_GET_REPLICA_INFO` with the addresses
+/// of all controllers, separated by `;`. It is present once the membership of the controller group has changed.
 pub const CONTROLLER_MEMBERS: &str = "controllerMembers";
 
 header! {
-    /// 31011. With both `add` and `remove`, one controller replaces the other.
+    /// Header of `CONTROLLER_CHANGE_MEMBERS`. With both `add` and `remove`, one controller replaces the other.
     pub struct ChangeControllerMembers<'c> {
-        /// As `n3-host:port`.
+        /// The id and address of the controller to add, such as `n3-host:port`.
         add: Option<&'c str> = "add",
-        /// As `n0`.
+        /// The id of the controller to remove, such as `n0`.
         remove: Option<&'c str> = "remove",
-        /// How long the new controller may take to get the log and the brokers' heartbeats.
+        /// How long to wait for the new controller to catch up with the Raft log and to receive the brokers'
+        /// heartbeats.
         wait_seconds: i64 = "waitSeconds" or CHANGE_WAIT_SECONDS,
-        /// Do not wait for the heartbeats.
+        /// Skips the wait for the brokers' heartbeats.
         force: bool = "force" or false,
     }
-    /// 1001; the body is a [`crate::body::controller::SyncStateSet`] with the epoch that it is to replace.
+    /// Header of `CONTROLLER_ALTER_SYNC_STATE_SET`. The body is the new [`crate::body::controller::SyncStateSet`], with
+    /// the epoch of the set that it replaces.
     pub struct AlterSyncStateSet<'c> {
         broker_name: &'c str = "brokerName",
         master_broker_id: i64 = "masterBrokerId",
         master_epoch: i32 = "masterEpoch",
         invoke_ms: Option<i64> = "invokeTime",
     }
-    /// 1002.
+    /// Header of `CONTROLLER_ELECT_MASTER`.
     pub struct ElectMaster<'c> {
         cluster_name: &'c str = "clusterName" or "",
         broker_name: &'c str = "brokerName",
-        /// [`NO_BROKER_ID`] when no broker asks.
+        /// The requesting or designated broker, or [`NO_BROKER_ID`] if there is none.
         broker_id: i64 = "brokerId" or NO_BROKER_ID,
-        /// That broker or none.
+        /// If set, only `broker_id` may be elected.
         designate_elect: bool = "designateElect" or false,
         invoke_ms: Option<i64> = "invokeTime",
     }
-    /// 1003.
+    /// Header of `CONTROLLER_REGISTER_BROKER`.
     pub struct RegisterToController<'c> {
         cluster_name: &'c str = "clusterName",
         broker_name: &'c str = "brokerName",
@@ -59,37 +63,38 @@ header! {
         broker_address: &'c str = "brokerAddress",
         invoke_ms: Option<i64> = "invokeTime",
     }
-    /// 1004.
+    /// Header of `CONTROLLER_GET_REPLICA_INFO`.
     pub struct GetReplicaInfo<'c> {
         broker_name: &'c str = "brokerName",
     }
-    /// 1008, to a broker, one-way; the body is the SyncStateSet.
+    /// Header of `NOTIFY_BROKER_ROLE_CHANGED`, a one-way request to a broker. The body is the SyncStateSet.
     pub struct NotifyBrokerRoleChanged<'c> {
         master_address: Option<&'c str> = "masterAddress",
         master_epoch: Option<i32> = "masterEpoch",
         sync_state_set_epoch: Option<i32> = "syncStateSetEpoch",
         master_broker_id: Option<i64> = "masterBrokerId",
     }
-    /// 1011.
+    /// Header of `CLEAN_BROKER_DATA`.
     pub struct CleanBrokerData<'c> {
         cluster_name: Option<&'c str> = "clusterName",
         broker_name: &'c str = "brokerName",
-        /// Ids separated by `;`; absent: the whole group.
+        /// Broker ids separated by `;`. If absent, the whole broker group is removed.
         broker_controller_ids_to_clean: Option<&'c str> = "brokerControllerIdsToClean",
         clean_living_broker: bool = "isCleanLivingBroker" or false,
         invoke_ms: Option<i64> = "invokeTime",
     }
-    /// 1012.
+    /// Header of `CONTROLLER_GET_NEXT_BROKER_ID`.
     pub struct GetNextBrokerId<'c> {
         cluster_name: &'c str = "clusterName",
         broker_name: &'c str = "brokerName",
     }
-    /// 1013.
+    /// Header of `CONTROLLER_APPLY_BROKER_ID`.
     pub struct ApplyBrokerId<'c> {
         cluster_name: &'c str = "clusterName",
         broker_name: &'c str = "brokerName",
         applied_broker_id: i64 = "appliedBrokerId",
-        /// `address;ms`: made once by the broker, so that it may repeat its request.
+        /// A token of the form `address;timestamp`. The broker generates it once, which makes retries of the request
+        /// idempotent.
         register_check_code: &'c str = "registerCheckCode",
     }
 }

@@ -1,8 +1,8 @@
-//! Headers for lite topics (request codes 200070 and 200075 to 200079). Checked against the Apache broker 5.5.0.
+//! Headers for lite topic requests. Checked against the Apache broker 5.5.0.
 use crate::headers::header;
 
 header! {
-    /// 200070.
+    /// Header of `POP_LITE_MESSAGE`.
     pub struct PopLiteMessage<'c> {
         client_id: &'c str = "clientId",
         consumer_group: &'c str = "consumerGroup",
@@ -11,34 +11,34 @@ header! {
         max_msg_num: i32 = "maxMsgNum",
         invisible_ms: i64 = "invisibleTime",
         poll_ms: i64 = "pollTime",
-        /// By the client's clock; 0 means now.
+        /// When the request was created, by the client's clock. 0 means now.
         born_ms: i64 = "bornTime" or 0,
         attempt_id: Option<&'c str> = "attemptId",
     }
-    /// 200076.
+    /// Header of `GET_LITE_TOPIC_INFO`.
     pub struct GetLiteTopicInfo<'c> {
         parent_topic: &'c str = "parentTopic",
         lite_topic: &'c str = "liteTopic",
     }
-    /// 200077.
+    /// Header of `GET_LITE_CLIENT_INFO`.
     pub struct GetLiteClientInfo<'c> {
         parent_topic: &'c str = "parentTopic",
         group: &'c str = "group",
         client_id: &'c str = "clientId",
-        /// Most names in the answer.
+        /// The maximum number of lite topic names in the response.
         max_count: i32 = "maxCount" or 1000,
     }
-    /// 200078.
+    /// Header of `GET_LITE_GROUP_INFO`.
     pub struct GetLiteGroupInfo<'c> {
         group: &'c str = "group",
-        /// Absent: the `top_k` lite topics that the group is furthest behind on.
+        /// If absent, the response lists the `top_k` lite topics with the largest lag.
         lite_topic: Option<&'c str> = "liteTopic",
         top_k: i32 = "topK" or 0,
     }
-    /// 200079.
+    /// Header of `TRIGGER_LITE_DISPATCH`.
     pub struct TriggerLiteDispatch<'c> {
         group: &'c str = "group",
-        /// Absent: all of the group.
+        /// If absent, the request applies to all clients of the group.
         client_id: Option<&'c str> = "clientId",
     }
 }

@@ -1,8 +1,9 @@
-//! Typed request headers, one file per request family. Each header is decoded from the ext fields. A missing or malformed field causes
-//! an error that names it (known fault P08).
+//! Typed request headers, one file per request family. Each header is decoded from the ext fields. A missing or
+//! malformed field causes an error that names it.
 //!
-//! `Option` fields may be absent, and `or` gives the default for an absent field. A blank optional string counts as absent. A blank
-//! number is an error. Response headers need no types because handlers write them with `Response::with`.
+//! `Option` fields may be absent, and `or` gives the default for an absent field. A blank optional string counts as
+//! absent. A blank number is an error. Response headers need no types because handlers write them with
+//! `Response::with`.
 use crate::command::{Command, Value};
 use thiserror::Error;
 
@@ -40,10 +41,10 @@ impl<'c> Header<'c> for NoHeader {
     }
 }
 
-/// What stands behind one key.
+/// A type that can be decoded from, and encoded as, one ext field.
 pub(crate) trait Field<'c>: Sized {
     fn read(key: &'static str, value: Option<&'c str>) -> Result<Self, HeaderError>;
-    /// `None` when the field is not to be written.
+    /// Returns the value to send, or `None` to omit the field.
     fn write(&self) -> Option<Value<'_>>;
 }
 
@@ -65,7 +66,7 @@ impl<'c> Field<'c> for Option<&'c str> {
     }
 }
 
-/// As much of an unreadable value as a remark should repeat.
+/// The maximum number of characters of an invalid value quoted in an error remark.
 const SHOWN_CHARS: usize = 40;
 
 #[cold]
@@ -103,14 +104,14 @@ scalar_fields! {
     bool, "true or false", |text| Some(parse_bool(text));
 }
 
-/// As Java's `Boolean.parseBoolean`, for which any other text is false, except for "1". The C++ client writes true as "1", and Apache's
-/// broker therefore stores that client's batch as one unreadable message.
+/// Like Java's `Boolean.parseBoolean`, but "1" is also true. The C++ client writes true as "1", so the Apache broker
+/// misses its batch flag and stores the batch as one unreadable message.
 fn parse_bool(text: &str) -> bool {
     text == "1" || text.eq_ignore_ascii_case("true")
 }
 
-/// Declares headers: `field: type = "key"`, and `= "key" or value` for a default. Makes the struct, its [`Header`], and `ext`,
-/// the fields as a calling side sends them.
+/// Declares header structs. A field is written `field: type = "key"`, or `field: type = "key" or default`. Generates
+/// the struct, its [`Header`] implementation, and an `ext` method that encodes the fields for a request.
 macro_rules! header {
     ($($(#[$meta:meta])* pub struct $name:ident $(<$life:lifetime>)? {
         $($(#[$note:meta])* $field:ident: $type:ty = $key:literal $(or $default:expr)?,)*

@@ -1,43 +1,43 @@
-//! Headers for consumer offsets and queue offset queries (request codes 14, 15 and 29 to 32).
+//! Headers for consumer offsets and queue offset queries.
 use crate::headers::header;
 
 header! {
-    /// 14.
+    /// Header of `QUERY_CONSUMER_OFFSET`.
     pub struct QueryConsumerOffset<'c> {
         consumer_group: &'c str = "consumerGroup",
         topic: &'c str = "topic",
         queue_id: i32 = "queueId",
         set_zero_if_not_found: Option<bool> = "setZeroIfNotFound",
     }
-    /// 15.
+    /// Header of `UPDATE_CONSUMER_OFFSET`.
     pub struct UpdateConsumerOffset<'c> {
         consumer_group: &'c str = "consumerGroup",
         topic: &'c str = "topic",
         queue_id: i32 = "queueId",
         commit_offset: i64 = "commitOffset",
     }
-    /// 29.
+    /// Header of `SEARCH_OFFSET_BY_TIMESTAMP`.
     pub struct SearchOffset<'c> {
         topic: &'c str = "topic",
         queue_id: i32 = "queueId",
         timestamp_ms: i64 = "timestamp",
         /// `LOWER` or `UPPER`, any case; absent means LOWER.
         boundary_type: Option<&'c str> = "boundaryType",
-        /// `topic` is its parent.
+        /// If set, the request targets this lite topic, and `topic` is its parent topic.
         lite_topic: Option<&'c str> = "liteTopic",
     }
-    /// 30.
+    /// Header of `GET_MAX_OFFSET`.
     pub struct GetMaxOffset<'c> {
         topic: &'c str = "topic",
         queue_id: i32 = "queueId",
         committed: bool = "committed" or true,
     }
-    /// 31.
+    /// Header of `GET_MIN_OFFSET`.
     pub struct GetMinOffset<'c> {
         topic: &'c str = "topic",
         queue_id: i32 = "queueId",
     }
-    /// 32.
+    /// Header of `GET_EARLIEST_MSG_STORETIME`.
     pub struct GetEarliestMsgStoretime<'c> {
         topic: &'c str = "topic",
         queue_id: i32 = "queueId",

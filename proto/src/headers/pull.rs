@@ -5,7 +5,7 @@ use crate::headers::header;
 pub mod pull_flag {
     /// commitOffset is valid.
     pub const COMMIT_OFFSET: i32 = 0x1;
-    /// The pull may be held.
+    /// The broker may hold the pull until messages arrive (long polling).
     pub const SUSPEND: i32 = 0x2;
     /// The header carries the subscription.
     pub const SUBSCRIPTION: i32 = 0x4;
@@ -14,7 +14,7 @@ pub mod pull_flag {
 }
 
 header! {
-    /// 11, 361.
+    /// Header of `PULL_MESSAGE` and `LITE_PULL_MESSAGE`.
     pub struct PullMessage<'c> {
         consumer_group: &'c str = "consumerGroup",
         topic: &'c str = "topic",
@@ -30,10 +30,10 @@ header! {
         /// `TAG` or `SQL92`; absent means TAG.
         expression_type: Option<&'c str> = "expressionType",
         max_msg_bytes: Option<i32> = "maxMsgBytes",
-        /// -1 SDK, 0 proxy ordered, 1 proxy broadcast, 2 proxy stream.
+        /// The origin of the pull: -1 for an SDK client, or a proxy in ordered (0), broadcast (1) or stream (2) mode.
         request_source: Option<i32> = "requestSource",
         proxy_forward_client_id: Option<&'c str> = "proxyFrowardClientId",
-        /// `topic` is its parent.
+        /// If set, the request targets this lite topic, and `topic` is its parent topic.
         lite_topic: Option<&'c str> = "liteTopic",
     }
 }

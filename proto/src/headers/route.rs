@@ -2,22 +2,22 @@
 use crate::headers::header;
 
 header! {
-    /// 100.
+    /// Header of `PUT_KV_CONFIG`.
     pub struct PutKvConfig<'c> {
         namespace: &'c str = "namespace",
         key: &'c str = "key",
         value: &'c str = "value",
     }
-    /// 101, 102.
+    /// Header of `GET_KV_CONFIG` and `DELETE_KV_CONFIG`.
     pub struct KvKey<'c> {
         namespace: &'c str = "namespace",
         key: &'c str = "key",
     }
-    /// 219.
+    /// Header of `GET_KVLIST_BY_NAMESPACE`.
     pub struct KvNamespace<'c> {
         namespace: &'c str = "namespace",
     }
-    /// 103.
+    /// Header of `REGISTER_BROKER`.
     pub struct RegisterBroker<'c> {
         broker_name: &'c str = "brokerName",
         broker_addr: &'c str = "brokerAddr",
@@ -26,57 +26,57 @@ header! {
         /// 0 is the master.
         broker_id: i64 = "brokerId",
         heartbeat_timeout_ms: Option<i64> = "heartbeatTimeoutMillis",
-        /// Absent: an old broker, which counts as false.
+        /// Old brokers omit this field, which counts as false.
         enable_acting_master: Option<bool> = "enableActingMaster",
         compressed: bool = "compressed" or false,
-        /// CRC-32 of the body as sent, lower 31 bits; 0 is unchecked.
+        /// The lower 31 bits of the CRC-32 of the body as sent, or 0 to skip the check.
         body_crc32: i32 = "bodyCrc32" or 0,
         zone_name: Option<&'c str> = "__ZONE_NAME",
     }
-    /// 104.
+    /// Header of `UNREGISTER_BROKER`.
     pub struct UnregisterBroker<'c> {
         broker_name: &'c str = "brokerName",
         broker_addr: &'c str = "brokerAddr",
         cluster_name: &'c str = "clusterName",
         broker_id: i64 = "brokerId",
     }
-    /// 105.
+    /// Header of `GET_ROUTEINFO_BY_TOPIC`.
     pub struct GetRouteInfo<'c> {
         topic: &'c str = "topic",
         accept_standard_json_only: bool = "acceptStandardJsonOnly" or false,
         zone_mode: Option<&'c str> = "__ZONE_MODE",
         zone_name: Option<&'c str> = "__ZONE_NAME",
     }
-    /// 205, 327.
+    /// Header of `WIPE_WRITE_PERM_OF_BROKER` and `ADD_WRITE_PERM_OF_BROKER`.
     pub struct BrokerNameOnly<'c> {
         broker_name: &'c str = "brokerName",
     }
-    /// 216.
+    /// Header of `DELETE_TOPIC_IN_NAMESRV`.
     pub struct DeleteTopicInNamesrv<'c> {
         topic: &'c str = "topic",
         cluster_name: Option<&'c str> = "clusterName",
     }
-    /// 217.
+    /// Header of `REGISTER_TOPIC_IN_NAMESRV`.
     pub struct RegisterTopic<'c> {
         topic: &'c str = "topic",
     }
-    /// 224.
+    /// Header of `GET_TOPICS_BY_CLUSTER`.
     pub struct GetTopicsByCluster<'c> {
         cluster: &'c str = "cluster",
     }
-    /// 322.
+    /// Header of `QUERY_DATA_VERSION`.
     pub struct QueryDataVersion<'c> {
         broker_name: &'c str = "brokerName",
         broker_addr: &'c str = "brokerAddr",
         cluster_name: &'c str = "clusterName",
         broker_id: i64 = "brokerId",
     }
-    /// 901.
+    /// Header of `GET_BROKER_MEMBER_GROUP`.
     pub struct GetBrokerMemberGroup<'c> {
         cluster_name: &'c str = "clusterName",
         broker_name: &'c str = "brokerName",
     }
-    /// 904. The fields from `broker_id` on are for controllers.
+    /// Header of `BROKER_HEARTBEAT`. Only controllers use `broker_id` and the fields after it.
     pub struct BrokerHeartbeat<'c> {
         cluster_name: &'c str = "clusterName",
         broker_addr: &'c str = "brokerAddr",
@@ -85,11 +85,11 @@ header! {
         epoch: Option<i32> = "epoch",
         max_offset: Option<i64> = "maxOffset",
         confirm_offset: Option<i64> = "confirmOffset",
-        /// Java spells it so, in the controller's requests only.
+        /// The misspelling `Mills` is Apache's, and occurs only in requests to the controller.
         heartbeat_timeout_ms: Option<i64> = "heartbeatTimeoutMills",
         election_priority: Option<i32> = "electionPriority",
     }
-    /// 905 to a broker.
+    /// Header of `NOTIFY_MIN_BROKER_ID_CHANGE`, which the NameServer sends to brokers.
     pub struct NotifyMinBrokerIdChange<'c> {
         min_broker_id: Option<i64> = "minBrokerId",
         broker_name: Option<&'c str> = "brokerName",

@@ -1,9 +1,10 @@
-//! Headers for sending messages and replies (request codes 10, 310, 320, 324, 325) and for `CONSUMER_SEND_MSG_BACK`.
+//! Headers for sending messages and replies, and for `CONSUMER_SEND_MSG_BACK`.
 use crate::codes::request;
 use crate::command::{Command, Value};
 use crate::headers::{Field, Header, HeaderError, header};
 
-/// Header of every send. Long names for codes 10 and 324, letters for 310, 320 and 325: the code alone decides.
+/// The header of all send requests. The request code alone decides the field names: `SEND_MESSAGE` and
+/// `SEND_REPLY_MESSAGE` use full names, while their V2 forms and `SEND_BATCH_MESSAGE` use single letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendMessage<'c> {
     pub producer_group: &'c str,
@@ -11,7 +12,7 @@ pub struct SendMessage<'c> {
     /// Template of an auto-created topic.
     pub default_topic: &'c str,
     pub default_topic_queue_nums: i32,
-    /// Negative: the broker picks one.
+    /// If negative, the broker chooses a queue.
     pub queue_id: i32,
     pub sys_flag: i32,
     pub born_timestamp_ms: i64,
@@ -26,7 +27,7 @@ pub struct SendMessage<'c> {
     pub broker_name: Option<&'c str>,
 }
 
-/// Letter n of the alphabet in the short form is name n here.
+/// The full field names, in the same order as their single-letter forms in `LETTERS`.
 const LONG: [&str; 14] = [
     "producerGroup",
     "topic",
@@ -44,7 +45,7 @@ const LONG: [&str; 14] = [
     "bname",
 ];
 const LETTERS: [&str; 14] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n"];
-/// How an error names a field of the short form.
+/// The single-letter fields as they appear in error messages.
 const LETTERS_SHOWN: [&str; 14] = [
     "a (producerGroup)",
     "b (topic)",
@@ -67,7 +68,7 @@ fn has_letters(code: i32) -> bool {
 }
 
 impl<'c> Header<'c> for SendMessage<'c> {
-    /// One pass over the fields: this is the hottest header.
+    /// Decodes in a single pass over the ext fields, because this runs for every message.
     fn decode(cmd: &'c Command<'_>) -> Result<Self, HeaderError> {
         let letters = has_letters(cmd.code);
         let mut slots = [None; LONG.len()];
@@ -119,7 +120,7 @@ impl SendMessage<'_> {
         Ok((Field::read(shown, topic)?, properties.unwrap_or_default()))
     }
 
-    /// The fields as a producer sends them with `code`.
+    /// Encodes the header as ext fields, with the field names that request `code` uses.
     pub fn ext(&self, code: i32) -> Vec<(&'static str, Value<'_>)> {
         let names = if has_letters(code) { &LETTERS } else { &LONG };
         let values = [
@@ -143,12 +144,12 @@ impl SendMessage<'_> {
 }
 
 header! {
-    /// 36.
+    /// Header of `CONSUMER_SEND_MSG_BACK`.
     pub struct ConsumerSendMsgBack<'c> {
         /// Commit-log offset of the message.
         offset: i64 = "offset",
         group: &'c str = "group",
-        /// 0: the broker decides; negative: straight to the dead letters.
+        /// 0 lets the broker choose the level. A negative value sends the message straight to the dead-letter queue.
         delay_level: i32 = "delayLevel",
         origin_msg_id: Option<&'c str> = "originMsgId",
         origin_topic: Option<&'c str> = "originTopic",

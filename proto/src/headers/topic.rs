@@ -1,8 +1,8 @@
-//! Headers for topic administration on a broker (request codes 17, 21, 202, 215, 300, 321, 351, 513).
+//! Headers for topic administration on a broker.
 use crate::headers::header;
 
 header! {
-    /// 17 and 513.
+    /// Header of `UPDATE_AND_CREATE_TOPIC` and `UPDATE_AND_CREATE_STATIC_TOPIC`.
     pub struct CreateTopic<'c> {
         topic: &'c str = "topic",
         /// A placeholder: mqadmin sends `TBW102`.
@@ -13,28 +13,29 @@ header! {
         topic_filter_type: &'c str = "topicFilterType",
         topic_sys_flag: i32 = "topicSysFlag" or 0,
         order: bool = "order" or false,
-        /// `+key=value,-key,...`
+        /// Attribute changes separated by commas: `+key=value` sets an attribute, and `-key` deletes one.
         attributes: Option<&'c str> = "attributes",
         force: bool = "force" or false,
     }
-    /// 202, 215, 300: a topic and nothing more.
+    /// Header of the requests that name only a topic, such as `GET_TOPIC_STATS_INFO`, `DELETE_TOPIC_IN_BROKER` and
+    /// `QUERY_TOPIC_CONSUME_BY_WHO`.
     pub struct TopicOnly<'c> {
         topic: &'c str = "topic",
     }
-    /// 351.
+    /// Header of `GET_TOPIC_CONFIG`.
     pub struct GetTopicConfig<'c> {
         topic: &'c str = "topic",
         /// Include the static-topic mapping.
         lo: bool = "lo" or false,
     }
-    /// 21. Without `topic_seq` everything is answered at once.
+    /// Header of `GET_ALL_TOPIC_CONFIG`. Without `topic_seq`, the response is not paged.
     pub struct GetAllTopicConfig<'c> {
         topic_seq: Option<i32> = "topicSeq",
-        /// JSON.
+        /// The requester's `DataVersion`, as JSON.
         data_version: Option<&'c str> = "dataVersion",
         max_topic_num: Option<i32> = "maxTopicNum",
     }
-    /// 321.
+    /// Header of `QUERY_CONSUME_QUEUE`.
     pub struct QueryConsumeQueue<'c> {
         topic: &'c str = "topic",
         queue_id: i32 = "queueId",

@@ -1,12 +1,13 @@
-//! Detects values that parse but are probably mistakes. Properties files have no trailing comments, quotes or variables, so any of
-//! these would become part of the value.
+//! Detects values that parse but are probably mistakes. Properties files have no trailing comments, quotes or
+//! variables, so any of these would become part of the value.
 use super::key::{Key, Limit, names_path};
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '\u{201c}', '\u{201d}', '\u{2018}', '\u{2019}'];
-/// Separators of the formats that names are written into, besides white space.
+/// Characters, besides whitespace, that separate fields in the formats that embed a name, such as receipt handles and
+/// paths.
 const SEPARATORS: [char; 7] = ['#', '/', '\\', '@', ':', ';', ','];
 
-/// What is doubtful about the value of an honoured key, to stand after the value.
+/// Returns why the value of a supported key looks like a mistake, as a phrase that follows the value in a message.
 pub fn of(key: &Key, value: &str) -> Option<String> {
     of_text(value).or_else(|| match key.limit {
         Limit::Name(bytes_max) => of_name(value, bytes_max),
@@ -18,7 +19,7 @@ pub fn of(key: &Key, value: &str) -> Option<String> {
     })
 }
 
-/// The doubts that hold for any key.
+/// Detects mistakes that can occur with any key, such as trailing comments, quotes and unexpanded variables.
 pub fn of_text(value: &str) -> Option<String> {
     if let Some(at) = comment_at(value) {
         return Some(format!("includes the comment '{}': a comment must be on a line of its own", &value[at..]));

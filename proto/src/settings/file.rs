@@ -6,18 +6,18 @@ use std::path::Path;
 use std::{fs, io};
 use uringmq_base::text_file::{self, BYTE_ORDER_MARK, Encoding};
 
-/// The text of a file in UTF-8 or UTF-16. Comments of old files are in any encoding, so only values must be valid UTF-8, which
-/// [`readable`](super::readable) checks.
+/// The text of a file in UTF-8 or UTF-16. Comments of old files are in any encoding, so only values must be valid
+/// UTF-8, which [`readable`](super::readable) checks.
 pub fn read(path: &Path) -> Result<String, ConfigError> {
     text_file::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })
 }
 
-/// `old` with these values set and every other byte unchanged.
+/// Returns the file content `old` with `changes` applied, preserving its encoding and its other lines.
 fn edited(old: &[u8], changes: &[(String, String)]) -> io::Result<Vec<u8>> {
     let edit = |text: &str| properties::edit(text, changes).map_err(io::Error::other);
     match Encoding::of(old)? {
         Encoding::Bytes => {
-            // As Latin-1 every byte survives, and what is added is ASCII.
+            // Decoding as Latin-1 round-trips every byte, and the added text is ASCII.
             let has_mark = old.starts_with(BYTE_ORDER_MARK.as_bytes());
             let (mark, rest) = old.split_at(if has_mark { BYTE_ORDER_MARK.len() } else { 0 });
             let text = edit(&rest.iter().copied().map(char::from).collect::<String>())?;

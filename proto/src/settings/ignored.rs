@@ -1,6 +1,7 @@
-//! Apache configuration keys that a server recognizes but ignores, with their value types and the reason why they have no effect.
+//! Apache configuration keys that a server recognizes but ignores, with their value types and the reason why they have
+//! no effect.
 
-/// Parts of key names in lower case, and the reason for keys that have one of them. The first match counts.
+/// Maps lower-case fragments of key names to the reason why such keys are ignored. The first match wins.
 const REASONS: &[(&[&str], &str)] = &[
     (&["rocketmqhome", "brokerconfigpath", "inbrokercontainer", "isolatelog"], "it concerns Apache's installation"),
     (&["dleger", "dledger", "preferredleader"], "there is no DLedger log"),
@@ -62,12 +63,13 @@ fn is_number(text: &str) -> bool {
     digits.starts_with(|c: char| c.is_ascii_digit()) && digits.bytes().all(|b| b.is_ascii_digit() || b == b'.')
 }
 
-/// Whether a key with this default takes numbers only. `05` is a list of hours.
+/// Whether a key with this default accepts only numbers. A default with a leading zero, such as `05`, is a list of
+/// hours instead.
 fn takes_numbers(default: &str) -> bool {
     is_number(default) && !(default.len() > 1 && default.starts_with('0') && !default.contains('.'))
 }
 
-/// Refuses a text of another kind than the default's: a number, true or false. Anything goes where the default is a word.
+/// Checks that `text` is a boolean or a number if the default is one. With any other default, all text is accepted.
 pub fn check_kind(default: &str, text: &str) -> Result<(), String> {
     if is_flag(default) && !is_flag(text) {
         return Err("is neither true nor false".to_owned());

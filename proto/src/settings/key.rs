@@ -2,10 +2,10 @@
 use super::ConfigValue;
 use std::ops::{RangeFrom, RangeInclusive};
 
-/// When a value set at run time is acted on.
+/// When a run-time update of a key takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// At the next request that looks at it.
+    /// Immediately, from the next request that reads the value.
     AtOnce,
     /// When the server starts again.
     Restart,
@@ -13,17 +13,17 @@ pub enum Effect {
     Inert,
 }
 
-/// What restricts a value besides its type.
+/// A constraint on a value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     None,
     AtLeast(i64),
     Between(i64, i64),
-    /// A value outside is replaced by the nearer end, with a warning.
+    /// A value outside the range is clamped to the nearer bound, with a warning.
     Clamped(i64, i64),
     /// A smaller value is refused; a larger one is replaced by the maximum, with a warning.
     Capped(i64, i64),
-    /// A name of at most so many bytes, which is written into receipts, file names and routes.
+    /// A name with this maximum length in bytes. Such names are embedded in receipt handles, file names and routes.
     Name(usize),
 }
 
@@ -39,7 +39,7 @@ impl From<RangeInclusive<i64>> for Limit {
     }
 }
 
-/// A key that a server has a field for.
+/// Describes a configuration key that is backed by a field of a server's configuration struct.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Key {
@@ -49,16 +49,16 @@ pub struct Key {
     pub effect: Effect,
     pub limit: Limit,
     pub description: &'static str,
-    /// The heading of the manual that starts at this key; empty if none does.
+    /// The heading of the section that starts at this key in the configuration reference, or empty.
     pub section: &'static str,
     /// A security setting, which no request may change.
     pub is_guarded: bool,
-    /// The values of its type, in words.
+    /// A description of the values that the key's type accepts.
     type_values: String,
 }
 
 impl Key {
-    /// For [`listed_config!`](crate::listed_config).
+    /// Builds a key from one row of [`listed_config!`](crate::listed_config).
     #[doc(hidden)]
     pub fn of<T: ConfigValue>(
         [section, name, field, description]: [&'static str; 4],
@@ -77,13 +77,14 @@ impl Key {
         }
     }
 
-    /// For [`listed_config!`](crate::listed_config).
+    /// Copies `keys` as security settings that only the file can change. A helper for
+    /// [`listed_config!`](crate::listed_config).
     #[doc(hidden)]
     pub fn guarded(keys: &[Key]) -> Vec<Key> {
         keys.iter().map(|key| Key { is_guarded: true, effect: Effect::Restart, ..key.clone() }).collect()
     }
 
-    /// The values that it takes, in words.
+    /// Describes the accepted values, for documentation and error messages.
     pub fn values(&self) -> String {
         match self.limit {
             Limit::None if names_path(self.name) => "path".to_owned(),
@@ -96,7 +97,7 @@ impl Key {
         }
     }
 
-    /// Checks a value against the limit. Returns the value to use instead of one that is clamped.
+    /// Checks a value against the key's limit. If the value must be clamped, returns the clamped value.
     pub(super) fn admit(&self, text: &str) -> Result<Option<i64>, String> {
         let Ok(number) = text.parse::<i128>() else {
             return match self.limit {
@@ -122,15 +123,16 @@ impl Key {
 /// The key that `name` is probably a misspelling of.
 pub(super) fn most_similar<'a>(keys: &'a [Key], name: &str) -> Option<&'a Key> {
     let simple = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "").to_ascii_lowercase();
-    // One slip for each eight characters, and at most two. The length is compared first, since the name may be huge.
+    // Allow an edit distance of one per eight characters, and at most two. Compare lengths first, because `name` may be
+    // huge.
     let (text, most) = (simple(name), (name.len() / 8).min(2));
     let near = keys.iter().filter(|known| simple(known.name).len().abs_diff(text.len()) <= most);
     let slips = near.map(|known| (strsim::osa_distance(&simple(known.name), &text), known));
     slips.filter(|slip| slip.0 <= most).min_by_key(|slip| slip.0).map(|slip| slip.1)
 }
 
-/// Whether the key's value is a file or a directory. Goes by the name, so that it also covers ignored and unknown keys, which
-/// another server may read from the same file.
+/// Whether the key's value is a file or a directory. Goes by the name, so that it also covers ignored and unknown keys,
+/// which another server may read from the same file.
 pub fn names_path(key: &str) -> bool {
     (key.contains("Path") && !key.starts_with("use")) || key == "rocketmqHome" || key == "tls.config.file"
 }

@@ -35,28 +35,28 @@ impl UpdateError {
     }
 }
 
-/// What [`listed_config!`](crate::listed_config) makes of a list of keys.
+/// Access to a configuration's fields by key name. [`listed_config!`](crate::listed_config) implements it.
 pub trait Listed: Clone + Default {
-    /// Sets a key of the list from trimmed text; `None` when the key is not in it.
+    /// Sets a declared key from trimmed text. Returns `None` if the key is not declared.
     fn assign(&mut self, key: &str, text: &str) -> Option<Result<(), String>>;
-    /// Key and value of every row, in the order of the list.
+    /// Returns every declared key with its value, in declaration order.
     fn rows(&self) -> Vec<(&'static str, String)>;
-    /// Values given for keys that are not in the list.
+    /// The values given for undeclared keys, which are ignored or unknown.
     fn others(&self) -> &BTreeMap<String, String>;
     fn others_mut(&mut self) -> &mut BTreeMap<String, String>;
 
-    /// The keys of the list, in its order.
+    /// The declared keys, in declaration order.
     fn keys() -> &'static [Key] {
         &[]
     }
 
-    /// The row of a key that is honoured.
+    /// Returns the definition of a key, unless the key is undeclared or has no effect.
     fn key(name: &str) -> Option<&'static Key> {
         Self::keys().iter().find(|key| key.name == name && key.effect != Effect::Inert)
     }
 }
 
-/// An ignored key whose default follows the number of cores.
+/// An ignored key, and a function that computes its default from the number of cores.
 pub type ByCores = (&'static str, fn(usize) -> usize);
 
 /// The user's home directory, below which Apache's default paths lie.
@@ -64,10 +64,15 @@ pub fn home() -> PathBuf {
     std::env::home_dir().unwrap_or_else(|| PathBuf::from("."))
 }
 
-/// One row a key: `/// description "key" => field: Type = default, Effect, limit;`. The effect (`AtOnce` if left out) and the limit
-/// (a range or a [`Limit`](crate::settings::key::Limit)) are optional. `["Heading"]` before a row starts a section of the manual.
-/// From the list come the struct, with its `own` fields behind it, the defaults, reading, printing and the manual. `shared { field: Type; }` adds the
-/// keys of other lists, and `guarded { field: Type; }` adds them as keys that only the file may change.
+/// Declares a configuration struct with its defaults, parsing, printing and reference documentation.
+///
+/// Each key is one row: `/// description "key" => field: Type = default, Effect, limit;`. The effect (`AtOnce` by
+/// default) and the limit (a range or a [`Limit`](crate::settings::key::Limit)) are optional.
+///
+/// - `["Heading"]` before a row starts a section of the reference.
+/// - `own { ... }` declares extra fields that have no key.
+/// - `shared { field: Type; }` includes the keys of other configuration structs.
+/// - `guarded { field: Type; }` includes them as keys that only the file may change.
 #[macro_export]
 macro_rules! listed_config {
     (
@@ -87,12 +92,12 @@ macro_rules! listed_config {
             $( $(#[$own_doc])* $own_vis $own: $own_kind, )*
             $($( pub $common: $common_kind, )*)?
             $($( pub $part: $part_kind, )*)?
-            /// Values given for keys that are not in the list.
+            /// The values given for undeclared keys, which are ignored or unknown.
             others: std::collections::BTreeMap<String, String>,
         }
 
         impl Default for $name {
-            /// The defaults of the table; the paths are below the user's home directory.
+            /// Returns the declared defaults. Default paths are under the user's home directory.
             fn default() -> Self {
                 $name {
                     $( $field: $default, )*

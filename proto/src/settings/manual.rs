@@ -4,7 +4,7 @@ use super::key::Effect;
 use super::listed::{Settings, home};
 use std::collections::BTreeMap;
 
-/// The chapter of one server.
+/// Renders one server's chapter, with its supported, refused and ignored keys.
 pub fn chapter<C: Settings>(server: &str) -> String {
     format!("## {server}\n{}{}{}", honoured::<C>(), refused::<C>(), ignored::<C>())
 }

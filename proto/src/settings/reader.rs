@@ -10,7 +10,7 @@ use std::path::Path;
 /// The end of the warning about a key that the server does not know.
 pub const UNKNOWN: &str = "is not a known key";
 
-/// A configuration while its sources are read.
+/// Builds a configuration from successive sources, such as a file and command-line flags.
 pub struct Reader<C> {
     loaded: Loaded<C>,
     /// The trimmed text of each key that was given.
@@ -21,25 +21,26 @@ pub struct Reader<C> {
 /// A complete configuration.
 pub struct Loaded<C> {
     pub config: C,
-    /// To be logged once each.
+    /// Warnings that the caller should log once each.
     pub warnings: Vec<String>,
     places: HashMap<String, Place>,
     cpus: usize,
 }
 
 impl<C: Settings> Reader<C> {
-    /// For a server on a machine with so many cores.
+    /// Creates a reader for a server on a machine with `cpus` cores.
     pub fn new(cpus: usize) -> Self {
         let loaded = Loaded { config: C::default(), warnings: Vec::new(), places: HashMap::new(), cpus };
         Reader { loaded, given: BTreeMap::new(), serves: true }
     }
 
-    /// For a tool that works on a stopped store. Ignored, refused and security keys do not concern it, and doubtful values only warn.
+    /// Creates a reader for a tool that works on a stopped store. It skips security keys and does not report ignored or
+    /// refused keys. Suspicious values only cause warnings.
     pub fn offline(cpus: usize) -> Self {
         Reader { serves: false, ..Self::new(cpus) }
     }
 
-    /// Whether a source has named this key.
+    /// Whether any source has set this key.
     pub fn is_given(&self, key: &str) -> bool {
         self.given.contains_key(key)
     }
@@ -48,7 +49,7 @@ impl<C: Settings> Reader<C> {
         &mut self.loaded.config
     }
 
-    /// Sets the keys of a file's text.
+    /// Applies the keys in `text`, the content of the file at `path`.
     pub fn file(&mut self, path: &Path, text: &str) -> Result<(), ConfigError> {
         let pairs = properties::parse(text).map_err(|source| ConfigError::Syntax { path: path.to_owned(), source })?;
         for pair in pairs {
@@ -60,7 +61,7 @@ impl<C: Settings> Reader<C> {
         Ok(())
     }
 
-    /// Sets one key over what earlier sources gave.
+    /// Sets one key, overriding earlier sources.
     pub fn set(&mut self, key: &str, value: &str, place: Place) -> Result<(), ConfigError> {
         if !self.serves && C::key(key).is_some_and(|row| row.is_guarded) {
             return Ok(());
@@ -82,7 +83,8 @@ impl<C: Settings> Reader<C> {
         Ok(())
     }
 
-    /// Checks the whole, after `complete` has filled in what depends on other keys or on the machine.
+    /// Validates and returns the configuration. `complete` first fills in the values that depend on other keys or on
+    /// the machine.
     pub fn finish(
         mut self,
         complete: impl FnOnce(&mut C, &mut Vec<String>) -> Result<(), Fault>,
@@ -124,7 +126,8 @@ impl<C: Settings> Reader<C> {
     }
 }
 
-/// The warning about an unknown key, or an ignored one that is not at its default. Leaves out the value, which may be a secret.
+/// The warning about an unknown key, or an ignored one that is not at its default. Leaves out the value, which may be a
+/// secret.
 pub(super) fn not_honoured<C: Settings>(key: &str, value: &str, cpus: usize) -> Option<String> {
     match C::ignored_default(key, cpus) {
         Some(default) if ignored::is_default(&default, value) => None,
@@ -158,8 +161,8 @@ impl<C: Settings> Loaded<C> {
         self.places.get(key).cloned().unwrap_or(Place::Default)
     }
 
-    /// What `-p` prints: sorted `key=value` lines, each below a comment with the key's state and the value's source. It is a
-    /// valid configuration file.
+    /// What `-p` prints: sorted `key=value` lines, each below a comment with the key's state and the value's source. It
+    /// is a valid configuration file.
     pub fn to_marked_text(&self) -> String {
         let mut text = String::new();
         for (key, value) in self.config.values(self.cpus) {

@@ -1,12 +1,12 @@
 //! Values that prevent startup, because ignoring them would break a security or durability guarantee.
 use super::doubt;
 
-/// A key, the values of it that are refused, and why.
+/// A rule that rejects certain values of a key, with the reason.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused {
     pub(super) key: &'static str,
     value: &'static str,
-    /// `value` is the only one that is refused; otherwise it is the only one that is accepted.
+    /// If true, `value` is the only rejected value. If false, it is the only accepted value.
     is_only: bool,
     pub(super) why: &'static str,
 }
@@ -22,13 +22,14 @@ impl Refused {
         Refused { key, value, is_only: false, why }
     }
 
-    /// Case, invisible characters, quotes and a trailing comment do not hide what the author meant.
+    /// Whether the rule rejects this key and value. Case, invisible characters around the key, quotes and trailing
+    /// comments are ignored.
     pub(super) fn hits(&self, key: &str, value: &str) -> bool {
         key.trim_matches(|c: char| !c.is_ascii_graphic()).eq_ignore_ascii_case(self.key)
             && doubt::bare(value).eq_ignore_ascii_case(self.value) == self.is_only
     }
 
-    /// The refused values, in words.
+    /// Describes the rejected values, such as "if true" or "unless empty".
     pub(super) fn values(&self) -> String {
         match (self.is_only, self.value) {
             (true, value) => format!("if {value}"),

@@ -1,5 +1,5 @@
-//! What keeps security settings safe: secrets are never shown, and a misspelt or misplaced key that asks for protection stops the start.
-//! Ignoring such a key would start an unprotected server that its operator believes to be protected.
+//! Safeguards for security settings: secrets are never shown, and a misspelt or misplaced key that enables protection
+//! prevents startup. Ignoring such a key would start an unprotected server that its operator believes to be protected.
 use super::refused::Refused;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -16,7 +16,7 @@ macro_rules! misspelt {
     };
 }
 
-/// These apply where the server does not know the key as it is written.
+/// Security settings that prevent startup if the server does not recognize the key exactly as it is written.
 pub const PROMISES: &[Refused] = &[
     Refused::when("aclEnable", "true", BROKER_ONLY),
     misspelt!(when "authenticationEnabled" "true"),
@@ -31,17 +31,17 @@ pub const PROMISES: &[Refused] = &[
     misspelt!(when "useTLS" "true"),
 ];
 
-/// Stands for a secret in all output.
+/// The mask that replaces a secret in all output.
 pub const HIDDEN: &str = "******";
 
-/// Goes by the name, so that it also covers ignored, unknown and misspelt keys.
+/// Whether a key holds a secret. Only the name is examined, so ignored, unknown and misspelt keys are covered too.
 pub fn is_secret(key: &str) -> bool {
     const PARTS: [&str; 5] = ["password", "secret", "credential", "authenticationuser", "exporterheader"];
     let key = key.to_ascii_lowercase();
     PARTS.iter().any(|part| key.contains(part))
 }
 
-/// The value as it may be shown.
+/// Returns the value for display, masked if it is a secret.
 pub(super) fn shown<'a>(key: &str, value: &'a str) -> &'a str {
     // The second test is for socksProxyConfig, whose JSON may hold a password.
     if !value.is_empty() && (is_secret(key) || value.contains("\"password\"")) { HIDDEN } else { value }

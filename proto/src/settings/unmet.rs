@@ -8,11 +8,11 @@ use super::{doubt, security};
 const ON: &[&str] =
     &["true", "yes", "y", "on", "1", "enable", "enabled", "enforcing", "require", "required", "tls", "ssl", "sasl_ssl"];
 const OFF: &[&str] = &["false", "no", "n", "off", "0", "disable", "disabled", "none", "null"];
-/// The starts of words in a key's name.
+/// Word prefixes in a key's name that suggest a TLS setting.
 const TLS_WORDS: &[&str] = &["tls", "mtls", "ssl", "https"];
 const ACCESS_WORDS: &[&str] = &["acl", "auth", "sasl", "secur", "encrypt"];
 const TLS_FILE_WORDS: &[&str] = &["cert", "key", "trust"];
-/// Keys with one of these words protect nothing. A NameServer may read them in a broker's file.
+/// Words that mark a key as enabling no protection. A NameServer may encounter such keys when it reads a broker's file.
 const HARMLESS_WORDS: &[&str] = &["migrate", "cache", "hook", "disable"];
 const ABBREVIATION_MIN: usize = 4;
 
@@ -20,15 +20,16 @@ const ABBREVIATION_MIN: usize = 4;
 #[non_exhaustive]
 pub struct Unmet {
     pub key: String,
-    /// Hidden if it is a secret.
+    /// The setting's value, masked if it is a secret.
     pub value: String,
-    /// Stands after the value.
+    /// The explanation that follows the value in the error message.
     pub why: String,
 }
 
-/// What the line of an unknown key asks for. The result repeats no other part of the line, which may hold secrets.
+/// Searches the line of an unknown key for a security setting that would be ignored. The result quotes no other part of
+/// the line, which may hold secrets.
 pub fn find<C: Listed>(key: &str, value: &str) -> Option<Unmet> {
-    // These start comments in other formats.
+    // Skip lines that are comments in other file formats.
     if key.trim_start().starts_with([';', '/', '#', '\u{ff03}']) {
         return None;
     }

@@ -13,22 +13,22 @@ pub type Pending = BTreeMap<String, String>;
 
 /// Longest key or value that is repeated in a remark or a log line, in characters.
 const ECHO_CHARS_MAX: usize = 200;
-/// Most notes in one remark.
+/// The maximum number of warnings about keys in one response remark.
 const NOTES_MAX: usize = 20;
 
-/// An update, applied to a copy.
+/// A configuration update, applied to a copy so that a failure leaves the running configuration unchanged.
 #[non_exhaustive]
 pub struct Update<C> {
-    /// What is in force from now on.
+    /// The configuration that takes effect immediately.
     pub running: C,
-    /// What the next start will read.
+    /// The configuration that takes effect after the next restart.
     pub next: C,
     pub pending: Pending,
-    /// Key, value and effect of what was set, in the order given.
+    /// The key, value and effect of each applied change, in request order.
     pub set: Vec<(String, String, Effect)>,
-    /// Keys that nobody knows; they are not kept.
+    /// Unknown keys in the request. Their values are discarded.
     pub unknown: Vec<String>,
-    /// About ignored and unknown keys and clamped values.
+    /// Warnings about ignored keys, unknown keys and clamped values.
     notes: Vec<String>,
 }
 
@@ -46,7 +46,8 @@ impl<C: Settings> Update<C> {
             let is_unchanged = values.get(&key).is_some_and(|now| now == value.trim());
             let is_guarded = C::key(&key).is_some_and(|row| row.is_guarded);
             let outcome = match C::key(&key).and_then(|row| doubt::of(row, value.trim())) {
-                // Tools send back every key that they were shown.
+                // Admin tools send back every key that they read, so protected keys are skipped if their value is
+                // unchanged.
                 _ if is_unchanged && (is_guarded || names_path(&key) || security::is_secret(&key)) => Ok(None),
                 _ if names_path(&key) => Err(NAMES_A_PATH.to_owned()),
                 _ if is_guarded => Err(IS_GUARDED.to_owned()),
@@ -60,7 +61,7 @@ impl<C: Settings> Update<C> {
         Ok(update)
     }
 
-    /// No change yet.
+    /// Starts an update with no changes.
     pub fn new(running: &C, pending: &Pending) -> Self {
         let mut next = running.clone();
         for (key, value) in pending {
@@ -70,7 +71,8 @@ impl<C: Settings> Update<C> {
         Update { running, next, pending, set: Vec::new(), unknown: Vec::new(), notes: Vec::new() }
     }
 
-    /// Sets one key, whatever the black list says; `None` for a key that nobody knows. [`Update::check`] must follow.
+    /// Sets one key without consulting `configBlackList`. Returns when the change takes effect, or `None` for an
+    /// unknown key. The caller must call [`Update::check`] afterwards.
     pub fn set(&mut self, key: &str, value: &str) -> Result<Option<Effect>, String> {
         let value = readable(value)?;
         let effect = C::key(key).map_or(Effect::Inert, |key| key.effect);
@@ -78,7 +80,8 @@ impl<C: Settings> Update<C> {
             if let Some(refused) = C::refused().find(|refused| refused.hits(key, value)) {
                 return Err(format!("is not supported: {}", refused.why));
             }
-            // A request may name any number of unknown keys, and each search compares it with all known ones.
+            // Bound the search for misspellings: a request may have any number of unknown keys, and each is compared
+            // with all known keys.
             let is_searched = self.notes.len() < NOTES_MAX && C::ignored_default(key, 1).is_none();
             if is_searched && let Some(unmet) = unmet::find::<C>(&echo(key), &echo(value)) {
                 return Err(unmet.why);
@@ -102,7 +105,7 @@ impl<C: Settings> Update<C> {
         Ok(Some(effect))
     }
 
-    /// Checks what would run now and after a restart.
+    /// Validates both the running configuration and the one that applies after a restart.
     pub fn check(&mut self) -> Result<(), UpdateError> {
         for config in [&self.next, &self.running] {
             config.check().map_err(|(key, why)| {
@@ -125,15 +128,15 @@ impl<C: Settings> Update<C> {
     }
 }
 
-/// What remains of an update once it is in force: saving it, and telling the client.
+/// The values to save, and the warnings to return to the client, after an update has been applied.
 pub struct Changes {
     values: Vec<(String, String)>,
     notes: Vec<String>,
 }
 
 impl Changes {
-    /// Writes them to the file, which blocks. Returns the response: success, with a remark that the server also logs as a warning
-    /// if something is not in force or was not saved.
+    /// Writes the changes to the configuration file, which blocks. Always returns a success response. Its remark, which
+    /// the server also logs as a warning, lists changes that are not in effect or were not saved.
     pub fn save(mut self, path: Option<&Path>) -> Response {
         let why = match path {
             _ if self.values.is_empty() => None,
@@ -150,7 +153,8 @@ fn waiting(pending: &Pending) -> Option<String> {
     (!keys.is_empty()).then(|| format!("waiting for a restart: {}", keys.join(", ")))
 }
 
-/// The response to a request for the configuration: the running values, with a remark that names the keys that wait for a restart.
+/// The response to a request for the configuration: the running values, with a remark that names the keys that wait for
+/// a restart.
 pub fn show<C: Settings>(running: &C, pending: &Pending, cpus: usize) -> Response {
     let text = properties::write(&mut running.values(cpus).into_iter().collect());
     Response { remark: waiting(pending).map(Into::into), ..Response::ok().body(text.into_bytes()) }

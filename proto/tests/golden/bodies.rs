@@ -1,4 +1,5 @@
-//! Decodes bodies written by Java, encodes them again and compares the bytes. Also tests which deviations the decoders tolerate.
+//! Decodes bodies written by Java, encodes them again and compares the bytes. Also tests which deviations the decoders
+//! tolerate.
 use super::golden;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -94,7 +95,7 @@ fn heartbeats_of_java_and_go() {
     assert_eq!((consumer.consume_type, consumer.message_model), Default::default());
 }
 
-/// Known fault P06.
+/// A missing or malformed body must cause a specific error, which names any missing required field.
 #[test]
 fn bodies_that_are_missing_or_no_object_say_so() {
     for none in [&b""[..], b"  \n"] {

@@ -1,4 +1,5 @@
-//! Each golden request sets every field of its Java header class to a value based on its type, which exposes any wrong name or type.
+//! Each golden request sets every field of its Java header class to a value based on its type, which exposes any wrong
+//! name or type.
 use super::{command, goldens};
 use std::collections::BTreeMap;
 use uringmq_proto::command::{Command, Value, write_request};
@@ -133,7 +134,7 @@ fn every_header_reads_every_field_of_its_java_class() {
                 None => wrong.push(format!("{code}: {key} is not read")),
             }
         }
-        // What is not in Java's class came from a default or from elsewhere in its code.
+        // A decoded field that the Java request did not contain must have a default value.
         for (key, value) in &read {
             let from_ext = cmd.ext.get(key).is_some();
             let default = ["false", "-1", "0", ""].contains(&value.as_str());
@@ -151,7 +152,7 @@ fn request(code: i32, ext: &[(&str, Value<'_>)]) -> Vec<u8> {
     out
 }
 
-/// Known fault P08.
+/// A missing or malformed header field must cause an error that names the field.
 #[test]
 fn unreadable_fields_are_named() {
     let decoders = decoders();
@@ -188,7 +189,7 @@ fn unreadable_fields_are_named() {
                 }
             }
         }
-        // Each field left out in turn: an error names it, or it has a default.
+        // Omit each field in turn. Either the field has a default, or the error must name it.
         for (key, _) in &fields {
             let ext: Vec<_> = fields.iter().filter(|(k, _)| k != key).cloned().collect();
             let out = request(code, &ext);
@@ -227,7 +228,8 @@ fn a_long_value_is_not_repeated_whole() {
     assert!(error.contains("queueId") && error.len() < 120, "{error}");
 }
 
-/// Go sends letters with 320 and long names with 10; the letters of the one mean nothing to the other.
+/// The Go client sends single-letter fields with `SEND_BATCH_MESSAGE` and full names with `SEND_MESSAGE`.
+/// `SEND_MESSAGE` must not accept the letters.
 #[test]
 fn the_code_decides_the_spelling_of_a_send() {
     let long = requests().into_iter().find(|(code, _)| *code == 10).unwrap().1;

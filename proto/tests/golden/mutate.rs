@@ -1,4 +1,5 @@
-//! Decodes randomly corrupted goldens. A decoder must return a value or an error; it must never panic or allocate from an unchecked length.
+//! Decodes randomly corrupted goldens. A decoder must return a value or an error; it must never panic or allocate from
+//! an unchecked length.
 use super::goldens;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -12,14 +13,15 @@ thread_local! {
     static LARGEST: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The system's allocator, noting the largest allocation of each thread.
+/// Wraps the system allocator, and records the largest allocation of each thread.
 struct Noting;
 
-// SAFETY: every call goes to the system's allocator unchanged; the note is a plain thread-local cell without a destructor.
+// SAFETY: every call is forwarded unchanged to the system allocator. `LARGEST` is a plain thread-local cell without a
+// destructor.
 unsafe impl GlobalAlloc for Noting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let _ = LARGEST.try_with(|largest| largest.set(largest.get().max(layout.size())));
-        // SAFETY: the caller's promise about `layout` is passed on.
+        // SAFETY: the caller guarantees that `layout` is valid, and it is forwarded unchanged.
         unsafe { System.alloc(layout) }
     }
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
@@ -31,7 +33,7 @@ unsafe impl GlobalAlloc for Noting {
 #[global_allocator]
 static NOTING: Noting = Noting;
 
-/// SplitMix64.
+/// The SplitMix64 pseudo-random generator.
 struct Random(u64);
 
 impl Random {
@@ -47,7 +49,7 @@ impl Random {
     }
 }
 
-/// Bytes that mean something to one of the parsers.
+/// Bytes with a special meaning in at least one parser.
 const TELLING: &[u8] =
     &[0, 1, 2, 0x7F, 0x80, 0xFF, b'"', b'\\', b'{', b'}', b'[', b']', b':', b',', b'u', b'-', b'0', 0xC3];
 
@@ -109,7 +111,8 @@ fn damaged_goldens_are_errors_or_values() {
             damage(&mut random, &mut bytes);
             LARGEST.set(0);
             read_everything(&bytes);
-            // Tables grow by doubling, entries are larger than their text; 64 times the input is far from any length field's 2 GiB.
+            // Collections grow by doubling and parsed entries are larger than their text, so allow 64 times the input.
+            // That is still far below the 2 GiB that an unchecked length field could request.
             let limit = 64 * bytes.len() + 16 * 1024;
             let largest = LARGEST.get();
             assert!(

@@ -1,5 +1,6 @@
-//! The responses that a connection has not sent yet, and the admission of large ones. A handler reserves a response's bytes before it reads
-//! them. As the memory for responses fills, connections with unsent responses wait first, then those that have not yet shown that they read.
+//! Memory accounting for a connection's unsent responses, and admission control for large ones. A handler reserves
+//! memory for a response before it reads the data. As response memory fills up, connections with unsent responses are
+//! made to wait first, followed by those whose peer has not yet proved that it reads.
 use super::Conn;
 use super::pressure::Holding;
 use std::cell::Cell;
@@ -8,29 +9,30 @@ use std::rc::Rc;
 use std::task::Poll;
 use uringmq_base::wake::WaitQueue;
 
-/// Unsent bytes that the kernel keeps for a socket (`TCP_NOTSENT_LOWAT`). Without a limit it keeps megabytes that nobody here counts.
+/// The limit on unsent bytes in a socket's kernel buffer (`TCP_NOTSENT_LOWAT`). Without it, the kernel would buffer
+/// megabytes outside this accounting.
 pub(crate) const SOCKET_BYTES: usize = 256 * 1024;
-/// A connection whose socket is not full may always have so much.
+/// The response memory that a connection is always granted while its socket is writable.
 const FREE_BYTES: usize = 16 * 1024;
-/// More than the socket buffers of a peer that never reads.
+/// Sending this many bytes proves that the peer reads, because they exceed what the socket buffers can hold.
 const PROOF_BYTES: u64 = 2 << 20;
-/// The task that waits for a reservation.
+/// The memory charged for each task that waits for a reservation.
 const WAITER_BYTES: usize = 2048;
 
 #[derive(Default)]
 pub(crate) struct Backlog {
     pub(crate) holding: Holding,
-    /// The buffer that is being written.
+    /// The size of the buffer that the write task is sending.
     pub(crate) buffer_bytes: Cell<usize>,
     pub(crate) sent_bytes: Cell<u64>,
     reserved_bytes: Cell<usize>,
-    /// Reservations that wait, in their order, and what they ask for.
+    /// Waiting reservations, in arrival order. `wanted_bytes` is their total size.
     pub(crate) line: WaitQueue,
     wanted_bytes: Cell<usize>,
 }
 
 impl Backlog {
-    /// Bytes of responses that are still to be made.
+    /// The total size of granted and waiting reservations, whose responses have not been built yet.
     pub(crate) fn promised_bytes(&self) -> usize {
         self.reserved_bytes.get() + self.wanted_bytes.get()
     }
@@ -50,7 +52,7 @@ impl Drop for Reserved {
     }
 }
 
-/// Counts a reservation while it waits.
+/// A guard that keeps a waiting reservation counted in `wanted_bytes` until it is dropped.
 struct Wanted<'a>(&'a Conn, usize);
 
 impl Drop for Wanted<'_> {
@@ -63,19 +65,19 @@ impl Drop for Wanted<'_> {
 
 enum Verdict {
     Granted,
-    /// Until its own responses have left.
+    /// The reservation must wait until this connection's earlier responses have been sent.
     Behind,
-    /// Until other connections free memory.
+    /// The reservation must wait until other connections free memory.
     Short,
 }
 
 impl Conn {
-    /// As [`Conn::reserve`], if that would not wait.
+    /// Like [`Conn::reserve`], but returns `None` instead of waiting.
     pub fn try_reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
         (self.backlog().line.is_empty() && matches!(self.judge(bytes), Verdict::Granted)).then(|| self.grant(bytes))
     }
 
-    /// Waits until a response of `bytes` may be made. `None` when the connection closes first.
+    /// Waits until memory for a response of `bytes` can be reserved. Returns `None` if the connection closes first.
     pub async fn reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
         let (backlog, shared) = (self.backlog(), self.shared());
         let wanted = Wanted(self, bytes.max(WAITER_BYTES));
@@ -137,7 +139,8 @@ impl Conn {
         self.wake_if_paused();
     }
 
-    /// Responses without a reservation cannot wait. A peer whose socket is full gets no more of them once the memory is well overdrawn.
+    /// Evicts a peer that accumulates unreserved responses while its socket is full and response memory is at 125% of
+    /// its limit or more. Such responses cannot be made to wait.
     pub(crate) fn check_overdraft(&self, written_bytes: usize) {
         let backlog = self.backlog();
         let is_unreserved = written_bytes > WAITER_BYTES && backlog.reserved_bytes.get() == 0;

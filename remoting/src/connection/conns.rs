@@ -20,19 +20,20 @@ pub struct Conns {
     pub(crate) shard: Cell<u16>,
     transport: RefCell<Option<Arc<Transport>>>,
     emptied: WaitQueue,
-    /// The idle timer runs, looking so often.
+    /// Whether the idle timer task is running. `tick_ms` is its interval.
     ticking: Cell<bool>,
     tick_ms: Cell<Option<u64>>,
 }
 
 impl Conns {
-    /// Connections whose partly received frames and unsent responses count against pools of the process, in place of
-    /// [`Limits::receive_budget_bytes`](crate::Limits::receive_budget_bytes).
+    /// Creates a table whose connections charge partly received frames and unsent responses to these process-wide
+    /// pools, instead of using [`Limits::receive_budget_bytes`](crate::Limits::receive_budget_bytes).
     pub fn within(requests: Arc<Pool>, responses: Arc<Pool>) -> Self {
         Conns { shared: Rc::new(Shared::within(requests, responses)), ..Conns::default() }
     }
 
-    /// Connections that join from now on, accepted or outgoing, use this TLS and these credentials. Without it they are plain.
+    /// Sets the TLS configuration and credentials for future connections, both accepted and outgoing. By default they
+    /// are unencrypted and unsigned.
     pub fn secure(&self, transport: &Arc<Transport>) {
         self.transport.replace(Some(transport.clone()));
     }
@@ -41,7 +42,7 @@ impl Conns {
         self.transport.borrow().clone()
     }
 
-    /// What those two pools hold.
+    /// Returns the bytes in use in the request pool and in the response pool.
     pub fn buffered_bytes(&self) -> (usize, usize) {
         (self.shared.requests.account.used(), self.shared.responses.account.used())
     }
@@ -58,7 +59,7 @@ impl Conns {
         table::for_each(&self.table, each);
     }
 
-    /// Closes every connection after what waits was sent; see [`Conns::emptied`] for their end.
+    /// Closes every connection after flushing its output. Await [`Conns::emptied`] to know when they have ended.
     pub fn close_all(&self, why: &'static str) {
         self.for_each(|conn| conn.close(why));
     }
@@ -86,8 +87,8 @@ impl Conns {
         }
     }
 
-    /// Starts the idle timer of this shard unless it runs; it ends with the last connection. One coarse timer: a timer per read
-    /// would cost more than the read.
+    /// Starts this shard's idle timer unless it is running. The timer stops when no connection is left. One coarse
+    /// timer serves all connections, because a timer per read would cost more than the read.
     fn tick(self: &Rc<Self>, idle_ms: u64) {
         if idle_ms == 0 {
             return;

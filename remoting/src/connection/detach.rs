@@ -3,7 +3,7 @@ use super::{Conn, NOWHERE};
 use std::os::fd::OwnedFd;
 
 impl Conn {
-    /// Whether all of its state is in the socket. That excludes TLS, and connections within the process.
+    /// Whether the socket alone is enough to continue the connection. That excludes TLS and in-process connections.
     pub fn is_detachable(&self) -> bool {
         self.is_open() && self.is_greeted.get() && self.tls.borrow().is_none() && self.local != NOWHERE
     }
@@ -13,13 +13,14 @@ impl Conn {
         self.input.bytes() == 0 && self.unsent_bytes() == 0 && self.unanswered.get() == unanswered
     }
 
-    /// A second descriptor, which keeps the socket open unless the connection is closed.
+    /// Duplicates the socket's file descriptor. The duplicate keeps the socket open, unless the connection is closed,
+    /// which shuts the socket down.
     pub fn duplicate(&self) -> Option<OwnedFd> {
         self.with_socket(|socket| socket.try_clone()).ok().map(OwnedFd::from)
     }
 
-    /// Ends the connection without a sign to its peer. It is for a server that is about to end, because the service may
-    /// get no `on_close`.
+    /// Ends the connection and returns its socket, without the peer noticing. Use it only in a server that is about to
+    /// exit, because the service may get no `on_close`.
     pub fn detach(&self) -> Option<OwnedFd> {
         let socket = self.duplicate()?;
         self.socket.take();

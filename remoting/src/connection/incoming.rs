@@ -11,7 +11,7 @@ use uringmq_security::tls::Session;
 
 const READ_BYTES: usize = 512;
 
-/// Returns the bytes of the first frames that were read ahead.
+/// Processes the PROXY protocol header and the TLS handshake, if present. Returns any frame bytes that were read ahead.
 pub(super) async fn greet(conn: &Conn, transport: &Transport) -> Result<Vec<u8>, End> {
     let mut bytes = Vec::new();
     let greeting = loop {

@@ -1,5 +1,6 @@
-//! What happens when the memory for partly received frames or for unsent responses runs short. Connections wait for it, and those that hold
-//! some without making progress are closed. A stall is measured in rounds of a timer, so a shard that was itself stopped blames nobody.
+//! Handles a shortage of memory for partly received frames or unsent responses. Connections wait for memory, and those
+//! that hold some without making progress are closed. Stalls are measured in timer ticks, called rounds, so a pause of
+//! the shard itself does not count against its peers.
 use super::Conn;
 use super::table::{self, Table};
 use crate::memory::Account;
@@ -9,24 +10,24 @@ use std::time::Duration;
 use uringmq_base::wake::WaitQueue;
 
 pub(crate) const ROUND: Duration = Duration::from_millis(50);
-/// A connection without progress for so many rounds is closed if its memory is wanted.
+/// The number of rounds without progress after which a connection may be closed during a memory shortage.
 const STALL_ROUNDS: u64 = 8;
 
-/// One kind of memory on one shard.
+/// A shard's account in one memory pool (requests or responses), and the tasks that wait for that memory.
 #[derive(Default)]
 pub(crate) struct Room {
     pub(crate) account: Account,
     pub(crate) line: WaitQueue,
     shortages_seen: Cell<u64>,
-    /// The round until which the last shortage counts.
+    /// The round until which stalled connections may be evicted because of the latest shortage.
     short_until: Cell<u64>,
 }
 
-/// What one connection has of a [`Room`].
+/// One connection's memory usage in a [`Room`], and how long the connection has been stalled.
 #[derive(Default)]
 pub(crate) struct Holding {
     bytes: Cell<usize>,
-    /// The round of its last progress, while it is the peer's turn.
+    /// The round of the connection's last progress, or `None` if it is not waiting for its peer.
     stalled_since: Cell<Option<u64>>,
 }
 
@@ -68,8 +69,8 @@ impl Room {
         self.account.own() == 0 && self.line.is_empty()
     }
 
-    /// Closes stalled connections, those with the most bytes for the longest time first, until this shard has done its part to bring the
-    /// process back to three eighths of the limit.
+    /// During a shortage, closes stalled connections in descending order of bytes held times stall duration. Stops once
+    /// this shard has freed its proportional share of the memory above three eighths of the limit.
     pub(super) fn relieve(&self, conns: &Table, round: u64, of: fn(&Conn) -> &Holding, what: &str) {
         let (account, shortages) = (&self.account, self.account.pool().shortages());
         if self.shortages_seen.replace(shortages) != shortages {
@@ -82,7 +83,7 @@ impl Room {
         let mut excess =
             (used.saturating_sub(account.limit() / 8 * 3) as f64 / used as f64 * account.own() as f64) as usize;
         table::for_each(conns, |conn| {
-            // A peer that reads nothing also keeps its own requests from being read.
+            // Stalled output counts too: a peer that reads no responses also keeps its own requests from being read.
             let rounds = of(conn).stalled_rounds(round).max(conn.backlog().holding.stalled_rounds(round));
             if rounds >= STALL_ROUNDS && of(conn).bytes() > 0 {
                 stalled.push((rounds, conn.clone()));

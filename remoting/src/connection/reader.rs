@@ -1,8 +1,10 @@
-//! The read task of a connection. After each read it dispatches all complete frames and keeps the start of the next one.
+//! The read task of a connection. After each read it dispatches all complete frames and keeps the start of the next
+//! one.
 //!
-//! Data is read into the shard's buffer and frames are dispatched from there, so only an incomplete trailing frame is copied. A large
-//! frame is read into a buffer of its own, which grows as the bytes arrive. Once half of the memory for such frames is used, a frame that has to
-//! grow waits until all of its rest can be reserved, so that half-read frames never block each other.
+//! Data is read into the shard's buffer and frames are dispatched from there, so only an incomplete trailing frame is
+//! copied. A large frame is read into a buffer of its own, which grows as the bytes arrive. Once half of the memory for
+//! such frames is used, a frame that has to grow waits until all of its rest can be reserved, so that half-read frames
+//! never block each other.
 use super::Conn;
 use crate::Service;
 use crate::turn::yield_to_io;
@@ -16,22 +18,22 @@ use std::time::{Duration, Instant};
 use uringmq_net::client::{Decoded, Framing, InvalidFrame};
 use uringmq_proto::frame::FrameError;
 
-/// What any connection may read at a time and keep, even when memory is short.
+/// The number of bytes that a connection may always read and buffer, even when memory is short.
 const FREE_BYTES: usize = 8 * 1024;
-/// A large frame's buffer grows to so many times what has arrived.
+/// The growth factor of a large frame's buffer, relative to the bytes received so far.
 const GROWTH: usize = 4;
-/// Less than this is no progress, so that a trickle cannot keep memory.
+/// The minimum input that counts as progress, so that a peer cannot hold memory by trickling bytes.
 const PROGRESS_BYTES: usize = 16 * 1024;
-/// How long held bytes pause a connection of a service that can refuse requests instead.
+/// The longest that requests in flight can pause reading, if the service is able to reject further requests instead.
 const HELD_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Why reading ended.
 pub(crate) enum End {
     /// The peer closed its side.
     Eof,
-    /// Our side closes.
+    /// The connection is being closed locally.
     Closing,
-    /// What the peer sent is no sequence of frames.
+    /// The peer violated the protocol. The string describes what it sent.
     Broken(String),
     Failed(io::Error),
 }
@@ -39,18 +41,18 @@ pub(crate) enum End {
 pub(crate) struct Reader<'a, S> {
     conn: &'a Rc<Conn>,
     service: &'a S,
-    /// The start of the next frame, or what a pause left unread.
+    /// Buffered input: an incomplete frame, or frames that a pause left undispatched.
     rest: Vec<u8>,
-    /// `rest` begins with a whole frame that a pause held back.
+    /// `rest` may hold complete frames, which must be dispatched before the next read.
     held_back: bool,
-    /// Length of the frame that `rest` begins, 0 when not known.
+    /// The total length of the incomplete frame in `rest`, or 0 if it is not known yet.
     need: usize,
-    /// No whole frame was read yet.
+    /// True until the first complete frame has been read.
     first: bool,
 }
 
 impl<'a, S: Service> Reader<'a, S> {
-    /// `rest` was read from the connection before.
+    /// `rest` holds any bytes that have already been read from the connection.
     pub(crate) fn new(conn: &'a Rc<Conn>, service: &'a S, rest: Vec<u8>) -> Self {
         Reader { conn, service, held_back: !rest.is_empty(), rest, need: 0, first: true }
     }
@@ -126,7 +128,7 @@ impl<'a, S: Service> Reader<'a, S> {
             if read_bytes < self.conn.limits().read_bytes {
                 shared.requests.account.pool().note_shortage();
             }
-            // The socket may never run dry; others have their turn.
+            // The socket may always have more data, so yield to avoid starving other connections.
             yield_to_io().await;
         }
         Ok(())
@@ -164,7 +166,8 @@ impl<'a, S: Service> Reader<'a, S> {
         handed
     }
 
-    /// Waits until the whole rest of a frame may be taken. One frame of a shard always may.
+    /// Waits until memory for the entire rest of a frame can be reserved. One frame per shard is always admitted, which
+    /// guarantees progress.
     async fn await_memory(&self) -> Result<Whole<'a>, End> {
         let conn: &'a Conn = self.conn;
         let (shared, place) = (conn.shared(), conn.shared().requests.line.waiter());
@@ -180,14 +183,15 @@ impl<'a, S: Service> Reader<'a, S> {
             shared.requests.account.pool().note_shortage();
             shared.watch();
             place.park(cx);
-            // A close sets the event. Earlier notifications are taken first, so that it then wakes this task.
+            // Closing the connection sets this event. Consume earlier notifications, so that this task's waker gets
+            // registered.
             while conn.reader_wakeup().poll_wait(cx).is_ready() {}
             Poll::Pending
         })
         .await
     }
 
-    /// Hands the whole frames of `buf` over, until one brings a pause, and keeps what is left.
+    /// Dispatches the complete frames in `buf` until reading must pause, and buffers the remaining bytes.
     fn hand_over(&mut self, buf: &[u8]) -> Result<(), End> {
         let (mut at, mut handed) = (0, false);
         self.need = 0;
@@ -243,7 +247,8 @@ impl<'a, S: Service> Reader<'a, S> {
         self.hold(self.rest.capacity());
     }
 
-    /// Counts the memory that waits for more from the peer, and starts the time that the peer has for it.
+    /// Sets the memory charged for this connection's buffered input, and restarts its stall timer. Zero bytes stop the
+    /// timer.
     fn hold(&self, bytes: usize) {
         let (input, shared) = (self.conn.input(), self.conn.shared());
         input.set(&shared.requests, bytes);
@@ -251,7 +256,7 @@ impl<'a, S: Service> Reader<'a, S> {
     }
 }
 
-/// Counts a frame whose whole rest is reserved.
+/// A guard that keeps a fully reserved frame counted in `Shared::whole_frames` until it is dropped.
 struct Whole<'a>(&'a Conn);
 
 impl Drop for Whole<'_> {
@@ -270,8 +275,8 @@ pub(crate) fn received(read: io::Result<usize>) -> Result<usize, End> {
     }
 }
 
-/// Reads and forgets until the peer closes its side or the socket is shut: closing a socket with unread bytes would make the
-/// kernel throw away what the peer has not received yet.
+/// Discards input until the peer closes its side or the socket is shut down. Closing a socket with unread input would
+/// make the kernel drop output that the peer has not received yet.
 pub(crate) async fn discard(conn: &Conn) {
     loop {
         let read = poll_fn(|cx| {

@@ -1,24 +1,26 @@
-//! Paces the connections whose requests are refused as overload. Reading and refusing a request costs about a third as much as storing it,
-//! so unpaced refusals would take the processor from the requests that are accepted. What exceeds the pace waits in the sockets.
+//! Throttles connections whose requests are rejected because of overload. Reading and rejecting a request costs about a
+//! third as much as storing it, so unthrottled rejections would take CPU time from accepted requests. Requests above
+//! the rate wait in the socket buffers.
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// What a shard refuses in a second.
+/// The rate to which a shard throttles the reading of rejected requests.
 const BYTES_PER_SECOND: f64 = 100e6;
-/// A smaller request counts as so many bytes.
+/// The minimum size charged for a rejected request.
 pub(crate) const REQUEST_BYTES_MIN: usize = 1024;
-/// A read with fewer refused bytes does not pause its connection, so a light producer gets its refusals at once.
+/// A read with fewer rejected bytes than this does not pause its connection, so a low-volume producer gets its error
+/// responses immediately.
 const FREE_BYTES: usize = 16 * 1024;
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// The schedule of one shard.
+/// A shard's rate limiter for rejected requests.
 #[derive(Default)]
 pub(crate) struct Pace {
     free_at: Cell<Option<Instant>>,
 }
 
 impl Pace {
-    /// How long a connection waits after a read of which `bytes` were refused.
+    /// Returns how long a connection must pause after a read in which `bytes` of requests were rejected.
     pub(crate) fn pause(&self, now: Instant, bytes: usize) -> Option<Duration> {
         let queued = self.free_at.get().map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         let pause = (queued + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)).min(PAUSE_MAX);

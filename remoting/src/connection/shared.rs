@@ -1,6 +1,6 @@
-//! State shared by the connections of one shard: the read buffer, spare output buffers, the memory for partly received frames and unsent
-//! responses, and the rate limit for warnings. An idle connection therefore owns no buffer, and a busy shard reuses memory that is in its CPU
-//! cache.
+//! State shared by the connections of one shard: the read buffer, spare output buffers, the memory for partly received
+//! frames and unsent responses, and the rate limit for warnings. An idle connection therefore owns no buffer, and a
+//! busy shard reuses memory that is in its CPU cache.
 use super::Conn;
 use super::pressure::{ROUND, Room};
 use super::refusals::Pace;
@@ -16,14 +16,15 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::refusal_log::RefusalLog;
 
-/// Output buffers kept for reuse, and the largest kept.
+/// The maximum number of output buffers kept for reuse. `SPARE_BYTES_MAX` limits the capacity of each.
 const SPARES_MAX: usize = 16;
 pub(crate) const SPARE_BYTES_MAX: usize = 1024 * 1024;
-/// Without pools of the process, a shard keeps the responses of so many connections that read nothing.
+/// Without process-wide pools, a shard's response memory limit is this multiple of the per-connection `out_bytes_high`.
 const BACKLOGS_MAX: usize = 16;
 /// How often connections that wait for memory try again. Other cores free memory without sending a message.
 const RETRY: Duration = Duration::from_millis(4);
-/// How many connections are woken at each end of a queue. Waking the newest keeps an earlier flood from delaying them.
+/// The number of waiters woken at each end of a wait queue. The newest are included so that an earlier flood of waiters
+/// does not delay them.
 const WOKEN: usize = 16;
 
 #[derive(Default)]
@@ -32,10 +33,10 @@ pub(crate) struct Shared {
     spares: RefCell<Vec<Vec<u8>>>,
     pub(crate) requests: Room,
     pub(crate) responses: Room,
-    /// Large frames whose whole rest is reserved.
+    /// The number of large incoming frames whose full size has been reserved.
     pub(crate) whole_frames: Cell<usize>,
     pub(crate) refusals: Pace,
-    /// The two pools are those of the process.
+    /// Whether `requests` and `responses` use process-wide pools rather than this shard's own.
     is_common: bool,
     conns: RefCell<Weak<Table>>,
     watching: Cell<bool>,
@@ -49,7 +50,8 @@ impl Shared {
         Shared { requests, responses, is_common: true, ..Shared::default() }
     }
 
-    /// A connection with these limits joins `conns`.
+    /// Called for each new connection. Remembers the connection table, and sizes the shard's own pools from `limits`
+    /// unless the pools are process-wide.
     pub(crate) fn join(&self, conns: &Rc<Table>, limits: &Limits) {
         self.conns.replace(Rc::downgrade(conns));
         if !self.is_common {
@@ -58,7 +60,8 @@ impl Shared {
         }
     }
 
-    /// The shard's read buffer, initialised and at least `bytes` long. Taken for the time between two awaits only.
+    /// Takes the shard's read buffer, initialised and at least `bytes` long. The caller must put it back before its
+    /// next await.
     pub(crate) fn take_scratch(&self, bytes: usize) -> Vec<u8> {
         let mut scratch = self.scratch.take();
         if scratch.len() < bytes {
@@ -125,7 +128,7 @@ impl Shared {
         self.round.get()
     }
 
-    /// One line for a connection closed for its own fault; when there are many, only their number now and then.
+    /// Logs a rate-limited warning about a connection that was closed because its peer misbehaved.
     pub(crate) fn complain(&self, peer: SocketAddr, reason: &str) {
         let line = || format!("{peer} {reason}; connection closed");
         if let Some(line) = self.complaints.borrow_mut().paced(Instant::now(), line) {

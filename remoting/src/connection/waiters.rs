@@ -60,7 +60,7 @@ pub(crate) struct Started<'a> {
 }
 
 impl Started<'_> {
-    /// The answer, or `None` once the connection is closed.
+    /// Waits for the response. Returns `None` if the connection closes first.
     pub(crate) async fn answer(&self) -> Option<OwnedCommand> {
         poll_fn(|cx| match self.calls.borrow_mut().waiter(self.opaque) {
             None => Poll::Ready(None),

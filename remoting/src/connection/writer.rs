@@ -1,5 +1,5 @@
-//! The write task of a connection. The first output of an event loop iteration wakes it, and it writes all output of that iteration at
-//! once. It also closes the connection on request.
+//! The write task of a connection. The first output of an event loop iteration wakes it, and it writes all output of
+//! that iteration at once. It also closes the connection on request.
 use super::Conn;
 use super::shared::SPARE_BYTES_MAX;
 use futures_lite::future::or;
@@ -10,12 +10,12 @@ use std::rc::Rc;
 use std::time::Duration;
 use tracing::debug;
 
-/// How long a closing connection may take to send what waits.
+/// How long a closing connection may take to flush its output.
 const FLUSH_MAX: Duration = Duration::from_secs(5);
-/// How long it then waits for the peer to close its side, before the socket goes.
+/// How long to wait, after the flush, for the peer to close its side before the socket is dropped.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
-/// Runs until the connection is closed and what waited was sent, or cannot be sent.
+/// Writes output until the connection is closed and flushed, or a write fails.
 pub(crate) async fn run(conn: Rc<Conn>) {
     let mut spare = Vec::new();
     loop {

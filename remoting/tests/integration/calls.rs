@@ -60,7 +60,7 @@ fn a_call_times_out_and_its_late_answer_is_dropped() {
         let error = conn.call(LATE, &[], b"", Duration::from_millis(30)).await.unwrap_err();
         assert!(matches!(error, CallError::Timeout { ms: 30, .. }), "{error}");
         assert!(started.elapsed() >= Duration::from_millis(30));
-        // The answer to the late one comes before that of this one.
+        // The late response to the timed-out call arrives first, and must not be mistaken for this call's response.
         let answer = conn.call(ECHO, &[("n", 9.into())], b"next", LONG).await.unwrap();
         assert_eq!((answer.get("n"), &answer.body[..]), (Some("9"), &b"next"[..]));
     });
@@ -109,7 +109,7 @@ fn a_server_calls_its_client_on_the_same_connection() {
             let answer = conn.call(CALL_BACK, &[], b"ab", LONG).await.unwrap();
             assert_eq!((answer.get("code"), &answer.body[..]), (Some("42"), &b"abab"[..]));
         }
-        // A client without a service of its own answers too.
+        // A client with `NoService` responds too, with `REQUEST_CODE_NOT_SUPPORTED`.
         let (conn, _conns) = dial(addr).await;
         assert_eq!(conn.call(CALL_BACK, &[], b"", LONG).await.unwrap().get("code"), Some("3"));
     });
@@ -150,7 +150,7 @@ fn closing_sends_what_waits_first() {
     let mut raw = server.connect();
     let body = vec![3; 8 << 20];
     let mut sender = raw.stream.try_clone().unwrap();
-    // What comes behind the close is not looked at, nor does it spoil what is on its way.
+    // A request that follows the close must be ignored, and must not truncate the response that is being sent.
     let frames = [request(ECHO_AND_CLOSE, 1, &body), request(ECHO, 2, b"too late")].concat();
     let sending = std::thread::spawn(move || {
         let _ = sender.write_all(&frames);
@@ -180,13 +180,14 @@ fn the_peers_end_is_seen_once() {
 
 #[test]
 fn idle_connections_are_closed_and_busy_ones_are_not() {
-    const IDLE_MS: u64 = 4000; // a stall of this thread for so long would make the busy connection idle too
+    // The timeout is long, because a stall of this thread for that time would make the busy connection idle too.
+    const IDLE_MS: u64 = 4000;
     let server = Server::start(1, Limits { idle_ms: IDLE_MS, ..Limits::default() });
-    let started = Instant::now(); // before the server starts counting
+    let started = Instant::now(); // Taken before the server starts its idle timer.
     let (mut idle, mut busy) = (server.connect(), server.connect());
     idle.stream.set_nonblocking(true).unwrap();
     let mut n = 0;
-    // Busy until the idle one was closed.
+    // Keep one connection busy until the idle connection is closed.
     loop {
         busy.echo(n, b"");
         n += 1;
@@ -208,7 +209,7 @@ fn a_frame_that_takes_too_long_is_given_up() {
     let mut slow = server.connect();
     let frame = request(ECHO, 1, &[0; 100_000]);
     slow.stream.set_read_timeout(Some(Duration::from_millis(10))).unwrap();
-    // A byte now and then keeps it from being idle, the frame is still never whole in time.
+    // Trickling bytes keeps the connection from being idle, but the frame still does not complete in time.
     for byte in &frame[..frame.len() - 1] {
         if slow.stream.write_all(&[*byte]).is_err() {
             return;

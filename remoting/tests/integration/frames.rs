@@ -47,7 +47,7 @@ fn frames_may_come_byte_by_byte() {
         }
         raw.expect_echo(n, b"slow");
     }
-    // Two frames cut in the middle of the second.
+    // Send two frames, split in the middle of the second.
     let two = [request(ECHO, 10, b"one"), request(ECHO, 11, b"two")].concat();
     let cut = two.len() - 20;
     raw.write(&two[..cut]);
@@ -79,7 +79,8 @@ fn large_frames_wait_for_the_receive_budget() {
     let body = vec![5; 100_000];
     let (first, second) = (request(ECHO, 1, &body), request(ECHO, 2, &body));
     let (mut slow, mut waiting, mut small) = (server.connect(), server.connect(), server.connect());
-    // An echo behind the first bytes tells that the server has them: all are of one shard, which reads in order of arrival.
+    // The echo proves that the server has read the partial frame, because one shard reads all connections in arrival
+    // order.
     slow.write(&first[..50_000]);
     small.echo(1, b"small");
     waiting.write(&second);
@@ -89,9 +90,9 @@ fn large_frames_wait_for_the_receive_budget() {
     slow.write(&first[50_000..]);
     slow.expect_echo(1, &body);
     waiting.expect_echo(2, &body);
-    // A frame above the whole budget goes alone.
+    // A frame larger than the whole budget is still admitted, on its own.
     slow.echo(3, &vec![6; 400_000]);
-    // The budget of a connection that goes away in the middle of a frame is given back.
+    // A connection that closes in the middle of a frame must release its share of the budget.
     slow.write(&first[..50_000]);
     drop(slow);
     waiting.echo(4, &body);
@@ -113,7 +114,7 @@ fn a_connection_that_waits_for_the_budget_can_be_closed() {
     (0..3).for_each(|_| server.wait_for(Event::Closed));
 }
 
-/// The bytes of known faults P01 and P04, and a few more.
+/// Returns malformed frames and the first bytes of other protocols, each with a description.
 fn broken() -> Vec<(&'static str, Vec<u8>)> {
     let framed = |kind: u8, header: &[u8]| {
         let mut out = ((4 + header.len()) as u32).to_be_bytes().to_vec();
@@ -148,7 +149,8 @@ fn broken_frames_close_only_their_connection() {
     let mut healthy = server.connect();
     healthy.echo(0, b"before");
     for (n, (what, bytes)) in broken().into_iter().enumerate() {
-        // Alone, and behind a good frame whose answer does not matter; the client holds its side open.
+        // Send the bad input both first and after a valid frame. The client keeps its side open, so the server must
+        // close.
         for good_first in [false, true] {
             let mut raw = server.connect();
             if good_first {

@@ -1,4 +1,5 @@
-//! Tests of connections and calls over real sockets. They form one binary, so that shared code is compiled and linked once.
+//! Tests of connections and calls over real sockets. They form one binary, so that shared code is compiled and linked
+//! once.
 mod calls;
 mod common;
 mod frames;

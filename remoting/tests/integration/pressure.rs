@@ -1,11 +1,12 @@
-//! Back-pressure: the server stops reading from a connection that does not read its responses or has too much in flight.
+//! Back-pressure: the server stops reading from a connection that does not read its responses or has too much in
+//! flight.
 use crate::common::*;
 use std::io::Write;
 use std::time::Duration;
 use uringmq_remoting::Limits;
 
-/// Sends request after request, each of `body`, until the server takes no more; gives their number and the bytes of the last one
-/// that are still to be sent. Panics when it takes all of `most`.
+/// Sends requests with `body` until the server stops reading. Returns the number of complete requests, and the unsent
+/// rest of the next one. Panics if `most` requests are sent without a stall.
 fn send_until_stalled(raw: &mut Client, code: i32, body: &[u8], most: i32) -> (i32, Vec<u8>) {
     raw.stream.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
     for n in 0..most {
@@ -40,7 +41,8 @@ fn reading_pauses_while_answers_are_not_taken() {
     raw.echo(77, b"and all is well");
 }
 
-/// Small and large bodies, more pieces than one system call takes, and a socket that fills up in the middle of one.
+/// Covers small and large bodies, more slices than one system call accepts, and a socket that fills up in the middle of
+/// a slice.
 #[test]
 fn vectored_responses_arrive_whole_and_in_order() {
     let server = Server::start(1, Limits { out_bytes_high: 64 << 20, ..Limits::default() });
@@ -54,7 +56,7 @@ fn vectored_responses_arrive_whole_and_in_order() {
 
 #[test]
 fn a_pause_holds_back_frames_already_read() {
-    // One read brings all requests, and the first answer alone is above the mark.
+    // All requests arrive in one read, and the first response alone exceeds `out_bytes_high`.
     let server = Server::start(1, Limits { out_bytes_high: 1 << 20, ..Limits::default() });
     let mut raw = server.connect();
     let requests: Vec<u8> = (0..40).flat_map(|n| request(BYTES, n, b"8000000")).collect();

@@ -1,5 +1,6 @@
-//! The blocking client of all integration tests, which sends and receives frames. The tests of other crates include this file by its path.
-#![allow(dead_code)] // each crate uses a part
+//! The blocking client of all integration tests, which sends and receives frames. The tests of other crates include
+//! this file by its path.
+#![allow(dead_code)] // Each crate uses only some of these helpers.
 use std::cell::RefCell;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,14 +12,14 @@ use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 use uringmq_security::tls::blocking::Stream;
 
-/// Longest wait for an answer.
+/// The timeout for a response.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Version and language that the binary header states: V5_5_0, Java.
+/// The protocol version sent in binary headers: `V5_5_0`.
 const VERSION: i16 = 513;
 
 thread_local!(static LOGIN: RefCell<Arc<Transport>> = RefCell::default());
 
-/// See [`Client::log_in`].
+/// The guard returned by [`Client::log_in`]. Dropping it restores this thread's default transport.
 pub struct Login;
 
 impl Drop for Login {
@@ -35,11 +36,11 @@ pub struct Client {
     opaque: i32,
     /// Requests carry the ROCKETMQ binary header.
     binary: bool,
-    /// Sends and pulls through the helpers panic on any code but 0.
+    /// If set, the send and pull helpers panic on any response code but `SUCCESS`.
     pub must_succeed: bool,
-    /// The version that JSON headers state, if not the current one.
+    /// Overrides the protocol version in JSON headers.
     pub version: Option<i32>,
-    /// The server sends nothing but plain responses; any other frame fails a call.
+    /// If set, a call panics when the server sends any frame that is not a response.
     pub responses_only: bool,
 }
 
@@ -48,7 +49,8 @@ impl Client {
         Client::through(addr, &Client::login()).unwrap_or_else(|e| panic!("{addr}: {e}"))
     }
 
-    /// Clients that this thread connects have these credentials and this TLS, as long as the value lives.
+    /// Makes new clients on this thread use the credentials and TLS settings of `transport`, until the returned guard
+    /// is dropped.
     #[must_use]
     pub fn log_in(transport: Arc<Transport>) -> Login {
         LOGIN.set(transport);
@@ -64,7 +66,7 @@ impl Client {
         client.secure(transport).map(|()| client)
     }
 
-    /// Signs from now on, and makes the handshake if the transport has TLS.
+    /// Signs later requests with the credentials of `transport`, and performs the TLS handshake if it enables TLS.
     pub fn secure(&mut self, transport: &Arc<Transport>) -> std::io::Result<()> {
         self.transport = transport.clone();
         if let Some(config) = transport.client_tls(Purpose::Remoting) {
@@ -97,17 +99,17 @@ impl Client {
         }
     }
 
-    /// `None` when nobody listens there.
+    /// Like `connect`, but returns `None` if the connection fails.
     pub fn try_connect(addr: SocketAddr) -> Option<Self> {
         Client::through(addr, &Client::login()).ok()
     }
 
-    /// With the ROCKETMQ binary header, or the JSON one.
+    /// Connects a client that sends ROCKETMQ binary headers if `binary` is set, and JSON headers otherwise.
     pub fn speaking(addr: SocketAddr, binary: bool) -> Self {
         Client { binary, ..Client::connect(addr) }
     }
 
-    /// Writes a request; its opaque number.
+    /// Sends a request without waiting for the response, and returns its `opaque`.
     pub fn ask(&mut self, code: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> i32 {
         self.opaque += 1;
         let frame = match self.binary {
@@ -128,12 +130,12 @@ impl Client {
         self.opaque
     }
 
-    /// The peer must take all of it.
+    /// Writes all of `bytes`, and panics on any error.
     pub fn write(&mut self, bytes: &[u8]) {
         self.write_all(bytes).expect("the peer reads");
     }
 
-    /// The peer may close while this writes: reading tells.
+    /// Writes `bytes`, tolerating a close by the peer. The next read detects the close.
     pub fn raw(&mut self, bytes: &[u8]) {
         match self.write_all(bytes) {
             Err(e) if !matches!(e.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => panic!("write: {e}"),
@@ -172,18 +174,18 @@ impl Client {
             };
             match read {
                 Ok(0) => return None,
-                // How TLS reports a close, and an alert.
+                // TLS reports a close as `UnexpectedEof`, and an alert as `InvalidData`.
                 Err(e) if matches!(e.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) => return None,
                 Ok(bytes) => self.buffer.extend_from_slice(&piece[..bytes]),
-                // A TLS read first writes what is still buffered.
+                // A TLS read first flushes buffered output, so it can also fail with `BrokenPipe`.
                 Err(e) if matches!(e.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => return None,
-                Err(e) if e.kind() == ErrorKind::Interrupted => {} // a machine that was suspended for a moment
+                Err(e) if e.kind() == ErrorKind::Interrupted => {} // This happens if the machine was briefly suspended.
                 Err(e) => on_error(e),
             }
         }
     }
 
-    /// The answer to `opaque`; requests and notices of the server in between are passed over.
+    /// Waits for the response with this `opaque`, skipping requests from the server.
     pub fn answer_to(&mut self, opaque: i32) -> OwnedCommand {
         loop {
             let got = self.receive().unwrap_or_else(|| panic!("closed instead of an answer to {opaque}"));
@@ -195,7 +197,7 @@ impl Client {
         }
     }
 
-    /// Asks and reads the answer, which has the same opaque number.
+    /// Sends a request and returns its response.
     pub fn call(&mut self, code: i32, ext: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
         let opaque = self.ask(code, 0, ext, body);
         self.answer_to(opaque)
@@ -216,7 +218,7 @@ pub fn json_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], body:
     out
 }
 
-/// A frame with a JSON header, with another version in it.
+/// Returns a copy of a JSON frame with the header's version replaced.
 fn with_version(frame: &[u8], version: i32) -> Vec<u8> {
     let header_bytes = u32::from_be_bytes(frame[4..8].try_into().expect("four bytes")) as usize;
     let (header, body) = frame[8..].split_at(header_bytes);
@@ -227,7 +229,8 @@ fn with_version(frame: &[u8], version: i32) -> Vec<u8> {
     frame_of_parts(0, header.len(), header.as_bytes(), body)
 }
 
-/// Header type 1. A key length above 32767 is written as Java would read it: negative.
+/// Builds a frame with the ROCKETMQ binary header. A key length above 32767 is written unchecked, so a decoder reads it
+/// as negative.
 pub fn binary_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let mut fields = Vec::new();
     for (key, value) in ext {
@@ -247,7 +250,7 @@ pub fn binary_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], bod
     frame_of_parts(1, header.len(), &header, body)
 }
 
-/// A frame that says of its header what it is told to: a right one, or not.
+/// Builds a frame with the given serialize type and stated header length, which tests may set to invalid values.
 pub fn frame_of_parts(kind: u8, header_bytes: usize, header: &[u8], body: &[u8]) -> Vec<u8> {
     let mut out = ((4 + header.len() + body.len()) as u32).to_be_bytes().to_vec();
     out.push(kind);

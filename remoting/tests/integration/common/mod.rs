@@ -16,23 +16,23 @@ use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
 
-/// What a test request asks of [`Tester`].
+/// The request code for which [`Tester`] echoes the body.
 pub const ECHO: i32 = 1;
-/// Never answered.
+/// The server never responds.
 pub const SILENCE: i32 = 2;
-/// Answered with as many bytes as the body says.
+/// The request body is a decimal number, and the server responds with that many bytes.
 pub const BYTES: i32 = 3;
-/// Echoed, then the connection is closed by the server.
+/// The server echoes the body and then closes the connection.
 pub const ECHO_AND_CLOSE: i32 = 4;
-/// Answered with the number of the shard.
+/// The server responds with the index of the connection's shard.
 pub const SHARD: i32 = 5;
-/// The server calls code 77 of the client and answers with what it was answered.
+/// The server sends a request with test code 77 to the client, and relays the client's response.
 pub const CALL_BACK: i32 = 6;
-/// Held (its bytes counted) until the test calls `answer_held`.
+/// The server keeps the request in flight, with its bytes counted, until the test calls `answer_held`.
 pub const HOLD: i32 = 7;
-/// Answered only together with the next request of another code.
+/// The server delays its response until a request with another code arrives.
 pub const LATE: i32 = 9;
-/// Echoed from pieces of 100 bytes.
+/// The server echoes the body through `write_frame`, in slices of 100 bytes.
 pub const ECHO_PIECES: i32 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl Service for Tester {
 }
 
 impl Tester {
-    /// Releases and answers what `HOLD` requests of all connections of this shard gathered.
+    /// Releases and responds to all pending `HOLD` requests on this shard.
     fn answer_held(&self, conns: &Conns) {
         for (serial, held) in self.held.take() {
             conns.for_each(|conn| {
@@ -153,7 +153,7 @@ pub fn executor() -> LocalExecutorBuilder {
     LocalExecutorBuilder::new(Placement::Unbound).ring_depth(64).io_memory(64 * 1024)
 }
 
-/// Runs `work` in an executor of its own and gives back what it returns.
+/// Runs `work` on a new executor and returns its result.
 pub fn within<T: Send + 'static, F: Future<Output = T> + 'static>(work: impl FnOnce() -> F + Send + 'static) -> T {
     executor().spawn(work).unwrap().join().unwrap()
 }
@@ -186,12 +186,12 @@ impl Server {
         self.orders.iter().for_each(|order| order.send(Order::CloseAll).unwrap());
     }
 
-    /// The next event, waited for.
+    /// Waits for the server's next event.
     pub fn event(&self) -> Event {
         self.events.recv_timeout(Duration::from_secs(20)).expect("the server says nothing")
     }
 
-    /// Waits for `wanted`, passing over others.
+    /// Waits for the event `wanted`, skipping other events.
     pub fn wait_for(&self, wanted: Event) {
         while self.event() != wanted {}
     }
