@@ -1,17 +1,18 @@
-//! Runs work whose time grows with a table on a thread of its own, so that the shard goes on serving. glommio's blocking thread would do,
-//! but the store's directory operations wait behind whatever runs there.
+//! Runs work that is proportional to a table's size on a new thread, so that the shard keeps serving requests.
+//! glommio's blocking thread is not used, because the store's directory operations would queue behind that work.
 
-/// Work on at most so many entries takes less than a millisecond.
+/// Work on up to this many entries takes less than a millisecond, so it runs on the shard's own thread.
 pub(crate) const INLINE_ENTRIES_MAX: usize = 500;
-/// The thread shares its shard's core, and gives way to it.
+/// The nice increment of the worker thread. The thread shares its shard's core, and the shard should have priority.
 const NICE: i32 = 5;
 
 pub(crate) async fn aside<T: Send + 'static>(entries: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
-    // SAFETY: takes a number, and on Linux changes the priority of the calling thread alone.
+    // SAFETY: `nice` takes no pointers, and on Linux changes only the calling thread's priority.
     aside_at(|| _ = unsafe { libc::nice(NICE) }, entries, work).await
 }
 
-/// `set_priority` runs first on the new thread.
+/// Runs `work` on a new thread that first calls `set_priority`. Runs it inline if `entries` is small or no thread can
+/// be spawned.
 pub(crate) async fn aside_at<T: Send + 'static>(
     set_priority: fn(),
     entries: usize,
@@ -21,7 +22,7 @@ pub(crate) async fn aside_at<T: Send + 'static>(
         return work();
     }
     let ((give, job), (done, result)) = (flume::bounded(1), flume::bounded(1));
-    let _ = give.send(move || _ = done.send(work())); // `job` is there to receive it
+    let _ = give.send(move || _ = done.send(work())); // cannot fail: the receiver `job` is still alive
     let theirs = job.clone();
     let spawned = std::thread::Builder::new().name("tables".into()).spawn(move || {
         set_priority();

@@ -1,13 +1,13 @@
-//! Shows other threads whether the commit log's writes and syncs complete.
+//! Lets other threads detect that the commit log's writes or syncs have stalled or failed.
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// Only the writer shard changes it.
+/// The progress of commit log I/O. Only the writer shard updates it.
 #[derive(Debug)]
 pub(crate) struct DiskWatch {
     origin: Instant,
     pending: AtomicU64,
-    /// When an operation last ended, or began on an idle disk. In ms from `origin`.
+    /// When an operation last completed, or started on an idle disk, in ms since `origin`.
     progress_ms: AtomicU64,
     has_failed: AtomicBool,
 }
@@ -18,7 +18,7 @@ impl Default for DiskWatch {
     }
 }
 
-/// An operation in progress.
+/// A guard that counts a disk operation as pending until it is dropped.
 pub(crate) struct Pending<'a>(&'a DiskWatch);
 
 impl Drop for Pending<'_> {
@@ -41,12 +41,12 @@ impl DiskWatch {
         Pending(self)
     }
 
-    /// The log takes no more writes until a restart.
+    /// Records that the commit log has failed and accepts no more writes until a restart.
     pub fn note_failure(&self) {
         self.has_failed.store(true, Relaxed);
     }
 
-    /// A limit of 0 turns the check off.
+    /// Whether the log has failed, or pending I/O has made no progress for `limit_ms`. A limit of 0 disables the check.
     pub fn is_stalled(&self, limit_ms: u64) -> bool {
         let deadline = || Duration::from_millis(self.progress_ms.load(Relaxed).saturating_add(limit_ms));
         let is_late = self.pending.load(Relaxed) > 0 && self.origin.elapsed() > deadline();

@@ -12,7 +12,7 @@ pub enum BrokerError {
     UnknownCode(i32),
     #[error("{0}")]
     Header(#[from] HeaderError),
-    /// The body is missing or not what the code wants; the text names what.
+    /// The request body is missing or invalid. The string describes the problem.
     #[error("request body: {0}")]
     Body(String),
     #[error("topic[{0}] not exist, apply first please!{FAQ}")]
@@ -24,7 +24,7 @@ pub enum BrokerError {
     Busy(Cow<'static, str>),
     #[error("{0}")]
     Store(#[from] StoreError),
-    /// A refusal with its own code and text.
+    /// A rejection with an explicit response code and remark.
     #[error("{remark}")]
     Refused { code: i32, remark: Cow<'static, str> },
 }
@@ -35,7 +35,7 @@ impl BrokerError {
     }
 }
 
-/// The error of work that another shard did not take up because the process stops.
+/// The error for a job that another shard did not run because the broker is shutting down.
 pub fn stopping() -> StoreError {
     StoreError::File { op: "work while stopping", path: PathBuf::new(), source: std::io::ErrorKind::Interrupted.into() }
 }

@@ -1,13 +1,13 @@
-//! Controller mode: a master's right to acknowledge. It bounds how long a master that was replaced without its knowledge
-//! goes on. Times are on the monotonic clock.
+//! The lease that a master in controller mode must hold to acknowledge writes. It bounds how long a master keeps
+//! acknowledging after it was replaced without its knowledge. Times use the monotonic clock.
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Held while the controller vouches for the master, or all other members of the SyncStateSet do.
+/// The master holds this lease while either the controller or all other SyncStateSet members keep renewing it.
 #[derive(Debug)]
 pub(crate) struct MasterLease {
     origin: Instant,
-    /// Deadlines, in ms from `origin`.
+    /// When the controller's renewal expires, in ms since `origin`. `by_members` uses the same unit.
     by_controller: AtomicU64,
     by_members: AtomicU64,
     is_revoked: AtomicBool,
@@ -26,14 +26,14 @@ impl MasterLease {
         self.by_controller.store(self.ms(until), Ordering::Relaxed);
     }
 
-    /// Takes the time until which each other member vouches; `None` for one that is not connected. A master that is the
-    /// only member needs nobody, since no other replica can be elected.
+    /// Renews the lease until the earliest deadline granted by the other members; `None` stands for a disconnected
+    /// member. A master that is the only member gets no deadline, because no other replica can be elected.
     pub fn renew_by_members(&self, members: impl Iterator<Item = Option<Instant>>) {
         let until = members.map(|until| until.map_or(0, |until| self.ms(until))).min();
         self.by_members.store(until.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Ends it for good, because a newer epoch has begun.
+    /// Ends the lease permanently. Called when a newer master epoch has begun.
     pub fn revoke(&self) {
         self.is_revoked.store(true, Ordering::Relaxed);
     }

@@ -3,8 +3,9 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-/// Rings made from now on take completions when their shard enters the kernel, instead of interrupting it: for a shard that no other one
-/// rings at, and that does not spin (it would look for completions without entering the kernel). The binary sees to it, where it can.
+/// If set, new io_uring instances process completions when their shard next enters the kernel, instead of interrupting
+/// it. Suitable only for a shard that no other shard wakes and that does not spin (a spinning shard polls for
+/// completions without entering the kernel). The binary applies the flag where possible, in `system_calls.rs`.
 pub static COOPERATIVE_RINGS: AtomicBool = AtomicBool::new(false);
 
 /// Cores that the process may run on, in ascending order; never empty.
@@ -20,14 +21,14 @@ pub fn usable_cpus() -> Vec<usize> {
     if cpus.is_empty() { vec![0] } else { cpus }
 }
 
-/// The text of an error if this machine has no core of that number.
+/// Returns an error message if this machine has no core with the number `cpu`.
 pub(crate) fn lacks_cpu(cpu: usize) -> Option<String> {
     // SAFETY: sysconf takes no pointers.
     let cores = usize::try_from(unsafe { libc::sysconf(libc::_SC_NPROCESSORS_CONF) }).ok()?;
     (cpu >= cores).then(|| format!("names core {cpu}, but this machine has {cores} cores, numbered from 0"))
 }
 
-/// Physical memory in bytes: Java's measure of what is "in memory" is a share of it.
+/// Physical memory in bytes. The Apache broker uses a percentage of it to decide whether a message counts as in memory.
 pub fn memory_bytes() -> u64 {
     // SAFETY: sysconf takes no pointers.
     let (pages, page) = unsafe { (libc::sysconf(libc::_SC_PHYS_PAGES), libc::sysconf(libc::_SC_PAGESIZE)) };
@@ -41,7 +42,8 @@ pub(crate) fn available_memory_bytes() -> u64 {
     cgroup_limit(&groups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX).min(memory_bytes())
 }
 
-/// The lowest limit on the way up from the groups of `/proc/self/cgroup`. A container may see only the last part of that way.
+/// The lowest memory limit, in bytes, among the cgroups in `groups` (the text of `/proc/self/cgroup`) and their
+/// ancestors. Unreadable levels are skipped, because a container may see only the levels nearest the mount point.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
     let limit_of = |line: &str| {
@@ -57,7 +59,7 @@ fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
     groups.lines().filter_map(limit_of).min()
 }
 
-/// A limit of this process, soft and hard.
+/// Returns this process's soft and hard limit for `resource`.
 pub fn limit(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` is a writable rlimit.
@@ -67,22 +69,22 @@ pub fn limit(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
     }
 }
 
-/// False when the process may not set this limit.
+/// Sets a resource limit of this process. Returns false if the kernel refuses.
 pub(crate) fn set_limit(resource: libc::__rlimit_resource_t, limit: libc::rlimit) -> bool {
     // SAFETY: `limit` is a readable rlimit.
     unsafe { libc::setrlimit(resource, &limit) == 0 }
 }
 
-/// Files that the process may have open at once; 0 when that is not known.
+/// The soft limit on open files, or 0 if it cannot be read.
 pub fn open_files_max() -> usize {
     limit(libc::RLIMIT_NOFILE).map_or(0, |limit| usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX))
 }
 
-/// Has the process get its memory in small pages only. A huge one is zeroed whole when it is first touched: hundreds of microseconds in the
-/// middle of a shard's turn, five milliseconds in a virtual machine whose host has to find the memory first. Refused by old kernels, which
-/// changes nothing but that.
+/// Disables transparent huge pages for the process. The kernel zeroes a whole huge page on first access, which stalls a
+/// shard for hundreds of microseconds, or for 5 ms in a virtual machine whose host must first allocate the memory. Old
+/// kernels reject the call, and huge pages then stay enabled.
 pub fn small_pages() {
-    // SAFETY: takes numbers only, and changes how this process's memory is mapped from now on, not what is in it.
+    // SAFETY: the call takes only integers. It changes how memory is mapped from here on, not the memory's contents.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }
 
@@ -93,7 +95,7 @@ mod tests {
     #[test]
     fn small_pages_are_asked_for() {
         small_pages();
-        // SAFETY: takes numbers only, changes nothing.
+        // SAFETY: the call takes only integers and changes nothing.
         assert_eq!(unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0, 0, 0, 0) }, 1);
     }
 

@@ -1,10 +1,11 @@
-//! Lets a shard serve requests during a walk through a table.
+//! Yields periodically during a long table scan, so that the shard keeps serving requests.
 use super::aside::INLINE_ENTRIES_MAX;
 use uringmq_remoting::turn::yield_to_io;
 
-/// Rows of statistics per event loop iteration. Most rows miss the CPU's caches, and a send takes several iterations.
+/// Statistics rows to process per event loop iteration. The number is small because most rows miss the CPU caches, and
+/// a concurrent send needs several iterations to complete.
 pub(crate) const STATISTICS_ROWS: usize = 32;
-/// Consumer offsets per event loop iteration.
+/// Consumer offsets to process per event loop iteration.
 pub(crate) const OFFSET_ROWS: usize = INLINE_ENTRIES_MAX;
 
 /// Called for each row; yields after every `step` rows.

@@ -4,17 +4,17 @@ use uringmq_proto::types::QueueKey;
 
 pub type ShardId = u16;
 
-/// From this number of shards on, shard 0 and the writer's have no queues and no connections.
+/// With at least this many shards, shard 0 and the writer shard are dedicated: they own no queues and no connections.
 const DEDICATED_SHARDS_MIN: u16 = 8;
-/// From this number on, a third such shard has the key index.
+/// With at least this many shards, the key index also gets a dedicated shard.
 const DEDICATED_INDEX_SHARDS_MIN: u16 = 16;
 
-/// The writer's shard, if it is dedicated.
+/// The writer shard, or `None` if there are too few shards to dedicate one to writing.
 pub(crate) fn dedicated_writer(shards: u16) -> Option<ShardId> {
     (shards >= DEDICATED_SHARDS_MIN).then_some(1)
 }
 
-/// The shard that has the key index.
+/// The shard that maintains the key index.
 pub(crate) fn indexer(shards: u16) -> ShardId {
     if shards >= DEDICATED_INDEX_SHARDS_MIN { 2 } else { 0 }
 }
@@ -24,9 +24,10 @@ pub(crate) fn serving(shards: u16) -> Range<ShardId> {
     dedicated_writer(shards).map_or(0, |writer| writer.max(indexer(shards)) + 1)..shards
 }
 
-/// Neighbouring queues of a topic go to neighbouring shards, so that a topic of few queues is spread.
+/// Returns the shard that owns a queue. Consecutive queues of a topic map to consecutive shards, so that even a topic
+/// with few queues is spread across cores.
 pub fn owner(key: QueueKey, shards: u16) -> ShardId {
-    /// A prime, so that topics start on all shards whatever their number.
+    /// A prime, so that the first queues of different topics are spread over all shards regardless of the shard count.
     const TOPIC_STRIDE: u32 = 307;
     let (serving, place) = (serving(shards), key.topic.0.wrapping_mul(TOPIC_STRIDE).wrapping_add(key.queue));
     serving.start + (place % serving.len() as u32) as ShardId

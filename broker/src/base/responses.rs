@@ -1,5 +1,5 @@
-//! Maps errors to response codes; no other module does. The match has no `_` arm, so a new error variant does not compile until it is
-//! handled here.
+//! Maps errors to response codes; no other module does. The match has no `_` arm, so a new error variant does not
+//! compile until it is handled here.
 use crate::base::error::BrokerError;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -28,7 +28,7 @@ pub fn code_of(e: &BrokerError) -> i32 {
     }
 }
 
-/// The error answer, with a remark that a person can read.
+/// Builds the response for an error, with a human-readable remark.
 pub fn of_error(e: &BrokerError) -> Response {
     let remark = match e {
         BrokerError::Store(

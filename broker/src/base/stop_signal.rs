@@ -1,25 +1,25 @@
-//! Delivers a shutdown request from a signal or a caller to all threads. The handle is created once and cloned for each core. Each
-//! receiver implements its own shutdown.
+//! Delivers a shutdown request from a signal or a caller to all threads. The handle is created once and cloned for each
+//! core. Each receiver implements its own shutdown.
 use nix::sys::signal::{SigSet, Signal};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// All that a stop does in order is done; what is left are the runtime's own threads.
+/// Set when graceful shutdown has finished and only the runtime's own threads remain.
 static DONE: AtomicBool = AtomicBool::new(false);
 
 pub fn note_done() {
     DONE.store(true, Ordering::SeqCst);
 }
 
-/// Whether a panic of this thread is of no account: the stop is done, and the thread is one of those that the runtime makes for blocking calls (they
-/// have no name). Such a one panics when its call ends later than the executor that asked for it.
+/// Whether a panic on the current thread can be ignored: shutdown has finished, and this is one of the runtime's
+/// unnamed threads for blocking calls. Such a thread panics if its call outlives the executor that submitted it.
 pub fn is_leftover() -> bool {
     DONE.load(Ordering::SeqCst) && std::thread::current().name().is_none()
 }
 
-/// A handle of the process's one stop. All clones are the same stop.
+/// Requests or awaits the shutdown of the process. All clones share the same state.
 #[derive(Clone, Debug)]
 pub struct StopHandle {
     requested: Arc<AtomicBool>,
@@ -40,7 +40,7 @@ impl StopHandle {
         StopHandle { requested: Arc::default(), again: Arc::default(), ring, bell }
     }
 
-    /// Asks for an ordered stop. True for the call that asked first.
+    /// Requests a graceful shutdown. Returns true if this is the first request.
     pub fn request(&self) -> bool {
         let first = !self.requested.swap(true, Ordering::SeqCst);
         if first {
@@ -49,7 +49,7 @@ impl StopHandle {
         first
     }
 
-    /// Asks for an ordered stop after which the server starts over. Nothing when a stop was asked for already.
+    /// Requests a graceful shutdown followed by a restart. Does nothing if a shutdown was already requested.
     pub fn request_again(&self) {
         if !self.requested.swap(true, Ordering::SeqCst) {
             self.again.store(true, Ordering::SeqCst);
@@ -57,7 +57,7 @@ impl StopHandle {
         }
     }
 
-    /// Whether the stop, once it is done, is to be followed by a start.
+    /// Whether the server should restart after the shutdown.
     pub fn again(&self) -> bool {
         self.again.load(Ordering::SeqCst)
     }
@@ -66,18 +66,20 @@ impl StopHandle {
         self.requested.load(Ordering::SeqCst)
     }
 
-    /// Resolves once a stop is asked for; at once when it was. On any executor, for any number of waiters.
+    /// Resolves once a shutdown has been requested. Works on any executor, with any number of waiters.
     pub async fn wait(&self) {
         if !self.requested() {
             self.bell.recv_async().await.expect("this handle holds a sender");
-            // One token serves all: each waiter passes it on.
+            // Only one token is sent, so each waiter passes it on to the next.
             self.ring.send(()).expect("this handle holds a receiver");
         }
     }
 }
 
-/// SIGTERM and SIGINT as a stop. The first one requests `stop`; a later one ends the process at once with status 128 + signal. Called
-/// by the main thread before any other exists, so that every thread inherits the blocked mask and only the waiting thread takes them.
+/// Handles SIGTERM and SIGINT. The first signal requests a graceful shutdown through `stop`; a later one exits
+/// immediately with status 128 + signal. Call this on the main thread before spawning any other, so that every thread
+/// inherits the blocked mask and only the signal thread receives the signals.
+///
 /// SIGHUP is ignored: it would end the process, and systemd would count that as a clean exit and not restart it.
 pub fn on_signals(stop: StopHandle) -> io::Result<()> {
     let set = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
@@ -86,7 +88,8 @@ pub fn on_signals(stop: StopHandle) -> io::Result<()> {
     Ok(())
 }
 
-/// `timeout` and some supervisors signal the process and then its group: two signals, one wish.
+/// Signals within this interval count as one, because `timeout` and some supervisors signal the process and then its
+/// process group.
 const SAME_WISH: Duration = Duration::from_millis(300);
 
 fn wait_for_signals(set: &SigSet, stop: &StopHandle) {
@@ -96,7 +99,7 @@ fn wait_for_signals(set: &SigSet, stop: &StopHandle) {
         if signal == libc::SIGHUP {
             tracing::info!("ignoring SIGHUP; send SIGTERM to shut down");
         } else if !stop.requested() || stop.again.swap(false, Ordering::SeqCst) {
-            // Said before it is asked for: an idle server may be gone at once.
+            // Log before requesting the shutdown, because an idle server may exit immediately.
             first = Instant::now();
             tracing::info!(signal, "shutting down gracefully; a second signal exits immediately");
             stop.request();

@@ -1,9 +1,9 @@
-//! The keys of a table's rows that the state log does not describe.
+//! Tracks the rows of a table whose current values are not in the state log.
 use hashbrown::HashSet;
 use std::hash::Hash;
 
-/// On a master these rows have changed, and are logged next. On a replica that is reading a snapshot, they are the rows
-/// that the snapshot has not named yet. At other times nothing is tracked.
+/// A set of row keys. On a master, these rows have changed and must be written to the state log. On a replica that is
+/// reading a snapshot, these rows have not appeared in the snapshot yet. At other times tracking is off (`None`).
 #[derive(Debug)]
 pub(crate) struct Unlogged<K>(Option<HashSet<K>>);
 
@@ -19,7 +19,7 @@ impl<K: Eq + Hash> Unlogged<K> {
         self.0.get_or_insert_default().extend(keys);
     }
 
-    /// Calls `key` only while changes are tracked.
+    /// Marks a row as changed. Does nothing, and does not call `key`, while tracking is off.
     pub fn add(&mut self, key: impl FnOnce() -> K) {
         if let Some(keys) = &mut self.0 {
             keys.insert(key());
@@ -36,7 +36,7 @@ impl<K: Eq + Hash> Unlogged<K> {
         self.0.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// As `take`, and stops tracking.
+    /// Returns the tracked keys and turns tracking off.
     pub fn finish(&mut self) -> HashSet<K> {
         self.0.take().unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! Stores messages that the broker itself produces, and resolves the real topic and queue of a message whose delivery was deferred.
+//! Stores messages that the broker itself produces, and resolves the real topic and queue of a message whose delivery
+//! was deferred.
 use crate::delivery::light_queues;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -10,8 +11,9 @@ use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// Topic and queue that a message waiting in the topic `waits_in` is for, or why it can never be delivered. The properties stay as they
-/// are: what is left of DELAY in them delays nothing again, since only sends are looked at for it.
+/// Returns the real topic and queue of a message that waits in the system topic `waits_in`, or the reason why it can
+/// never be delivered. The properties can stay unchanged: a leftover `DELAY` does not delay the message again, because
+/// only send requests are checked for it.
 pub fn destination(
     record: &Record<'_>,
     waits_in: &str,
@@ -26,14 +28,16 @@ pub fn destination(
     Ok((topic, queue))
 }
 
-/// The queue for a message that was sent to `queue`. The topic may have shrunk while the message waited.
+/// Returns `queue` if the topic still has it, and otherwise maps it to a readable queue. The topic may have shrunk
+/// while the message waited.
 pub(crate) fn readable_queue(topic: &Topic, queue: u32) -> u32 {
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums).max(1) as u32;
     if queue < queues { queue } else { queue % topic.config.read_queue_nums.max(1) as u32 }
 }
 
-/// As [`destination`], and refuses an [orphan](is_orphan). Call it for every copy of a waiting record, with no await
-/// before the copy is gathered: a copy belongs to the generation that is current when it is stored.
+/// Like [`destination`], but also rejects an [orphan](is_orphan). Call this for every copy of a waiting record, and do
+/// not await before adding the copy to the append group: a copy belongs to whichever generation of the topic is current
+/// when it is stored.
 pub(crate) fn live_destination(
     shard: &Shard,
     record: &Record<'_>,
@@ -43,14 +47,15 @@ pub(crate) fn live_destination(
     if is_orphan(shard, record) { Err("its topic or group was deleted") } else { Ok(found) }
 }
 
-/// Whether the topic or group that a waiting record is for was deleted after the record was stored.
+/// Whether the destination topic or group of a waiting record was deleted after the record was stored.
 pub(crate) fn is_orphan(shard: &Shard, record: &Record<'_>) -> bool {
     let (properties, phy) = (record.properties, PhyOffset(record.phy_offset as u64));
     message::property(properties, prop::REAL_TOPIC)
         .is_some_and(|topic| shard.generations.borrow().is_orphan(topic, properties, phy))
 }
 
-/// The name of the topic that a message waiting in the topic `waits_in` is for, or why it can never be delivered.
+/// Returns the `REAL_TOPIC` of a message that waits in the system topic `waits_in`, or the reason why it can never be
+/// delivered.
 pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'static str> {
     if record.topic != waits_in {
         return Err("record belongs to a different topic");
@@ -62,14 +67,15 @@ pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'
     }
 }
 
-/// Stores one message at once.
+/// Submits one message to the writer immediately, and waits until it is stored.
 pub async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreError> {
     let gathered = gather(shard, &m)?;
     shard.push_appends();
     gathered.stored().await
 }
 
-/// Leaves one message in the shard's current group. The caller owes a `push_appends` before it waits.
+/// Adds one message to the shard's current append group. The caller must call `push_appends` before awaiting the
+/// result.
 pub fn gather(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
     shard.gather_in(m, &light_queues::keys_of(shard, m)?)
 }

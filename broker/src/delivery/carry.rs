@@ -1,23 +1,25 @@
-//! What retention asks of a service before it deletes the oldest segment, and what the service reports.
-//! `server/expiry.rs` lists the services.
+//! Shared types for carrying messages forward. Before retention deletes the oldest commit log segment, each delivery
+//! service stores its pending messages from that segment again and reports the counts. `server/expiry.rs` lists the
+//! services.
 use crate::shard::Shard;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use uringmq_monitor::metrics::{Metrics, names};
 use uringmq_proto::types::PhyOffset;
 
-/// The longest wait for another task. That task may need the disk space that retention is about to free.
+/// How long retention waits for another task. The wait is bounded because that task may need the disk space that
+/// retention is about to free.
 const PATIENCE: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(1);
-/// A batch ends with the record that reaches this size. Its copies then reach the writer as one group, so none is
-/// stored after one that was refused.
+/// A batch ends with the record that brings it to this size. Its copies then reach the writer as one append group, so
+/// no copy is stored after one that was rejected.
 const BATCH_BYTES: u32 = 128 << 10;
 const BATCH_RECORDS: usize = 512;
 
-/// The oldest segment, which is about to be deleted. All its records have their queue entries.
+/// The oldest commit log segment, which is about to be deleted. All its records have been dispatched to their queues.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Expiring {
-    /// Every record before this offset goes.
+    /// Every record before this commit log offset will be deleted.
     pub end: PhyOffset,
     pub mode: Mode,
 }
@@ -25,21 +27,22 @@ pub(crate) struct Expiring {
 /// What to do with the messages that wait in the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Store them again at the end of the log. Only on a master. The caller syncs the log.
+    /// Store the messages again at the end of the log. Used only on a master. The caller syncs the log.
     Copy,
-    /// Store nothing, and report whether there are any. The count may stop at the first.
+    /// Store nothing, and only report whether any message is pending. Counting may stop at the first.
     Look,
-    /// The disk is full, and they are lost. Store nothing, and count them all.
+    /// The disk is full, so the messages will be lost. Store nothing, and count them all.
     Drop,
 }
 
-/// A service adds to this as it works, so that the copies before an error count too.
+/// The result of carrying messages forward. Services update it in place, so that copies made before an error are
+/// counted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub carried: u64,
-    /// The size of the carried records.
+    /// The total size of the copied records.
     pub bytes: u64,
-    /// Messages that still need the segment. Only a full disk deletes it then.
+    /// Messages that still need the segment. If there are any, the segment is deleted only when the disk is full.
     pub left: u64,
 }
 
@@ -50,7 +53,7 @@ impl Tally {
     }
 }
 
-/// The services in which messages wait.
+/// The delivery services that keep pending messages in the commit log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Timer,
@@ -59,12 +62,13 @@ pub(crate) enum Kind {
     Pop,
 }
 
-/// Messages by kind, since the process started.
+/// Messages carried forward since the process started, indexed by `Kind`.
 static CARRIED: [AtomicU64; Kind::ALL.len()] = [const { AtomicU64::new(0) }; Kind::ALL.len()];
 static DROPPED: [AtomicU64; Kind::ALL.len()] = [const { AtomicU64::new(0) }; Kind::ALL.len()];
 
 impl Kind {
-    /// POP is last, because consumers keep popping from the segment while the others work.
+    /// The kinds in processing order. POP is last, because consumers keep popping from the expiring segment while the
+    /// other kinds are copied.
     pub const ALL: [Kind; 4] = [Kind::Timer, Kind::Delay, Kind::Half, Kind::Pop];
 
     pub fn name(self) -> &'static str {
@@ -93,7 +97,7 @@ pub(crate) fn add_metrics(shard: &Shard, out: &mut Metrics) {
     }
 }
 
-/// How many of the first records with these sizes are copied together.
+/// Given record sizes in bytes, returns how many leading records fit into one batch of copies.
 pub(crate) fn batch_len(sizes: impl Iterator<Item = u32>) -> usize {
     let mut sum = 0u32;
     let fits = |bytes: &u32| {

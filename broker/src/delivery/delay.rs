@@ -1,13 +1,15 @@
-//! Delay levels. Delayed messages wait in the schedule topic, one queue per level, and are stored again under their real topic when due.
-//! Runs on shard 0 of a master or an acting slave, with one task per level. Entries are fetched in batches from the shards that own the
-//! queues. A master sends the copies to the writer like any other message; an acting slave sends them to another master. See known faults
-//! D03, D04, S11.
+//! Delay levels. Delayed messages wait in the schedule topic, one queue per level, and are stored again under their
+//! real topic when due. Runs on shard 0 of a master or an acting slave, with one task per level. Entries are fetched in
+//! batches from the shards that own the queues. A master sends the copies to the writer like any other message; an
+//! acting slave sends them to another master.
 //!
-//! No failure stops a level: an entry that cannot be turned into a message is skipped and counted, and a copy that cannot be stored now is
-//! retried. A level's offset advances only past completed entries, so a restart redelivers at most one batch.
+//! No failure stops a level: an entry that cannot be turned into a message is skipped and counted, and a copy that
+//! cannot be stored now is retried. A level's offset advances only past completed entries, so a restart redelivers at
+//! most one batch.
 //!
-//! Once a level has been read to its end, nothing in it can be due until its delay has passed. An empty queue is therefore polled rarely,
-//! while the task sleeps until the exact millisecond at which the first waiting message is due.
+//! Once a level has been read to its end, nothing in it can be due until its delay has passed. An empty queue is
+//! therefore polled rarely. Otherwise the task sleeps until the exact millisecond at which the first waiting message is
+//! due.
 pub(crate) mod carry;
 
 use crate::base::error::stopping;
@@ -40,41 +42,43 @@ use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Copies under way at a time, per level; the bytes are counted without the first one.
+/// The limits of one delivery batch of a level. The first message is always included, whatever its size.
 const BATCH_ENTRIES: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
-/// A waiting head is compared with the clock this often, should the clock be set.
+/// How often the first pending message is checked against the clock, in case the system time changes.
 const CLOCK_CHECK_MS: i64 = 100;
-/// How often the end of a queue is looked at: half the level's delay, within these.
+/// An empty delay queue is polled at half the level's delay, clamped to this range.
 const IDLE_MS: std::ops::RangeInclusive<i64> = 100..=1000;
-/// How often a slave looks whether it acts as master.
+/// How often a slave checks whether it has started acting as master.
 const OFF_DUTY_MS: i64 = 200;
-/// How often a level looks whether the messages that were carried forward from it are delivered.
+/// How often a blocked level checks whether its messages that retention turned into timers have been delivered.
 const CARRIED_MS: i64 = 5;
-/// Pause before what failed is tried again; doubles up to the last.
+/// The retry backoff. It doubles from the start of this range to its end.
 const RETRY_MS: std::ops::RangeInclusive<u64> = 100..=10_000;
 
-/// The delay of a level that is no longer configured: longer than any, so its messages keep the times in their entries.
+/// The delay assumed for a level that is no longer configured. It exceeds any real delay, so the level's messages are
+/// delivered at the times in their queue entries.
 const REMOVED_LEVEL_MS: u64 = i64::MAX as u64;
-/// A stray directory with a large number must not start a task for every level below it.
+/// Caps the number of levels found on disk, so that a stray queue directory with a large number does not start a task
+/// for every level below it.
 const STORED_LEVELS_MAX: usize = 4096;
 
-/// How far each level is; on shard 0.
+/// The delivery progress of all delay levels. Lives on shard 0.
 #[derive(Default)]
 pub struct Delay {
-    /// By level - 1. Empty until loaded.
+    /// Indexed by level - 1. Empty until loaded.
     levels: RefCell<Vec<Progress>>,
     version: Cell<DataVersion>,
     updates: Cell<u64>,
     file: TableFile,
-    /// Entries stepped over since the start.
+    /// Undeliverable entries skipped since startup.
     skipped: Cell<u64>,
     delivered: Cell<u64>,
-    /// The levels that are in a delivery.
+    /// The levels that are currently delivering a batch.
     delivering: RefCell<BTreeSet<usize>>,
-    /// The level whose messages are being carried forward. It starts no delivery.
+    /// The level whose messages are being copied out of an expiring segment. That level starts no delivery meanwhile.
     carrying: Cell<Option<usize>>,
-    /// The state log's offsets, which replace those of the file at the start.
+    /// Offsets read from the state log. At startup they replace those in `delayOffset.json`.
     logged: RefCell<Option<DelayOffsetTable>>,
 }
 
@@ -85,28 +89,28 @@ impl Component for Delay {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Progress {
     offset: u64,
-    /// It was stored, or moved since the start: operators see such levels only.
+    /// The level has a saved offset, or has advanced since startup. Only such levels are reported to operators.
     used: bool,
 }
 
 impl Delay {
-    /// (level, next offset) of the levels used so far.
+    /// Returns `(level, next offset)` for each level used so far.
     pub fn progress(&self) -> Vec<(u32, u64)> {
         let levels = self.levels.borrow();
         levels.iter().zip(1..).filter(|(level, _)| level.used).map(|(level, number)| (number, level.offset)).collect()
     }
 
-    /// Entries stepped over since the start, because they could not become a message.
+    /// The number of undeliverable entries skipped since startup.
     pub fn skipped(&self) -> u64 {
         self.skipped.get()
     }
 
-    /// Messages delivered since the start.
+    /// The number of messages delivered since startup.
     pub fn delivered(&self) -> u64 {
         self.delivered.get()
     }
 
-    /// Whether [`start`] has found how far the levels are.
+    /// Whether [`start`] has loaded the levels' offsets.
     pub fn is_loaded(&self) -> bool {
         !self.levels.borrow().is_empty()
     }
@@ -124,7 +128,7 @@ impl Delay {
         }
     }
 
-    /// A slave's levels stand where its master's do; saved in their time.
+    /// On a slave, adopts the master's delay offsets. The next periodic save persists them.
     pub fn copy(&self, table: &DelayOffsetTable) {
         let mut levels = self.levels.borrow_mut();
         for (level, now) in (1..).zip(levels.iter_mut()) {
@@ -138,7 +142,7 @@ impl Delay {
         self.version.set(table.data_version);
     }
 
-    /// Takes the offsets by level from the state log, also before the start.
+    /// Adopts `(level, offset)` pairs from the state log. May be called before `start`.
     pub(crate) fn copy_levels(&self, levels: &[(u32, u64)]) {
         let table = self.table_of(levels);
         if self.is_loaded() { self.copy(&table) } else { *self.logged.borrow_mut() = Some(table) }
@@ -154,15 +158,15 @@ impl Delay {
     }
 }
 
-/// Text of the table as `delayOffset.json` holds it and code 45 answers it.
+/// The delay offsets as JSON, for `delayOffset.json` and the `GET_ALL_DELAY_OFFSET` response.
 pub fn table_text(delay: &Delay) -> Vec<u8> {
     fastjson::to_vec_pretty(&delay.table())
 }
 
 const FILE: &str = "delayOffset.json";
 
-/// Writes `delayOffset.json` when something moved since it was last written, or it is not ours any more. Before [`start`] has read it
-/// nothing is written.
+/// Writes `delayOffset.json` if an offset has changed since the last save, or if the file was changed externally. Does
+/// nothing until [`start`] has read the file.
 pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let delay = shard.get::<Delay>();
@@ -172,8 +176,8 @@ pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     delay.file.save(shard, FILE, async { Ok(table_text(delay)) }).await.map(drop)
 }
 
-/// Reads how far the levels were and starts their tasks; they end when the shard's doors close. On shard 0, once every shard has its
-/// queues. `handed_over`: how far slaves brought each level.
+/// Loads the delay offsets and starts one task per level, which runs until shutdown begins. Call on shard 0, after
+/// every shard has loaded its queues. `handed_over` maps each level to the offset that acting slaves reached.
 pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let config = shard.config();
@@ -195,7 +199,9 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
             info!(level, own = own.get(&number), used = found, "using the delay offset reached by an acting slave");
             shard.get::<Delay>().file.mark_changed();
         }
-        // A slave's queue may begin later than its master's: what lies before is not done. Nor is what comes behind a cut.
+        // A slave's queue may start later than its master's, and the earlier entries may be undelivered, so the offset
+        // is not raised to `min`. It is capped at `max`, because entries appended after a truncation are undelivered
+        // too.
         let offset = match shard.follows() {
             true => found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).min(max),
             false => clamp(found, min, max),
@@ -232,7 +238,8 @@ async fn last_stored_level(shard: &Rc<Shard>) -> usize {
     last.await.into_iter().flatten().max().unwrap_or(0).min(STORED_LEVELS_MAX)
 }
 
-/// The offset to go on from: what was stored, brought into the queue's bounds (known fault D03); its first when nothing was.
+/// The offset to resume from: the saved offset clamped to the queue's bounds, or `min` if none was saved. An offset
+/// beyond the end of the queue would stall the level.
 fn clamp(stored: Option<i64>, min: u64, max: u64) -> u64 {
     match stored.map(u64::try_from) {
         Some(Ok(offset)) => offset.clamp(min, max),
@@ -240,25 +247,25 @@ fn clamp(stored: Option<i64>, min: u64, max: u64) -> u64 {
     }
 }
 
-/// Where a level's messages wait: level n in queue n - 1.
+/// The owning shard and key of a level's queue. Level n uses queue n - 1 of the schedule topic.
 fn queue_of(shard: &Shard, level: usize) -> Option<(ShardId, QueueKey)> {
     let key = QueueKey { topic: shard.topic(names::SCHEDULE_TOPIC)?.id, queue: level as u32 - 1 };
     Some((shard.owner(key), key))
 }
 
-/// First and next offset of a level's queue.
+/// The minimum and (exclusive) maximum offset of a level's queue.
 pub async fn bounds_of(shard: &Rc<Shard>, level: usize) -> Result<(u64, u64), StoreError> {
     let Some((owner, key)) = queue_of(shard, level) else { return Ok((0, 0)) };
     shard.run_on(owner, move |s| async move { crate::shard::queue_info::bounds(&s, key) }).await.ok_or_else(stopping)
 }
 
-/// Whether an entry with this deliver time is due. One that lies further ahead than the level's delay was made under another clock or
-/// level table, and is due too.
+/// Whether an entry with this delivery time is due. A time further ahead than the level's delay means that the clock or
+/// the level table has changed, and also counts as due.
 fn is_due(deliver_ms: i64, now_ms: i64, delay_ms: i64) -> bool {
     deliver_ms <= now_ms || deliver_ms > now_ms.saturating_add(delay_ms)
 }
 
-/// How many entries at the head are due and go together.
+/// The number of leading entries that are due and fit into one batch.
 fn due_count<'e>(entries: impl IntoIterator<Item = &'e Entry>, now_ms: i64, delay_ms: i64) -> usize {
     let mut bytes = 0;
     let mut fits = |entry: &&Entry| {
@@ -270,7 +277,7 @@ fn due_count<'e>(entries: impl IntoIterator<Item = &'e Entry>, now_ms: i64, dela
     due.take_while(|entry| fits(entry)).count()
 }
 
-/// Why a delayed message is not where it is for; it is tried again.
+/// A retryable failure to deliver a delayed message to its real topic.
 #[derive(Debug, Error)]
 enum Unstored {
     #[error("{0}")]
@@ -279,7 +286,7 @@ enum Unstored {
     Escape(#[from] EscapeError),
 }
 
-/// One level's task.
+/// The state of the task that delivers one delay level.
 struct Level {
     shard: Rc<Shard>,
     number: usize,
@@ -293,7 +300,8 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
     let mut ahead: VecDeque<Entry> = VecDeque::new();
     let mut retry_ms = *RETRY_MS.start();
     let delay = level.shard.get::<Delay>();
-    // The offset of the first entry in `ahead`, and whether the entries before it may have become timers.
+    // `ahead_at` is the queue offset of the first entry in `ahead`. `follows_timers` is true if retention may have
+    // turned earlier entries into timers, which must be delivered first.
     let (mut ahead_at, mut follows_timers) = (delay.offset(number), true);
     while !level.shard.doors.is_closed() {
         if ahead_at != delay.offset(number) {
@@ -301,7 +309,7 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
             ahead.clear();
         }
         if !escape::on_duty(&level.shard) {
-            ahead.clear(); // the master may bring the level further
+            ahead.clear(); // the master may advance the level's offset meanwhile
             level.sleep(OFF_DUTY_MS).await;
             continue;
         }
@@ -351,7 +359,7 @@ impl Level {
         self.shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
     }
 
-    /// How long nothing needs to be done.
+    /// How long to sleep before the next check. `head` is the first pending entry, if any.
     fn wait_ms(&self, head: Option<&Entry>, now_ms: i64) -> i64 {
         match head {
             Some(entry) => entry.tags_code.saturating_sub(now_ms).clamp(1, CLOCK_CHECK_MS),
@@ -373,8 +381,9 @@ impl Level {
         }
     }
 
-    /// The next entries, due or not. Where the level's offset lies outside its queue (the log was trimmed), it is corrected; a slave has
-    /// nothing to deliver then, since its master would pass over what only that has.
+    /// Reads the level's next entries, whether due or not. If the level's offset is outside its queue (after retention
+    /// or truncation), a master corrects the offset. A slave leaves it and returns nothing, because a corrected offset
+    /// would make its master skip messages that only the master has.
     async fn look(&self) -> Result<Vec<Entry>, StoreError> {
         let Some((_, key)) = queue_of(&self.shard, self.number) else { return Ok(Vec::new()) };
         let from = self.shard.get::<Delay>().offset(self.number);
@@ -394,8 +403,9 @@ impl Level {
         self.shard.get::<Delay>().advance(self.number, offset, step, self.shard.now_ms());
     }
 
-    /// Delivers the entries from the level's offset on, in order, and moves the offset over each once it and all before it are done.
-    /// False: the doors close, or a slave has no duties any more, before all are done.
+    /// Delivers a batch that starts at the level's offset, retrying failures, and advances the offset past the
+    /// completed prefix. Returns false if shutdown begins, or the slave stops acting as master, before the batch is
+    /// complete.
     async fn deliver(&self, batch: &[Entry]) -> bool {
         let first = self.shard.get::<Delay>().offset(self.number);
         let mut done: Vec<bool> =
@@ -420,8 +430,8 @@ impl Level {
         }
     }
 
-    /// One try of those that are not done: reads them, then hands their copies to the writer in order, then waits for its word.
-    /// The first error, if any.
+    /// Makes one attempt at the entries not yet marked in `done`: reads their records, submits the copies to the writer
+    /// in order, and waits for the results. Returns the first error, if any.
     async fn deliver_open(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<Unstored> {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let reads =
@@ -458,7 +468,8 @@ impl Level {
         failed.map(Unstored::Store)
     }
 
-    /// An acting slave's try of those that are not done: sends them to another master, [`escape::AT_ONCE`] at a time. The first error, if any.
+    /// On an acting slave, makes one attempt to send the entries not yet marked in `done` to another master,
+    /// [`escape::AT_ONCE`] at a time. Returns the first error, if any.
     async fn escape_open(&self, batch: &[Entry], done: &mut [bool]) -> Option<Unstored> {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let mut failed = None;
@@ -477,8 +488,8 @@ impl Level {
         failed
     }
 
-    /// Sends one to another master. A slave steps over nothing: its master goes on where it stopped, and may have the record, or the topic,
-    /// that is missing here.
+    /// Sends one delayed message to another master. A missing record or topic is an error and is not skipped: the
+    /// slave's own master resumes at the slave's offset, and may have what is missing here.
     async fn escape(&self, entry: Entry) -> Result<(), Unstored> {
         let bytes = escape::read(&self.shard, &entry).await?;
         let record = escape::parsed(&bytes)?;
@@ -490,11 +501,11 @@ impl Level {
     }
 }
 
-/// Leaves the copy of a waiting record for the writer. On any shard.
+/// Adds a copy of a delayed record, addressed to its real topic, to the append group. Runs on any shard.
 fn gather(shard: &Shard, stored: Option<&[u8]>) -> Result<Gathered, Uncopied> {
     let record = due_copies::parse(stored.ok_or(Uncopied::Never("record is missing or corrupt"))?)?;
     let (topic, queue) = live_destination(shard, &record, names::SCHEDULE_TOPIC).map_err(Uncopied::Never)?;
-    // A checksum of the waiting record would be wrong in its copy.
+    // The original record's CRC property would not match the copy.
     let without_crc =
         record.properties.contains(prop::CRC32).then(|| message::without(record.properties, &[prop::CRC32]));
     let properties = without_crc.as_deref().unwrap_or(record.properties);
@@ -504,8 +515,8 @@ fn gather(shard: &Shard, stored: Option<&[u8]>) -> Result<Gathered, Uncopied> {
     )?)
 }
 
-/// What a message must hold to wait at `level` (1 to `top`, clamped) for `topic` and `queue`: its properties, and the queue of the
-/// schedule topic. What it said of delays and destinations before is replaced.
+/// Returns the properties and the schedule topic's queue id with which a message for `topic` and `queue` is delayed by
+/// `level` (clamped to `1..=top`). Existing delay and destination properties are replaced.
 pub fn divert(properties: &str, level: i32, top: usize, topic: &str, queue: u32) -> (String, u32) {
     let level = level.clamp(1, top.max(1) as i32);
     let replaced = [
@@ -523,7 +534,7 @@ pub fn divert(properties: &str, level: i32, top: usize, topic: &str, queue: u32)
     (text, level as u32 - 1)
 }
 
-/// Logged once at a stop.
+/// Logs the delivered and skipped totals. Called once at shutdown.
 pub fn log_totals(shard: &Shard) {
     let delay = shard.get::<Delay>();
     if delay.delivered() + delay.skipped() > 0 {
@@ -531,7 +542,7 @@ pub fn log_totals(shard: &Shard) {
     }
 }
 
-/// Saves how far the delay levels are, until the broker stops.
+/// Saves the delay offsets periodically until shutdown.
 pub async fn save_periodically(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().flush_delay_offset_ms.max(1));
     loop {
@@ -560,7 +571,7 @@ mod tests {
         Entry::new(PhyOffset(0), bytes, tags_code)
     }
 
-    /// Known fault D03.
+    /// A saved offset outside its queue must not stall the level.
     #[test]
     fn stored_offsets_are_brought_into_the_queue() {
         for (stored, want) in [
@@ -620,7 +631,8 @@ mod tests {
             .map(|(_, queue)| queue)
     }
 
-    /// Known fault D04: none of these may stop a level.
+    /// A malformed record in the schedule topic must be recognized as undeliverable, so that it does not stall its
+    /// level.
     #[test]
     fn what_cannot_be_delivered_is_told_from_what_can() {
         let text = |pairs: &[(&str, &str)]| {

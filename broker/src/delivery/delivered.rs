@@ -1,7 +1,9 @@
-//! Tells a new master exactly which timers, delayed messages and transactions its predecessor had finished. On shard 0.
+//! Lets a new master determine exactly which timers, delayed messages and transactions the previous master had
+//! finished. Runs on shard 0.
 //!
-//! The state log has each service's progress, and lists of what was finished beyond it. The newest deliveries are in no
-//! list yet, but each delivered copy names its source. So wherever the log ends, nothing is repeated or skipped.
+//! The state log holds each service's progress, and lists of the items finished beyond that point. The newest
+//! deliveries are in no list yet, but each delivered copy records the offset of its source. So wherever the log ends,
+//! nothing is repeated or skipped.
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use hashbrown::HashSet;
@@ -12,32 +14,34 @@ use std::sync::atomic::Ordering;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 
-/// Marks a prepared transaction offset as the log offset of a copy's source. No client can set that field.
+/// When this bit is set in a record's prepared transaction offset, the other bits are the commit log offset of the
+/// record that it was copied from. Clients cannot set that field.
 const SOURCE_BIT: i64 = 1 << 62;
-/// The limit of each list. Deliveries beyond it may be repeated.
+/// The maximum length of each list of finished items. Deliveries that do not fit may be repeated after a failover.
 const LISTED_MAX: usize = 1 << 21;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Finished {
-    /// The log offsets of timers and delayed messages.
+    /// The commit log offsets of finished timer and delayed messages.
     pub records: Vec<u64>,
-    /// The queue offsets of the first records of half messages.
+    /// For each finished transaction, the half queue offset at which its message was first stored.
     pub halves: Vec<u64>,
 }
 
 #[derive(Default)]
 pub(crate) struct Delivered {
     unlogged: RefCell<Finished>,
-    /// For each delivery in progress, where the log ended when it began.
+    /// For each delivery in progress, the end offset of the commit log when the delivery began.
     in_progress: RefCell<Slab<u64>>,
     inherited_records: RefCell<HashSet<u64>>,
     inherited_halves: RefCell<Vec<u64>>,
-    /// The offset in the state log's queue from which on the next lists are written.
+    /// Future lists of finished items are written at or after this offset of the state log's queue.
     pub next_list: Cell<u64>,
 }
 
-/// Held from before a copy is gathered until its source is listed.
+/// A guard that marks a delivery as in progress. Hold it from before the copy joins an append group until the source is
+/// recorded as finished.
 pub(crate) struct Delivery<'s> {
     shard: &'s Shard,
     key: usize,
@@ -61,7 +65,8 @@ impl Delivered {
         shard.private()
     }
 
-    /// As [`Delivery`], for a holder on another shard. Returns the key for `end`.
+    /// Marks a delivery as in progress, for a caller on another shard that cannot hold a [`Delivery`]. Returns the key
+    /// to pass to `end`.
     pub(super) fn begin(&self, shard: &Shard) -> usize {
         self.in_progress.borrow_mut().insert(shard.marks.written.load(Ordering::Acquire))
     }
@@ -70,13 +75,14 @@ impl Delivered {
         self.in_progress.borrow_mut().remove(key);
     }
 
-    /// Takes what is not logged yet. With it, the sources of all copies before the returned log offset are listed.
+    /// Takes the finished items that are not in the state log yet, and returns them with a commit log offset. Once they
+    /// are logged, the state log lists the source of every copy before that offset.
     pub fn take_unlogged(&self, shard: &Shard) -> (Finished, u64) {
         let written = shard.marks.written.load(Ordering::Acquire);
         (self.unlogged.take(), self.in_progress.borrow().iter().map(|(_, begun)| *begun).fold(written, u64::min))
     }
 
-    /// Before the services start.
+    /// Registers items that the previous master finished. Call before the delivery services start.
     pub fn inherit(&self, finished: &Finished) {
         let mut records = self.inherited_records.borrow_mut();
         let room = LISTED_MAX.saturating_sub(records.len());
@@ -84,7 +90,7 @@ impl Delivered {
         self.inherited_halves.borrow_mut().extend(&finished.halves);
     }
 
-    /// As `inherit`, for what is in no list yet.
+    /// Like `inherit`, for items that the state log does not list yet. They are also queued to be logged.
     pub fn inherit_unlisted(&self, finished: Finished) {
         self.inherit(&finished);
         self.unlogged.replace(finished);
@@ -109,17 +115,17 @@ fn list(shard: &Shard, of: fn(&mut Finished) -> &mut Vec<u64>, offset: u64) {
     }
 }
 
-/// The timer or delayed message at this log offset was delivered or recalled.
+/// Records that the timer or delayed message at this commit log offset was delivered or recalled.
 pub(super) fn record_finished(shard: &Shard, record: PhyOffset) {
     list(shard, |finished| &mut finished.records, record.0);
 }
 
-/// A transaction was committed or rolled back.
+/// Records that the transaction first stored at this half queue offset was committed or rolled back.
 pub(crate) fn half_finished(shard: &Shard, first_offset: u64) {
     list(shard, |finished| &mut finished.halves, first_offset);
 }
 
-/// Makes a copy name its source.
+/// Embeds the commit log offset of `source` in `copy`, if the state log is in use.
 pub(super) fn naming<'a>(shard: &Shard, source: &Record<'_>, copy: NewMessage<'a>) -> NewMessage<'a> {
     if shard.logs_state() {
         NewMessage { prepared_transaction_offset: SOURCE_BIT | source.phy_offset, ..copy }

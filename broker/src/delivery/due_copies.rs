@@ -1,5 +1,6 @@
-//! Stores the copies of due timers and delayed messages. Shard 0 decides what is due. With many shards, another one
-//! encodes each large batch, and shard 0 meanwhile serves the other levels and enqueues timers.
+//! Stores due timer and delayed messages in their real topics. Shard 0 decides what is due. If shard 0 is dedicated,
+//! another shard encodes each large batch, so that shard 0 can keep serving the other delay levels and enqueuing
+//! timers.
 use crate::base::error::stopping;
 use crate::base::placement::{self, ShardId};
 use crate::delivery::light_queues;
@@ -9,12 +10,12 @@ use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
 
-/// A smaller batch takes less time than waking another shard.
+/// The smallest batch that is offloaded. Encoding fewer messages takes less time than waking another shard.
 const SHARED_BATCH_MIN: usize = 16;
 
-/// Why a message has no copy.
+/// Why a due message was not copied to its real topic.
 pub(super) enum Uncopied {
-    /// No later attempt would succeed, for this reason.
+    /// A permanent failure, with its reason.
     Never(&'static str),
     NotNow(StoreError),
 }
@@ -22,7 +23,7 @@ pub(super) enum Uncopied {
 impl From<StoreError> for Uncopied {
     fn from(error: StoreError) -> Self {
         match error {
-            // The limit was lowered since it was sent.
+            // The size limit was lowered after the message was accepted.
             StoreError::TooLarge { .. } => Uncopied::Never("message exceeds this broker's size limit"),
             other => Uncopied::NotNow(other),
         }
@@ -36,7 +37,7 @@ pub(super) fn parse(stored: &[u8]) -> Result<Record<'_>, Uncopied> {
     }
 }
 
-/// The shard that is to encode the copies of these stored records.
+/// Chooses the shard that encodes the copies of these stored records.
 pub(super) fn encoder<'a>(shard: &Shard, mut batch: impl ExactSizeIterator<Item = &'a [u8]>) -> ShardId {
     let serving = placement::serving(shard.shards);
     let stays = batch.len() < SHARED_BATCH_MIN

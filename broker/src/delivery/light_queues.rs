@@ -1,5 +1,6 @@
-//! Light queues (LMQ): determines which light queues a message belongs to in addition to its own queue. A light queue is not listed in any
-//! table. It is created when a message or a reader names it, and it has only queue 0. See known fault S14.
+//! Light queues (LMQ): determines which light queues a message belongs to in addition to its own queue. A light queue
+//! has no topic configuration of its own. It is created when a message or a reader names it, and it has only queue 0.
+//! Names are validated, so that they cannot point outside the queue directory.
 use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
 use crate::control::{self, Control};
@@ -19,19 +20,21 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_store::StoreError;
 
-/// Light queues of one message.
+/// The light queues that one message is dispatched to.
 pub type LightKeys = SmallVec<[QueueKey; 2]>;
 
-/// Most of them.
+/// The maximum number of light queues per message.
 const COUNT_MAX: usize = 1000;
 
-/// What property INNER_MULTI_DISPATCH asks for, where it is asked for and counts.
+/// Returns `lights`, the value of `INNER_MULTI_DISPATCH`, if light queues are enabled and `topic` may dispatch to them.
 pub fn wanted<'a>(config: &BrokerConfig, topic: &str, lights: Option<&'a str>) -> Option<&'a str> {
     lights.filter(|_| config.light_queues() && names::may_dispatch(topic))
 }
 
+/// Validates the comma-separated queue names of an `INNER_MULTI_DISPATCH` property.
+///
 /// # Errors
-/// A name that is no light queue's, or that stands twice; too many.
+/// Fails if a name is invalid or repeated, or if there are too many names.
 pub fn check(lights: &str) -> Result<(), BrokerError> {
     let refused = |what: String| {
         let remark = format!("the message is illegal: INNER_MULTI_DISPATCH {what}");
@@ -51,10 +54,11 @@ pub fn check(lights: &str) -> Result<(), BrokerError> {
     }
 }
 
-/// Messages of a client batch are in no light queue; one that says its numbers there would be put into them by whoever reads the log.
+/// Validates the properties of one message of a client batch. Batched messages belong to no light queue, but a reader
+/// of the commit log would dispatch one that states its own light queue offsets.
 ///
 /// # Errors
-/// INNER_MULTI_QUEUE_OFFSET in its properties.
+/// Fails if light queues are enabled and the properties contain `INNER_MULTI_QUEUE_OFFSET`.
 pub fn check_item(config: &BrokerConfig, properties: &str) -> Result<(), BrokerError> {
     if !config.light_queues() || !properties.contains(prop::INNER_MULTI_QUEUE_OFFSET) {
         return Ok(());
@@ -63,23 +67,25 @@ pub fn check_item(config: &BrokerConfig, properties: &str) -> Result<(), BrokerE
     Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark))
 }
 
-/// The queues that a checked list names; `None` when one is not known here yet, or about to expire.
+/// Resolves a validated list of light queue names. Returns `None` if any queue is not yet known on this shard, or is
+/// about to expire.
 pub fn keys(shard: &Shard, topics: &TopicTable, lights: &str) -> Option<LightKeys> {
     let open = |name| topics.get(name).filter(|queue| admit(shard, queue));
     lights.split(',').map(|name| Some(QueueKey { topic: open(name)?.id, queue: 0 })).collect()
 }
 
-/// Whether the copy of this waiting record may go into a light queue. Shard 0 must store such a copy: the queue may have
-/// expired or been forgotten in a restart, and only there does [`keys_of`] create it.
+/// Whether the copy of this waiting record may go into a light queue. Shard 0 must store such a copy: the queue may
+/// have expired or been forgotten in a restart, and only there does [`keys_of`] create it.
 pub(crate) fn are_named_in(shard: &Shard, stored: &[u8]) -> bool {
     shard.config.borrow().light_queues()
         && matches!(record::parse(stored, false), Ok(Found::Record(it)) if it.properties.contains(prop::INNER_MULTI_DISPATCH))
 }
 
-/// The light queues of a message that the broker stores itself: one that waited, when it comes to its own topic.
+/// Resolves the light queues of a message that the broker stores itself, such as a delayed message that is due. On
+/// shard 0, creates the missing queues.
 ///
 /// # Errors
-/// One is to be made while queues are being deleted; a later try succeeds.
+/// Fails if a queue must be created while a deletion is in progress. A later attempt succeeds.
 pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
     let config = shard.config();
     if !config.light_queues() {
@@ -103,10 +109,10 @@ pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreErro
     Ok(known.unwrap_or_default())
 }
 
-/// The unit of expirations, and so the shortest.
+/// The unit of `lite.topic.expiration`, and therefore the shortest lifetime of a lite topic.
 pub(crate) const MINUTE_MS: i64 = 60_000;
 
-/// One shard's sends to lite topics.
+/// Tracks one shard's recent sends to lite topics, so that a topic does not expire during a send.
 #[derive(Default)]
 pub struct Sends {
     last_ms: RefCell<HashMap<TopicId, i64>>,
@@ -118,13 +124,14 @@ impl Component for Sends {
 }
 
 impl Sends {
-    /// Notes a send to a queue; false when that is about to expire.
+    /// Records a send to `queue`. Returns false if the queue is closed because it is about to expire.
     fn admit(&self, queue: TopicId, now_ms: i64) -> bool {
         self.last_ms.borrow_mut().insert(queue, now_ms);
         !self.closed.borrow().contains(&queue)
     }
 
-    /// Closes these queues and opens all others; those of them that had a send in the last minute.
+    /// Closes `queues` to sends and reopens all other queues. Returns the closed queues that had a send in the last
+    /// minute.
     pub(super) fn close(&self, queues: Arc<HashSet<TopicId>>, now_ms: i64) -> Vec<TopicId> {
         let mut last_ms = self.last_ms.borrow_mut();
         last_ms.retain(|_, ms| now_ms - *ms < MINUTE_MS);
@@ -134,7 +141,8 @@ impl Sends {
     }
 }
 
-/// Whether a message may be stored in this queue now; a lite topic then stays for it.
+/// Whether a message may be stored in this queue now. Admitting a message to a lite topic keeps the topic from
+/// expiring.
 pub fn admit(shard: &Shard, queue: &Topic) -> bool {
     names::lite_parts(&queue.name).is_none() || shard.get::<Sends>().admit(queue.id, shard.now_ms())
 }
@@ -143,7 +151,7 @@ pub fn admit(shard: &Shard, queue: &Topic) -> bool {
 mod tests {
     use super::*;
 
-    /// Known fault S14.
+    /// In particular, a name must not be able to point outside the queue directory.
     #[test]
     fn names_that_are_no_light_queues_are_refused() {
         for bad in ["", "%LMQ%", "a", "%LMQ%a,b", "%LMQ%a/1", "%LMQ%../../x", "%LMQ%a,", "%LMQ%a,%LMQ%a", "%LMQ%$a"] {

@@ -1,4 +1,5 @@
-//! Messages that are not simply appended and pulled: light queues, delay levels, transactions, timers, POP and lite topics.
+//! Messages that are not simply appended and pulled: light queues, delay levels, transactions, timers, POP and lite
+//! topics.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 pub mod light_queues;

@@ -10,7 +10,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::consume_queue::Entry;
 use uringmq_store::{StoreError, dispatch};
 
-/// Where a service's group stands on a queue, brought into the queue's bounds; its first offset when nothing is stored.
+/// The consumer offset of a system group, clamped to the queue's bounds. Defaults to the queue's minimum offset.
 pub async fn stored_progress(shard: &Rc<Shard>, key: QueueKey, group: &'static str) -> Result<u64, StoreError> {
     let asked = shard.run_on(shard.owner(key), move |owner| async move {
         let (min, max) = bounds(&owner, key);
@@ -20,10 +20,11 @@ pub async fn stored_progress(shard: &Rc<Shard>, key: QueueKey, group: &'static s
     asked.await.ok_or_else(stopping)
 }
 
-/// Hands every readable record of a queue from an offset on to `each`, with its offset and entry; gives the queue's end. On shard 0.
+/// Calls `each` with the offset, entry and record of every readable message, starting at the queue offset `at`. Returns
+/// the offset reached. Call on shard 0.
 ///
 /// # Errors
-/// A read fails, the broker stops, or a slave has no duties any more.
+/// Fails if a read fails, shutdown begins, or the slave stops acting as master.
 pub async fn each_record(
     shard: &Rc<Shard>,
     key: QueueKey,
@@ -53,16 +54,16 @@ pub async fn each_record(
     Err(stopping())
 }
 
-/// What a reader finds at its offset.
+/// The result of reading a queue at an offset.
 pub enum Step {
     /// The next entries; none at the end of the queue.
     Entries(Vec<Entry>),
-    /// The offset is outside the queue, after retention or a truncation. This is the nearest one inside.
+    /// The offset is outside the queue, after retention or a truncation. Holds the nearest valid offset.
     Outside(u64),
 }
 
 impl Step {
-    /// No entries where the offset is outside the queue.
+    /// Returns the entries, or an empty list if the offset was outside the queue.
     pub fn into_entries(self) -> Vec<Entry> {
         match self {
             Step::Entries(entries) => entries,
@@ -71,7 +72,8 @@ impl Step {
     }
 }
 
-/// Reads a queue from an offset, on any shard. The caller keeps the offset, since each service saves its progress in its own way.
+/// Reads a queue from an offset, on any shard. The caller keeps the offset, since each service saves its progress in
+/// its own way.
 pub async fn step(shard: &Rc<Shard>, key: QueueKey, from: u64) -> Result<Step, StoreError> {
     let fetched = shard.run_on(shard.owner(key), move |owner| fetch(owner, key, from)).await.ok_or_else(stopping)??;
     Ok(match from.clamp(fetched.min, fetched.max) {
@@ -80,7 +82,8 @@ pub async fn step(shard: &Rc<Shard>, key: QueueKey, from: u64) -> Result<Step, S
     })
 }
 
-/// The next entries from an offset on whose records start before `end`, and the offset of the first.
+/// Reads the next entries at or after the queue offset `from` whose records start before the log offset `end`. Returns
+/// the queue offset of the first entry, and the entries.
 pub(crate) async fn step_below(
     shard: &Rc<Shard>,
     key: QueueKey,
@@ -97,8 +100,8 @@ pub(crate) async fn step_below(
     Err(stopping())
 }
 
-/// Counts the entries from an offset on that lie in the expiring segment and whose offset `waits` accepts.
-/// The count is complete only for [`Mode::Drop`].
+/// Counts the entries at or after `from` whose records lie in the expiring segment and whose queue offset satisfies
+/// `waits`. Except in [`Mode::Drop`], stops after the first batch with a match.
 pub(crate) async fn count_expiring(
     shard: &Rc<Shard>,
     key: QueueKey,
@@ -118,14 +121,14 @@ pub(crate) async fn count_expiring(
     }
 }
 
-/// The record of each entry; `None` for a hole, and if it is gone or damaged.
+/// Reads the record of each entry. An item is `None` if the entry is a hole, or its record has expired or is corrupt.
 pub(crate) async fn records_of(shard: &Shard, entries: &[Entry]) -> Vec<Result<Option<Vec<u8>>, StoreError>> {
     let stored = entries.iter().filter(|entry| !entry.is_hole()).map(|entry| (entry.phy, entry.bytes));
     let mut reads = shard.stored_records(stored).await.into_iter();
     entries.iter().filter_map(|entry| if entry.is_hole() { Some(Ok(None)) } else { reads.next() }).collect()
 }
 
-/// Reads records in log order, by position and size. One that is gone or damaged is empty.
+/// Reads records, given their offsets and sizes in log order. An expired or corrupt record yields an empty buffer.
 pub(crate) async fn read_in_order(
     shard: &Rc<Shard>,
     places: impl Iterator<Item = (PhyOffset, u32)>,
@@ -141,7 +144,8 @@ pub(crate) async fn read_in_order(
 /// The longest sleep of a service that waits for entries.
 pub(crate) const IDLE_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Returns when a queue may have an entry at `from`. While its owner gets no entries at all, neither shard is woken.
+/// Waits until the queue may have an entry at `from`, or at most for `IDLE_MAX`. Does not poll, so idle shards can
+/// sleep.
 pub(crate) async fn await_entry(shard: &Rc<Shard>, key: QueueKey, from: u64) {
     let wait = move |owner: Rc<Shard>| async move {
         if bounds(&owner, key).1 == from {
@@ -151,18 +155,18 @@ pub(crate) async fn await_entry(shard: &Rc<Shard>, key: QueueKey, from: u64) {
     shard.run_on(shard.owner(key), wait).await;
 }
 
-/// Entries asked of a queue's owner at a time.
+/// The maximum number of entries per fetch from a queue's owner.
 const FETCH_ENTRIES: usize = 256;
 
-/// What a queue's owner says about it.
+/// A queue's offset bounds and a batch of its entries.
 pub struct Fetched {
     pub min: u64,
     pub max: u64,
-    /// From the asked offset on; none when it is not in `min..max`.
+    /// The entries starting at the requested offset. Empty if that offset is not in `min..max`.
     pub entries: Vec<Entry>,
 }
 
-/// The next entries of a queue, on its owner.
+/// Reads a batch of entries starting at `from`. Call on the queue's owner.
 pub async fn fetch(owner: Rc<Shard>, key: QueueKey, from: u64) -> Result<Fetched, StoreError> {
     owner.assert_owns(key);
     let Some(queue) = owner.queues.get(key) else {
@@ -179,8 +183,8 @@ pub async fn fetch(owner: Rc<Shard>, key: QueueKey, from: u64) -> Result<Fetched
     Ok(Fetched { min, max, entries })
 }
 
-/// When a message is due whose unit in the queue's extension is lost: its record tells, as the level does. 0, due at once, where that is gone
-/// too: it is stepped over then.
+/// Recomputes the delivery time of a delayed message whose consume queue extension unit is lost: its store time plus
+/// its level's delay. Returns 0 if the record is lost too, so that the entry is due at once and is skipped.
 async fn deliver_ms(owner: &Rc<Shard>, key: QueueKey, entry: &Entry) -> Result<i64, StoreError> {
     let Some(bytes) = owner.stored_record(entry.phy, entry.bytes).await? else { return Ok(0) };
     let Ok(Found::Record(record)) = record::parse(&bytes, false) else { return Ok(0) };

@@ -1,18 +1,20 @@
-//! Transactions. Half messages wait in the half topic until their producer commits or rolls back. Ended transactions are recorded in the op
-//! topic, and producers that report no outcome receive a check request. Runs on shard 0, which tracks the clients. Half messages are
-//! ordinary records in an ordinary queue. See known faults T01, T03, T04.
+//! Transactions. Half messages wait in the half topic until their producer commits or rolls back. Ended transactions
+//! are recorded in the op topic, and producers that report no outcome receive a check request. Runs on shard 0, which
+//! tracks the clients. Half messages are ordinary records in an ordinary queue.
 //!
-//! Every `transactionCheckInterval`, one pass scans the half queue from where the previous pass stopped. It skips ended half messages and
-//! stops at the first one that is too recent to check. It appends any other to the end of the queue with its check count incremented, and
-//! sends its producer a check request. One half message therefore never blocks the queue, and progress is a single offset.
+//! Every `transactionCheckInterval`, one pass scans the half queue from where the previous pass stopped. It skips ended
+//! half messages and stops at the first one that is too recent to check. It appends any other to the end of the queue
+//! with its check count incremented, and sends its producer a check request. One half message therefore never blocks
+//! the queue, and progress is a single offset.
 //!
 //! Differences from Apache's broker:
 //!
-//! - A copy records the original's offset in TRAN_PREPARED_QUEUE_OFFSET. Ending the transaction by an older offset therefore works, and
-//!   duplicate copies left by a crash count as one half message. Apache ends only the named copy and may commit the other.
-//! - A half message that is ended twice is not stored twice, unless the checks had passed it before a restart.
-//! - Waiting out a half message's immunity time does not use up a check (known fault T01).
-//! - Nor does a check for which no producer is connected.
+//! - A copy records the original's offset in `TRAN_PREPARED_QUEUE_OFFSET`. Ending the transaction by an older offset
+//!   therefore works, and duplicate copies left by a crash count as one half message. Apache ends only the named copy
+//!   and may commit the other.
+//! - A half message that is committed twice is not stored twice, unless the scan had moved past it before a restart.
+//! - Waiting out a half message's immunity time does not use up a check.
+//! - A check is also not counted while no producer is connected.
 pub(crate) mod carry;
 pub(crate) mod ending;
 pub mod halves;
@@ -53,32 +55,34 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 use uringmq_store::turn::Turn;
 
-/// What the tag of an op message is.
+/// The tag of every op message.
 const OP_TAG: &str = "d";
-/// Pause before op messages that could not be stored are tried again.
+/// The pause before a failed write of op messages is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Property of a copy: when the broker stored the first half message. The born time is by the client's clock.
+/// The property in which a copied half message keeps the original's store time. The born time is no substitute, because
+/// it comes from the client's clock.
 pub(crate) const FIRST_STORE_MS: &str = "TRAN_FIRST_STORE_MS";
-/// So many ended half messages are remembered behind one that stays in place for lack of a producer.
+/// The check scan may stay at a half message that has no connected producer, until this many ended half messages have
+/// accumulated after it.
 const SETTLED_BEHIND_MAX: usize = 65_536;
 
-/// State of the service, on shard 0.
+/// The state of the transaction service. Lives on shard 0.
 #[derive(Default)]
 pub struct HalfMessages {
     halves: RefCell<Halves>,
     passed: RefCell<Passed>,
-    /// Older offsets of the halves that a slave brought to another master.
+    /// The queue offsets of older copies of the half messages that an acting slave sent to another master.
     escaped: RefCell<hashbrown::HashSet<u64>>,
-    /// Enough ended halves for an op message.
+    /// Set when enough transactions have ended to fill an op message.
     full: Event,
-    /// Spreads checks over the producers of a group.
+    /// A round-robin counter that spreads check requests over a group's producers.
     turn: Cell<usize>,
-    /// Held by the task that moves through the half queue.
+    /// Serializes the tasks that advance through the half queue: the check scan and retention.
     passing: Turn,
     /// Retention may be deleting the log before this offset.
     carried_to: Cell<u64>,
-    /// Ends that no op message names are listed in the state log from this queue offset on.
+    /// Ended transactions that have no op message yet are listed in the state log, at or after this queue offset.
     lists_from: Cell<u64>,
     /// The topic of discarded half messages, once it is known to be on stable storage.
     saved_discard_topic: Cell<Option<TopicId>>,
@@ -91,7 +95,8 @@ impl Component for HalfMessages {
 }
 
 impl HalfMessages {
-    /// Claims a half to be ended. One that is [`Claim::Open`] must be ended or given back.
+    /// Reserves the half message at this queue offset for a commit or rollback. After [`Claim::Open`], the caller must
+    /// call `end` or `give_back`.
     pub fn claim(&self, offset: u64) -> Claim {
         self.halves.borrow_mut().claim(offset)
     }
@@ -100,26 +105,27 @@ impl HalfMessages {
         self.halves.borrow_mut().give_back(offset);
     }
 
-    /// Ends a claimed half. `op_bytes`: an op message of so much text is written at once.
+    /// Marks a claimed half message as ended. Triggers an immediate op message once the pending offsets exceed
+    /// `op_bytes` of text.
     pub fn end(&self, offset: u64, op_bytes: usize) {
         let mut halves = self.halves.borrow_mut();
         halves.end(offset);
-        // A lower bound of the text: two bytes each.
+        // Each offset takes at least two bytes: a digit and a comma.
         if halves.unwritten() * 2 > op_bytes {
             self.full.set();
         }
     }
 }
 
-/// Queue 0 of one of the service's topics, and its owner.
+/// Returns the half or op topic, with the owning shard and key of its queue 0.
 fn queue_of(shard: &Shard, topic: &str) -> Result<(Arc<Topic>, ShardId, QueueKey), StoreError> {
-    // The boot topics cannot be deleted, so this is a broker that stops.
+    // System topics created at startup cannot be deleted, so a missing one means that the broker is shutting down.
     let topic = shard.topic(topic).ok_or_else(stopping)?;
     let key = QueueKey { topic: topic.id, queue: 0 };
     Ok((topic, shard.owner(key), key))
 }
 
-/// The half that stands at the start of `bytes`.
+/// Parses the record at the start of `bytes`. Returns `None` unless it is a half message.
 pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
     match record::parse(bytes, false) {
         Ok(Found::Record(record)) if record.topic == names::TRANS_HALF_TOPIC => Some(record),
@@ -127,8 +133,8 @@ pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
     }
 }
 
-/// Learns what was ended and what was put back before this start, and notes ends from now on, until the shard's doors close. On shard 0
-/// of a master, once every shard has its queues and offsets and before any client is served.
+/// On a master, rebuilds the transaction state from the half and op queues, and starts the task that writes op
+/// messages. Call on shard 0, after every shard has loaded its queues and offsets, and before serving clients.
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     if shard.config().broker_id == 0 {
@@ -146,7 +152,8 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Has a master ask producers, until the shard's doors close. Once it knows which halves its slaves brought elsewhere.
+/// On a master, starts the periodic transaction checks. Call once it is known which half messages acting slaves sent to
+/// other masters.
 pub fn start_checks(shard: &Rc<Shard>) {
     shard.assert_shard_zero();
     if shard.config().broker_id == 0 {
@@ -158,12 +165,13 @@ pub fn start_checks(shard: &Rc<Shard>) {
     }
 }
 
-/// Whether a slave brought this half, or a newer copy of it, to another master, whose check then decides.
+/// Whether an acting slave sent this half message, or a newer copy of it, to another master. That master's check then
+/// decides the outcome.
 pub fn has_escaped(shard: &Shard, offset: u64) -> bool {
     escape::was_done(shard, &Item::Half(offset)) || shard.get::<HalfMessages>().escaped.borrow().contains(&offset)
 }
 
-/// Which halves are open, by the stored progress and by what both queues have behind it.
+/// Determines the open half messages by scanning the op and half queues from their saved offsets.
 async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
     let (half, op) = (queue_of(shard, names::TRANS_HALF_TOPIC)?.2, queue_of(shard, names::TRANS_OP_HALF_TOPIC)?.2);
     let half_at = system_queue::stored_progress(shard, half, names::TRANS_CONSUMER).await?;
@@ -184,7 +192,7 @@ async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
     Ok(found)
 }
 
-/// Offset and entry of each open half, but for those that the master would set aside.
+/// Calls `each` with the queue offset and entry of every open half message, except those that the master would discard.
 pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> Result<(), StoreError> {
     let (halves, policy) = (read_halves(shard).await?, Policy::of(shard));
     let walked = system_queue::each_record(
@@ -203,7 +211,7 @@ pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> 
     walked.await.map(drop)
 }
 
-/// The half offsets in the body of an op message: numbers with commas behind them. Anything else names none.
+/// Parses an op message's body, a comma-separated list of half queue offsets. Invalid items are ignored.
 fn named_in(body: &[u8]) -> Vec<u64> {
     let text = std::str::from_utf8(body).unwrap_or_default();
     text.split(',').filter_map(|number| number.trim().parse().ok()).collect()
@@ -217,7 +225,7 @@ fn number_of(record: &Record<'_>, name: &str) -> Option<u64> {
     message::property(record.properties, name).and_then(|text| text.parse().ok())
 }
 
-/// Writes op messages: when there is enough for one, else each `transactionOpBatchInterval`.
+/// Writes an op message whenever one is full, and otherwise every `transactionOpBatchInterval`.
 async fn write_ops(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
         let period = Duration::from_millis(shard.config.borrow().transaction_op_batch_ms.max(1));
@@ -229,7 +237,8 @@ async fn write_ops(shard: Rc<Shard>) {
     }
 }
 
-/// Notes in the op topic what was ended so far. Also the last thing before the writer stops, so that a clean stop forgets nothing.
+/// Writes op messages for all transactions ended so far. Also called just before the writer stops, so that ended
+/// transactions are not checked again after a clean restart.
 pub async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let (bytes, next_list) = (shard.config.borrow().transaction_op_bytes, Delivered::of(shard).next_list.get());
@@ -293,7 +302,7 @@ async fn check_periodically(shard: Rc<Shard>) {
     }
 }
 
-/// Commits how far the service is, for its group, on both queues.
+/// Commits the transaction service's consumer offsets on the half and op queues.
 async fn save_progress(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let (half, op) = {
         let mut halves = shard.get::<HalfMessages>().halves.borrow_mut();
@@ -302,7 +311,7 @@ async fn save_progress(shard: &Rc<Shard>) -> Result<(), StoreError> {
     for (topic, offset) in [(names::TRANS_HALF_TOPIC, half), (names::TRANS_OP_HALF_TOPIC, op)] {
         let (_, owner, key) = queue_of(shard, topic)?;
         let commit = shard.run_on(owner, move |owner| async move {
-            // A queue that nobody used has no progress.
+            // Do not create a consumer offset for an unused queue.
             if offset > 0 {
                 owner.offsets.commit(key, names::TRANS_CONSUMER, offset as i64);
             }
@@ -321,7 +330,7 @@ fn first_store_ms(half: &Record<'_>) -> i64 {
     of_copy.map_or(half.store_timestamp_ms, |ms| ms as i64)
 }
 
-/// Looks at every half from where the last pass ended, up to what there was when this one began.
+/// Runs one check pass over the half queue, from where the last pass stopped to the queue's end as of this call.
 async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let (_, owner, key) = queue_of(shard, names::TRANS_HALF_TOPIC)?;
     let began_ms = shard.now_ms();
@@ -354,8 +363,8 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
     }
 }
 
-/// Whether a pass would only copy half messages for which no producer is connected. Those can wait for days, so they
-/// stay in place until a half message behind them needs the pass.
+/// Whether a pass would do nothing but copy half messages that have no connected producer. These can wait for days, so
+/// they are left in place until a later half message needs processing.
 async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, StoreError> {
     let (halves, policy) = (&shard.get::<HalfMessages>().halves, Policy::of(shard));
     let (mut at, mut settled) = (halves.borrow().next(), 0);
@@ -387,7 +396,7 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
     Ok(at > first)
 }
 
-/// Looks at one half; whether the pass goes on behind it.
+/// Skips, checks, requeues or discards one half message. Returns whether the pass may move past it.
 async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> Result<bool, StoreError> {
     let service = shard.get::<HalfMessages>();
     let state = || service.halves.borrow().state(offset);
@@ -395,7 +404,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         _ if entry.is_hole() => return Ok(true),
         State::Settled => return Ok(true),
         State::Claimed => return Ok(false),
-        // Another master asks for it.
+        // An acting slave sent the message to another master, which checks it.
         State::Open if escape::was_done(shard, &Item::Half(offset)) => return Ok(true),
         State::Open => {}
     }
@@ -408,7 +417,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         return Ok(false);
     }
     match need_of(&half, shard.now_ms(), &Policy::of(shard)) {
-        // While it was read.
+        // The transaction may have been ended or claimed while the record was read.
         _ if state() == State::Settled => {}
         _ if state() == State::Claimed => return Ok(false),
         _ if append::is_orphan(shard, &half) => {}
@@ -423,11 +432,12 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         Need::Time | Need::Check => drop(put_back(shard, &half, 0).await?),
         Need::Discard(why) => discard(shard, &half, why).await?,
     }
-    // An end that came meanwhile still counts, and what is claimed is not passed.
+    // A commit or rollback may have started meanwhile, and the pass must not move past a claimed message.
     Ok(state() != State::Claimed)
 }
 
-/// Stores a half again at the end of its queue, its checks raised by `more`. Discards one that cannot go on.
+/// Appends a copy of a half message to the half queue, with its check count increased by `more`. Returns the copy's
+/// receipt and properties, or `None` if the message had to be discarded.
 async fn put_back(shard: &Rc<Shard>, half: &Record<'_>, more: u64) -> Result<Option<(Receipt, String)>, StoreError> {
     let first = first_offset(half);
     let checks = number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) + more;
@@ -443,7 +453,8 @@ async fn put_back(shard: &Rc<Shard>, half: &Record<'_>, more: u64) -> Result<Opt
     Ok(Some((receipt, properties)))
 }
 
-/// A half's properties with so many checks, and without what holds for one copy alone.
+/// Returns a half message's properties with the check count set to `checks`, and without the properties that are
+/// specific to one copy.
 fn with_checks(properties: &str, checks: u64) -> String {
     let replaced = [prop::TRANSACTION_CHECK_TIMES, prop::TRAN_PREPARED_QUEUE_OFFSET, FIRST_STORE_MS, prop::CRC32];
     let mut text = message::without(properties, &replaced);
@@ -459,7 +470,7 @@ async fn store_half(shard: &Rc<Shard>, half: &Record<'_>, properties: &str) -> R
     append::store(shard, copy).await
 }
 
-/// A half's copy, which is no half by its flags: only its topic says so.
+/// Builds a copy of a half message with its transaction flags cleared. Only its topic marks a copy as a half message.
 fn copy_of<'a>(half: &Record<'a>, topic: &'a Arc<Topic>, queue: u32, properties: &'a str) -> NewMessage<'a> {
     let sys_flag = half.sys_flag & !sys_flag::TRANSACTION_MASK;
     NewMessage { sys_flag, ..NewMessage::copy_of(half, topic, queue, properties) }
@@ -473,7 +484,7 @@ async fn discard_topic(shard: &Rc<Shard>) -> Result<Arc<Topic>, BrokerError> {
     }
 }
 
-/// Stores a half where operators find it and [`resume`] takes it from.
+/// Moves a half message to `TRANS_CHECK_MAX_TIME_TOPIC`, where operators can inspect it and [`resume`] its checks.
 async fn discard(shard: &Rc<Shard>, half: &Record<'_>, why: &str) -> Result<(), StoreError> {
     let (offset, phy) = (half.queue_offset, half.phy_offset);
     warn!(offset, phy, properties = half.properties, why, "discarding half message");
@@ -491,12 +502,12 @@ async fn discard(shard: &Rc<Shard>, half: &Record<'_>, why: &str) -> Result<(), 
     Ok(())
 }
 
-/// Puts a half that was set aside back into its queue, as one that was never checked.
+/// Puts a discarded half message back into the half queue, with its check count reset.
 pub async fn resume(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), StoreError> {
     store_half(shard, half, &with_checks(half.properties, 0)).await.map(drop)
 }
 
-/// Logged once at a stop.
+/// Logs the totals of checks and discards. Called once at shutdown.
 pub fn log_totals(shard: &Shard) {
     let service = shard.get::<HalfMessages>();
     if service.checks.get() + service.discarded.get() > 0 {

@@ -13,17 +13,19 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::derived::{self, Synced};
 
-/// A checkpoint is due after so much was dispatched (or a segment, if that is less), or so long after the last one. Each writes most pages of
-/// the index's slots; a start reads the log from it on, which is a matter of a quarter of a second.
+/// A checkpoint is due after this many dispatched bytes (or one segment, if that is less), or after `CHECKPOINT_MS`.
+/// Checkpoints are spaced out because each rewrites most pages of the index's hash slots. Replaying this much log at
+/// startup takes about 0.25 s.
 const CHECKPOINT_BYTES: u64 = 256 * 1024 * 1024;
 
-/// But not before so much for each queue that it would have to write: a file written and synced costs as much as a dozen sends.
+/// The size trigger also requires this many bytes per dirty queue, because writing and syncing one queue file costs as
+/// much as a dozen sends.
 const CHECKPOINT_BYTES_A_QUEUE: u64 = 64 * 1024;
 
 const CHECKPOINT_MS: i64 = 10_000;
 
-/// Makes durable all that this shard derives from the log, and says up to where that reaches; with what the index's `prepare` gave on the
-/// shard that has it.
+/// Syncs this shard's consume queues, and returns the log position that they cover. On the shard that has the key
+/// index, also returns the result of the index's `prepare`.
 async fn sync_derived(shard: Rc<Shard>) -> Result<(Synced, Option<i64>), StoreError> {
     let (last, last_ms) = shard.dispatch.last();
     let queues = shard.queues.all();
@@ -37,7 +39,7 @@ async fn sync_derived(shard: Rc<Shard>) -> Result<(Synced, Option<i64>), StoreEr
     Ok((Synced { last, last_ms }, index_ms))
 }
 
-/// Shard 0: a checkpoint whenever enough happened.
+/// Writes a checkpoint whenever enough data or time has accumulated, and trims queues after retention. Runs on shard 0.
 pub async fn checkpoint_periodically(shard: Rc<Shard>) {
     let mut done = (shard.dispatch.at(), shard.now_ms());
     let mut trimmed = shard.marks.min();
@@ -72,7 +74,7 @@ async fn flush_index(shard: Rc<Shard>) {
 
 /// Whether a checkpoint is due for a log that has grown by `grown` bytes since the last one.
 async fn checkpoint_pays(shard: &Rc<Shard>, grown: u64) -> bool {
-    // One shard is a sample of all that own queues.
+    // Estimate the number of dirty queues by sampling one shard.
     let serving = placement::serving(shard.shards);
     let count = |sample: Rc<Shard>| async move { sample.queues.all().iter().filter(|queue| queue.cq.dirty()).count() };
     let queues = async { (shard.run_on(serving.start, count).await.unwrap_or(0) * serving.len()) as u64 };
@@ -80,7 +82,8 @@ async fn checkpoint_pays(shard: &Rc<Shard>, grown: u64) -> bool {
         || (grown >= CHECKPOINT_BYTES && grown >= queues.await * CHECKPOINT_BYTES_A_QUEUE)
 }
 
-/// Claims what all shards have synced, and never more than the log itself has. On shard 0; one at a time.
+/// Writes a checkpoint that covers what all shards have synced, and never more than the durable part of the commit log.
+/// Call on shard 0. Concurrent calls are serialized.
 pub async fn write_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
     assert_eq!(shard.id, 0, "shard 0 owns the checkpoint");
     let _turn = shard.checkpoint_turn.take().await;
@@ -104,7 +107,7 @@ async fn write_next_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
         index_ms = index_ms.or(prepared);
     }
     if all.len() < shard.shards as usize {
-        return Ok(()); // one is gone already, and its queues may be behind
+        return Ok(()); // a shard has already stopped, and its queues may not be synced
     }
     let synced_log = shard.run_on(shard.writer_shard, |s| async move { super::sync(&s).await }).await;
     let Some(durable) = synced_log else { return Ok(()) };

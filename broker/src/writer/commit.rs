@@ -1,4 +1,5 @@
-//! The steps of a batch that survives a kill: it goes to the slaves, becomes visible to consumers, and is acknowledged.
+//! Completes a batch once it would survive a crash of the process: passes it to replication, makes it visible to
+//! consumers, and acknowledges it.
 use super::marks;
 use super::{Waiting, Writer, tell_all};
 use crate::shard::Shard;
@@ -9,23 +10,24 @@ use std::time::Instant;
 use uringmq_store::commit_log::Written;
 use uringmq_store::io::glommio::OpKind;
 
-/// Written, and waiting for the sync or for the SyncStateSet.
+/// A batch that is written, but still waits for a sync or for the SyncStateSet.
 pub(super) struct Unsynced {
     pub(super) waiting: Waiting,
     pub(super) written: Written,
     pub(super) since: Instant,
-    /// What was told to slaves already.
+    /// The batch's announcement, if it was already built for replication.
     committed: Option<Committed>,
 }
 
-/// All steps at once, for ASYNC_FLUSH.
+/// Publishes and acknowledges a written batch without waiting for a sync, for `ASYNC_FLUSH`.
 pub(super) fn announce(shard: &Shard, mut waiting: Waiting, written: Written) {
     if shard.config.borrow().confirms() {
         return Unsynced::begin(shard, waiting, written).commit(shard, OpKind::Acked);
     }
     let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(written.to);
-    // Marks and hints go before the acknowledgements: the client may ask for its message at once, on any shard. A pull needs the
-    // hint's queue entry, and a record in the ring can only be found by its hint.
+    // Advance the watermarks and announce the batch before acknowledging, because the client may read its message
+    // immediately, on any shard. A pull needs the announcement's queue entry, and a record that is only in the
+    // shared-memory ring can be found only through the announcement.
     marks::advance_written(&shard.marks, written.to);
     marks::advance_readable(&shard.marks, written.to);
     tell_all(shard, waiting.committed(shard, written.from, written.to));
@@ -36,7 +38,8 @@ pub(super) fn announce(shard: &Shard, mut waiting: Waiting, written: Written) {
 }
 
 impl Unsynced {
-    /// Who waits for nothing is told at once; the others when disk and slaves have it, which both begin now.
+    /// Acknowledges the `WAIT=false` messages of a written batch, and passes the batch to replication, which runs in
+    /// parallel with the sync. `commit` handles the other messages.
     pub(super) fn begin(shard: &Shard, mut waiting: Waiting, written: Written) -> Self {
         let (marks, since) = (&shard.marks, Instant::now());
         marks::advance_written(marks, written.to);
@@ -50,7 +53,8 @@ impl Unsynced {
         Unsynced { waiting, written, since, committed }
     }
 
-    /// What the disk has as is asked of it: shown to consumers and answered, or held for the SyncStateSet where that confirms it.
+    /// Call once the batch is as durable as the flush mode requires. Makes it readable and acknowledges it, or holds it
+    /// until the required replicas have it.
     pub(super) fn commit(self, shard: &Shard, kind: OpKind) {
         let Unsynced { mut waiting, written: Written { from, to, .. }, committed, .. } = self;
         let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));

@@ -1,4 +1,5 @@
-//! Keeps the messages of compaction topics beyond the commit log. Each shard loads, fills and compacts the files of its own queues.
+//! Keeps the messages of compaction topics after their commit log segments are deleted. Each shard loads, fills and
+//! compacts the files of its own queues.
 use crate::base::error::stopping;
 use crate::metadata::attributes;
 use crate::shard::Shard;
@@ -13,12 +14,14 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::{Entry, Form};
 use uringmq_store::derived::compaction::{self, Draft};
 
-/// Entries that are copied without a pause for other work.
+/// The number of entries copied between two yields.
 const STEP_ENTRIES: usize = 64;
-/// A tombstone stays so much longer than the log, for a consumer that has just read an older message of its key.
+/// A tombstone is kept this much longer than `fileReservedTime`, so that a consumer that has just read an older message
+/// of its key still sees it.
 const TOMBSTONE_HOURS: i64 = 24;
 
-/// At the start, once the shards have their queues and before the writer learns where these go on.
+/// Loads the compacted files, and imports the Apache broker's compaction logs. Call at startup, after the shards have
+/// loaded their queues and before the writer receives the queues' next offsets.
 pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let root = shard.config().store_root.clone();
     let key_of =
@@ -45,7 +48,7 @@ async fn load_own(shard: Rc<Shard>, key: QueueKey) -> Result<(), StoreError> {
     let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
     let kept = shard.queues.kept_of(&queue);
     kept.load().await?;
-    // A queue without files of its own goes on behind the kept messages.
+    // If the consume queue has no files, its offsets continue after the compacted messages.
     queue.cq.begin_at(QueueOffset(kept.end()));
     if kept.end() > queue.cq.max().0 {
         set_aside(kept).await?;
@@ -71,20 +74,22 @@ async fn import(shard: &Shard, key: QueueKey, root: &Path) -> Result<(), StoreEr
     Ok(())
 }
 
-/// A slave may have made the queue before it had the topic's configuration.
+/// Whether the queue belongs to a compaction topic. Also consults the current topic table, because a slave may have
+/// created the queue before it received the topic's configuration.
 fn compacts(shard: &Shard, queue: &Queue) -> bool {
     queue.compacted().is_some()
         || shard.topics.borrow().by_id(queue.key.topic).is_some_and(|topic| attributes::is_compaction(&topic.config))
 }
 
-/// Copies the messages that stand below `below` in the log, all of which are dispatched. When this succeeds, the copies are durable.
+/// Copies the compaction topics' messages before the log offset `below` into their compacted files, and syncs the
+/// copies. All records before `below` must be dispatched.
 pub(super) async fn keep_below(shard: &Rc<Shard>, below: PhyOffset) -> Result<(), StoreError> {
     let kept = shard.run_on_all(move |owner| async move {
         for queue in owner.queues.all() {
             if compacts(&owner, &queue) {
                 let kept = owner.queues.kept_of(&queue);
                 let copied = copy(&owner, &queue, kept, below).await;
-                owner.queues.compaction_due.set(); // after an error too: a pass may make room
+                owner.queues.compaction_due.set(); // even after an error: compaction may free disk space
                 if !kept.is_destroyed() {
                     copied?;
                 }
@@ -133,7 +138,7 @@ async fn copy(shard: &Rc<Shard>, queue: &Queue, kept: &Kept, below: PhyOffset) -
     }
 }
 
-/// A shard's task: compacts its queues, one at a time, after messages were added to them.
+/// Runs on each shard, and compacts its queues one at a time after their compacted files have grown.
 pub(crate) async fn compact(shard: Rc<Shard>) {
     loop {
         shard.queues.compaction_due.wait().await;

@@ -1,5 +1,6 @@
-//! Appends replicated data to a slave's commit log. The master's bytes are written unchanged, with the same direct writes that a master
-//! uses, and the shards are notified as for any batch. [`crate::replication::slave`] passes in one chunk of whole records at a time.
+//! Appends replicated data to a slave's commit log. The master's bytes are written unchanged, with the same direct
+//! writes that a master uses, and the shards are notified as for any batch. [`crate::replication::slave`] passes in one
+//! chunk of whole records at a time.
 use super::marks;
 use crate::Log;
 use crate::config::FlushDiskType;
@@ -20,7 +21,7 @@ use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
 pub struct Copier {
-    /// Missing while a piece is being written, and once it is closed.
+    /// Holds `None` while a chunk is being written, and after the copier is closed.
     log: SharedLog,
     turn: Turn,
 }
@@ -30,18 +31,18 @@ impl Copier {
         Copier { log: Rc::new(RefCell::new(Some(log))), turn: Turn::default() }
     }
 
-    /// Where the log ends, once no piece is being written.
+    /// Waits for any append in progress, then returns the log's end offset. Returns `None` if the copier is closed.
     pub async fn end(&self) -> Option<PhyOffset> {
         let _turn = self.turn.take().await;
         self.log.borrow().as_ref().map(|log| log.written() + log.unwritten())
     }
 
-    /// From now on, pieces are confirmed from the log's ring.
+    /// Enables write-behind: a chunk is confirmed to the master as soon as it is in the shared-memory ring.
     pub(crate) fn use_ring(&self, shard: &Rc<Shard>) {
         WriteBehind::start(shard, self.log.clone());
     }
 
-    /// As `close`, and empties the ring.
+    /// Like `close`, but first writes out and removes the shared-memory ring.
     pub(super) async fn finish(&self, shard: &Rc<Shard>) {
         let _turn = self.turn.take().await;
         if let Some(behind) = shard.get::<Writer>().behind.get() {
@@ -50,14 +51,17 @@ impl Copier {
         self.log.take();
     }
 
-    /// No piece is taken any more.
+    /// Waits for any append in progress, and makes all later appends fail.
     pub async fn close(&self) {
         let _turn = self.turn.take().await;
         self.log.take();
     }
 
-    /// Appends a piece; gives the end of this log, which is then written or in the ring (SYNC_FLUSH: durable). An empty log begins at the first piece,
-    /// wherever that is. Errors: `OutOfRange` when the piece does not stand at this log's end; those of a write, and nothing of it counts.
+    /// Appends a replicated chunk, and returns the log's new end offset. The data is then written or in the
+    /// shared-memory ring, and durable under `SYNC_FLUSH`. An empty log starts at the offset of its first chunk.
+    ///
+    /// Fails with `OutOfRange` if the chunk does not start at the log's end. After a write error, no part of the chunk
+    /// counts as appended.
     async fn append(&self, shard: &Rc<Shard>, piece: Piece) -> Result<PhyOffset, StoreError> {
         assert!(shard.follows(), "only a slave copies another log");
         let _turn = self.turn.take().await;
@@ -77,7 +81,8 @@ impl Copier {
         Ok(to)
     }
 
-    /// The new end of the log; `None` without a ring, or if the piece has to be written past it.
+    /// Copies a chunk into the shared-memory ring, and returns the log's new end offset. Returns `None` if there is no
+    /// ring, or if the chunk must bypass it.
     async fn keep_in_ring(&self, shard: &Shard, piece: &Piece) -> Result<Option<PhyOffset>, StoreError> {
         let Some(behind) = shard.get::<Writer>().behind.get() else { return Ok(None) };
         if !behind.await_room(shard, piece.bytes.len()).await? {
@@ -105,7 +110,8 @@ async fn write(shard: &Rc<Shard>, log: &mut Log, piece: &Piece) -> Result<PhyOff
     Ok(to)
 }
 
-/// Shows a piece that survives a kill to the shards.
+/// Publishes an appended chunk to the shards, after syncing it under `SYNC_FLUSH`. If it needs the master's
+/// confirmation, it is held until then.
 async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), StoreError> {
     let (marks, writer) = (&shard.marks, shard.get::<Writer>());
     let Piece { at: from, bytes, entries, hashes } = piece;
@@ -126,14 +132,16 @@ async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), 
     Ok(())
 }
 
-/// Hands a piece over to the copier, from any shard; the answer comes when it is appended, also when nobody waits for it any more.
+/// Sends a chunk to the writer shard, from any shard. The returned channel yields the result. The append completes even
+/// if the receiver is dropped.
 pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffset, StoreError>> {
     let (done, answer) = flume::bounded(1);
     let job = move |shard: Rc<Shard>| {
         glommio::spawn_local(async move {
             let copier = shard.try_get::<Writer>().and_then(|writer| writer.copier.as_ref());
             let copier = copier.expect("pieces go to a slave's writer");
-            let _ = done.send(copier.append(&shard, piece).await); // the connection is gone already
+            // Sending fails only if the replication connection has already closed.
+            let _ = done.send(copier.append(&shard, piece).await);
         })
         .detach();
     };
@@ -141,11 +149,12 @@ pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffs
     answer
 }
 
-/// Checked records, and blanks with all their filler, that stand at `at` in the master's log.
+/// A chunk of the master's commit log that starts at the offset `at`. It holds validated whole records, and
+/// end-of-segment blanks with all their padding.
 pub struct Piece {
     pub at: PhyOffset,
     pub bytes: Vec<u8>,
     pub entries: Vec<Entry>,
-    /// Of the entries' index keys.
+    /// The hashes of the entries' index keys.
     pub hashes: Vec<u32>,
 }

@@ -1,6 +1,6 @@
-//! Holds acknowledgements that wait for slaves (`SYNC_MASTER` with `inSyncReplicas` above 1). They are released in log order when the
-//! replicated offset passes their batch or `slaveTimeout` expires. The messages are stored in either case. The writer continues in the
-//! meantime; the shards' limit on in-flight appends bounds the number held here.
+//! Holds acknowledgements that wait for slaves (`SYNC_MASTER` with `inSyncReplicas` above 1). They are released in log
+//! order when the replicated offset passes their batch or `slaveTimeout` expires. The messages are stored in either
+//! case. The writer continues in the meantime; the shards' limit on in-flight appends bounds the number held here.
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::appends::{Appended, Receipt, Refusal};
@@ -17,15 +17,16 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_base::wake::Event;
 
-/// The first deadline may move forward while it is waited for.
+/// The longest sleep of the timeout task. The first deadline can become earlier meanwhile, if `slaveTimeout` is
+/// lowered.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// By asking shard: token and outcome.
+/// The `(token, result)` pairs of appends, indexed by the requesting shard.
 pub type Acks = Vec<Vec<(u32, Result<Receipt, Refusal>)>>;
 
-/// Those of one batch.
+/// The held acknowledgements of one write batch.
 struct Batch {
-    /// Where it ends in the log.
+    /// The commit log offset at which the batch ends.
     end: u64,
     since: Instant,
     until: Instant,
@@ -39,17 +40,19 @@ pub struct HeldAcks {
 }
 
 impl HeldAcks {
-    /// Holds what a batch that ends at `end` has to answer, for `patience` at most.
+    /// Holds `acks` until the log is replicated up to the offset `end`, or at most for `patience`.
     pub fn hold(&self, end: u64, acks: Acks, patience: Duration) {
         let (mut batches, since) = (self.batches.borrow_mut(), Instant::now());
         let until = since + patience;
-        // They leave in order, so a lowered slaveTimeout also holds for those that wait already.
+        // Batches are released in order, so a lowered `slaveTimeout` must also apply to batches that are already
+        // waiting.
         batches.iter_mut().rev().take_while(|batch| batch.until > until).for_each(|batch| batch.until = until);
         batches.push_back(Batch { end, since, until, acks });
         self.filled.set();
     }
 
-    /// Everything up to the replicated mark, and with it what waited too long by `now`. How many of the latter there were.
+    /// Takes the acknowledgements that the replicated offset `mark` covers, or that have timed out by `now`. Also
+    /// returns how many timed out.
     fn take_due(&self, mark: u64, now: Instant, shards: usize) -> (Acks, usize) {
         let (mut due, mut late): (Acks, _) = (vec![Vec::new(); shards], 0);
         let mut batches = self.batches.borrow_mut();
@@ -66,12 +69,12 @@ impl HeldAcks {
         (due, late)
     }
 
-    /// Sends what is due. On the writer's shard.
+    /// Sends the acknowledgements that are replicated or have timed out. Call on the writer shard.
     pub fn release(&self, shard: &Shard) {
         self.send_due(shard, shard.marks.replicated.load(Ordering::Acquire), Instant::now());
     }
 
-    /// Sends everything, replicated or not: the broker stops.
+    /// Sends all held acknowledgements at shutdown. Unreplicated ones are reported as timed out.
     pub fn give_up(&self, shard: &Shard) {
         let last = self.batches.borrow().back().map(|batch| batch.until);
         if let Some(last) = last {
@@ -96,7 +99,7 @@ impl HeldAcks {
     }
 }
 
-/// One message to each shard that asked.
+/// Sends acknowledgements to the requesting shards, in one message per shard.
 pub fn send(shard: &Shard, acks: Acks) {
     let sent = Instant::now();
     for (to, acks) in acks.into_iter().enumerate().filter(|(_, a)| !a.is_empty()) {
@@ -104,7 +107,7 @@ pub fn send(shard: &Shard, acks: Acks) {
     }
 }
 
-/// Lets go of what waited too long; a task of the writer's shard.
+/// Releases held acknowledgements when their `slaveTimeout` expires. Runs on the writer shard.
 pub async fn expire(shard: Rc<Shard>) {
     let held = &shard.get::<Writer>().held;
     while !shard.gate.is_closed() {

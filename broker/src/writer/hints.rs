@@ -1,4 +1,5 @@
-//! Tells every shard of each batch, and wakes only those that have work in it. The others find their hints when they next run.
+//! Announces each written batch to every shard. An announcement, called a hint, holds the batch's queue entries and
+//! record buffers. Only shards with work in the batch are woken; the others process their hints when they next run.
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
 use crate::shard::mesh::{Msg, QUIET_HINTS_MAX};
@@ -6,12 +7,14 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Hints to a shard that is behind are dropped above this; its cursor reads the log instead.
+/// A shard with this many unprocessed messages is sent no further batch announcements. It catches up by reading the
+/// commit log.
 const BACKLOG_MAX: usize = 64;
-/// Waiting hints keep the buffers of their records alive, so a shard is woken for so many bytes.
+/// An idle shard is woken once its unprocessed announcements cover this many bytes, because they keep their record
+/// buffers allocated.
 const QUIET_BYTES_MAX: u64 = 4 << 20;
 
-/// What a shard was sent since it was last woken.
+/// The announcements sent to a shard since it was last woken.
 #[derive(Clone, Copy, Default)]
 struct Unseen {
     hints: usize,
@@ -22,7 +25,7 @@ struct Unseen {
 #[derive(Default)]
 pub(super) struct Hints {
     shards: RefCell<Vec<Unseen>>,
-    /// Where the last hint ended.
+    /// The commit log offset at which the last announced batch ended.
     told_to: Cell<u64>,
 }
 
@@ -40,7 +43,7 @@ impl Hints {
         }
         let mut shards = self.shards.borrow_mut();
         shards.resize(shard.shards.into(), Unseen::default());
-        // After a gap, every shard has to read the log.
+        // After a gap in the announcements, wake every shard, because each must read the missing range from the log.
         let follows = self.told_to.replace(hint.to.0) == hint.from.0;
         for (owner, unseen) in (0..).zip(shards.iter_mut()) {
             (unseen.hints, unseen.bytes) = (unseen.hints + 1, unseen.bytes + hint.to.0 - hint.from.0);
@@ -49,7 +52,8 @@ impl Hints {
         }
         shards[usize::from(shard.ha_shard)].has_work |= shard.marks.slaves.load(Ordering::Relaxed) > 0;
         shards[usize::from(shard.id)].has_work = true;
-        // Quiet hints first: a woken shard may at once ask a sleeping one to send these records.
+        // Deliver to the sleeping shards first: a woken shard may immediately ask one of them to send these records to
+        // a consumer.
         for (to, _) in (0..).zip(shards.iter()).filter(|(_, unseen)| !unseen.has_work) {
             shard.mesh.push_quiet(to, hint.clone());
         }

@@ -1,5 +1,5 @@
-//! Advances the log's watermarks, and asserts their order. A violation means that consumers could read, or producers
-//! could be promised, what the log does not hold, so it ends the process.
+//! Advances the commit log's watermarks, and asserts their order. A violation ends the process, because the broker
+//! could otherwise serve or acknowledge data that the log does not hold.
 use crate::shard::Marks;
 use std::sync::atomic::{AtomicU64, Ordering};
 use uringmq_proto::types::PhyOffset;

@@ -1,5 +1,6 @@
-//! `asyncFlushAck=MEMORY`: records are acknowledged once the [ring](uringmq_store::commit_log::ring) has them, and [`WriteBehind`] writes them in
-//! large pieces. A group that the ring cannot take, because it starts a segment or is too large, waits for its own write.
+//! The writer for `asyncFlushAck=MEMORY`. Records are acknowledged once they are in the shared-memory
+//! [ring](uringmq_store::commit_log::ring), and [`WriteBehind`] writes them to disk in large chunks. An append group
+//! that starts a segment or is too large bypasses the ring, and is acknowledged after its own disk write.
 use super::commit::announce;
 use super::{Waiting, Writer, await_checkpoint, refused_now, sync};
 use crate::Log;
@@ -17,22 +18,23 @@ use uringmq_base::wake::Progress;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Written;
 
-/// A write starts when so much waits for it, or when its oldest record has waited for [`LINGER`].
+/// A disk write starts when this many bytes are pending, or when the oldest pending record has waited for [`LINGER`].
 const PIECE_BYTES: u64 = 384 * 1024;
 const LINGER: Duration = Duration::from_millis(2);
 
-/// The log of a master or a slave. It is missing during an ordinary write, and once it is closed.
+/// The commit log, shared with the write-behind task. Holds `None` during a write that bypasses the ring, and after the
+/// log is closed.
 pub(super) type SharedLog = Rc<RefCell<Option<Log>>>;
 
-/// Writes what only the ring has.
+/// Writes records from the shared-memory ring to the commit log files in the background.
 pub(super) struct WriteBehind {
     log: SharedLog,
-    /// When the oldest record was kept that is in no write yet.
+    /// The arrival time of the oldest record that no disk write covers yet.
     since: Cell<Option<Instant>>,
-    /// Somebody waits for the next write.
+    /// A task is waiting for the next write, which should therefore start without lingering.
     awaited: Cell<bool>,
     bell: Event,
-    /// Counts the writes that have ended.
+    /// Counts completed writes, including failed ones.
     writes: Progress,
 }
 
@@ -55,7 +57,7 @@ impl WriteBehind {
         self.log.borrow().as_ref().map_or(0, Log::unwritten)
     }
 
-    /// Puts what was placed in `log` into the ring, and has it written soon.
+    /// Copies the records buffered in `log` into the ring, and schedules their disk write.
     pub(super) fn keep(&self, log: &mut Log) -> Option<Written> {
         let kept = log.keep_in_ring()?;
         let is_first = self.since.get().is_none();
@@ -115,7 +117,7 @@ impl WriteBehind {
         Ok(())
     }
 
-    /// Waits for the end of one write. Something must be unwritten.
+    /// Triggers a write, and waits until one completes. Call only while the ring has unwritten data.
     async fn await_write(&self, shard: &Shard) -> Result<(), StoreError> {
         if shard.on_disk.failed.load(Ordering::Acquire) {
             let (op, at) = shard.get::<Writer>().keeper.poisoned().expect("a failed write of the ring stops the log");
@@ -127,7 +129,7 @@ impl WriteBehind {
         Ok(())
     }
 
-    /// Waits until everything that the ring has now is written.
+    /// Waits until all data that is currently in the ring is written to the log files.
     pub(super) async fn drain(&self, shard: &Shard) -> Result<(), StoreError> {
         let on_disk = || shard.on_disk.to.load(Ordering::Acquire);
         let end = on_disk() + self.unwritten();
@@ -137,7 +139,7 @@ impl WriteBehind {
         Ok(())
     }
 
-    /// Waits until the ring takes `bytes` (true), or is empty and still does not (false).
+    /// Waits until the ring has space for `bytes`. Returns false if even the empty ring cannot accept them.
     pub(super) async fn await_room(&self, shard: &Shard, bytes: usize) -> Result<bool, StoreError> {
         while !self.with_log(|log| log.ring_takes(bytes)) {
             if self.unwritten() == 0 {
@@ -161,7 +163,8 @@ impl WriteBehind {
     }
 }
 
-/// The loop of a master's writer; ends when it is stopped and all is answered.
+/// The writer loop of a master with `asyncFlushAck=MEMORY`. Returns after a stop request, once every append has its
+/// result.
 pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
     let writer = shard.get::<Writer>();
     let behind = WriteBehind::start(&shard, Rc::new(RefCell::new(Some(log))));
@@ -169,7 +172,7 @@ pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
         behind.with_log(|log| acknowledge_arrived(&shard, behind, log));
         let left = writer.inbox.borrow().front().map(|group| group.bytes.len());
         match left {
-            // After a failed write, the log itself refuses the group.
+            // A failed ring write also takes this path, where the log rejects the group.
             Some(bytes) if !behind.await_room(&shard, bytes).await.unwrap_or(false) => {
                 write_alone(&shard, behind).await
             }
@@ -183,7 +186,7 @@ pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
     writer.stopped.set();
 }
 
-/// Takes groups from the inbox as long as the ring has room for them.
+/// Moves append groups from the inbox into the ring while they fit, and acknowledges them.
 fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
     let writer = shard.get::<Writer>();
     for (key, next) in writer.next.take() {
@@ -203,7 +206,7 @@ fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
     }
 }
 
-/// Writes the first group of the inbox past the ring, which has nothing unwritten or has failed.
+/// Writes the inbox's first group directly to disk, bypassing the ring. The ring must be drained or have failed.
 async fn write_alone(shard: &Rc<Shard>, behind: &WriteBehind) {
     let writer = shard.get::<Writer>();
     await_checkpoint(shard, writer).await;

@@ -1,5 +1,6 @@
-//! The writer role: it takes records from its inbox, batches them, writes them and acknowledges them. There is one writer, and it owns
-//! the tail of the commit log. Its loop is in [`pipeline`], and for `asyncFlushAck=MEMORY` in [`memory`].
+//! The writer role: it takes records from its inbox, batches them, writes them and acknowledges them. There is one
+//! writer, and it owns the tail of the commit log. Its loop is in [`pipeline`], and for `asyncFlushAck=MEMORY` in
+//! [`memory`].
 pub mod checkpoint;
 mod commit;
 pub(crate) mod compaction;
@@ -46,48 +47,48 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 use uringmq_store::io::glommio::{OpKind, OpLog};
 
-/// The checkpoint stays at most so many segments behind the end: Apache's broker, looking for the segment to recover from, walks back
-/// 10 and then starts where it is, with holes in the queues before.
+/// The maximum number of segments by which the checkpoint may lag behind the log's end. The Apache broker's recovery
+/// searches back only 10 segments and then starts there, which would leave gaps in the consume queues.
 const UNCOVERED_SEGMENTS_MAX: u64 = 5;
-/// Longest wait for it before a batch.
+/// The longest time that a batch waits for a lagging checkpoint.
 const UNCOVERED_HOLD: Duration = Duration::from_secs(1);
 
-/// The keeper's task is woken each time the log has grown by so much.
+/// The task that prepares segments is woken each time the log grows by this many bytes.
 const KEEPER_STEP_BYTES: u64 = 64 * 1024;
 
-/// The writer's inbox, on its shard.
+/// The writer's inbox, and the state that it shares with other tasks on the writer shard.
 pub struct Writer {
     inbox: RefCell<VecDeque<Box<AppendGroup>>>,
     ready: Event,
-    /// Where queues go on, as recovery found them; taken by `run` before the first batch.
+    /// The next offset of each queue, as found by recovery. The writer loop applies them before its first batch.
     next: RefCell<Vec<(QueueKey, QueueOffset)>>,
     stopping: Cell<bool>,
     stopped: Event,
     pub keeper: Keeper,
-    /// Wakes the keeper's task.
+    /// Wakes the task that prepares the next segment and the space ahead of the log's tail.
     pub tail_moved: Event,
-    /// `flushBytesCommitLog` are written and not synced.
+    /// Wakes the periodic sync once `flushBytesCommitLog` bytes are unsynced.
     sync_due: Event,
-    /// A checkpoint was tried; and whether the last one failed.
+    /// Set after each attempt to write a checkpoint. `checkpoint_failed` holds the outcome.
     checkpoint_tried: Event,
     checkpoint_failed: Cell<bool>,
-    /// Retention was asked for by code 329; it is looked at its next time.
+    /// Set by a `DELETE_EXPIRED_COMMITLOG` request. Takes effect at the next retention run.
     pub clean_now: Cell<bool>,
-    /// A segment could not be made for lack of space; retention is rung for.
+    /// Creating a segment failed for lack of disk space. `space_short` wakes retention to free some.
     pub no_space: Cell<bool>,
     pub space_short: Event,
-    /// Where acknowledgements are noted beside the log's operations, when they are recorded.
+    /// The trace of the log's I/O operations, if one is recorded. Acknowledgements are added to it.
     pub ops: Option<OpLog>,
     pub held: HeldAcks,
     /// Counts the calls of [`Writer::release`].
     releases: Progress,
-    /// Controller mode: batches that consumers may not see yet.
+    /// In controller mode, the batches that are hidden from consumers until the SyncStateSet has them.
     pub unconfirmed: Unconfirmed,
-    /// A slave's: the log, which only its master adds to.
+    /// On a slave, owns the commit log and appends the master's data to it.
     pub copier: Option<Copier>,
     hints: hints::Hints,
     removal: removal::Removal,
-    /// With a ring.
+    /// The write-behind state. Set only when the shared-memory ring is in use.
     behind: OnceCell<memory::WriteBehind>,
 }
 
@@ -121,7 +122,7 @@ impl Writer {
             ops,
         }
     }
-    /// Gives back how long the group was on its way.
+    /// Queues an append group for writing. Returns the time since its shard submitted it.
     pub fn take(&self, mut group: Box<AppendGroup>) -> Duration {
         group.stamps.taken = Instant::now();
         let way = group.stamps.taken - group.stamps.pushed;
@@ -129,7 +130,7 @@ impl Writer {
         self.ready.set();
         way
     }
-    /// The log has grown: wakes the background tasks that have something to do now.
+    /// Wakes the segment preparation and sync tasks as needed, after the log has grown from `from` to `to`.
     fn grown(&self, shard: &Shard, from: PhyOffset, to: PhyOffset) {
         if from.0 / KEEPER_STEP_BYTES != to.0 / KEEPER_STEP_BYTES {
             self.tail_moved.set();
@@ -145,7 +146,8 @@ impl Writer {
     pub fn set_next(&self, next: Vec<(QueueKey, QueueOffset)>) {
         *self.next.borrow_mut() = next;
     }
-    /// The replicated or confirmed mark moved: shows to consumers what they may see, then answers who waits for that.
+    /// Call when the replicated or confirmed offset advances. Makes the covered batches readable, then sends their held
+    /// acknowledgements.
     pub fn release(&self, shard: &Shard) {
         self.unconfirmed.release(shard, unconfirmed::bound(shard));
         self.held.release(shard);
@@ -162,7 +164,7 @@ impl Writer {
             None => Ok(()),
         }
     }
-    /// Lets `run` finish what is in the inbox and end; resolves when it has.
+    /// Asks the writer loop to drain its inbox and exit, and waits until it has.
     pub async fn stop(&self) {
         self.stopping.set(true);
         self.ready.set();
@@ -170,10 +172,10 @@ impl Writer {
     }
 }
 
-/// One batch's bookkeeping: who asked, in log order.
+/// The appends of one write batch that await their results, in log order.
 struct Waiting {
     groups: Vec<AppendGroup>,
-    /// (group, run, where it went)
+    /// `(index in groups, index in that group's runs, receipt)` for each append that was assigned a log offset.
     placed: Vec<(u32, u32, Receipt)>,
     refused: Vec<(ShardId, u32, Refusal)>,
 }
@@ -183,7 +185,7 @@ impl Waiting {
         Waiting { groups: Vec::new(), placed: Vec::new(), refused: Vec::new() }
     }
 
-    /// Of the placed runs.
+    /// The size of the log range that the accepted appends occupy.
     fn bytes(&self) -> usize {
         match (self.placed.first(), self.placed.last()) {
             (Some((_, _, first)), Some(&last)) => (self.end_of(last) - first.phy.0) as usize,
@@ -191,18 +193,18 @@ impl Waiting {
         }
     }
 
-    /// Where a placed run ends in the log.
+    /// The log offset at which one append in `placed` ends.
     fn end_of(&self, (group, run, receipt): (u32, u32, Receipt)) -> u64 {
         receipt.phy.0 + u64::from(self.groups[group as usize].runs[run as usize].bytes)
     }
 
-    /// Where the last run ends that is whole at `to`.
+    /// The end offset of the last append that ends at or before `to`.
     fn end_of_run(&self, to: PhyOffset) -> Option<PhyOffset> {
         let ends = self.placed.iter().rev().map(|&placed| self.end_of(placed));
         ends.into_iter().find(|end| *end <= to.0).map(PhyOffset)
     }
 
-    /// Takes the runs away that stand at `to` in the log or behind it. What was refused stays.
+    /// Splits off the appends that start at or after the log offset `to`. Rejected appends stay in `self`.
     fn split_off(&mut self, to: PhyOffset) -> Waiting {
         let keep = self.placed.partition_point(|(_, _, receipt)| receipt.phy < to);
         let mut placed = self.placed.split_off(keep);
@@ -262,7 +264,8 @@ impl Waiting {
         }
     }
 
-    /// Acks by asking shard: the refused ones, and those placed runs that `which` selects.
+    /// Collects results by requesting shard: all rejections, and the accepted appends that `which` selects. If `failed`
+    /// is set, the selected appends get that error.
     fn acks(&mut self, shard: &Shard, failed: Option<Refusal>, which: impl Fn(&Run) -> bool) -> Acks {
         let mut acks: Acks = vec![Vec::new(); shard.shards as usize];
         for &(g, r, receipt) in &self.placed {
@@ -282,8 +285,9 @@ impl Waiting {
         held::send(shard, self.acks(shard, failed, which));
     }
 
-    /// What is written (`kind`: or durable) is told to those that `which` selects, with `slaves` once these have it too (the operations'
-    /// record has it from now on).
+    /// Acknowledges the appends that `which` selects, as written or as durable according to `kind`. If `slaves` is set,
+    /// holds the acknowledgements until replication reaches that offset. The I/O trace records them immediately in
+    /// either case.
     fn acknowledge(&mut self, shard: &Shard, kind: OpKind, slaves: Option<PhyOffset>, which: impl Fn(&Run) -> bool) {
         if let Some(&last) = self.placed.last() {
             let mark = if matches!(kind, OpKind::AckedDurable) { &shard.marks.durable } else { &shard.marks.written };
@@ -303,13 +307,13 @@ impl Waiting {
         match (slaves, shard.try_get::<Writer>()) {
             (Some(end), Some(writer)) if acks.iter().any(|of| !of.is_empty()) => {
                 writer.held.hold(end.0, acks, Duration::from_millis(shard.config.borrow().slave_timeout_ms));
-                writer.release(shard); // they may have been faster than our own disk
+                writer.release(shard); // the slaves may have confirmed before the local sync finished
             }
             _ => held::send(shard, acks),
         }
     }
 
-    /// The disk refused the batch: those that `which` selects, the ones not answered yet, are told.
+    /// Reports a disk error to the appends that `which` selects. These must be the ones not yet acknowledged.
     fn fail(&mut self, shard: &Shard, e: &StoreError, which: impl Fn(&Run) -> bool) {
         error!(error = %e, "commit log append failed; failing the unacknowledged messages");
         if matches!(e, StoreError::Poisoned { .. }) {
@@ -318,7 +322,8 @@ impl Waiting {
         self.answer(shard, Some(Refusal::of(e)), which);
     }
 
-    /// The hint for all shards. The groups' buffers become the shards' tail caches.
+    /// Builds the batch's announcement for the shards. The groups' buffers move into it, and become the shards' tail
+    /// caches.
     fn committed(&mut self, shard: &Shard, from: PhyOffset, to: PhyOffset) -> Committed {
         let count: usize = self.groups.iter().map(|g| g.records.len()).sum();
         let mut entries = Vec::with_capacity(count);
@@ -331,7 +336,9 @@ impl Waiting {
             hashes.extend_from_slice(&g.hashes);
             let mut bytes = std::mem::take(&mut g.bytes);
             if bytes.len() < bytes.capacity() / 4 * 3 {
-                let exact = bytes.as_slice().to_vec(); // the cache is charged by length, and the buffer is warm
+                // Cache an exact-size copy, because the tail cache counts length and not capacity. The original buffer
+                // is still warm, so it is reused.
+                let exact = bytes.as_slice().to_vec();
                 shard.appends.recycle(std::mem::replace(&mut bytes, exact));
             }
             buffers[i] = Some(Arc::new(bytes));
@@ -383,8 +390,8 @@ impl Waiting {
     }
 }
 
-/// Writes into a run's record what only the writer knows of its properties: the first number of an inner batch, the numbers in its light
-/// queues. They are taken once it is placed.
+/// Adds the properties that only the writer knows to the record of run `n`: an inner batch's base queue offset, and the
+/// record's light queue offsets. These offsets are consumed only when the record is placed in the log.
 fn finish(log: &Log, group: &mut AppendGroup, n: usize) {
     let run = &mut group.runs[n];
     let late = run.late;
@@ -404,17 +411,18 @@ fn finish(log: &Log, group: &mut AppendGroup, n: usize) {
     group.records[run.first_record as usize].bytes = run.bytes;
 }
 
-/// The writer's loop; ends when stopped and the inbox is empty.
+/// Runs the writer loop until a stop is requested and the inbox is empty.
 pub async fn run(shard: Rc<Shard>, log: Log, sync_flush: bool) {
     Pipeline::new(shard, log, sync_flush).run().await;
 }
 
-/// Its records are stored even when messages are refused, since the changes that they describe are already made.
+/// Whether `key` is a queue of the state log. Its records are stored even while messages are rejected, because the
+/// changes that they describe have already been applied.
 fn is_state_log(shard: &Shard, key: QueueKey) -> bool {
     shard.topics.borrow().by_id(key.topic).is_some_and(|topic| &*topic.name == names::STATE_LOG_TOPIC)
 }
 
-/// Why nothing is stored just now.
+/// The reason why appends are currently rejected, if any.
 fn refused_now(shard: &Shard) -> Option<Refusal> {
     if shard.marks.disk_full.load(Ordering::Relaxed) != 0 {
         return Some(Refusal::DiskFull);
@@ -422,7 +430,8 @@ fn refused_now(shard: &Shard) -> Option<Refusal> {
     (shard.config.borrow().too_few(shard.marks.in_sync()) || !shard.holds_lease()).then_some(Refusal::TooFewReplicas)
 }
 
-/// The loop of a slave's writer, whose log only [`Copier`] adds to: what else comes is refused. Ends when stopped.
+/// The writer loop of a slave. Rejects all local appends, because only the [`Copier`] may add to a slave's log. Runs
+/// until stopped.
 pub async fn refuse_appends(shard: Rc<Shard>) {
     let writer = shard.get::<Writer>();
     while !writer.stopping.get() {
@@ -438,15 +447,15 @@ pub async fn refuse_appends(shard: Rc<Shard>) {
     writer.stopped.set();
 }
 
-/// Whether the checkpoint is so far behind that the next batch is held for it; only small segments get there.
+/// Whether the checkpoint lags so far that the next batch must wait for it. This happens only with small segments.
 fn checkpoint_lags(shard: &Shard) -> bool {
     let segment_bytes = shard.config.borrow().segment_bytes;
     let segments = |mark: &AtomicU64| mark.load(Ordering::Acquire) / segment_bytes;
     segments(&shard.marks.written) > segments(&shard.marks.checkpointed) + UNCOVERED_SEGMENTS_MAX
 }
 
-/// Waits for the checkpoint while it lags. Never for long: one that fails, or covers no more because a shard is behind, must not stop the
-/// writes.
+/// Waits for a lagging checkpoint to catch up, at most for `UNCOVERED_HOLD`. A checkpoint that fails, or that a slow
+/// shard holds back, must not stop writes.
 async fn await_checkpoint(shard: &Shard, writer: &Writer) {
     if !checkpoint_lags(shard) {
         return;
@@ -459,18 +468,18 @@ async fn await_checkpoint(shard: &Shard, writer: &Writer) {
     future::or(covered, sleep(UNCOVERED_HOLD)).await;
 }
 
-/// The hint for all shards; one that is behind finds the same in the log.
+/// Announces a batch to all shards. A shard that misses the announcement reads the batch from the log.
 fn tell_all(shard: &Shard, committed: Committed) {
     shard.get::<Writer>().hints.tell_all(shard, committed);
 }
 
-/// Makes everything durable that was acknowledged before the call. On any shard.
+/// Syncs everything that was acknowledged before the call. May be called on any shard.
 pub(crate) async fn sync_log(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let synced = shard.run_on(shard.writer_shard, |writer| async move { sync(&writer).await }).await;
     synced.ok_or_else(crate::base::error::stopping)?.map(drop)
 }
 
-/// Up to where the log is durable now: at least what was written before.
+/// Syncs the commit log, and returns its durable offset, which covers everything written before the call.
 async fn sync(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let writer = shard.get::<Writer>();
     let _pending = shard.on_disk.watch.begin();
@@ -490,7 +499,8 @@ mod tests {
         QueueKey { topic: TopicId(1), queue }
     }
 
-    /// Runs of two records of 10 bytes each, every record with a hash and every run with a light queue; all numbers are `first` and on.
+    /// Builds a group whose runs each have two 10-byte records and one light queue. Each record has one hash. Tokens,
+    /// hashes and contents are numbered from `first`.
     fn group(first: u32, runs: u32) -> AppendGroup {
         let now = Instant::now();
         let records = 0..2 * runs;
@@ -524,7 +534,8 @@ mod tests {
         }
     }
 
-    /// Three runs in a group, of which the second was refused, and one in another; from 1000 on.
+    /// A batch at log offset 1000 with two groups. The first has three runs, of which the second was rejected, and the
+    /// other has one.
     fn waiting() -> Waiting {
         let receipt =
             |at| Receipt { phy: PhyOffset(at), queue_offset: QueueOffset(0), store_timestamp_ms: 0, replicated: true };
@@ -561,7 +572,7 @@ mod tests {
         assert_eq!((&split.hashes[..], split.lights[0].0), (&[4, 5][..], key(2)));
         let metas: Vec<(u32, i64)> = split.records.iter().map(|meta| (meta.hash_from, meta.tags_code)).collect();
         assert_eq!(metas, [(0, 4), (1, 5)]);
-        // Nothing stands there: nothing leaves.
+        // Splitting at the end of the batch moves nothing.
         assert!(kept.split_off(PhyOffset(1020)).groups.is_empty() && tokens(&kept).len() == 1);
     }
 }

@@ -1,9 +1,9 @@
-//! The writer's loop. New records are placed in the next batch while the disk is writing. Several writes can be in flight at once, plus
-//! one sync with `SYNC_FLUSH`. Batch sizes depend only on load; nothing waits for a timer.
+//! The writer's loop. New records are placed in the next batch while the disk is writing. Several writes can be in
+//! flight at once, plus one sync with `SYNC_FLUSH`. Batch sizes depend only on load; nothing waits for a timer.
 //!
-//! After a write completes, the writer yields for one event loop iteration before it submits the waiting records, so that the shard can
-//! send responses and read requests. Under light load this costs almost nothing. A busy shard gets fewer, larger writes and therefore
-//! sends its responses in fewer, larger batches.
+//! After a write completes, the writer yields for one event loop iteration before it submits the waiting records, so
+//! that the shard can send responses and read requests. Under light load this costs almost nothing. A busy shard gets
+//! fewer, larger writes and therefore sends its responses in fewer, larger batches.
 use super::commit::{Unsynced, announce};
 use super::marks;
 use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
@@ -25,28 +25,31 @@ use uringmq_store::StoreError;
 use uringmq_store::commit_log::{Landed, Written};
 use uringmq_store::io::glommio::OpKind;
 
-/// Writes under way at the same time. Two keep the disk busy while this core is busy with what the first one brought.
+/// The maximum number of concurrent writes. With two, the disk stays busy while this core handles the completion of the
+/// first.
 const FLIGHTS_MAX: usize = 2;
-/// The same for full batches, which gain nothing by waiting. A disk with 2 ms of latency needs so many for 4 GB/s.
+/// The maximum number of concurrent writes when batches are full and so gain nothing by waiting. A disk with 2 ms
+/// latency needs this many to reach 4 GB/s.
 const FULL_FLIGHTS_MAX: usize = 16;
-/// Less than this waits for the write or sync under way, to be one write with what arrives meanwhile: each costs the core some 40 us.
+/// The smallest batch that is written while another write or sync is in flight. A smaller batch waits and merges with
+/// later arrivals, because each write costs about 40 us of CPU time.
 const BESIDE_BYTES_MIN: usize = 192 * 1024;
-/// The same with SYNC_FLUSH, where the wait is longer.
+/// Replaces `BESIDE_BYTES_MIN` under `SYNC_FLUSH`. It is lower because the wait is longer.
 const BESIDE_SYNCED_BYTES_MIN: usize = 64 * 1024;
 
 type Running<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// One write under way with those who wait for it.
+/// A write in flight, with the appends that wait for it.
 struct Flight {
     waiting: Waiting,
     begun: Instant,
-    /// It is on stable storage when it has landed.
+    /// The write includes a sync, so its data is durable on completion.
     synced: bool,
     run: Running<Landed>,
     landed: Option<Landed>,
 }
 
-/// The sync under way.
+/// A commit log sync in flight.
 struct Sync {
     run: Running<Result<PhyOffset, StoreError>>,
     done: Option<Result<PhyOffset, StoreError>>,
@@ -56,7 +59,7 @@ pub(super) struct Pipeline {
     shard: Rc<Shard>,
     log: Log,
     sync_flush: bool,
-    /// What is placed and in no write yet.
+    /// The next batch: appends that have log offsets but have not been submitted to the disk.
     filling: Waiting,
     flights: VecDeque<Flight>,
     unsynced: VecDeque<Unsynced>,
@@ -69,7 +72,7 @@ impl Pipeline {
         Pipeline { shard, log, sync_flush, filling: Waiting::new(), flights, unsynced, sync: None }
     }
 
-    /// Ends when the writer is stopped and all is answered.
+    /// Runs until a stop is requested and every append has its result.
     pub(super) async fn run(mut self) {
         let shard = self.shard.clone();
         let writer = shard.get::<Writer>();
@@ -93,7 +96,8 @@ impl Pipeline {
         writer.stopped.set();
     }
 
-    /// Before a write that somebody waits for already and that is not beside another.
+    /// Yields for one event loop iteration if appends are pending and no write is in flight. The shard can then send
+    /// responses and read more requests into the next batch.
     async fn let_others_turn(&self, writer: &Writer) {
         let awaited = self.log.pending() || !writer.inbox.borrow().is_empty();
         if awaited && self.flights.is_empty() {
@@ -119,14 +123,14 @@ impl Pipeline {
         }
     }
 
-    /// Starts what is placed, if it is its time; true when it did.
+    /// Submits the next batch, unless it should wait for I/O in flight. Returns whether a write was started.
     async fn start(&mut self, writer: &Writer) -> bool {
         if !self.log.pending() {
             return false;
         }
         if checkpoint_lags(&self.shard) {
             if !self.flights.is_empty() || self.sync.is_some() {
-                return false; // they are answered first
+                return false; // complete the batches in flight before waiting for the checkpoint
             }
             await_checkpoint(&self.shard, writer).await;
         }
@@ -145,7 +149,8 @@ impl Pipeline {
         if under_way >= if is_full { FULL_FLIGHTS_MAX } else { FLIGHTS_MAX } || (beside && !is_large && !is_full) {
             return false;
         }
-        // More than one group in a large batch: others wait behind it, too.
+        // Under load, write only whole blocks, so that the next write can run concurrently. A large batch with several
+        // groups suggests that more appends will follow.
         let queue = under_way > 0 || is_full || (self.filling.groups.len() > 1 && is_large);
         let whole_to = queue.then(|| self.filling.end_of_run(self.log.whole_blocks_to())).flatten();
         if under_way > 0 && whole_to.is_none() {
@@ -166,7 +171,8 @@ impl Pipeline {
         true
     }
 
-    /// Whether the next write is to be synced in one go. Slaves get what is written beside the sync, so with them these are two steps.
+    /// Whether the next write should include its sync. With slaves the two are separate steps, so that replication can
+    /// overlap the sync.
     fn syncs_at_once(&self) -> bool {
         let slaves = self.shard.marks.slaves.load(Ordering::Relaxed) > 0;
         self.sync_flush
@@ -174,14 +180,15 @@ impl Pipeline {
             && self.filling.groups.iter().flat_map(|group| &group.runs).any(|run| run.wait_durable)
     }
 
-    /// The write of a batch begins, and its groups have waited for it.
+    /// Records how long the batch's groups waited for their write, and returns the write's start time.
     fn begin(&self, waiting: &Waiting) -> Instant {
         let begun = Instant::now();
         waiting.groups.iter().for_each(|g| self.shard.stages.took(Stage::Wait, begun - g.stamps.taken));
         begun
     }
 
-    /// A roll, or what follows a refused batch.
+    /// Writes a batch with no other write in flight. This is required when rolling to a new segment, and after a failed
+    /// write.
     async fn write_alone(&mut self) {
         let mut waiting = mem::replace(&mut self.filling, Waiting::new());
         let begun = self.begin(&waiting);
@@ -193,7 +200,7 @@ impl Pipeline {
         }
     }
 
-    /// Takes what has ended; true when there was something.
+    /// Handles a completed sync and the completed writes, in log order. Returns whether there were any.
     async fn settle(&mut self) -> bool {
         let mut settled = false;
         if let Some(done) = self.sync.as_mut().and_then(|sync| sync.done.take()) {
@@ -218,7 +225,8 @@ impl Pipeline {
         settled
     }
 
-    /// What is in flight, and what was placed behind it, is refused with the flight that failed.
+    /// After a failed write, waits for the later writes in flight, and fails their appends and those of the unsubmitted
+    /// batch.
     async fn give_up(&mut self, e: &StoreError) {
         let behind = mem::take(&mut self.flights);
         let mut refused = vec![mem::replace(&mut self.filling, Waiting::new())];
@@ -232,7 +240,8 @@ impl Pipeline {
         refused.iter_mut().for_each(|waiting| waiting.fail(&self.shard, e, |_| true));
     }
 
-    /// A batch is in the log.
+    /// Handles a successful write: publishes the batch or, under `SYNC_FLUSH`, queues it for a sync unless it is
+    /// durable.
     fn written(&mut self, waiting: Waiting, written: Written, (begun, stage): (Instant, Stage)) {
         let shard = &self.shard;
         shard.waited_for_disk(stage, begun);
@@ -241,7 +250,7 @@ impl Pipeline {
             return announce(shard, waiting, written);
         }
         let unsynced = Unsynced::begin(shard, waiting, written);
-        // What is durable already is not before others that still wait.
+        // A durable batch must not overtake earlier batches that still wait for a sync.
         if written.durable && self.unsynced.is_empty() {
             marks::advance_durable(&shard.marks, written.to);
             unsynced.commit(shard, OpKind::AckedDurable);
@@ -259,7 +268,8 @@ impl Pipeline {
         self.sync = Some(Sync { run, done: None });
     }
 
-    /// Everything up to where a sync got is durable; or nothing is known of it.
+    /// Handles a completed sync: commits the batches that it covers. After an error, fails all unsynced batches,
+    /// because their durability is unknown.
     fn synced(&mut self, done: Result<PhyOffset, StoreError>) {
         let shard = self.shard.clone();
         let durable = match done {
@@ -278,7 +288,7 @@ impl Pipeline {
         }
     }
 
-    /// Waits until something ended or arrived.
+    /// Waits until the oldest write or the sync completes, or the writer is woken by new appends or a stop request.
     async fn something(&mut self, writer: &Writer) {
         let ready = writer.ready.wait();
         let mut ready = std::pin::pin!(ready);

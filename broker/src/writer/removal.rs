@@ -1,4 +1,4 @@
-//! Removes the segments that retention has decided on, once nothing needs them any more.
+//! Deletes the commit log segments that retention has selected, once no pending message or checkpoint depends on them.
 use super::marks;
 use crate::config::BrokerConfig;
 use crate::shard::Shard;
@@ -17,36 +17,38 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::retention::{Decision, Situation};
 use uringmq_store::{StoreError, checkpoint};
 
-/// Asks the layers above to carry forward what waits in the oldest segment. Runs on shard 0.
+/// A callback that asks the delivery services to copy their pending messages out of the oldest segment. Runs on
+/// shard 0.
 pub(crate) type Vacate = fn(Rc<Shard>, Notice) -> LocalBoxFuture<'static, Vacated>;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Notice {
-    /// The end of the segment.
+    /// The commit log offset at which the expiring segment ends.
     pub end: PhyOffset,
-    /// False while more copies would free too little space.
+    /// Whether pending messages may be copied. False while copies make up so much of the log that copying would free
+    /// too little space.
     pub may_copy: bool,
-    /// The disk is full: what cannot be carried forward is dropped.
+    /// The disk is full, so pending messages that cannot be copied are dropped.
     pub may_drop: bool,
 }
 
-/// Runs on shard 0 once the segment is deleted.
+/// A callback that runs on shard 0 after the segment is deleted.
 pub(crate) type Report = Box<dyn FnOnce(&Shard) + Send>;
 
 pub(crate) struct Vacated {
     pub copied_bytes: u64,
-    /// The error says why the segment must stay.
+    /// The callback to run after the deletion, or the reason why the segment must be kept.
     pub outcome: Result<Report, String>,
 }
 
-/// State of the writer's shard.
+/// The state of segment deletion. Lives on the writer shard.
 #[derive(Default)]
 pub(super) struct Removal {
     /// No segment is removed before this is set.
     vacate: Cell<Option<Vacate>>,
-    /// The copies that are still in the log: the offset before which they lie, and their bytes.
+    /// `(end offset, bytes)` of each round of copied messages that is still in the log.
     copies: RefCell<VecDeque<(PhyOffset, u64)>>,
-    /// The end of the last segment that was logged as kept.
+    /// The end offset of the last segment for which a warning was logged, so that each kept segment is reported once.
     logged: Cell<u64>,
 }
 
@@ -60,7 +62,7 @@ impl Removal {
     }
 }
 
-/// Lets retention begin, once the services know what waits.
+/// Enables segment deletion. Call once the delivery services have loaded their pending messages.
 pub(crate) async fn allow(shard: &Rc<Shard>, vacate: Vacate) {
     let set = move |writer: Rc<Shard>| async move { writer.get::<Writer>().removal.vacate.set(Some(vacate)) };
     shard.run_on(shard.writer_shard, set).await;
@@ -91,8 +93,8 @@ async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool
     vacated.outcome.ok()
 }
 
-/// Removes what was decided on, one by one; how many went. A segment stays until the checkpoint is past it (by force,
-/// one is written), and until it is [released](release).
+/// Deletes the oldest segments as `decision` specifies, and returns how many were deleted. A segment is kept until the
+/// checkpoint is past it and it is [released](release). A forced deletion writes a checkpoint if necessary.
 pub(super) async fn remove_oldest(
     shard: &Rc<Shard>,
     config: &BrokerConfig,
@@ -105,7 +107,7 @@ pub(super) async fn remove_oldest(
         let synced = checkpoint::read(&shard.io, &config.store_root).await?.logics_phy;
         let before = keeper.min();
         let next = PhyOffset((before.0 / config.segment_bytes + 1) * config.segment_bytes);
-        // After a removal, the disk is measured again before anything is dropped.
+        // Only the first deletion may drop pending messages. After it, disk usage must be measured again.
         let may_drop = removed == 0 && decision.forced && (decision.over || situation.no_space);
         let mut report = None;
         if next <= synced {

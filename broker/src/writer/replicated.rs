@@ -19,7 +19,8 @@ pub(crate) enum Unreplicated {
     NoLease,
 }
 
-/// For the log up to `end`. On any shard.
+/// Waits until the log up to the offset `end` is synced and replicated as the configuration requires. May be called on
+/// any shard.
 pub(crate) async fn await_replicated(shard: &Rc<Shard>, end: u64) -> Result<(), Unreplicated> {
     shard.run_on(shard.writer_shard, move |writer| wait(writer, end)).await.unwrap_or(Err(Unreplicated::NotWritten))
 }

@@ -1,10 +1,10 @@
-//! In controller mode, holds batches that are written but not yet replicated to the whole SyncStateSet. Consumers must not see them,
-//! because they may be lost if this broker fails. Batches are released in log order once the confirmed offset passes them, which
-//! advances the readable offset.
+//! In controller mode, holds batches that are written but not yet replicated to the whole SyncStateSet. Consumers must
+//! not see them, because they may be lost if this broker fails. Batches are released in log order once the confirmed
+//! offset passes them, which advances the readable offset.
 //!
-//! The confirmed offset may fall inside a record, so only whole batches become readable. When the backlog is large, the contents of the
-//! waiting batches are dropped, and when it grows further, so are their boundaries. The shards then read the same data from the commit
-//! log.
+//! The confirmed offset may fall inside a record, so only whole batches become readable. When the backlog is large, the
+//! contents of the waiting batches are dropped, and when it grows further, so are their boundaries. The shards then
+//! read the same data from the commit log.
 use super::marks;
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
@@ -16,14 +16,14 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
 
-/// Contents of batches that are kept.
+/// The maximum total size of the held batches whose contents stay in memory.
 const BYTES_MAX: u64 = 64 << 20;
-/// Borders between batches that are kept.
+/// The maximum number of batch boundaries that are remembered. Further batches are merged.
 const BORDERS_MAX: usize = 4096;
 
 struct Held {
     to: u64,
-    /// Missing where there was no room.
+    /// The batch's contents, or `None` if they were dropped to limit memory use.
     committed: Option<Committed>,
 }
 
@@ -33,7 +33,8 @@ pub struct Unconfirmed {
     bytes: Cell<u64>,
 }
 
-/// Up to where consumers may read.
+/// The commit log offset up to which replication allows consumers to read, or `u64::MAX` if no confirmation is
+/// required.
 pub fn bound(shard: &Shard) -> u64 {
     let config = shard.config.borrow();
     if !config.confirms() {
@@ -45,10 +46,10 @@ pub fn bound(shard: &Shard) -> u64 {
     }
 }
 
-/// Whether a slave's queues reach beyond what its master has confirmed. A start builds them from the whole log, of which a later
-/// truncation may remove the end.
+/// Whether a slave's queues extend beyond the offset that its master has confirmed. Startup builds the queues from the
+/// whole log, whose tail may still be truncated.
 pub fn awaits_confirmation(shard: &Shard) -> bool {
-    // `readable` is read first, because it follows the bound.
+    // Read `readable` first: it advances after the bound does, so the opposite order could give a false positive.
     shard.follows() && shard.marks.readable().0 > bound(shard)
 }
 
@@ -70,7 +71,7 @@ impl Unconfirmed {
         held.push_back(Held { to, committed: room.then_some(committed) });
     }
 
-    /// Shows what ends at or before `bound`.
+    /// Makes the batches that end at or before the log offset `bound` visible to consumers.
     pub fn release(&self, shard: &Shard, bound: u64) {
         let mut is_told = true;
         while let Some(next) = self.take(bound) {

@@ -1,4 +1,5 @@
-//! Background tasks on the writer's core: preparing and warming the next segment, the periodic sync for `ASYNC_FLUSH`, and retention.
+//! Background tasks on the writer's core: preparing and warming the next segment, the periodic sync for `ASYNC_FLUSH`,
+//! and retention.
 mod disks;
 
 use super::marks;
@@ -17,32 +18,35 @@ use uringmq_store::StoreError;
 use uringmq_store::io::Space;
 use uringmq_store::retention::{self, Policy, Situation};
 
-/// A failed step of the keeper (no space) is tried again after so long, unless the tail moves first.
+/// How soon a failed segment preparation (for example, on a full disk) is retried, unless the log grows first.
 const RETRY_MS: u64 = 1000;
-/// A log that has not grown for so long leaves the disk to warming.
+/// After this long without appends, the log counts as idle, and the disk is free for warming (zeroing) the space ahead
+/// of the tail.
 const LULL: Duration = Duration::from_millis(100);
-/// Warming pauses for as long as its last piece took, which leaves half of the disk to the log; but no longer than this.
+/// Caps the pause between two steps of segment warming. Each pause is as long as the previous step took, which leaves
+/// half of the disk's time for appends.
 const WARM_PAUSE_MAX: Duration = Duration::from_millis(10);
 
-/// Keeps syncs apart, so that what a disk takes for a flush however little there is to flush stays a small part of its time.
+/// Spaces out syncs, so that their fixed cost takes only a small share of the disk's time.
 struct Spacing {
     shortest: Duration,
     syncs: u64,
 }
 
 impl Spacing {
-    /// From the start of one sync to the next, in times the shortest one so far.
+    /// The minimum interval between the starts of two syncs, as a multiple of the shortest sync so far.
     const TIMES: u32 = 4;
-    /// One of so many follows at once, and so has little to flush. Else a broker that is busy from its start (a slave that catches up) sees
-    /// long syncs alone, and the rest after each makes the next as long.
+    /// One in this many syncs follows the previous one without a pause, so that it has little to flush and measures the
+    /// fixed cost. Otherwise a broker that is busy from startup, such as a slave catching up, would see only long
+    /// syncs, and each long pause would make the next sync long too.
     const PROBE_EVERY: u64 = 16;
 
-    /// For syncs that are `interval` apart at most.
+    /// `interval` is the upper bound on the spacing between syncs.
     fn new(interval: Duration) -> Self {
         Spacing { shortest: interval / Self::TIMES, syncs: 0 }
     }
 
-    /// How long to rest after a sync that `took` so long.
+    /// Records the duration of a sync, and returns the pause before the next one.
     fn after(&mut self, took: Duration) -> Duration {
         let probes = self.syncs.is_multiple_of(Self::PROBE_EVERY);
         (self.shortest, self.syncs) = (self.shortest.min(took), self.syncs + 1);
@@ -54,7 +58,7 @@ fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
     shard.get::<Writer>()
 }
 
-/// Keeps the next segment ready and the stretch ahead of the tail warm.
+/// Prepares the next commit log segment, and warms (zeroes) the space ahead of the tail, until shutdown.
 pub async fn keep_segments(shard: Rc<Shard>) {
     let mut failing = false;
     writer(&shard).keeper.set_room(shard.config().retention_policy().room());
@@ -88,7 +92,8 @@ pub async fn keep_segments(shard: Rc<Shard>) {
     }
 }
 
-/// ASYNC_FLUSH: the log is synced every `flushIntervalCommitLog`, and sooner when it has grown by `flushBytesCommitLog`.
+/// Under `ASYNC_FLUSH`, syncs the log every `flushIntervalCommitLog`, or sooner once it has grown by
+/// `flushBytesCommitLog`.
 pub async fn sync_periodically(shard: Rc<Shard>) {
     let pause = Duration::from_millis(shard.config().flush_interval_ms.max(10));
     let mut spacing = Spacing::new(pause);
@@ -114,7 +119,8 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
     }
 }
 
-/// Removes segments that may go, and refuses writes while the disk is nearly full; at once when a segment could not be made.
+/// The retention task: deletes old segments, and blocks writes while the disk is nearly full. Runs periodically, and
+/// immediately when there is no space for a new segment.
 pub async fn retain(shard: Rc<Shard>) {
     let (mut disks, mut warned) = (Disks::default(), false);
     loop {
@@ -138,7 +144,8 @@ pub async fn retain(shard: Rc<Shard>) {
     }
 }
 
-/// True when segments went by force and the disk was full: more may have to go at once.
+/// Runs retention once. Returns true if it should run again immediately, because the disk was full and segments were
+/// deleted by force.
 async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Result<bool, StoreError> {
     let config = shard.config();
     let (keeper, policy) = (&writer(shard).keeper, config.retention_policy());
@@ -158,14 +165,15 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Resu
     let decision = retention::decide(&policy, &situation);
     let removed = remove_oldest(shard, &config, &situation, &decision).await?;
     if removed > 0 {
-        writer(shard).tail_moved.set(); // a segment that could not be made may fit now
+        writer(shard).tail_moved.set(); // retry creating the next segment, which may fit now
     }
     let forced = decision.forced && removed > 0;
     note_space(shard, &policy, space, decision.over && !forced, decision.early);
     Ok(forced && decision.over)
 }
 
-/// Tells the shards what is refused, and the log when that changes.
+/// Publishes whether all writes (`full`) or those to `diskRefuseEarlyTopics` (`early`) are rejected, and logs any
+/// change.
 fn note_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, early: bool) {
     let (used, free, marks) = (space.used_percent(), space.free_bytes, &shard.marks);
     let was_full = marks.disk_full.swap(full as u64, Ordering::Relaxed) != 0;
@@ -191,7 +199,8 @@ fn note_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, earl
     }
 }
 
-/// A warning when the disk will soon be full, once until the prospect is better again.
+/// Warns if the disk is projected to fill up soon. Warns again only after the projection has recovered to twice the
+/// threshold.
 fn warn_ahead(shard: &Rc<Shard>, warned: &mut bool) {
     let hours = shard.marks.disk_hours_left.load(Ordering::Relaxed);
     let limit = u64::from(shard.config().disk_warning_hours);
@@ -202,7 +211,7 @@ fn warn_ahead(shard: &Rc<Shard>, warned: &mut bool) {
     *warned = soon || (*warned && hours < limit.saturating_mul(2));
 }
 
-/// Hour of the local day.
+/// The hour of `now_ms` in the local time zone, from 0 to 23.
 pub fn local_hour(now_ms: i64) -> u8 {
     Local.timestamp_millis_opt(now_ms).single().map_or(0, |now| now.hour() as u8)
 }
@@ -211,8 +220,8 @@ pub fn local_hour(now_ms: i64) -> u8 {
 mod tests {
     use super::*;
 
-    /// The last 100 of 200 syncs, and the rests after them (ms), on a disk that takes `fixed_ms` for a flush and half as long again as the
-    /// rest before it, during which the log grew.
+    /// Simulates 200 syncs, and returns `(duration, following pause)` in ms for the last 100. A sync takes `fixed_ms`
+    /// plus half of the preceding pause, during which the log grew.
     fn under_load(fixed_ms: f64) -> Vec<(f64, f64)> {
         let (mut spacing, mut rest_ms) = (Spacing::new(Duration::from_millis(500)), 100.0);
         let sync = |_| {

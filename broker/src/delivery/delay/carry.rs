@@ -1,5 +1,6 @@
-//! Carries the delayed messages of an expiring segment forward. At the end of its level's queue a message would wait
-//! behind later ones, so it goes on as a timer with the same due time, and the level's offset moves past it.
+//! Copies pending delayed messages out of an expiring commit log segment. A copy at the end of its level's queue would
+//! wait behind later messages. Each message therefore becomes a timer message with the same due time, and the level's
+//! offset moves past it.
 use super::{Delay, queue_of};
 use crate::delivery::append::live_destination;
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
@@ -33,7 +34,8 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
     Ok(())
 }
 
-/// Copies as many of the level's messages before `end` as is possible now.
+/// Turns the level's pending messages before the log offset `end` into timers. Stops early if the level stays busy or
+/// the timer service cannot accept them.
 async fn copy_level(
     shard: &Rc<Shard>,
     level: usize,
@@ -70,7 +72,7 @@ async fn copy_level(
     Ok(())
 }
 
-/// Leaves a copy for the writer, unless the message can never be delivered.
+/// Adds a delayed message to the append group as a timer message. Returns `None` if it can never be delivered.
 fn gather(shard: &Shard, entry: &Entry, bytes: &[u8]) -> Result<Option<Gathered>, StoreError> {
     match record::parse(bytes, false) {
         Ok(Found::Record(record)) if live_destination(shard, &record, names::SCHEDULE_TOPIC).is_ok() => {

@@ -1,25 +1,26 @@
-//! Records, item by item, what an acting slave has forwarded to other masters. A single queue offset would not be enough: items that the
-//! slave cannot send, or does not have, must be left for its master without blocking the rest. In-memory state with no file I/O.
+//! Records, item by item, what an acting slave has forwarded to other masters. A single queue offset would not be
+//! enough: items that the slave cannot send, or does not have, must be left for its master without blocking the rest.
+//! In-memory state with no file I/O.
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The list as text stays about within this, so that it fits one frame.
+/// The approximate limit on the JSON size of a `Done` set, so that it fits into one remoting frame.
 pub const BYTES_MAX: usize = 4 << 20;
-/// Text of one word of [`Offsets`], at most: two numbers and their punctuation.
+/// The maximum JSON size of one word of [`Offsets`]: two numbers and their punctuation.
 const WORD_BYTES: usize = 42;
 
-/// One thing that is to be done once.
+/// Identifies a pending item that either the acting slave or its master should process, but not both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// By its offset in the timer queue.
+    /// A timer message, identified by its offset in the timer queue.
     Timer(u64),
-    /// By its offset in the half queue.
+    /// A half message, identified by its offset in the half queue.
     Half(u64),
-    /// A check point by its unique key: it stands in the timer queue first, and in a revive queue later.
+    /// A POP checkpoint, identified by its unique key because it can move from the timer queue to a revive queue.
     Pop(String),
 }
 
-/// Queue offsets as bits, 64 to a word.
+/// A sparse bitmap of queue offsets. Maps `offset / 64` to a 64-bit word.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Offsets(BTreeMap<u64, u64>);
 
@@ -37,13 +38,13 @@ impl Offsets {
     }
 }
 
-/// A set of items.
+/// The set of items that an acting slave has processed for its master.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Done {
     timers: Offsets,
     halves: Offsets,
     pops: BTreeSet<String>,
-    /// Text of the keys that were added, as against read.
+    /// The JSON size of the keys inserted into `pops` by `add`. Deserialized keys are not counted.
     #[serde(skip)]
     pop_bytes: usize,
 }
@@ -74,7 +75,7 @@ impl Done {
         other.pops.into_iter().for_each(|key| self.add(Item::Pop(key)));
     }
 
-    /// Whether it has reached [`BYTES_MAX`].
+    /// Whether the estimated JSON size has reached [`BYTES_MAX`].
     pub fn is_full(&self) -> bool {
         (self.timers.0.len() + self.halves.0.len()) * WORD_BYTES + self.pop_bytes >= BYTES_MAX
     }

@@ -1,9 +1,9 @@
-//! Tracks whether this slave is acting for its dead master (`enableSlaveActingMaster`), and implements the escape bridge
-//! (`enableRemoteEscape`). The bridge sends the messages that the slave's background tasks produce to a master with a different broker name
-//! in the same cluster. Runs on shard 0.
+//! Tracks whether this slave is acting for its dead master (`enableSlaveActingMaster`), and implements the escape
+//! bridge (`enableRemoteEscape`). The bridge sends the messages that the slave's background tasks produce to a master
+//! with a different broker name in the same cluster. Runs on shard 0.
 //!
-//! A slave's commit log is a copy of its master's, so nothing is written locally. A message that cannot be sent waits: a task's progress
-//! advances only past messages that another master has acknowledged.
+//! A slave's commit log is a copy of its master's, so nothing is written locally. A message that cannot be sent waits:
+//! a task's progress advances only past messages that another master has acknowledged.
 pub(crate) mod done;
 
 pub use done::Item;
@@ -27,15 +27,17 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 use uringmq_store::turn::Turn;
 
-/// For one message at the other broker, as Apache's.
+/// The timeout for sending one message to another broker. The Apache broker uses the same value.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a route is good for an escape: shorter than for clients, since masters die just then.
+/// The maximum age of a cached route. It is shorter than for clients, because the escape bridge is used just when
+/// masters are failing.
 const ROUTE_LIFE: Duration = Duration::from_secs(2);
-/// Messages of one duty, or one delay level, on their way to another master.
+/// The maximum number of concurrent sends to other masters, per background task or delay level.
 pub const AT_ONCE: usize = 16;
-/// As which producer the messages come.
+/// The producer group of escaped messages.
 const PRODUCER: &str = "CID_RMQ_SYS_INNER_PRODUCER";
-/// What was for this broker only: with it the other broker would delay the message again, or take it for a half.
+/// Properties removed from an escaped message. They apply only to this broker: the receiver would delay the message
+/// again, or treat it as a half message.
 const DROPPED: &[&str] = &[
     prop::DELAY,
     prop::REAL_TOPIC,
@@ -48,7 +50,8 @@ const DROPPED: &[&str] = &[
     prop::CRC32,
 ];
 
-/// The same of a half, whose delay begins with its commit. Its checks are counted anew there.
+/// Properties removed from an escaped half message. Delay properties stay, because the delay starts at the commit. The
+/// receiver counts transaction checks from zero.
 const DROPPED_OF_HALF: &[&str] = &[
     prop::REAL_TOPIC,
     prop::REAL_QID,
@@ -58,18 +61,18 @@ const DROPPED_OF_HALF: &[&str] = &[
     prop::CRC32,
 ];
 
-/// As what a record goes to the other master.
+/// How a record is sent to the other master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form<'t> {
-    /// For consumers at once.
+    /// As an ordinary message that consumers see immediately.
     Due,
-    /// A half again: that master asks the producer.
+    /// As a half message. The receiving master checks the transaction with the producer.
     Half,
-    /// For a retry topic, which the send makes, at a master where this topic is popped.
+    /// As a POP retry, to a master that serves the given original topic. The send creates the retry topic there.
     Retry(&'t str),
 }
 
-/// Why a message did not escape. It may all the same be stored, when its answer did not come in time.
+/// Why sending a message to another master failed. After a timeout, the message may have been stored nevertheless.
 #[derive(Debug, Error)]
 pub enum EscapeError {
     #[error("enableRemoteEscape is off")]
@@ -86,25 +89,26 @@ pub enum EscapeError {
     Refused { broker: String, code: i32, remark: String },
     #[error("{0}")]
     Store(#[from] StoreError),
-    /// What a master steps over. A slave does not: its master may have the record, or the topic, that is missing here.
+    /// The message cannot be delivered from here. A master would skip it. A slave does not, because its master may have
+    /// the missing record or topic.
     #[error("{0}; leaving the message for the master")]
     Odd(&'static str),
 }
 
-/// State of shard 0; a master has `done` on every shard.
+/// The state of the escape bridge. Used on shard 0, except that a master has a copy of `done` on every shard.
 #[derive(Default)]
 pub struct Escape {
     pub(crate) acting: Cell<bool>,
-    /// One connects at a time: the others then find its connection.
+    /// Serializes connection attempts, so that concurrent sends share one connection.
     connecting: Turn,
-    /// A target that fails is not the next try's.
+    /// The number of failed sends. It shifts the choice of target queue, so that a retry goes elsewhere.
     failures: Cell<usize>,
-    /// Sends that have no answer yet.
+    /// The number of sends that are awaiting a response.
     pub(crate) under_way: Cell<usize>,
     pub(crate) done: RefCell<done::Done>,
     pub(crate) file: crate::control::table_file::TableFile,
     pub(crate) save_failures: Quiet,
-    /// Set when the group may have changed: the NameServers are asked at once.
+    /// Set when the broker group's membership may have changed, to trigger an immediate NameServer query.
     pub news: Event,
 }
 
@@ -112,28 +116,30 @@ impl Component for Escape {
     const SLOT: Slot = Slot::Escape;
 }
 
-/// Whether an acting slave has brought this to another master.
+/// Whether an acting slave has already sent this item to another master.
 pub fn was_done(shard: &Shard, item: &Item) -> bool {
     shard.get::<Escape>().done.borrow().has(item)
 }
 
-/// Whether this broker has a master's background duties: it is one, or it acts as one. On shard 0.
+/// Whether this broker runs a master's background tasks, as a master or as an acting slave. Call on shard 0.
 pub fn on_duty(shard: &Shard) -> bool {
     shard.config.borrow().broker_id == 0 || acting(shard)
 }
 
-/// Whether this slave acts for its dead master. It does not once the master feeds it. On shard 0.
+/// Whether this slave is acting for its dead master. False as soon as replication from the master resumes. Call on
+/// shard 0.
 pub fn acting(shard: &Shard) -> bool {
     shard.get::<Escape>().acting.get() && !shard.master_is_there()
 }
 
-/// Whether this broker may come to act as master.
+/// Whether this broker is a slave that is configured to act as master when its master dies.
 pub fn may_act(shard: &Shard) -> bool {
     let config = shard.config.borrow();
     config.slave_acting_master && config.broker_id != 0 && !config.controller_mode && shard.follows()
 }
 
-/// Where a message of a topic may go: the queues of the masters of other names in the cluster, as the route has them.
+/// Lists the route's writable queues on masters in `cluster` with a broker name other than `own`, as sorted
+/// `(broker name, address, queue id)` tuples.
 fn targets(route: &TopicRouteData, cluster: &str, own: &str) -> Vec<(String, String, i32)> {
     let mut all = Vec::new();
     for queues in route.queue_datas.iter().filter(|queues| queues.perm & perm::WRITE != 0 && queues.broker_name != own)
@@ -147,18 +153,18 @@ fn targets(route: &TopicRouteData, cluster: &str, own: &str) -> Vec<(String, Str
     all
 }
 
-/// The target by the hash of topic and store host; another one after each failure.
+/// Picks a target by the hash of topic and store host. Each failure moves the choice to the next target.
 fn pick<'t, T>(targets: &'t [T], topic: &str, store_host: &str, failures: usize) -> Option<&'t T> {
     let hash = java_hash(store_host, java_hash(topic, 0)) as u32 as usize;
     (!targets.is_empty()).then(|| &targets[(hash.wrapping_add(failures)) % targets.len()])
 }
 
-/// The bytes of a record that is to be sent.
+/// Reads the commit log record that `entry` points to.
 pub async fn read(shard: &Shard, entry: &Entry) -> Result<Vec<u8>, EscapeError> {
     shard.stored_record(entry.phy, entry.bytes).await?.ok_or(EscapeError::Odd("record is missing or corrupt"))
 }
 
-/// The record in what [`read`] gave.
+/// Parses the bytes returned by [`read`].
 pub fn parsed(bytes: &[u8]) -> Result<Record<'_>, EscapeError> {
     match record::parse(bytes, false) {
         Ok(Found::Record(record)) => Ok(record),
@@ -166,11 +172,11 @@ pub fn parsed(bytes: &[u8]) -> Result<Record<'_>, EscapeError> {
     }
 }
 
-/// Sends what a record holds to another master, under `topic`; returns when that has acknowledged it. On shard 0; the caller bounds how many
-/// are under way.
+/// Sends a record's message to `topic` on another master, and waits for the response. Call on shard 0. The caller
+/// limits the number of concurrent sends.
 ///
 /// # Errors
-/// [`EscapeError`]: it is to be tried again later.
+/// Returns an [`EscapeError`] if no master acknowledged the message. The caller should retry later.
 pub async fn send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
     let under_way = &shard.get::<Escape>().under_way;
     under_way.set(under_way.get() + 1);
@@ -198,7 +204,7 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
     let (broker, addr, queue) = target.ok_or_else(|| EscapeError::NoTarget(routed.to_owned()))?;
     let conn = {
         let _turn = shard.get::<Escape>().connecting.take().await;
-        // Asked after the turn: what waited for it may have waited for long.
+        // Check after taking the lock: the master may have returned during a long wait.
         if !acting(shard) {
             return Err(EscapeError::NotActing);
         }
@@ -222,7 +228,7 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
         properties: &properties,
         reconsume_times: record.reconsume_times,
         unit_mode: false,
-        // The copy is for the same try: the other broker is not to count it.
+        // This is the same delivery attempt, so the receiver must not apply a retry limit to it.
         max_reconsume_times: Some(i32::MAX),
         batch: false,
         broker_name: Some(broker),
@@ -231,7 +237,7 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
     let answer = conn.call(code, &header.ext(code), record.body, TIMEOUT).await;
     let answer = answer.map_err(|e| EscapeError::Call(broker.to_string(), e))?;
     match answer.code {
-        // Stored there in any case.
+        // All these codes mean that the receiver has stored the message.
         response::SUCCESS
         | response::FLUSH_DISK_TIMEOUT
         | response::FLUSH_SLAVE_TIMEOUT

@@ -1,11 +1,11 @@
-//! The queues that may have messages to deliver, each with the time from which to check it. A pop checks only these queues, however many
-//! its client subscribes to.
+//! The queues that may have messages to deliver, each with the time from which to check it. A pop checks only these
+//! queues, however many its client subscribes to.
 use hashbrown::HashMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Holds a queue once at most.
+/// A set of queue names, ordered by the time at which each queue should next be checked for messages.
 #[derive(Default)]
 pub struct Agenda {
     by_name: HashMap<Arc<str>, Instant>,
@@ -13,7 +13,7 @@ pub struct Agenda {
 }
 
 impl Agenda {
-    /// Of two moments for a queue the earlier counts.
+    /// Schedules a check of `queue`. If one is already scheduled, the earlier time wins.
     pub fn put(&mut self, queue: &Arc<str>, at: Instant) {
         if self.by_name.get(queue).is_none_or(|known| at < *known) {
             self.remove(queue);
@@ -22,19 +22,19 @@ impl Agenda {
         }
     }
 
-    /// Takes a queue off, due or not.
+    /// Removes a queue, whether or not it is due.
     pub fn remove(&mut self, queue: &str) {
         if let Some((queue, at)) = self.by_name.remove_entry(queue) {
             self.by_time.remove(&(at, queue));
         }
     }
 
-    /// When the first is due.
+    /// The time of the earliest scheduled check.
     pub fn first_at(&self) -> Option<Instant> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Takes off the queue that has been due longest, if that was before `moment`.
+    /// Removes and returns the queue with the earliest scheduled time, if that time is before `moment`.
     pub fn take_before(&mut self, moment: Instant) -> Option<Arc<str>> {
         let (_, queue) = self.by_time.first().filter(|(at, _)| *at < moment)?.clone();
         self.remove(&queue);

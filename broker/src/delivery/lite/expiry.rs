@@ -1,9 +1,9 @@
-//! Expires inactive clients, and lite topics whose last message, consumed or not, is older than their parent's `lite.topic.expiration`.
-//! Runs on shard 0.
+//! Expires inactive clients, and lite topics whose last message, consumed or not, is older than their parent's
+//! `lite.topic.expiration`. Runs on shard 0.
 //!
-//! A send that was admitted to a queue must not be lost when the queue expires. Every shard therefore first closes the idle queues to its
-//! sends and reports which of them it sent to recently; those are kept. A send to a closed queue waits on the control shard and starts the
-//! queue's next generation.
+//! A send that was admitted to a queue must not be lost when the queue expires. Every shard therefore first closes the
+//! idle queues to its sends and reports which of them it sent to recently; those are kept. A send to a closed queue
+//! waits on the control shard and starts the queue's next generation.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{Control, making};
 use crate::delivery::light_queues::{MINUTE_MS, Sends};
@@ -20,7 +20,8 @@ use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 
-/// On a slave's shard 0: ends the former lives.
+/// Deletes the old generations of lite topics that expired on the master. `lives` maps each topic to the commit log
+/// offset at which its next generation starts. Call on shard 0 of a slave.
 pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
     let told = lives.clone();
     let note = move |s: Rc<Shard>| {
@@ -35,7 +36,8 @@ pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
     end_at_slave(shard, &gone, |queue| lives.get(queue).copied()).await;
 }
 
-/// On a slave's shard 0: deletes lite topics that ended at the master; `next_life` as for [`making::bury`].
+/// Deletes lite topics that were deleted or expired on the master. `next_life` returns the commit log offset at which a
+/// topic's next generation starts; see [`making::bury`]. Call on shard 0 of a slave.
 pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = shard.get::<Control>();
     let deleting = control.deletions.begin();
@@ -46,7 +48,7 @@ pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl 
     }
 }
 
-/// Starts both checks; they end when the doors close.
+/// Starts the tasks that expire clients and lite topics. They run until shutdown begins.
 pub fn start(shard: &Rc<Shard>) {
     shard.assert_shard_zero();
     glommio::spawn_local(drop_silent_clients(shard.clone())).detach();
@@ -68,7 +70,8 @@ async fn drop_silent_clients(shard: Rc<Shard>) {
 }
 
 async fn expire_periodically(shard: Rc<Shard>) {
-    // While the broker was down nobody could send or read. minLiteTTl may change during this wait.
+    // Expire nothing for `minLiteTTl` after startup, because clients could not send or read while the broker was down.
+    // The setting may change during this wait.
     let started = std::time::Instant::now();
     while !shard.doors.is_closed() {
         let config = shard.config();
@@ -90,7 +93,7 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     shard.take_quiet_hints();
     let (begun_ms, next_lives) = (shard.now_ms(), shard.follows().then(|| shard.dispatch.at()));
-    // A slave knows nothing of what its master stored after the last record here.
+    // A slave measures idle time only up to its last replicated record, because the master may have newer messages.
     let known_ms = if shard.follows() { begun_ms.min(shard.dispatch.last().1) } else { begun_ms };
     let mut idle = find_idle(shard, known_ms).await?;
     let deleting = (!idle.is_empty()).then(|| control.deletions.begin());
@@ -108,7 +111,7 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// [`Sends::close`] on every shard.
+/// Calls [`Sends::close`] on every shard. Returns the queues that any shard sent to recently.
 async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> Result<HashSet<TopicId>, BrokerError> {
     let queues = Arc::new(queues);
     let used = shard.run_on_all(move |s| std::future::ready(s.get::<Sends>().close(queues.clone(), now_ms))).await;
@@ -118,7 +121,7 @@ async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> 
     }
 }
 
-/// Lite topics that are past their time, and empty ones that nobody subscribes.
+/// Finds the lite topics to expire: those whose last message is too old, and empty ones without subscribers.
 async fn find_idle(shard: &Rc<Shard>, now_ms: i64) -> Result<Vec<Arc<Topic>>, BrokerError> {
     let mut mortal = HashMap::new();
     {

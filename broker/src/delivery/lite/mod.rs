@@ -1,6 +1,6 @@
-//! Lite topics: light queues named `%LMQ%$<parent>$<name>`. Clients subscribe to them individually and pop from all of them in one request;
-//! each queue is delivered in order. Offsets and in-flight messages are tracked as for ordered pops, on the shard that owns the queue.
-//! Checked against Apache's broker 5.5.0.
+//! Lite topics: light queues named `%LMQ%$<parent>$<name>`. Clients subscribe to them individually and pop from all of
+//! them in one request; each queue is delivered in order. Offsets and in-flight messages are tracked as for ordered
+//! pops, on the shard that owns the queue. Checked against Apache's broker 5.5.0.
 //!
 //! - [`registry`]: subscriptions, and the queues that may have messages ([`agenda`]); in-memory state of shard 0.
 //! - [`expiry`]: removes idle lite topics and inactive clients.
@@ -29,12 +29,12 @@ use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::turn::Turn;
 
-/// One shard's part.
+/// The lite topic state of one shard.
 #[derive(Default)]
 pub struct Lite {
-    /// Shard 0 only.
+    /// All clients' subscriptions. Used on shard 0 only.
     pub registry: RefCell<registry::Registry>,
-    /// Shard 0 only.
+    /// Long-polling lite pop requests. Used on shard 0 only.
     pub(crate) waiters: Waiters,
     /// Held while subscriptions change, which may take several awaits; shard 0 only.
     pub(crate) subscribing: Turn,
@@ -46,7 +46,8 @@ impl Component for Lite {
     const SLOT: Slot = Slot::Lite;
 }
 
-/// On a queue's owner: if it is a lite topic's, its subscribers are to look at it. One notice of a queue is on its way at most.
+/// If `queue` is a lite topic, notifies shard 0 that its subscribers should check it for messages. At most one
+/// notification per queue is in flight. Call on the queue's owner.
 pub fn announce(owner: &Shard, queue: &Queue) {
     let Some(under_way) = &queue.lite_notice else { return };
     if owner.id == 0 {
@@ -71,7 +72,8 @@ fn take_notice(shard: &Shard, queue: &Arc<str>) {
         .announce(queue, |group, client| shard.get::<Lite>().waiters.wake(group, client));
 }
 
-/// Has one client of a group, or all, look at all that they subscribe. On shard 0.
+/// Makes `client`, or every client of the group if `None`, check all its subscribed lite topics for messages again.
+/// Call on shard 0.
 pub(crate) fn look_again(shard: &Shard, parent: &str, group: &str, client: Option<&str>) {
     if let Some(members) = shard.get::<Lite>().registry.borrow_mut().members_mut(parent, group) {
         members.look_again(client, shard.get::<Control>().topics.borrow().lites_of(parent).map(|topic| &topic.name));
@@ -79,12 +81,12 @@ pub(crate) fn look_again(shard: &Shard, parent: &str, group: &str, client: Optio
     shard.get::<Lite>().waiters.wake(group, None);
 }
 
-/// On a queue's owner: whether it is a lite topic's.
+/// Whether the queue belongs to a lite topic. Call on the queue's owner.
 pub fn is_lite(owner: &Shard, key: QueueKey) -> bool {
     owner.queues.get(key).is_some_and(|queue| queue.lite_notice.is_some())
 }
 
-/// Of a deleted group neither subscriptions stay nor what it had in hand. On shard 0.
+/// Removes a deleted group's lite subscriptions and its in-flight state on lite topics. Call on shard 0.
 pub async fn forget_group(shard: &Rc<Shard>, group: &str) {
     shard.assert_shard_zero();
     shard.get::<Lite>().registry.borrow_mut().retain(|_, known| known != group);
@@ -103,16 +105,16 @@ pub(crate) fn invalid(remark: String) -> BrokerError {
     BrokerError::refused(code::INVALID_PARAMETER, remark)
 }
 
-/// The light queue of a lite topic that `field` names.
+/// Returns the light queue name of the lite topic `lite` under `parent`.
 ///
 /// # Errors
-/// A name that no lite topic may have; refused with `code`.
+/// Fails with the response code `code` if the name is invalid. The remark names the request field `field`.
 pub fn queue_name(parent: &str, lite: &str, (field, code): (&str, i32)) -> Result<String, BrokerError> {
     names::check_lite(parent, lite).map_err(|e| BrokerError::refused(code, format!("{field}: {e}")))?;
     Ok(names::lite_queue(parent, lite))
 }
 
-/// A topic of type LITE.
+/// Looks up a parent topic, and checks that its message type is `LITE`.
 pub(crate) fn find_parent(shard: &Shard, name: &str) -> Result<Arc<Topic>, BrokerError> {
     let topic = shard.topic(name).ok_or_else(|| BrokerError::NoTopic(name.into()))?;
     match attributes::is_lite(&topic.config) {
@@ -121,15 +123,17 @@ pub(crate) fn find_parent(shard: &Shard, name: &str) -> Result<Arc<Topic>, Broke
     }
 }
 
-/// A group, made if it may come into being. On shard 0.
+/// Looks up a subscription group, and creates it if automatic creation is allowed. Call on shard 0.
 pub(crate) fn find_group(shard: &Shard, name: &str) -> Result<Arc<Group>, BrokerError> {
     let known = || shard.groups.borrow().get(name).cloned();
     let made = || control::ensure_group(shard, name).and_then(|_| known());
     known().or_else(made).ok_or_else(|| BrokerError::NoGroup(name.into()))
 }
 
+/// Checks that the group's `lite.bind.topic` attribute is `parent`.
+///
 /// # Errors
-/// The group is not bound to this parent topic.
+/// Fails if the group does not exist or is not bound to `parent`.
 pub fn check_bound(shard: &Shard, group: &str, parent: &str) -> Result<(), BrokerError> {
     let groups = shard.groups.borrow();
     match groups.get(group).and_then(|group| attributes::lite_parent(&group.config.attributes)) {

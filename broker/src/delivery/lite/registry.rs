@@ -1,5 +1,5 @@
-//! The lite topics that each client of each group subscribes to, by queue name. The state lives on shard 0 and is not persisted, because
-//! clients periodically resend their full subscription set. It does not access queues or offsets.
+//! The lite topics that each client of each group subscribes to, by queue name. The state lives on shard 0 and is not
+//! persisted, because clients periodically resend their full subscription set. It does not access queues or offsets.
 use super::agenda::Agenda;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
@@ -10,12 +10,13 @@ use uringmq_proto::body::lite::Subscriber;
 use uringmq_proto::names;
 use uringmq_remoting::ConnId;
 
-/// A subscriber. Many share a proxy's connection, and outlive it.
+/// A client that subscribes to lite topics. Many clients may share one proxy connection, and they stay registered when
+/// it closes.
 pub struct Client {
     pub queues: BTreeSet<Arc<str>>,
-    /// Where it subscribed last.
+    /// The connection on which the client last subscribed.
     pub conn: ConnId,
-    /// When it subscribed or popped last.
+    /// When the client last subscribed or popped.
     pub heard_ms: i64,
     agenda: Agenda,
 }
@@ -26,42 +27,41 @@ pub struct Members {
     clients: HashMap<Arc<str>, Client>,
     by_queue: HashMap<Arc<str>, SmallVec<[Arc<str>; 1]>>,
     subscriptions: usize,
-    /// Of a wildcard group, whose clients share all lite topics.
+    /// Set for a wildcard group, whose clients consume all lite topics and share this schedule of queues to check.
     wildcard: Option<Agenda>,
 }
 
 impl Members {
-    /// The client of this id.
     pub fn client(&self, id: &str) -> Option<&Client> {
         self.clients.get(id)
     }
 
-    /// Sees that a client is known, and reached by this connection.
+    /// Registers the client if it is new, and updates its connection and last activity time.
     pub fn join(&mut self, id: &Arc<str>, conn: ConnId, heard_ms: i64) {
         let new = || Client { queues: BTreeSet::new(), conn, heard_ms, agenda: Agenda::default() };
         let client = self.clients.entry(id.clone()).or_insert_with(new);
         (client.conn, client.heard_ms) = (conn, heard_ms);
     }
 
-    /// A client that pops is not silent.
+    /// Updates the client's last activity time, so that a client that only pops does not expire.
     pub fn hear(&mut self, id: &str, now_ms: i64) {
         if let Some(client) = self.clients.get_mut(id) {
             client.heard_ms = now_ms;
         }
     }
 
-    /// Forgets a client and its subscriptions.
+    /// Removes a client and its subscriptions.
     pub fn leave(&mut self, id: &str) {
         self.keep_only(id, &BTreeSet::new());
         self.clients.remove(id);
     }
 
-    /// Whether the group takes all lite topics.
+    /// Whether the group consumes all lite topics of the parent topic.
     pub fn is_wildcard(&self) -> bool {
         self.wildcard.is_some()
     }
 
-    /// True when that is a change; all is to be looked at again then.
+    /// Returns true if the mode changed. The caller must then schedule a new check of all queues.
     pub fn set_wildcard(&mut self, wildcard: bool) -> bool {
         let changes = wildcard != self.is_wildcard();
         if changes {
@@ -70,7 +70,7 @@ impl Members {
         changes
     }
 
-    /// Subscribes for a client that has joined.
+    /// Subscribes a client to `queue`. Does nothing unless the client has joined.
     pub fn add(&mut self, id: &Arc<str>, queue: &Arc<str>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         if client.queues.insert(queue.clone()) {
@@ -80,7 +80,7 @@ impl Members {
         }
     }
 
-    /// False when the client did not subscribe it.
+    /// Unsubscribes a client from `queue`. Returns false if it was not subscribed.
     pub fn remove(&mut self, id: &str, queue: &str) -> bool {
         let Some((client, ids)) = self.clients.get_mut(id).zip(self.by_queue.get_mut(queue)) else { return false };
         if !client.queues.remove(queue) {
@@ -95,14 +95,14 @@ impl Members {
         true
     }
 
-    /// Ends the client's other subscriptions.
+    /// Removes the client's subscriptions that are not in `kept`.
     pub fn keep_only(&mut self, id: &str, kept: &BTreeSet<Arc<str>>) {
         for queue in self.client(id).map(|client| &client.queues - kept).unwrap_or_default() {
             self.remove(id, &queue);
         }
     }
 
-    /// Takes a queue from all clients but this one; who lost it.
+    /// Unsubscribes all clients except `id` from `queue`. Returns the evicted clients and their connections.
     pub fn evict_others(&mut self, id: &str, queue: &str) -> Vec<(Arc<str>, ConnId)> {
         let others = self.by_queue.get(queue).into_iter().flatten().filter(|other| &***other != id);
         let others: Vec<_> = others.map(|other| (other.clone(), self.clients[other].conn)).collect();
@@ -112,13 +112,14 @@ impl Members {
         others
     }
 
-    /// What this client's pops go by.
+    /// The schedule of queues that this client's pops check. In a wildcard group, all clients share one.
     pub fn agenda(&mut self, id: &str) -> Option<&mut Agenda> {
         let client = self.clients.get_mut(id)?;
         Some(self.wildcard.as_mut().unwrap_or(&mut client.agenda))
     }
 
-    /// Has all subscribers of a queue look at it then. `wake` gets each of them, or `None` for the whole group.
+    /// Schedules a check of `queue` at the time `at` for all its subscribers. Calls `wake` with each client id, or once
+    /// with `None` for a wildcard group.
     pub fn look_at(&mut self, queue: &Arc<str>, at: Instant, wake: impl Fn(Option<&str>)) {
         if let Some(agenda) = &mut self.wildcard {
             agenda.put(queue, at);
@@ -130,7 +131,8 @@ impl Members {
         }
     }
 
-    /// Has one client, or each, look at all that it subscribes. `all`: the queues of the parent topic.
+    /// Schedules an immediate check of all subscribed queues, for the client `only` or for every client. `all` lists
+    /// the parent topic's lite queues, and is used for a wildcard group.
     pub fn look_again<'a>(&mut self, only: Option<&str>, all: impl Iterator<Item = &'a Arc<str>>) {
         let now = Instant::now();
         if let Some(agenda) = &mut self.wildcard {
@@ -147,23 +149,24 @@ impl Members {
 pub struct Registry(HashMap<String, HashMap<String, Members>>);
 
 impl Registry {
-    /// `None` where nobody subscribed.
+    /// The group's clients on a parent topic, or `None` if no client has subscribed.
     pub fn members_mut(&mut self, parent: &str, group: &str) -> Option<&mut Members> {
         self.0.get_mut(parent)?.get_mut(group)
     }
 
-    /// As [`Registry::members_mut`], made when missing.
+    /// Like [`Registry::members_mut`], but creates a missing entry.
     pub fn members_or_new(&mut self, parent: &str, group: &str) -> &mut Members {
         self.0.entry_ref(parent).or_default().entry_ref(group).or_default()
     }
 
-    /// Clients and subscriptions.
+    /// Returns the total number of clients and the total number of subscriptions.
     pub fn counts(&self) -> (usize, usize) {
         let all = self.0.values().flat_map(HashMap::values);
         all.fold((0, 0), |sum, members| (sum.0 + members.clients.len(), sum.1 + members.subscriptions))
     }
 
-    /// [`Members::look_at`] now, in every group; `wake` gets the group's name, too.
+    /// Schedules an immediate check of `queue` in every group; see [`Members::look_at`]. `wake` receives the group name
+    /// and the client id.
     pub fn announce(&mut self, queue: &Arc<str>, wake: impl Fn(&str, Option<&str>)) {
         let groups = names::lite_parts(queue).and_then(|(parent, _)| self.0.get_mut(parent));
         for (group, members) in groups.into_iter().flatten() {
@@ -171,7 +174,7 @@ impl Registry {
         }
     }
 
-    /// Who gets the messages of a queue.
+    /// Lists the subscribers of a queue. A wildcard group appears once, with the client id `*`.
     pub fn subscribers(&self, queue: &str) -> Vec<Subscriber> {
         let mut all = Vec::new();
         let groups = names::lite_parts(queue).and_then(|(parent, _)| self.0.get(parent));
@@ -185,7 +188,7 @@ impl Registry {
         all
     }
 
-    /// Keeps the groups that have clients and that `keep` (parent topic, group) names.
+    /// Keeps only the groups that have clients and for which `keep(parent_topic, group)` is true.
     pub fn retain(&mut self, keep: impl Fn(&str, &str) -> bool) {
         self.0.retain(|parent, groups| {
             groups.retain(|group, members| !members.clients.is_empty() && keep(parent, group));
@@ -193,7 +196,7 @@ impl Registry {
         });
     }
 
-    /// Forgets clients that were last heard before this time.
+    /// Removes the clients whose last activity was before `since_ms`.
     pub fn drop_silent(&mut self, since_ms: i64) {
         for members in self.0.values_mut().flat_map(HashMap::values_mut) {
             let silent = members.clients.iter().filter(|(_, client)| client.heard_ms < since_ms);

@@ -10,7 +10,7 @@ use uringmq_proto::headers::lite::PopLiteMessage;
 
 type ByClient = HashMap<String, Vec<Rc<Event>>>;
 
-/// Pops that wait, by group and client.
+/// The wake-up events of long-polling lite pops, by group and client.
 #[derive(Default)]
 pub struct Waiters {
     bells: RefCell<HashMap<String, ByClient>>,
@@ -18,7 +18,7 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    /// Those of one client, or of the whole group.
+    /// Wakes the waiting pops of `client`, or of the whole group if `None`.
     pub fn wake(&self, group: &str, client: Option<&str>) {
         let bells = self.bells.borrow();
         let Some(clients) = bells.get(group) else { return };
@@ -34,7 +34,7 @@ impl Waiters {
         self.count.get() >= config.pop_parked_max || own > config.pop_parked_per_line_max
     }
 
-    /// Until the client is woken, for `time` at most.
+    /// Waits until the client is woken, or at most for `time`.
     pub(crate) async fn wait(&self, shard: &Shard, h: &PopLiteMessage<'_>, time: Duration) {
         let (bell, group, client) = (Rc::new(Event::default()), h.consumer_group, h.client_id);
         self.bells.borrow_mut().entry_ref(group).or_default().entry_ref(client).or_default().push(bell.clone());

@@ -1,4 +1,5 @@
-//! The part of a pop that runs on the connection's shard: chooses which queues to read and in what order, and builds the response.
+//! The part of a pop that runs on the connection's shard: chooses which queues to read and in what order, and builds
+//! the response.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::placement::ShardId;
 use crate::delivery::pop::rests::Visit;
@@ -25,29 +26,29 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
 pub const FOUND: &str = "FOUND";
-/// The remark of an answer without messages, whatever the reason.
+/// The remark of a response without messages, whatever the reason.
 pub const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
 
-/// A pop as it was asked for.
+/// The parameters of a pop, peek or notification request.
 pub struct Job {
     pub origin: Origin,
     pub mode: Mode,
-    /// Of an ordered pop.
+    /// The attempt id of an ordered pop.
     pub attempt: Option<Arc<str>>,
     pub group: Arc<Group>,
     pub topic: RefCell<Arc<Topic>>,
-    /// Below 0: any.
+    /// The queue to read. A negative value means any queue.
     pub queue_id: i32,
     pub max: usize,
     pub from_min: bool,
     pub invisible_ms: i64,
-    /// It waits for messages until then.
+    /// The long-polling deadline, in ms since the Unix epoch.
     pub until_ms: i64,
     pub filter: Arc<Subscription>,
     pub by_properties: PropertyFilter,
 }
 
-/// What a try of a pop came to.
+/// The result of one attempt to serve a pop.
 pub struct Outcome {
     pub response: Response,
     pub found: bool,
@@ -58,7 +59,8 @@ impl Job {
         self.topic.borrow().clone()
     }
 
-    /// The topic may have got another configuration since it was asked. It may be gone, and so may the group.
+    /// Reloads the topic, whose configuration may have changed while the request waited. Fails if the topic or the
+    /// group was deleted.
     pub fn refresh(&self, shard: &Shard) -> Result<(), BrokerError> {
         if shard.groups.borrow().get(&self.group.name).is_none() {
             return Err(BrokerError::NoGroup(self.group.name.to_string()));
@@ -69,7 +71,7 @@ impl Job {
         Ok(())
     }
 
-    /// The answer of a pop that is not even tried.
+    /// Builds an empty response without reading any queue.
     pub fn nothing(&self, shard: &Shard) -> Response {
         let (ask, taken) = (self.ask(shard, shard.get::<Pop>().next_turn()), Taken::default());
         self.response(&ask, Infos::default(), &taken, false)
@@ -116,13 +118,15 @@ impl Job {
         }
     }
 
-    /// Whether this turn looks at the queues in the order of their priority.
+    /// Whether this attempt reads the queues in priority order. The round-robin counter `turn` selects the percentage
+    /// of attempts that the group's priority factor specifies.
     pub fn by_priority(&self, turn: u32) -> bool {
         let factor = || attributes::priority_factor(&self.group.config.attributes);
         self.mode == Mode::Pop && attributes::is_priority(&self.topic().config) && percent(turn) < factor()
     }
 
-    /// The queues of a topic that are meant, from one of them on in a ring; `ranked` says whether from the last one down instead.
+    /// The queues of `topic` to read. They are in descending order if `ranked` is `Some(true)`, ascending if it is
+    /// `Some(false)`, and otherwise in round-robin order starting at `turn`.
     fn queues_of(
         &self,
         topic: &Arc<Topic>,
@@ -131,7 +135,7 @@ impl Job {
         ranked: Option<bool>,
     ) -> impl Iterator<Item = Target> {
         let count = topic.config.read_queue_nums.max(0) as u32;
-        // A retry topic has queues of its own.
+        // The requested queue id does not apply to a retry topic, which has its own queues.
         let one = (self.queue_id >= 0 && source == Source::Topic).then_some(self.queue_id as u32);
         let ring = (0..count).map(move |nth| match ranked {
             Some(true) => count - 1 - nth,
@@ -146,7 +150,7 @@ impl Job {
         })
     }
 
-    /// All queues that are looked at, in the order in which they are. `retry_first`: the retry topics before the topic itself.
+    /// All queues that the pop reads, in order. With `retry_first`, the retry topics come before the topic itself.
     pub fn targets(&self, shard: &Shard, turn: u32, retry_first: bool) -> Vec<Target> {
         let config = shard.config.borrow();
         let (topics, topic) = (shard.topics.borrow(), self.topic());
@@ -156,10 +160,11 @@ impl Job {
         };
         let ranked = self.by_priority(turn).then_some(config.priority_order_asc);
         let own = self.queues_of(&topic, Source::Topic, turn, ranked);
-        // What is popped from a retry topic by its own name has no further one. An ordered pop stores no retries, but
-        // reads resent dead letters and the retries from before its group was ordered.
+        // A retry topic that is popped directly has no retry topic of its own. An ordered pop stores no retries, but
+        // still reads resent dead letters and retries from before its group became ordered.
         let plain = !topic.name.starts_with(names::RETRY_PREFIX);
-        // Whatever form is written now, or was before, is read. Only the ambiguous older form can be switched off.
+        // Read both retry topic name formats, since either may hold messages. Only the ambiguous V1 format can be
+        // disabled.
         let v1 = retry(false, plain && (config.pop_retry_v1 || !config.pop_retry_v2));
         let v2 = retry(true, plain);
         let v1 = v1.iter().flat_map(|topic| self.queues_of(topic, Source::RetryV1, turn, None));
@@ -170,21 +175,22 @@ impl Job {
         }
     }
 
-    /// Tries it once.
+    /// Makes one attempt to pop, without long polling.
     ///
     /// # Errors
-    /// When nothing was taken because of one.
+    /// Fails if an error prevented taking any message, or if the response cannot be built.
     pub async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
         let (ask, taken) = self.take(shard).await?;
         self.answer(shard, &ask, taken).await
     }
 
-    /// What it keeps while it waits.
+    /// The estimated memory use of this request while it is long polling.
     pub(crate) fn bytes(&self) -> usize {
         TASK_BYTES + 3 * self.filter.expression.len() + self.attempt.as_deref().map_or(0, str::len)
     }
 
-    /// The first half of `run`, which does not depend on how fast the client reads.
+    /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step never waits for
+    /// a slow client.
     pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<(Arc<Ask>, Taken), BrokerError> {
         let turn = shard.get::<Pop>().next_turn();
         let ranked = self.by_priority(turn);
@@ -194,7 +200,7 @@ impl Job {
         };
         let targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
         let mut ask = self.ask(shard, turn);
-        // A pop is later than every reset and deletion before it, even if the clock was set back.
+        // The pop time must not precede an earlier offset reset or deletion, even if the clock was set back.
         for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
             let moved_ms = shard.generations.borrow().moved_before_ms(&of_topic[0].topic.name, &self.group.name);
             ask.pop_ms = ask.pop_ms.max(moved_ms);
@@ -225,7 +231,8 @@ impl Job {
         Ok(Outcome { response: self.response(ask, infos, &taken, found).body(body), found })
     }
 
-    /// Appends the messages of one queue to the body. What is gone or damaged is left out; its check point settles it.
+    /// Appends the messages taken from one queue to the response body. Expired or corrupt records are left out, and are
+    /// dealt with when their checkpoint is revived.
     async fn write_part(
         &self,
         shard: &Rc<Shard>,
@@ -256,7 +263,8 @@ impl Job {
         Ok(())
     }
 
-    /// A retried message comes under its first topic's name, with its handle; its queue and offset are the retry topic's.
+    /// Appends a retried message to `body` under its original topic name, with its receipt handle in `POP_CK`. The
+    /// queue id and offset remain those of the retry topic. Returns false if the message was left out.
     fn write_retried(
         &self,
         shard: &Shard,
@@ -267,7 +275,7 @@ impl Job {
         body: &mut Vec<u8>,
     ) -> bool {
         let Ok(Found::Record(mut record)) = record::parse(stored, false) else { return false };
-        // Clients do not look up `orderCountInfo` for a message that brings its handle.
+        // Clients ignore `orderCountInfo` for a message that has its own `POP_CK`, so the count goes into the record.
         let repeats = part.counts.as_ref().and_then(|(counts, _)| counts.get(&offset).copied());
         record.reconsume_times = record.reconsume_times.saturating_add(repeats.unwrap_or(0));
         let receipt = Receipt {
@@ -284,7 +292,8 @@ impl Job {
     }
 }
 
-/// Appends the records of a part to `out`, unless they are gone or damaged. Returns their queue offsets and sizes.
+/// Appends the records of `part` to `out`, skipping expired and corrupt ones. Returns the queue offset and size of each
+/// appended record.
 pub(crate) async fn read_part(
     shard: &Rc<Shard>,
     part: &Part,
@@ -305,7 +314,7 @@ pub(crate) async fn read_part(
     Ok(given)
 }
 
-/// Appends a record to `out`; false when it is gone or damaged.
+/// Appends a record to `out`. Returns false if the record has expired or is corrupt.
 pub async fn read_popped(shard: &Shard, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<bool, StoreError> {
     match shard.read_record(phy, bytes, out).await {
         Ok(()) => Ok(true),
@@ -337,19 +346,21 @@ fn encode_retried(record: &Record<'_>, topic: &str, handle: &str, body: &mut Vec
     };
     let at = body.len();
     if record::encode(body, &renamed).is_err() {
-        return false; // no room for the handle; it comes again with a new one, or rests with its group's operator
+        // The handle does not fit into the properties. The message stays unacknowledged, so it is revived later with a
+        // new handle, or needs an operator's attention.
+        return false;
     }
     let (queue_offset, phy) = (record.queue_offset as u64, record.phy_offset as u64);
     record::patch(&mut body[at..], queue_offset, phy, record.store_timestamp_ms);
     true
 }
 
-/// A number below 100 for a turn; those of a hundred turns are spread evenly.
+/// Maps a round-robin counter to `0..100`, so that consecutive values are spread evenly over the range.
 fn percent(turn: u32) -> u32 {
     turn.wrapping_mul(37) % 100
 }
 
-/// Asks owners for what each has of the targets, one after another, until the pop is full.
+/// Takes up to `want` messages from the target queues, visiting their owning shards one after another.
 async fn take_all(shard: &Rc<Shard>, ask: &Arc<Ask>, groups: Vec<(ShardId, Vec<Target>)>, want: usize) -> Taken {
     let (mut all, rests) = (Taken::default(), &shard.get::<Pop>().rests);
     rests.expire(shard.now_ms());
@@ -378,7 +389,7 @@ async fn take_all(shard: &Rc<Shard>, ask: &Arc<Ask>, groups: Vec<(ShardId, Vec<T
     all
 }
 
-/// Targets by their owners, the topic's own apart from the retry topics', otherwise in their order.
+/// Groups the targets by owning shard and by source (the topic or a retry topic), in order of first appearance.
 pub fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
     let mut groups: Vec<(ShardId, Vec<Target>)> = Vec::new();
     for target in targets {
@@ -392,7 +403,7 @@ pub fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target
     groups
 }
 
-/// Targets by their owners, in their very order.
+/// Groups only adjacent targets with the same owning shard, which preserves their exact order.
 fn in_their_order(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
     let mut groups: Vec<(ShardId, Vec<Target>)> = Vec::new();
     for target in targets {
@@ -405,7 +416,7 @@ fn in_their_order(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Targ
     groups
 }
 
-/// The fields of an answer that belongs to no pop.
+/// Adds zeroed pop header fields, and `restNum`, to a response that leases no messages, such as a peek or an error.
 pub fn no_pop(response: Response, rest: i64) -> Response {
     response.with("popTime", 0i64).with("invisibleTime", 0i64).with("reviveQid", 0).with("restNum", rest)
 }

@@ -1,6 +1,7 @@
-//! Saves what pops still need of a segment that expires. A message in flight is copied into a record of the revive
-//! topic, so it stays invisible and its handles stay valid. A waiting retry moves to the end of its retry topic. The
-//! checkpoints are carried by the timer service, or by the reader of their revive queue.
+//! Copies the messages that POP consumers still need out of an expiring commit log segment. An in-flight message is
+//! wrapped in a record of the revive topic, so it stays invisible and its receipt handles stay valid. An unread retry
+//! moves to the end of its retry topic. Checkpoints are copied by the timer service, or by the reader of their revive
+//! queue.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::delivery::carry::{Expiring, Mode, Tally, wait_until};
@@ -16,15 +17,15 @@ use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
 
-/// Of the copies that wait for the writer.
+/// Once this many bytes of copies are pending, copying pauses until the writer has stored them.
 const BYTES_ENOUGH: usize = 1 << 20;
 
-/// On shard 0.
+/// Copies or counts, as `segment.mode` says, the records in the segment that pops still need. Call on shard 0.
 pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     for owner in 0..shard.shards {
         let mut sum = *tally;
         let carried = shard.run_on(owner, move |owner| async move {
-            // Retries first, because a pop turns them into leases.
+            // Copy retries before leases, because a concurrent pop turns a retry into a lease.
             let outcome = async {
                 carry_queues(&owner, segment, &mut sum).await?;
                 carry_leases(&owner, segment, &mut sum).await
@@ -63,7 +64,8 @@ async fn carry_queues(owner: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -
     Ok(())
 }
 
-/// Has the reader of a revive queue leave the segment. Returns the number of records there that it still needs.
+/// In copy mode, asks the reader of a revive queue to move its open checkpoints out of the segment, and waits. Returns
+/// the number of records in the segment that the reader still needs.
 async fn carry_check_points(owner: &Rc<Shard>, key: QueueKey, segment: Expiring) -> Result<u64, StoreError> {
     let carry_before = &owner.get::<Pop>().carry_before;
     loop {
@@ -81,7 +83,7 @@ async fn carry_check_points(owner: &Rc<Shard>, key: QueueKey, segment: Expiring)
     }
 }
 
-/// Counts the messages of the segment from the group's offset on.
+/// Counts the queue's messages in the segment that the group has not read yet.
 async fn unread(owner: &Rc<Shard>, key: QueueKey, group: &str, segment: Expiring) -> Result<u64, StoreError> {
     let from = owner.offsets.get(key, group).unwrap_or(0) as u64;
     system_queue::count_expiring(owner, key, from, segment, |_| true).await
@@ -102,7 +104,7 @@ async fn carry_leases(owner: &Shard, segment: Expiring, tally: &mut Tally) -> Re
             }
             let Some(bytes) = source::read(owner, key, lease.offset, lease.carried).await? else { continue };
             let (Some(lease), Some(from)) = (leases.current(key, &lease), source::log_offset(&bytes)) else { continue };
-            // A replay takes `to` from the record's own offset.
+            // `to` is not known yet. A replay at startup takes it from the new record's own offset.
             let lease = Lease { carried: Some(Carried { from, to: 0 }), ..lease };
             let gathered = log::gather_carried(owner, &lease, &bytes)?;
             owner.push_appends();
@@ -121,7 +123,7 @@ async fn is_stored_before(owner: &Shard, key: QueueKey, lease: &Lease, end: PhyO
     if lease.carried.is_some_and(|carried| expires(PhyOffset(carried.to))) {
         return Ok(true);
     }
-    // A power failure may have taken the copy of an earlier attempt.
+    // A copy made by an earlier attempt may have been lost in a power failure.
     let original = source::entry(owner, key, lease.offset).await?;
     Ok(original.is_some_and(|entry| expires(entry.phy)) && source::read_carried(owner, lease.carried).await?.is_none())
 }

@@ -1,4 +1,4 @@
-//! Ends the pops whose topic or group was deleted, or whose messages were skipped.
+//! Invalidates the pops whose topic or group was deleted, or whose messages were skipped.
 use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::{Pop, order_file};
 use crate::metadata::generations::Ended;
@@ -7,13 +7,15 @@ use std::rc::Rc;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
-/// Whether a pop has ended in that way. Its handles change nothing, and its messages are not revived.
+/// Whether the pop's topic or group was deleted, or its messages were skipped, after the pop. Its receipt handles then
+/// have no effect, and its messages are not revived.
 pub(super) fn is_void(shard: &Shard, key: QueueKey, grant: &Grant) -> bool {
     shard.topics.borrow().by_id(key.topic).is_none()
         || grant.pop_ms < shard.generations.borrow().void_before_ms(&grant.topic, &grant.group)
 }
 
-/// Drops the leases and order locks of such pops. On shard 0, once every shard knows of the change.
+/// Drops the leases and order locks of the pops that `ended` invalidates. Call on shard 0, after every shard has seen
+/// the change.
 pub(crate) async fn forget(shard: &Rc<Shard>, ended: &Ended) -> Result<(), StoreError> {
     let ended = ended.clone();
     shard.run_on_all(move |owner| forget_own(owner, ended.clone())).await;

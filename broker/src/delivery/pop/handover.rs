@@ -1,6 +1,7 @@
-//! Keeps a group's retries where its consumers read. Pull consumers read `%RETRY%group`, and pops a retry topic for
-//! each topic. Shard 0 watches which of them are in use, and has the others emptied. So retries follow a group that
-//! changes its mode or its client, and a dead letter that is resent to `%RETRY%group` reaches a group that pops.
+//! Moves a group's retries to the topic that its consumers read. Pull consumers read `%RETRY%group`, while POP
+//! consumers read one retry topic per topic. Shard 0 tracks which of these are in use, and drains the others into them.
+//! Retries therefore survive a change of consumption mode or client, and a dead letter that is resent to `%RETRY%group`
+//! reaches a POP group.
 use crate::base::error::BrokerError;
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::control::Control;
@@ -22,11 +23,11 @@ use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
 const ROUND: Duration = Duration::from_secs(1);
-/// Consumers that have not read for so long have stopped. A held pop reads every 2 s.
+/// Consumers that have not read for this long count as stopped. A long-polling pop reads every 2 s.
 const QUIET: Duration = Duration::from_secs(5);
-/// How long a group is watched after its last read. A held pull lasts for up to 30 s.
+/// How long a group is tracked after its last read. A long-polling pull lasts for up to 30 s.
 const WATCHED: Duration = Duration::from_secs(60);
-/// For one queue in one round.
+/// The maximum number of batches moved out of one queue per round.
 const STEPS_MAX: usize = 64;
 
 type Name = Arc<str>;
@@ -40,10 +41,10 @@ struct Reads {
 
 pub(super) struct Readers {
     started: Instant,
-    /// The groups and topics that this shard has reported in the current round.
+    /// The `(group, topic)` pairs that this shard has already reported to shard 0 in the current round.
     reported: RefCell<HashSet<(Name, Name)>>,
     round_began: Cell<Instant>,
-    /// Shard 0 only.
+    /// The recent reads of each group. Used on shard 0 only.
     groups: RefCell<IndexMap<Name, Reads>>,
 }
 
@@ -54,7 +55,7 @@ impl Default for Readers {
     }
 }
 
-/// Records a pop of any topic, or a pull of a retry topic. On any shard.
+/// Reports a pop of any topic, or a pull of a retry topic, to shard 0. May be called on any shard.
 pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
     let retries_of = topic.strip_prefix(names::RETRY_PREFIX);
     if shard.follows() || retries_of.is_some_and(|owner| owner != &**group) {
@@ -79,10 +80,10 @@ pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
     }
 }
 
-/// On shard 0, until shutdown begins.
+/// Periodically moves each active group's retries to the topic that it reads. Runs on shard 0 until shutdown begins.
 pub(crate) async fn run(shard: Rc<Shard>) {
     let groups = &shard.get::<Pop>().readers.groups;
-    shard.sleep(QUIET).await; // consumers have to reconnect first
+    shard.sleep(QUIET).await; // give consumers time to reconnect after startup
     while !shard.doors.is_closed() {
         let count = groups.borrow().len();
         for index in (0..count).rev() {
@@ -120,7 +121,8 @@ async fn follow(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(), Bro
     }
     let started = shard.get::<Pop>().readers.started;
     for topic in subscribed().filter(|topic| !reads.popped.contains_key(*topic)).chain(reads.popped.keys()) {
-        // A client that balances queues by itself pulls whatever the mode is.
+        // A client that rebalances by itself pulls even if the group is in POP mode, so that mode only lengthens the
+        // wait.
         let quiet = match shard.get::<Control>().modes.borrow().get(topic, name).0 {
             MessageRequestMode::Pop => WATCHED,
             MessageRequestMode::Pull => QUIET,

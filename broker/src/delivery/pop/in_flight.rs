@@ -1,9 +1,11 @@
-//! Counts a group's in-flight messages per queue: those popped, not acknowledged and not yet visible again. Maintained on the shard that
-//! owns the queue while `enablePopMessageThreshold` is on. A group with more than `popInflightMessageThreshold` of them gets no more
-//! messages from the queue. In-memory state that does not access the queue. Checked against Apache's broker 5.5.0; see known fault O07.
+//! Counts a group's in-flight messages per queue: those popped, not acknowledged and not yet visible again. Maintained
+//! on the shard that owns the queue while `enablePopMessageThreshold` is on. A group with more than
+//! `popInflightMessageThreshold` of them gets no more messages from the queue until the count drops. In-memory state
+//! that does not access the queue. Checked against Apache's broker 5.5.0.
 //!
-//! Apache's broker keeps a counter. UringMQ tracks each message by its offset, so a duplicate acknowledgement counts once and no message
-//! stays counted forever. Messages popped before a restart, or while the setting was off, are not counted.
+//! Apache's broker keeps a counter. UringMQ tracks each message by its offset, so a duplicate acknowledgement counts
+//! once and no message stays counted forever. Messages popped before a restart, or while the setting was off, are not
+//! counted.
 use crate::metadata::snapshot::TopicTable;
 use hashbrown::HashMap;
 use std::cell::RefCell;
@@ -11,10 +13,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
 
-/// Of one queue and group. At most the limit and one pop's messages more are in it.
+/// The in-flight messages of one queue and group. Their number exceeds the threshold by at most one pop's messages.
 #[derive(Default)]
 struct Held {
-    /// When each is visible again, ms.
+    /// Maps a message's queue offset to the time at which it becomes visible again.
     until_ms: HashMap<i64, i64>,
     by_time: BTreeSet<(i64, i64)>,
 }
@@ -46,14 +48,14 @@ pub struct InFlight {
 }
 
 impl InFlight {
-    /// These messages were handed out, or are to stay invisible until another time.
+    /// Records that the messages at `offsets` are in flight until `until_ms`.
     pub fn note(&self, key: QueueKey, group: &Arc<str>, until_ms: i64, offsets: impl Iterator<Item = i64>) {
         let mut all = self.held.borrow_mut();
         let held = all.entry((key, group.clone())).or_default();
         offsets.for_each(|offset| held.set(offset, until_ms));
     }
 
-    /// As [`note`](Self::note) for a message that is known; another stays unknown.
+    /// Like [`note`](Self::note), but only updates a message that is already tracked.
     pub fn prolong(&self, key: QueueKey, group: &Arc<str>, until_ms: i64, offset: i64) {
         if let Some(held) = self.held.borrow_mut().get_mut(&(key, group.clone()))
             && held.until_ms.contains_key(&offset)
@@ -62,14 +64,14 @@ impl InFlight {
         }
     }
 
-    /// These messages are acknowledged.
+    /// Removes acknowledged messages.
     pub fn settle(&self, key: QueueKey, group: &Arc<str>, offsets: &[i64]) {
         if let Some(held) = self.held.borrow_mut().get_mut(&(key, group.clone())) {
             offsets.iter().for_each(|offset| held.remove(*offset));
         }
     }
 
-    /// When there may be room again without an acknowledgement, ms; `None` while there is: no more than `limit` are in hand.
+    /// If more than `limit` messages are in flight, returns the time at which the first becomes visible again.
     pub fn full_to_ms(&self, key: QueueKey, group: &Arc<str>, limit: usize, now_ms: i64) -> Option<i64> {
         let mut all = self.held.borrow_mut();
         let held = all.get_mut(&(key, group.clone()))?;
@@ -80,7 +82,7 @@ impl InFlight {
         }
     }
 
-    /// Forgets what is visible again by `now_ms`, and queues of topics that are gone.
+    /// Removes the messages that are visible again by `now_ms`, and the queues of deleted topics.
     pub fn tidy(&self, topics: &TopicTable, now_ms: i64) {
         self.held.borrow_mut().retain(|(key, _), held| {
             held.drop_visible(now_ms);
@@ -88,7 +90,7 @@ impl InFlight {
         });
     }
 
-    /// Forgets everything: the switch is off.
+    /// Removes all entries. Used when `enablePopMessageThreshold` is off.
     pub fn clear(&self) {
         self.held.borrow_mut().clear();
     }

@@ -1,9 +1,9 @@
-//! The messages of this shard's queues that an unordered pop has delivered, and that are neither acknowledged nor
-//! revived. A lease lasts for one delivery, and links all its receipt handles to the current checkpoint.
+//! Tracks the messages of this shard's queues that an unordered pop has delivered, and that are neither acknowledged
+//! nor revived. A lease lasts for one delivery, and links all its receipt handles to the current checkpoint.
 //!
-//! The table is an index of the revive topic's records. It changes at the moment a record is left for the writer, so
-//! both have the same order. It may lack leases, at its size limit or after a start without `popLeases.json`. Those
-//! messages are still revived from their checkpoints.
+//! The table is an index of the revive topic's records. It is updated at the moment a record joins an append group, so
+//! the table and the log see changes in the same order. Leases may be missing, at the table's size limit or after a
+//! start without `popLeases.json`. Their messages are still revived from the checkpoints.
 use crate::delivery::pop::log::{DIRECT_MS_MAX, Key, Route};
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
@@ -15,12 +15,12 @@ use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::types::QueueKey;
 use uringmq_remoting::turn::yield_to_io;
 
-/// The memory of one lease in the table.
+/// The estimated memory use of one lease in the table.
 pub(super) const LEASE_BYTES: usize = 384;
-/// Leases per event loop iteration of a walk.
+/// Leases visited per event loop iteration during a scan of the table.
 const PAGE: usize = 128;
 
-/// A checkpoint without its messages, as a receipt handle names it.
+/// The fields of a POP checkpoint, without its message offsets. A receipt handle identifies its checkpoint by them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Grant {
@@ -32,7 +32,8 @@ pub(crate) struct Grant {
     pub pop_ms: i64,
     pub invisible_ms: i64,
     pub revive_queue: i32,
-    /// The checkpoint is known to be in the revive topic already, so its acknowledgements need not wait either.
+    /// The checkpoint is known to have been written directly to the revive topic, so its acknowledgements can bypass
+    /// the timer service too.
     #[serde(skip)]
     pub is_direct: bool,
 }
@@ -89,7 +90,8 @@ impl Grant {
     }
 }
 
-/// The commit log offsets of a message whose segment expires, and of the record that holds it now.
+/// Locates a leased message that was copied out of an expiring segment. `from` is its original commit log offset, and
+/// `to` is the offset of the record that wraps the copy.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Carried {
     pub from: u64,
@@ -100,9 +102,10 @@ pub(super) struct Carried {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Lease {
     pub offset: i64,
-    /// The pop time of the delivery. After a reset, a message may have several.
+    /// The pop time at which this delivery began. It distinguishes the deliveries of one message, of which there may be
+    /// several after an offset reset.
     pub first_ms: i64,
-    /// The pop time in the consumer's newest handle. A gateway's renewals leave it as it is.
+    /// The pop time in the consumer's newest receipt handle. Automatic renewals by a gateway do not change it.
     pub holder_ms: i64,
     pub grant: Arc<Grant>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,10 +133,11 @@ fn ids(key: QueueKey, group: &Arc<str>, offsets: RangeInclusive<i64>) -> RangeIn
 pub(super) struct Leases {
     all: RefCell<BTreeMap<Id, Lease>>,
     counts: RefCell<HashMap<(QueueKey, Arc<str>), u64>>,
-    /// The offsets of [`Carried`] messages, and how many leases have each.
+    /// For each [`Carried`] message, maps its original log offset to the offset of its newest copy and its number of
+    /// leases.
     carried: RefCell<HashMap<u64, (u64, usize)>>,
     limit: Cell<usize>,
-    /// No lease with a later pop time is missing.
+    /// The table contains every lease whose pop time is later than this.
     complete_after_ms: Cell<i64>,
     started_ms: Cell<i64>,
     pub dirty: Cell<bool>,
@@ -150,12 +154,14 @@ impl Leases {
         self.complete_after_ms.get()
     }
 
-    /// Whether the table has followed this checkpoint since it was stored. Only then may it overrule the log.
+    /// Whether the table has tracked the checkpoint with this pop time ever since it was stored. Only then may the
+    /// table override what was read from the revive topic.
     pub fn has_followed(&self, pop_ms: i64) -> bool {
         pop_ms > self.complete_after_ms.get().max(self.started_ms.get())
     }
 
-    /// Whether a new checkpoint may bypass the timers. It then takes memory until it is settled, so their number is limited.
+    /// Whether a new checkpoint may bypass the timer service. Such a checkpoint occupies memory until it is
+    /// acknowledged or revived, so their number is limited.
     pub fn allows_direct(&self, invisible_ms: i64) -> bool {
         invisible_ms <= DIRECT_MS_MAX && self.all.borrow().len() < self.limit.get() / 4
     }
@@ -164,7 +170,8 @@ impl Leases {
         self.all.borrow().is_empty()
     }
 
-    /// Adds a lease, or replaces that of the same delivery, whose carried message it inherits.
+    /// Adds a lease, or replaces the lease of the same delivery while keeping its `carried` location. A full table
+    /// accepts only carried leases.
     pub fn put(&self, key: QueueKey, mut lease: Lease) {
         let before = self.remove(key, &lease);
         lease.carried = lease.carried.or(before.and_then(|before| before.carried));
@@ -182,7 +189,7 @@ impl Leases {
         all.insert(lease.id(key), lease);
     }
 
-    /// Ends the delivery that `lease` belongs to.
+    /// Removes and returns the table's entry for the same delivery as `lease`.
     pub fn remove(&self, key: QueueKey, lease: &Lease) -> Option<Lease> {
         let removed = self.all.borrow_mut().remove(&lease.id(key))?;
         let (mut counts, mut carried) = (self.counts.borrow_mut(), self.carried.borrow_mut());
@@ -195,12 +202,12 @@ impl Leases {
         Some(removed)
     }
 
-    /// The present state of the delivery that `lease` belongs to.
+    /// Returns the table's current entry for the same delivery as `lease`.
     pub fn current(&self, key: QueueKey, lease: &Lease) -> Option<Lease> {
         self.all.borrow().get(&lease.id(key)).cloned()
     }
 
-    /// The delivery that has, or had, a handle with this pop time.
+    /// Finds the lease that issued a receipt handle with this pop time, even if the handle was renewed since.
     pub fn of_handle(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<Lease> {
         let all = self.all.borrow();
         let leases = all.range(ids(key, group, offset..=offset)).map(|(_, lease)| lease);
@@ -208,12 +215,12 @@ impl Leases {
         possible.max_by_key(|lease| (lease.grant.pop_ms == pop_ms, lease.holder_ms == pop_ms)).cloned()
     }
 
-    /// The delivery whose current checkpoint has this pop time.
+    /// Finds the lease whose current checkpoint has this pop time.
     pub fn of_check_point(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<Lease> {
         self.of_handle(key, group, offset, pop_ms).filter(|lease| lease.grant.pop_ms == pop_ms)
     }
 
-    /// The lowest leased offset from `from` on.
+    /// The lowest leased queue offset at or after `from`.
     pub fn first_from(&self, key: QueueKey, group: &Arc<str>, from: i64) -> Option<i64> {
         self.all.borrow().range(ids(key, group, from..=i64::MAX)).next().map(|(_, lease)| lease.offset)
     }
@@ -222,7 +229,8 @@ impl Leases {
         self.counts.borrow().get(&(key, group.clone())).copied().unwrap_or(0)
     }
 
-    /// Where the leased message is that was stored at this commit log offset, if it was carried.
+    /// Locates the copy of the leased message that was originally stored at the commit log offset `from`, if one was
+    /// made.
     pub fn carried(&self, from: u64) -> Option<Carried> {
         self.carried.borrow().get(&from).map(|(to, _)| Carried { from, to: *to })
     }
@@ -232,7 +240,7 @@ impl Leases {
     }
 }
 
-/// A walk through the table, during which the shard serves requests.
+/// A cursor over the lease table. It yields between pages, so that the shard keeps serving requests.
 pub(super) struct Pages<'a> {
     leases: &'a Leases,
     after: Bound<Id>,

@@ -1,5 +1,5 @@
-//! Keeps the leases over a restart. `popLeases.json` has them as of a commit log offset, and a start replays the
-//! revive topic's records from there. Runs on shard 0.
+//! Persists the POP leases across restarts. `popLeases.json` is a snapshot as of a commit log offset, and startup
+//! replays the revive topic's records from that offset. Runs on shard 0.
 use crate::base::error::stopping;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::pop::lease::{Carried, Grant, LEASE_BYTES, Lease};
@@ -22,9 +22,9 @@ use uringmq_store::StoreError;
 
 const FILE: &str = "popLeases.json";
 const PERIOD: Duration = Duration::from_secs(5);
-/// The leases of all shards take at most this part of the memory ceiling.
+/// The leases of all shards together use at most the memory ceiling divided by this number.
 const MEMORY_PARTS: usize = 16;
-/// The most records that a start replays behind the file, and without one.
+/// The maximum number of records that startup replays on top of the saved snapshot.
 const REPLAYED_MAX: usize = 500_000;
 const REPLAYED_WITHOUT_FILE_MAX: usize = 20_000;
 const CHUNK: usize = 256;
@@ -40,7 +40,7 @@ struct Stored {
 #[derive(Default)]
 pub(super) struct LeaseFile {
     file: TableFile,
-    /// That of the last save.
+    /// The commit log offset of the last saved snapshot.
     log_offset: Cell<u64>,
 }
 
@@ -49,12 +49,12 @@ enum Change {
     Acked(AckBody),
 }
 
-/// Gives every shard its leases. Before the first request.
+/// Loads the snapshot, replays later records, and distributes the leases to their shards. Call before serving requests.
 pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
     if shard.follows() {
-        // The master may replace the part of the log that the file describes.
+        // A slave discards the snapshot, because the master may replace the part of the log that it describes.
         shard.get::<Pop>().leases.dirty.set(stored.log_offset > 0);
         return Ok(());
     }
@@ -79,7 +79,8 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The positions of the newest records for the revive topic in the log's order, and whether they reach back to `from`.
+/// Returns the commit log offset and size of the newest records for the revive topic, in log order. The flag is true if
+/// the list is complete from the offset `from` onward.
 async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<(Vec<(PhyOffset, u32)>, bool), StoreError> {
     let limit = if from.0 == 0 { REPLAYED_WITHOUT_FILE_MAX } else { REPLAYED_MAX };
     let (mut records, mut floor) = (Vec::new(), from.max(shard.marks.min()));
@@ -154,7 +155,7 @@ fn apply(shard: &Shard, change: &Change) {
     }
 }
 
-/// Writes the file if leases have changed, or if there are any and the log has grown.
+/// Writes the file if the leases have changed, or if leases exist and the commit log has grown.
 pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let saved = &shard.get::<Pop>().lease_file;
     let has_grown = shard.marks.readable().0 > saved.log_offset.get();
@@ -168,7 +169,8 @@ pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     saved.file.save(shard, FILE, text(shard)).await.map(drop)
 }
 
-/// A [`Stored`], encoded in steps. What changes meanwhile is behind its log offset.
+/// Encodes a [`Stored`] snapshot incrementally. Changes made meanwhile lie after the snapshot's log offset, so startup
+/// replays them.
 async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     let log_offset = if shard.follows() { 0 } else { shard.marks.readable().0 };
     shard.get::<Pop>().lease_file.log_offset.set(log_offset);
@@ -193,7 +195,7 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     Ok(text)
 }
 
-/// Until shutdown begins.
+/// Saves the leases periodically until shutdown begins.
 pub(crate) async fn save_periodically(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
         if let Err(e) = save(&shard).await {

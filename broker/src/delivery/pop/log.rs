@@ -1,5 +1,5 @@
-//! The records of the revive topic: checkpoints, and acknowledgements of the messages they list. The format is Apache's,
-//! checked against 5.5.0. See [`Route`] for how they get there.
+//! The records of the revive topic: checkpoints, and acknowledgements of the messages they list. The format is
+//! Apache's, checked against 5.5.0. See [`Route`] for how they get there.
 use crate::base::error::{BrokerError, stopping};
 use crate::delivery::timer::put::{self, Fate, Wish};
 use crate::delivery::{append, system_queue};
@@ -22,25 +22,30 @@ use uringmq_store::consume_queue::Entry as QueueEntry;
 const CHECK_POINT_TAG: &str = "ck";
 const ACK_TAG: &str = "ack";
 const BATCH_ACK_TAG: &str = "bAck";
-/// UringMQ's own record, whose body is the whole record of a message in flight. Apache's broker ignores it.
+/// The tag of a UringMQ-specific record that preserves an in-flight message from an expiring segment. The body is the
+/// message's whole record. The Apache broker ignores this tag.
 pub(super) const CARRIED_TAG: &str = "carried";
-/// UringMQ's own property of a carried message or a renewed checkpoint: the lease, in JSON.
+/// A UringMQ-specific property that holds the lease as JSON. Set on carried messages and renewed checkpoints.
 pub(super) const LEASE_PROPERTY: &str = "POP_LEASE";
-/// A check point comes up so long before its messages are visible again.
+/// The timer service delivers a checkpoint to the revive topic this long before its messages become visible again.
 const LEAD_MS: i64 = 1000;
-/// What the `ao` of an acknowledgement of several messages is.
+/// The value of the `ao` (ack offset) field in a batch acknowledgement.
 const OF_SEVERAL: i64 = -1;
 
-/// The longest invisible time of a direct checkpoint. A restart reads the revive queue from its first open checkpoint, and
-/// Apache's broker revives nothing behind one that is not due.
+/// The longest invisible time for which a checkpoint is written directly to the revive topic. It is limited because a
+/// restart rereads the revive queue from the first open checkpoint, and because the Apache broker revives nothing after
+/// a checkpoint that is not due.
 pub(super) const DIRECT_MS_MAX: i64 = 120_000;
 
-/// An acknowledgement must not reach the revive topic long before its checkpoint. So it may be direct only if that was.
+/// How a record reaches the revive topic. An acknowledgement must not arrive long before its checkpoint, so it may be
+/// direct only if the checkpoint was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// Stored there at once. Apache's broker takes the records' delivery times as its clock, so they state the present.
+    /// Written to the revive topic immediately. The record's delivery time is the current time, because the Apache
+    /// broker's revive service uses delivery times as its clock.
     Direct,
-    /// As a timer message: a checkpoint one second before its messages are visible again, an acknowledgement when they are.
+    /// Sent as a timer message. A checkpoint is due one second before its messages become visible again, and an
+    /// acknowledgement when they become visible.
     Timers,
 }
 
@@ -49,7 +54,7 @@ impl Route {
         if message::property(record.properties, prop::TIMER_OUT_MS).is_some() { Route::Timers } else { Route::Direct }
     }
 
-    /// When a record is to be in the revive topic, if it is needed there at `due_ms`.
+    /// The delivery time for a record that must be in the revive topic by `due_ms`.
     pub fn deliver_ms(self, shard: &Shard, due_ms: i64) -> i64 {
         match self {
             Route::Direct => due_ms.min(shard.now_ms()),
@@ -58,7 +63,7 @@ impl Route {
     }
 }
 
-/// What a record of the revive topic says.
+/// A decoded record of the revive topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     CheckPoint(CheckPoint),
@@ -66,7 +71,7 @@ pub enum Entry {
 }
 
 impl Entry {
-    /// `None` when it is neither.
+    /// Decodes a record. Returns `None` unless it is a valid checkpoint or acknowledgement.
     pub fn read(properties: &str, body: &[u8]) -> Option<Self> {
         match message::property(properties, prop::TAGS)? {
             CHECK_POINT_TAG => fastjson::from_slice(body).ok().map(Entry::CheckPoint),
@@ -76,7 +81,7 @@ impl Entry {
     }
 }
 
-/// All entries at these offsets, for a walk backwards. A single read stops at the end of a file.
+/// Reads all queue entries in `range`, for backward scans. Loops because a single read stops at the end of a file.
 pub(super) async fn entries(
     shard: &Rc<Shard>,
     key: QueueKey,
@@ -97,12 +102,13 @@ pub(super) fn offsets_of(ack: &AckBody) -> &[i64] {
     if ack.offsets.is_empty() { std::slice::from_ref(&ack.offset) } else { &ack.offsets }
 }
 
-/// Whether a queue entry may be that of a record for the revive topic.
+/// Whether `tags_code` is the hash of one of the tags used in the revive topic.
 pub(super) fn is_own_tag(tags_code: i64) -> bool {
     [CHECK_POINT_TAG, ACK_TAG, BATCH_ACK_TAG, CARRIED_TAG].iter().any(|tag| message::tags_code(Some(tag)) == tags_code)
 }
 
-/// The revive queue that a record is for. `None` for a user's timer message, and for copies.
+/// The id of the revive queue that a record is destined for. Returns `None` for a user's timer message, and for a copy
+/// of an earlier record.
 pub(super) fn queue_of_original(record: &Record<'_>) -> Option<i32> {
     let property = |name| message::property(record.properties, name);
     let is_copy = property(prop::TIMER_ROLL_TIMES).is_some() || record.prepared_transaction_offset < 0;
@@ -113,7 +119,7 @@ pub(super) fn queue_of_original(record: &Record<'_>) -> Option<i32> {
     property(prop::REAL_QID).filter(|_| is_original)?.parse().ok()
 }
 
-/// What a check point and its acknowledgements have in common.
+/// The fields by which acknowledgements are matched to their checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Key {
     pub topic: String,
@@ -145,7 +151,7 @@ impl Key {
             broker_name: a.broker_name.clone(),
         }
     }
-    /// The UNIQ_KEY of the check point.
+    /// The `UNIQ_KEY` property of the checkpoint.
     pub fn check_point_id(&self) -> String {
         self.id(self.start_offset, CHECK_POINT_TAG)
     }
@@ -154,7 +160,7 @@ impl Key {
         format!("{topic}@{queue_id}@{offset}@{group}@{pop_ms}@{broker_name}@{tag}")
     }
 
-    /// Body and acknowledgement tag of these messages of the check point.
+    /// Builds the body and tag of the record that acknowledges these offsets of the checkpoint.
     fn ack(&self, offsets: &[i64]) -> (AckBody, &'static str) {
         let one = |offset, offsets| AckBody {
             offset,
@@ -173,15 +179,16 @@ impl Key {
     }
 }
 
-/// Leaves a check point for the writer; `push_appends` is owed.
+/// Adds a checkpoint to the append group, routed through the timer service. The caller must call `push_appends`.
 ///
 /// # Errors
-/// A time that the timers do not hold, or a broker that stops.
+/// Fails if the revive queue or a name is invalid, the timer service rejects the due time, or the broker is shutting
+/// down.
 pub fn gather_check_point(shard: &Shard, revive_queue: i32, c: &CheckPoint) -> Result<Gathered, BrokerError> {
     gather_check_point_with(shard, (revive_queue, Route::Timers), c, String::new())
 }
 
-/// Leaves a copy of an open checkpoint for the writer, for the end of its revive queue.
+/// Adds a copy of an open checkpoint to the append group, addressed to the end of its revive queue.
 pub(super) fn gather_copy(shard: &Shard, queue: QueueKey, c: &CheckPoint) -> Result<Gathered, StoreError> {
     let (topic, mut text) = (shard.topics.borrow().by_id(queue.topic).cloned().ok_or_else(stopping)?, String::new());
     message::push_property(&mut text, prop::TIMER_ROLL_TIMES, "1");
@@ -190,7 +197,7 @@ pub(super) fn gather_copy(shard: &Shard, queue: QueueKey, c: &CheckPoint) -> Res
     gather_in(shard, &topic, queue.queue, &text, &fastjson::to_vec(c))
 }
 
-/// Leaves the record that carries the stored message of a lease for the writer.
+/// Wraps `stored`, the record of a leased message, in a revive topic record and adds that to the append group.
 pub(super) fn gather_carried(shard: &Shard, lease: &impl Serialize, stored: &[u8]) -> Result<Gathered, StoreError> {
     let topic = shard.topic(&names::revive_topic(&shard.config().cluster_name)).ok_or_else(stopping)?;
     let mut text = lease_property(lease);
@@ -215,10 +222,12 @@ pub(super) fn gather_check_point_with(
     gather_revive(shard, revive_queue, CHECK_POINT_TAG, &id, deliver_ms, &fastjson::to_vec(c), properties)
 }
 
-/// Leaves the acknowledgement of these messages of a check point, to come up at `visible_ms`, for the writer; `push_appends` is owed.
+/// Adds an acknowledgement of these offsets to the append group, to reach the revive topic at `visible_ms`. The caller
+/// must call `push_appends`.
 ///
 /// # Errors
-/// As above.
+/// Fails if the revive queue or a name is invalid, the timer service rejects the record, or the broker is shutting
+/// down.
 pub fn gather_ack(
     shard: &Shard,
     revive_queue: i32,

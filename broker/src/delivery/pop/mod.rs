@@ -1,19 +1,23 @@
-//! POP consumption: the broker leases individual messages for a limited time instead of assigning queues to consumers. Popped messages are
-//! recorded by a checkpoint in the revive topic before they are returned. A message that is not acknowledged in time is stored again in the
-//! group's retry topic for that topic. Checked against Apache's broker 5.5.0; see known faults O01, O02, O05, O07.
+//! POP consumption: the broker leases individual messages for a limited time instead of assigning queues to consumers.
+//! Popped messages are recorded by a checkpoint in the revive topic before they are returned. A message that is not
+//! acknowledged in time is stored again in the group's retry topic for that topic. Checked against Apache's broker
+//! 5.5.0.
 //!
-//! - [`ask`]: on the connection's shard, chooses the queues and their order, and builds the response; see also [`rests`].
-//! - [`take`]: on a queue's owner, runs one pop per group at a time, stores the checkpoint and advances the group's offset.
-//! - [`lease`]: on a queue's owner, the unacknowledged messages of unordered pops; [`lease_file`] persists them.
+//! - [`ask`]: on the connection's shard, chooses the queues and their order, and builds the response; see also
+//!   [`rests`].
+//! - [`take`]: on a queue's owner, runs one pop per group at a time, stores the checkpoint and advances the group's
+//!   offset.
+//! - [`lease`]: on a queue's owner, tracks the unacknowledged messages of unordered pops; [`lease_file`] persists them.
 //! - [`in_flight`]: on a queue's owner, enforces `popInflightMessageThreshold`.
 //! - [`settle`]: on a queue's owner, applies acknowledgements and changes of the invisible time.
 //! - [`order`]: on a queue's owner, tracks ordered pops; [`order_file`] persists them.
 //! - [`park`]: on the connection's shard, holds pops that wait for messages.
-//! - [`log`]: the records of the revive topic, and which of them pass through the timers.
-//! - [`revive`]: consumes the revive topic, each queue on its owner; [`progress`] records how far.
+//! - [`log`]: encodes the records of the revive topic, and routes them directly or through the timer service.
+//! - [`revive`]: consumes the revive topic, each queue on its owner; [`progress`] stores the offsets reached.
 //! - [`recover`]: restores the groups' offsets after a crash.
-//! - [`retry`]: names and creates retry topics; [`handover`] has [`relocate`] move retries to where their group reads.
-//! - [`carry`]: saves messages from a segment that expires; [`source`] finds them again.
+//! - [`retry`]: names and creates retry topics; [`handover`] and [`relocate`] move retries to the topic that their
+//!   group reads.
+//! - [`carry`]: copies messages out of an expiring segment; [`source`] locates the copies.
 //! - [`ended`]: drops the state of deleted topics and groups.
 //!
 //! Differences from Apache's broker:
@@ -60,29 +64,31 @@ use uringmq_proto::types::{QueueKey, TopicId};
 pub(crate) use ended::forget;
 pub use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
 
-/// The group whose offsets say how far the revive topic is read.
+/// The consumer group whose offsets record how far the revive topic has been processed.
 pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 
-/// One shard's part.
+/// The POP state of one shard.
 #[derive(Default)]
 pub struct Pop {
-    /// Queues of this shard that are being popped, by group; whether somebody waits for the end of it.
+    /// The `(queue, group)` pairs with a pop in progress. The value is true if a long poll must be woken when that pop
+    /// ends.
     busy: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
     parked: Parked,
-    /// Ordered pops of this shard's queues.
+    /// The ordered pop state of this shard's queues.
     pub orders: Orders,
-    /// What groups have in hand of this shard's queues.
+    /// Each group's in-flight messages on this shard's queues, for `popInflightMessageThreshold`.
     pub in_flight: InFlight,
     order_file: TableFile,
     leases: lease::Leases,
     lease_file: lease_file::LeaseFile,
     readers: handover::Readers,
     rests: rests::Rests,
-    /// While retention waits: open checkpoints before this log offset are to be stored again.
+    /// Set by retention to make the revive readers copy open checkpoints stored before this commit log offset.
+    /// Otherwise 0.
     carry_before: Cell<u64>,
     /// The retry and dead-letter topics that this shard knows to be on stable storage.
     saved_topics: RefCell<HashSet<TopicId>>,
-    /// Spreads check points over the revive queues, and pops over queues.
+    /// A round-robin counter that spreads checkpoints over the revive queues, and pops over a topic's queues.
     turn: Cell<u32>,
     failures: Quiet,
     popped: Cell<u64>,
@@ -109,7 +115,8 @@ impl Pop {
         count(&self.acked, messages);
     }
 
-    /// Whether the queue is being popped for the group; then those who wait for the queue are rung at the end of it.
+    /// Whether the group has a pop in progress on the queue. If so, the queue's long polls will be woken when that pop
+    /// ends.
     fn wait_if_busy(&self, key: QueueKey, group: &Arc<str>) -> bool {
         self.busy.borrow_mut().get_mut(&(key, group.clone())).is_some_and(|awaited| {
             *awaited = true;
@@ -118,11 +125,11 @@ impl Pop {
     }
 }
 
-/// What a group's offset on a queue does not say about its pops.
+/// A group's POP acknowledgement state on one queue, which its consumer offset alone does not show.
 pub(crate) struct Unacked {
     /// Deliveries by unordered pops that are neither acknowledged nor revived.
     pub below: u64,
-    /// The lowest offset of those.
+    /// The lowest queue offset among the deliveries counted in `below`.
     pub oldest: Option<u64>,
     /// Unacknowledged messages of an ordered pop, from the group's offset on.
     pub ordered: u64,
@@ -130,7 +137,7 @@ pub(crate) struct Unacked {
     pub acked_ahead: u64,
 }
 
-/// On the queue's owner.
+/// Returns the group's acknowledgement state on a queue. Call on the queue's owner.
 pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked {
     let pop = shard.get::<Pop>();
     let ahead = |offsets: Vec<i64>| match offsets.is_empty() || shard.offsets.reset_waits(key, group) {
@@ -148,20 +155,21 @@ pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked
     }
 }
 
-/// Whether a reset or a deletion came after a pop, which then says nothing about the group's offset.
+/// Whether an offset reset or a deletion happened after the pop at `pop_ms`. Such a pop must not affect the group's
+/// offset.
 fn was_moved(shard: &Shard, key: QueueKey, group: &str, pop_ms: i64) -> bool {
     let (topics, generations) = (shard.topics.borrow(), shard.generations.borrow());
     topics.by_id(key.topic).is_none_or(|topic| pop_ms < generations.moved_before_ms(&topic.name, group))
 }
 
-/// Held by the one who pops a queue for a group.
+/// A lock guard that allows one pop at a time per queue and group.
 pub struct Busy {
     shard: Rc<Shard>,
     held: (QueueKey, Arc<str>),
 }
 
 impl Busy {
-    /// On the queue's owner; `None` while another has it.
+    /// Tries to take the lock, and returns `None` if it is held. Call on the queue's owner.
     fn take(shard: &Rc<Shard>, key: QueueKey, group: &Arc<str>) -> Option<Self> {
         let held = (key, group.clone());
         match shard.get::<Pop>().busy.borrow_mut().entry(held.clone()) {
@@ -183,7 +191,7 @@ impl Drop for Busy {
     }
 }
 
-/// Logged once at a stop.
+/// Logs this shard's POP totals. Called once at shutdown.
 pub fn log_totals(shard: &Shard) {
     let pop = shard.get::<Pop>();
     if pop.popped.get() + pop.acked.get() + pop.revived.get() > 0 {

@@ -1,7 +1,7 @@
-//! Ordered pop state for the queues that this shard owns: the last batch delivered from each queue, who received it, and which of its
-//! messages are acknowledged. While any message of the batch is neither acknowledged nor visible again, the queue delivers only to the same
-//! attempt. In-memory state that does not access the queue; persisted as `consumerOrderInfo.json`. Checked against Apache's broker 5.5.0;
-//! see known fault O06.
+//! Ordered pop state for the queues that this shard owns: the last batch delivered from each queue, its attempt id, and
+//! which of its messages are acknowledged. While any message of the batch is neither acknowledged nor visible again,
+//! the queue delivers only to a pop that repeats the attempt id. In-memory state that does not access the queue;
+//! persisted as `consumerOrderInfo.json`. Checked against Apache's broker 5.5.0.
 use crate::base::placement::{self, ShardId};
 use crate::base::unlogged::Unlogged;
 use crate::metadata::snapshot::TopicTable;
@@ -13,29 +13,30 @@ use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
-/// What was not touched for so long is forgotten.
+/// A batch is dropped this long after its pop, unless it has out-of-order acknowledgements.
 const KEPT_MS: i64 = 24 * 3_600_000;
 
-/// A batch has a bit for each message.
+/// The maximum batch size: each message needs one bit of the `u64` acknowledgement mask.
 const OFFSETS_MAX: usize = 64;
 
-/// The last ordered pop of a queue. If earlier messages were acknowledged out of order, it includes the rest of their
-/// batch, whose unacknowledged messages are visible.
+/// The batch delivered by a group's last ordered pop of a queue. If the previous batch had out-of-order
+/// acknowledgements, its remaining messages are included too, and the unacknowledged ones count as visible.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Given {
     attempt: String,
     pop_ms: i64,
     invisible_ms: i64,
     offsets: Vec<i64>,
-    /// Bit i: message i is acknowledged.
+    /// Bit i is set if the message at `offsets[i]` is acknowledged.
     acked: u64,
-    /// How often messages were given before.
+    /// The number of earlier deliveries of each message, by queue offset.
     counts: BTreeMap<i64, i32>,
-    /// Where it was changed: when a message is visible again.
+    /// When a message becomes visible again, by queue offset. Holds only messages whose invisible time was changed.
     visible_ms: BTreeMap<i64, i64>,
-    /// The messages whose time the consumer has set itself. In memory only.
+    /// Offsets whose invisible time the consumer has set itself, and which a gateway may therefore not renew. Not
+    /// persisted.
     unrenewable: BTreeSet<i64>,
-    /// The messages for which this pop is not an attempt. In memory only.
+    /// Offsets for which this pop does not count as a delivery attempt. Not persisted.
     uncounted: BTreeSet<i64>,
 }
 
@@ -74,7 +75,7 @@ impl Given {
         index < OFFSETS_MAX && self.acked >> index & 1 != 0
     }
 
-    /// Each offset from the first unacknowledged one on, and whether it is acknowledged.
+    /// Yields `(offset, is_acked)`, starting at the first unacknowledged message.
     fn rest(&self) -> impl Iterator<Item = (i64, bool)> {
         let all = self.offsets.iter().enumerate().map(|(index, offset)| (*offset, self.is_acked(index)));
         all.skip_while(|(_, acked)| *acked)
@@ -84,13 +85,14 @@ impl Given {
         self.rest().any(|(_, acked)| acked)
     }
 
-    /// How often a message was given, including this pop.
+    /// The number of delivery attempts of a message, including this pop.
     fn attempts(&self, offset: i64) -> i32 {
         let counts_now = self.offsets.contains(&offset) && !self.uncounted.contains(&offset);
         self.counts.get(&offset).copied().unwrap_or(0).saturating_add(counts_now.into())
     }
 
-    /// Takes over the rest of the batch before, if this one repeats a part of it.
+    /// If this batch redelivers part of `before`, merges in the rest of `before`, so that its out-of-order
+    /// acknowledgements are kept.
     fn inherit(&mut self, before: &Given) {
         let Some(first) = self.offsets.first().copied() else { return };
         if !before.has_acked_ahead() || first < before.next() {
@@ -110,28 +112,29 @@ impl Given {
         self.offsets = all.into_keys().collect();
     }
 
-    /// When the last message that is not acknowledged is visible again; `None` when all are acknowledged.
+    /// The time by which all unacknowledged messages are visible again, or `None` if all are acknowledged.
     fn blocked_to_ms(&self) -> Option<i64> {
         let usual = self.pop_ms.saturating_add(self.invisible_ms);
         let left = self.offsets.iter().enumerate().filter(|(index, _)| !self.is_acked(*index));
         left.map(|(_, offset)| self.visible_ms.get(offset).copied().unwrap_or(usual)).max()
     }
 
-    /// The first message that is not acknowledged, or behind the last.
+    /// The first unacknowledged offset, or the offset after the batch if all are acknowledged.
     fn next(&self) -> i64 {
         let left = self.offsets.iter().enumerate().find(|(index, _)| !self.is_acked(*index));
         left.map_or_else(|| self.offsets.last().map_or(0, |last| last + 1), |(_, offset)| *offset)
     }
 }
 
-/// What an acknowledgement did.
+/// The result of acknowledging a message of an ordered pop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acked {
-    /// The group's offset is to be here; `all`: the queue is free again.
+    /// The group's offset can advance to `offset`. `all` means that the whole batch is acknowledged, which unblocks the
+    /// queue.
     Next { offset: i64, all: bool },
-    /// It is of another pop than the last: nothing.
+    /// The acknowledgement does not belong to the last pop, and was ignored.
     Stale,
-    /// The last pop did not give that message.
+    /// The offset is not in the last pop's batch.
     Unknown,
 }
 
@@ -143,7 +146,7 @@ pub struct Orders {
 }
 
 impl Orders {
-    /// Until when a queue gives nothing to this attempt; `None`: it does now.
+    /// The time until which the queue is blocked for a pop with this attempt id, or `None` if it is not blocked.
     pub fn blocked_to_ms(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, now_ms: i64) -> Option<i64> {
         let given = self.given.borrow();
         let last = given.get(&(key, group.clone()))?;
@@ -153,7 +156,8 @@ impl Orders {
         last.blocked_to_ms().filter(|until| *until > now_ms)
     }
 
-    /// Notes what a pop gives; how often each was given before, and the least of them when all were.
+    /// Records the batch that an ordered pop delivers. Returns the number of earlier deliveries of each redelivered
+    /// offset, and the minimum over the batch (0 if any message is new).
     pub fn give(
         &self,
         (key, group): (QueueKey, &Arc<str>),
@@ -198,7 +202,8 @@ impl Orders {
         Acked::Next { offset: last.next(), all: last.blocked_to_ms().is_none() }
     }
 
-    /// Has a message of the last pop be visible again at this time; false when that pop did not give it.
+    /// Sets the time at which one message becomes visible again. Returns false unless `pop_ms` and `offset` match the
+    /// last pop.
     pub fn change(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64, visible_ms: i64) -> bool {
         let mut given = self.given.borrow_mut();
         let last = given.get_mut(&(key, group.clone()));
@@ -210,7 +215,8 @@ impl Orders {
         true
     }
 
-    /// The consumer has set the time of a message itself. With `suspend`, the last pop is not an attempt for it.
+    /// Stops gateway renewals of a message, because the consumer has set its invisible time. With `suspend`, the last
+    /// pop does not count as a delivery attempt of the message.
     pub(super) fn end_renewals(&self, key: QueueKey, group: &Arc<str>, offset: i64, suspend: bool) {
         if let Some(last) = self.given.borrow_mut().get_mut(&(key, group.clone())) {
             last.unrenewable.insert(offset);
@@ -218,7 +224,8 @@ impl Orders {
         }
     }
 
-    /// When an unacknowledged message of that pop is visible again, unless its renewals have ended.
+    /// When a message of the pop at `pop_ms` becomes visible again. Returns `None` if that is not the last pop, or the
+    /// message is acknowledged or may no longer be renewed.
     pub(super) fn renewed_to_ms(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<i64> {
         let given = self.given.borrow();
         let last = given.get(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms)?;
@@ -226,7 +233,7 @@ impl Orders {
         is_renewed.then(|| last.visible_ms.get(&offset).copied().unwrap_or(pop_ms.saturating_add(last.invisible_ms)))
     }
 
-    /// The messages that were acknowledged before an earlier one. No pop or pull gives them again.
+    /// The offsets that are acknowledged while an earlier one is not. No pop or pull delivers them again.
     pub(crate) fn acked_ahead(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
         self.rest(key, group, true)
     }
@@ -244,7 +251,7 @@ impl Orders {
         rest.filter(|one| one.1 == acked).map(|one| one.0).collect()
     }
 
-    /// Keeps the last pops that `keeps` selects by queue, group and pop time.
+    /// Keeps only the batches for which `keeps(queue, group, pop_ms)` is true.
     pub(crate) fn retain(&self, keeps: impl Fn(QueueKey, &str, i64) -> bool) {
         for ((key, group), _) in
             self.given.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.pop_ms))
@@ -253,7 +260,7 @@ impl Orders {
         }
     }
 
-    /// Has all of the last pop be visible again at this time; it does not count as an attempt.
+    /// Makes the whole batch popped at `pop_ms` visible again at `visible_ms`, without counting a delivery attempt.
     pub fn suspend(&self, key: QueueKey, group: &Arc<str>, pop_ms: i64, visible_ms: i64) {
         let mut given = self.given.borrow_mut();
         if let Some(last) = given.get_mut(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms) {
@@ -265,17 +272,17 @@ impl Orders {
         }
     }
 
-    /// Whether the group's last pop of this queue is known.
+    /// Whether a batch is recorded for this queue and group.
     pub fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
         self.given.borrow().contains_key(&(key, group.clone()))
     }
 
-    /// Last pops of the queues that `counts` selects.
+    /// The number of recorded batches on the queues for which `counts` is true.
     pub fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
         self.given.borrow().keys().filter(|(key, _)| counts(*key)).count()
     }
 
-    /// The group goes on elsewhere: nothing is held back any more.
+    /// Drops the group's batch and so unblocks the queue, for example after an offset reset.
     pub fn forget(&self, key: QueueKey, group: &Arc<str>) {
         if self.given.borrow_mut().remove(&(key, group.clone())).is_some() {
             self.changed(key, group);
@@ -295,7 +302,7 @@ impl Orders {
         self.given.borrow().get(&(key, group.clone())).map(Given::stored)
     }
 
-    /// Sets or removes a last pop as the state log says.
+    /// Applies a row of the state log: replaces the group's batch, or removes it if `info` is `None`.
     pub(crate) fn apply(&self, key: QueueKey, group: &Arc<str>, info: Option<OrderInfo>) {
         let (mut given, row) = (self.given.borrow_mut(), (key, group.clone()));
         self.unlogged.borrow_mut().remove(&row);
@@ -311,7 +318,8 @@ impl Orders {
         self.dirty.set(true);
     }
 
-    /// Everything of topics that are there, in the stored form; what is old is forgotten. What is exported is no longer dirty.
+    /// Returns the batches to persist as `(topic@group, queue id, info)`, and clears the dirty flag. First drops old
+    /// batches and those of deleted topics.
     pub fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
         self.dirty.set(false);
         let mut given = self.given.borrow_mut();
@@ -319,14 +327,14 @@ impl Orders {
         given.retain(|(key, _), last| topics.by_id(key.topic).is_some() && is_needed(last));
         let row = |((key, group), last): (&(QueueKey, Arc<str>), &Given)| {
             let name = &topics.by_id(key.topic)?.name;
-            // There may be very many lite topics.
+            // Lite topics can be very numerous, so their fully acknowledged batches are not saved.
             let is_saved = names::lite_parts(name).is_none() || last.blocked_to_ms().is_some();
             is_saved.then(|| (format!("{name}@{group}"), key.queue, last.stored()))
         };
         given.iter().filter_map(row).collect()
     }
 
-    /// Takes what this shard owns of the stored table.
+    /// Loads the saved rows whose queues the shard `me` owns.
     pub fn import(&self, me: ShardId, shards: u16, topics: &TopicTable, table: &OrderInfoTable) {
         let mut given = self.given.borrow_mut();
         for (name, queues) in &table.table {

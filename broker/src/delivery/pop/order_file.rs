@@ -12,12 +12,12 @@ use uringmq_proto::fastjson;
 use uringmq_store::StoreError;
 
 const FILE: &str = "consumerOrderInfo.json";
-/// Apache's own period.
+/// The save interval, which is the same as the Apache broker's.
 const PERIOD: Duration = Duration::from_secs(10);
-/// Blocks are a queue's, not a message group's.
+/// The ordering level written to the file: an unacknowledged batch blocks its whole queue, not just a message group.
 const LEVEL: &str = "QUEUE";
 
-/// Gives every shard what it owns of the file.
+/// Reads `consumerOrderInfo.json`, and gives each shard the rows of its queues.
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = |text: &[u8]| fastjson::from_slice::<OrderInfoTable>(text);
     let stored = table_file::load(&shard.io, &shard.config(), FILE, parse).await?;
@@ -54,7 +54,7 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     };
     let parts = shard.run_on_all(export).await;
     if parts.len() < shard.shards as usize {
-        return Err(stopping()); // a part of the table must not replace the whole
+        return Err(stopping()); // a partial table must not overwrite the file
     }
     let mut table = OrderInfoTable { ordered_consumption_level: LEVEL.to_owned(), ..OrderInfoTable::default() };
     for (name, queue, info) in parts.into_iter().flatten() {
@@ -66,7 +66,7 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     Ok(fastjson::to_vec_pretty(&table))
 }
 
-/// Until the shard's doors close.
+/// Saves the ordered pop state periodically until shutdown begins.
 pub async fn save_periodically(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
         shard.sleep(PERIOD).await;

@@ -1,6 +1,7 @@
-//! Long polling for pops, on the connection's shard. Pops for the same topic, group and queue wait in one list, served by one task. The
-//! task tries the first pop and, if it finds nothing, asks the queues' owners to notify it when a message arrives. An owner notifies
-//! immediately if a message is already there, so none is missed between the attempt and the registration.
+//! Long polling for pops, on the connection's shard. Pops for the same topic, group and queue wait in one list, served
+//! by one task. The task tries the first pop and, if it finds nothing, asks the queues' owners to notify it when a
+//! message arrives. An owner notifies immediately if a message is already there, so none is missed between the attempt
+//! and the registration.
 use crate::base::error::BrokerError;
 use crate::base::placement::ShardId;
 use crate::base::responses;
@@ -23,16 +24,16 @@ use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
 
-/// A line is looked at again after so long, whatever rings.
+/// A wait list is rechecked at least this often, even without a notification.
 const RECHECK_MS: i64 = 2000;
-/// After tries in vain although messages were said to be there.
+/// The pause after `VAIN_TRIES` consecutive attempts found nothing, although the queues' owners reported messages.
 const PAUSE_MS: i64 = 50;
 const VAIN_TRIES: u32 = 2;
 
-/// A request that waits.
+/// A long-polling request.
 pub enum Waiter {
     Pop(Job),
-    /// 200054: asks only whether there is something to pop.
+    /// A `NOTIFICATION` request, which only asks whether there are messages to pop.
     Notify(Job),
 }
 
@@ -43,7 +44,8 @@ impl Waiter {
         }
     }
 
-    /// The answer when its time is over.
+    /// The reply at the long-polling deadline. A pop makes one last attempt, unless the broker is shutting down
+    /// (`stops`).
     async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Reply {
         match self {
             Waiter::Pop(job) if stops || job.refresh(shard).is_err() => Reply::Ready(job.nothing(shard)),
@@ -58,7 +60,7 @@ impl Waiter {
 
 enum Reply {
     Ready(Response),
-    /// Its messages are still to be read.
+    /// Messages were taken from the queues, but their records have not been read yet.
     Taken(Arc<Ask>, Taken),
 }
 
@@ -70,7 +72,7 @@ fn refused(e: &BrokerError) -> Response {
     crate::delivery::pop::ask::no_pop(responses::of_error(e), 0)
 }
 
-/// Topic, group, queue (-1: any).
+/// Identifies a wait list by topic, group and queue id (-1 for any queue).
 type LineKey = (Arc<str>, Arc<str>, i32);
 
 struct Line {
@@ -82,17 +84,17 @@ struct Line {
 #[derive(Default)]
 pub struct Parked {
     lines: RefCell<HashMap<LineKey, Rc<Line>>>,
-    /// Lines by the topics that they wait for.
+    /// The wait lists to wake when a topic gets messages.
     by_topic: RefCell<HashMap<TopicId, Vec<Rc<Line>>>>,
     total: Cell<usize>,
 }
 
-/// What the owners say of a line's queues.
+/// The combined state of a wait list's queues, as reported by their owning shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Watched {
-    /// There is something to pop.
+    /// At least one queue has messages to pop.
     available: bool,
-    /// There may be then.
+    /// The earliest time at which a blocked queue may become available.
     again_ms: Option<i64>,
 }
 
@@ -103,7 +105,7 @@ impl Watched {
     }
 }
 
-/// Serves a line until nobody stands in it.
+/// Serves the requests of a wait list until it is empty, and then removes the list.
 async fn serve(shard: Rc<Shard>, line: Rc<Line>) {
     let mut watching = Vec::new();
     let (mut try_first, mut vain) = (false, 0);
@@ -136,7 +138,7 @@ async fn serve(shard: Rc<Shard>, line: Rc<Line>) {
     unwatch(&shard, &line, &watching);
 }
 
-/// Answers those whose time is over, or all when the broker stops; forgets those whose connection is gone.
+/// Responds to the waiters whose deadline has passed, or to all at shutdown. Drops waiters whose connection has closed.
 async fn answer_overdue(shard: &Rc<Shard>, line: &Line) {
     let (now_ms, stops) = (shard.now_ms(), shard.doors.is_closed());
     let mut overdue = Vec::new();
@@ -157,7 +159,8 @@ async fn answer_overdue(shard: &Rc<Shard>, line: &Line) {
     }
 }
 
-/// Tries the first in the line; whether it is answered. Only the line's own task takes from it.
+/// Tries to serve the first waiter, and returns whether it got a response. Only the list's own task removes waiters, so
+/// the first one stays the same across awaits.
 async fn try_one(shard: &Rc<Shard>, line: &Line) -> bool {
     let Some(waiter) = line.waiting.borrow().front().cloned() else { return false };
     let answer = match &*waiter {
@@ -179,7 +182,7 @@ async fn try_one(shard: &Rc<Shard>, line: &Line) -> bool {
     true
 }
 
-/// Has the owners of the line's queues ring.
+/// Checks the wait list's queues, and registers with their owning shards to be woken when they change.
 async fn watch(shard: &Rc<Shard>, line: &Rc<Line>, watching: &mut Vec<TopicId>) -> Watched {
     let Some(first) = line.waiting.borrow().front().cloned() else { return Watched::default() };
     let pops = matches!(*first, Waiter::Pop(_));
@@ -198,12 +201,13 @@ fn unwatch(shard: &Shard, line: &Rc<Line>, watching: &[TopicId]) {
     }
 }
 
-/// Whether there is something to pop for this job; `None` while the broker stops.
+/// Whether this request's queues have messages to pop. Returns `None` during shutdown.
 pub async fn available(shard: &Rc<Shard>, job: &Job) -> Option<bool> {
     look_all(shard, job, false, None).await.map(|watched| watched.available)
 }
 
-/// As [`available`]. `pops`: only what a pop would get now counts. With a line: the owners ring it when that changes.
+/// Checks the request's queues, like [`available`]. With `pops`, a queue over the in-flight threshold counts as
+/// blocked. With `ring`, that wait list is registered to be woken when a queue changes.
 async fn look_all(
     shard: &Rc<Shard>,
     job: &Job,
@@ -225,7 +229,7 @@ async fn look_all(
         let (group, mode, attempt) = (job.group.name.clone(), job.mode, job.attempt.clone());
         let blocked_to = move |owner: &Shard, key| match mode {
             Mode::Ordered => owner.get::<Pop>().orders.blocked_to_ms(key, &group, attempt.as_deref(), owner.now_ms()),
-            // A notification tells of messages that the group has no room for, as Apache's does.
+            // `NOTIFICATION` ignores the in-flight threshold, as in the Apache broker.
             Mode::Pop if pops => take::pop_full_to_ms(owner, key, &group),
             Mode::Pop | Mode::Peek => None,
         };
@@ -239,8 +243,8 @@ async fn look_all(
     Some(all)
 }
 
-/// On the queues' owner: whether any has messages for the group; `from` is to be rung when one gets some. `blocked_to` says until when a
-/// queue gives nothing.
+/// Checks whether any target queue has messages for the group, and registers the shard `from` to be woken on new
+/// messages. `blocked_to` returns the time until which a queue is blocked. Runs on the queues' owner.
 fn look(
     shard: &Rc<Shard>,
     group: &Arc<str>,
@@ -278,7 +282,8 @@ fn look(
     all
 }
 
-/// Has a request wait; false when too many do (`maxPopPollingSize`, `popPollingSize`, which each shard counts for itself, and the memory ceiling).
+/// Parks a request for long polling. Returns false if that would exceed the memory ceiling, `maxPopPollingSize` or
+/// `popPollingSize`. The two settings apply per shard.
 pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     let parked = &shard.get::<Pop>().parked;
     let key: LineKey = {
@@ -307,20 +312,20 @@ pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     true
 }
 
-/// How many wait on this shard.
+/// The number of requests that are long polling on this shard for a topic, group and queue id.
 pub fn parked(shard: &Shard, topic: &Arc<str>, group: &str, queue_id: i32) -> usize {
     let key = (topic.clone(), Arc::from(group), queue_id.max(-1));
     shard.get::<Pop>().parked.lines.borrow().get(&key).map_or(0, |line| line.waiting.borrow().len())
 }
 
-/// On a queue's owner: something changed for whoever waits for it.
+/// Signals a change of the queue to the requests that are long polling on it. Call on the queue's owner.
 pub fn ring_pollers(shard: &Shard, key: QueueKey) {
     if let Some(queue) = shard.queues.get(key) {
         shard.events.queue_changed(shard, &queue);
     }
 }
 
-/// On a queue's owner: wakes the pops that wait for it, on every shard.
+/// Wakes the pops that wait for `queue`, on every shard. Call on the queue's owner.
 pub fn wake_pollers(shard: &Shard, queue: &Queue) {
     for to in queue.pollers.take() {
         let topic = queue.key.topic;
@@ -332,7 +337,7 @@ pub fn wake_pollers(shard: &Shard, queue: &Queue) {
     }
 }
 
-/// On the waiters' shard: a queue of this topic has news; `None`: the topics themselves have.
+/// Wakes this shard's wait lists for `topic`, or all of them if it is `None`.
 pub fn rung(shard: &Shard, topic: Option<TopicId>) {
     match topic {
         Some(topic) => {
@@ -344,7 +349,8 @@ pub fn rung(shard: &Shard, topic: Option<TopicId>) {
     }
 }
 
-/// On the waiters' shard: this topic is new or has changed, and may be the retry topic of one that pops wait for.
+/// Called when the topic `name` is created or changed. If it may be a POP retry topic, wakes this shard's pops that
+/// wait on the original topic.
 pub(crate) fn ring_retried(shard: &Shard, name: &str) {
     let Some(rest) = name.strip_prefix(names::RETRY_PREFIX) else { return };
     for (at, _) in rest.match_indices(['_', '+']) {
@@ -358,7 +364,7 @@ fn unpark(shard: &Shard, job: &Job) {
     shard.memory.release(job.origin.conn, job.bytes());
 }
 
-/// Messages are read by a task of their own, so that a client that does not read holds up nobody in its line.
+/// Responds to a waiter. Its messages are read in a separate task, so that a slow client does not block the wait list.
 fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
     unpark(shard, waiter.job());
     let (ask, taken) = match reply {

@@ -1,16 +1,18 @@
-//! How far a revive queue is processed, as consumer offsets. On the queue's owner.
+//! Stores the progress of each revive queue as consumer offsets, on the queue's owner.
 //!
-//! Apache's broker stores the last processed record under [`REVIVE_GROUP`], and resumes behind it. Formats 1 and 2
-//! stored the next record there. A second offset tells the two apart; without it, the stored record is read again.
+//! Apache's broker stores the offset of the last processed record under [`REVIVE_GROUP`], and resumes after it.
+//! UringMQ's store formats 1 and 2 hold the offset of the next record there. A second offset distinguishes the two
+//! conventions; without it, the record at the stored offset is read again.
 use super::REVIVE_GROUP;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use uringmq_proto::types::QueueKey;
 
-/// Its offset is the next record. It counts only if it directly follows that of [`REVIVE_GROUP`].
+/// The group whose offset is the next record to process. That offset is valid only if it is one more than the offset of
+/// [`REVIVE_GROUP`].
 pub(crate) const REVIVE_NEXT_GROUP: &str = "CID_RMQ_SYS_REVIVE_NEXT";
 
-/// The first record that may not have been processed.
+/// The queue offset of the first record that may not have been processed.
 pub(crate) fn next(owner: &Shard, key: QueueKey) -> u64 {
     let (min, max) = bounds(owner, key);
     let Some(stored) = owner.offsets.get(key, REVIVE_GROUP) else { return min };

@@ -1,5 +1,5 @@
-//! Restores pop offsets after a crash. The offset table is then only as recent as its last save, but checkpoints record what was popped
-//! since, so no pop goes back over those messages. See known fault O02.
+//! Restores pop offsets after a crash. The offset table is then only as recent as its last save, but checkpoints record
+//! what was popped since. Advancing the offsets past those messages keeps them from being popped again.
 use crate::base::error::stopping;
 use crate::control::persist;
 use crate::delivery::pop::log::{self, Entry};
@@ -15,20 +15,21 @@ use uringmq_proto::{message, names};
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 
-/// The table is gathered some time before its file has its time.
+/// A safety margin: the offsets are collected some time before their file gets its modification time.
 const MARGIN_MS: i64 = 5000;
 const CHUNK: u64 = 256;
 
-/// (topic, group, queue) to the offset behind what was popped.
+/// Maps `(topic, group, queue id)` to the offset after the last popped message.
 type Popped = HashMap<(String, String, u32), i64>;
 
-/// Moves offsets behind what was popped since they were saved. On shard 0, once every shard has its queues and offsets.
+/// Advances consumer offsets past the messages popped since the last save. Call on shard 0, after every shard has
+/// loaded its queues and offsets.
 pub async fn restore(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let saved = shard.io.metadata(&persist::path(&shard.config().store_root, "consumerOffset.json")).await;
     restore_since(shard, saved.map_or(0, |meta| meta.modified_ms)).await
 }
 
-/// As [`restore`], for offsets that were saved or logged at this time.
+/// Like [`restore`], for offsets that were saved, or written to the state log, at `saved_ms`.
 pub(crate) async fn restore_since(shard: &Rc<Shard>, saved_ms: i64) -> Result<(), StoreError> {
     if shard.config().broker_id != 0 || !crate::delivery::timer::is_in_use(shard) {
         return Ok(());
@@ -47,7 +48,7 @@ pub(crate) async fn restore_since(shard: &Rc<Shard>, saved_ms: i64) -> Result<()
         let raised = shard.run_on(shard.owner(key), move |owner| async move {
             let (_, max) = bounds(&owner, key);
             let behind = owner.offsets.get(key, &group).is_none_or(|offset| offset < next);
-            // A topic of that name that was made anew has fewer messages.
+            // `next` can exceed the end of the queue if the topic was deleted and recreated.
             let raise = behind && next <= max as i64;
             if raise {
                 owner.offsets.set(key, &group, next);
@@ -62,7 +63,7 @@ pub(crate) async fn restore_since(shard: &Rc<Shard>, saved_ms: i64) -> Result<()
     Ok(())
 }
 
-/// Looks through a queue from its end back to what was stored before `since_ms`.
+/// Scans a queue backward until it reaches records stored before `since_ms`, and adds their checkpoints to `popped`.
 async fn scan(
     shard: &Rc<Shard>,
     topic: &str,
@@ -95,7 +96,8 @@ async fn scan(
     Ok(())
 }
 
-/// Only that of a pop: a renewal moves no offset, and may follow a reset.
+/// Decodes a checkpoint that a pop wrote. Checkpoints of renewals are ignored, because a renewal moves no offset and
+/// may come after an offset reset.
 fn check_point_in(record: &Record<'_>) -> Option<CheckPoint> {
     log::queue_of_original(record).filter(|_| message::property(record.properties, log::LEASE_PROPERTY).is_none())?;
     match Entry::read(record.properties, record.body)? {

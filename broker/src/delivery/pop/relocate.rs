@@ -1,5 +1,5 @@
-//! Moves a group's waiting retries: stores a copy of each, then advances the group's offset. Runs on the owner of the
-//! queue that they wait in. A kill between the two steps repeats them.
+//! Moves a group's unread retries: stores a copy of each, then advances the group's offset. Runs on the owner of the
+//! source queue. A crash between the two steps duplicates the messages.
 use crate::base::error::BrokerError;
 use crate::delivery::append;
 use crate::delivery::carry::Tally;
@@ -16,7 +16,7 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
 
-/// The limits of one step.
+/// The limits on the batch that one call of `step` moves.
 const MESSAGES_MAX: usize = 128;
 const BYTES_ENOUGH: usize = 1 << 20;
 
@@ -24,13 +24,14 @@ const BYTES_ENOUGH: usize = 1 << 20;
 pub(super) enum Move {
     /// From a POP retry topic to `%RETRY%group`.
     ToPull,
-    /// From `%RETRY%group` to the POP retry topic of each message's first topic.
+    /// From `%RETRY%group` to the POP retry topic of each message's original topic.
     ToPop,
-    /// To the end of a POP retry topic, for those that are stored before this offset.
+    /// To the end of a POP retry topic. Moves only messages stored before this commit log offset.
     Forward(PhyOffset),
 }
 
-/// Moves the next few. Returns false if there are none, or if a pop is reading the queue.
+/// Moves the next batch of retries. Returns false if there are none, a pop is reading the queue, or the group's offset
+/// changed meanwhile.
 pub(super) async fn step(
     owner: &Rc<Shard>,
     (key, group): (QueueKey, &Arc<str>),
@@ -48,7 +49,7 @@ pub(super) async fn step(
     owner.entries(&queue, from, count, &mut entries).await?;
     entries.retain(|entry| !matches!(how, Move::Forward(end) if entry.phy >= end));
     let acked = owner.get::<Pop>().orders.acked_ahead(key, group);
-    // A reset or a deletion may come between any two awaits.
+    // An offset reset or a deletion can happen during any await.
     let is_undisturbed = || owner.queues.get(key).is_some() && owner.offsets.get(key, group) == committed;
     let (mut next, mut read, mut copies) = (from, 0, Vec::new());
     for entry in &entries {
@@ -89,7 +90,7 @@ pub(super) async fn step(
     Ok(true)
 }
 
-/// The topic and the properties of a copy; `None` for a message that the group is not owed.
+/// Returns the topic and properties for the copy of a retry, or `None` if the group should not receive the message.
 async fn destination(
     owner: &Rc<Shard>,
     record: &Record<'_>,

@@ -1,5 +1,6 @@
-//! What other shards last reported as left in their queues. With it, a pop that is full can state its `restNum` without
-//! asking them. An entry also shows that the group's start is fixed in those queues.
+//! Caches the number of messages remaining in other shards' queues, so that a pop that already has enough messages can
+//! report `restNum` without querying those shards. A cache entry also shows that the group's initial offset has been
+//! set in those queues.
 use crate::delivery::pop::take::{Ask, Mode, Target};
 use crate::shard::Shard;
 use hashbrown::HashMap;
@@ -7,22 +8,22 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
 
-/// All entries are dropped this often.
+/// How often the cache is cleared.
 const PERIOD_MS: i64 = 1000;
 const ENTRIES_MAX: usize = 4096;
 
-/// The queues of one topic that a pop asks one owner for.
+/// The cache key: the queues of one topic that a group's pop reads on one shard.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Visit {
     lowest: QueueKey,
     count: usize,
     group: Arc<str>,
-    /// The time of the group's last reset or deletion.
+    /// The time of the group's last offset reset or deletion, so that either invalidates the cache entry.
     moved_ms: i64,
 }
 
 impl Visit {
-    /// `None` for a visit that is always made.
+    /// Returns `None` if the result is never cached: for a peek, and for this shard's own queues.
     pub fn of(shard: &Shard, ask: &Ask, targets: &[Target]) -> Option<Self> {
         let lowest = targets
             .iter()

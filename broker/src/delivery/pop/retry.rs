@@ -1,8 +1,9 @@
-//! The retry topics of pops: their names, their creation, and whose a message in them is.
+//! Names and creates POP retry topics, and determines which group a message in them belongs to.
 //!
-//! `%RETRY%a_b_c` is the retry topic of group `a` on topic `b_c`, of `a_b` on `c`, and of the pull group `a_b_c`. It is
-//! the only form that an Apache broker reads by default, so it is written while it has one possible owner. Otherwise
-//! retries go to `%RETRY%a+b_c`. A second owner may appear later, so readers also check each message.
+//! The V1 name `%RETRY%a_b_c` is ambiguous: it fits group `a` on topic `b_c`, group `a_b` on topic `c`, and the pull
+//! group `a_b_c`. It is the only form that an Apache broker reads by default, so it is used as long as only one group
+//! fits. Otherwise retries go to the V2 name `%RETRY%a+b_c`. A second matching group may appear later, so readers also
+//! check each message.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{self, Control};
 use crate::delivery::pop::Pop;
@@ -18,17 +19,17 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
-/// How much of a shared retry queue is read to tell whose lag it is.
+/// The limits on how much of a shared retry queue is read to attribute its lag to a group.
 const SORTED_MESSAGES_MAX: u64 = 256;
 const SORTED_BYTES_ENOUGH: usize = 1 << 20;
 
-/// The pairs of group and topic that this name of a retry topic fits.
+/// All `(group, topic)` pairs that could have produced this retry topic name.
 fn possible_pairs(retry: &str) -> impl Iterator<Item = (&str, &str)> {
     let rest = retry.strip_prefix(names::RETRY_PREFIX).unwrap_or_default();
     rest.match_indices(['_', '+']).map(move |(at, _)| (&rest[..at], &rest[at + 1..]))
 }
 
-/// The existing groups whose pops of an existing topic read this retry topic.
+/// The existing groups for which `retry` is the POP retry topic of an existing topic.
 pub(super) fn popping_groups<'a>(shard: &'a Shard, retry: &'a str) -> impl Iterator<Item = &'a str> {
     let pairs = possible_pairs(retry);
     pairs.filter(move |(group, topic)| is_group(shard, group) && shard.topic(topic).is_some()).map(|(group, _)| group)
@@ -47,7 +48,8 @@ pub(crate) fn is_shared_with_pops(shard: &Shard, group: &str, topic: &str) -> bo
     names::is_retry_topic_of(group, topic) && may_hold_foreign(shard, topic, group)
 }
 
-/// Whether a retry topic may hold messages for another group. Those stay in it when their group or topic is deleted.
+/// Whether a retry topic may hold messages for a group other than `group`. Deleted groups and topics count too, because
+/// their messages stay in the retry topic.
 fn may_hold_foreign(shard: &Shard, retry: &str, group: &str) -> bool {
     let generations = shard.generations.borrow();
     let was_topic = |name: &str| shard.topic(name).is_some() || generations.topic(name) != Generation::default();
@@ -61,7 +63,8 @@ fn was_group(shard: &Shard, name: &str) -> bool {
     is_group(shard, name) || shard.generations.borrow().group(name) != Generation::default()
 }
 
-/// Counts the next messages of one of the group's retry queues that it will skip as another group's. On the owner.
+/// Counts the messages of a shared retry queue that `group` will skip because they belong to another group. Examines a
+/// limited number, starting at `from`. Call on the queue's owner.
 pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, from: u64) -> Result<u64, StoreError> {
     let Some(queue) = owner.queues.get(key) else { return Ok(0) };
     let (topic, count) = (&*queue.topic.name, queue.cq.max().0.saturating_sub(from).min(SORTED_MESSAGES_MAX));
@@ -85,7 +88,8 @@ pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, fro
     Ok(foreign)
 }
 
-/// Whether a record of one of the group's POP retry topics is for that group. Older Apache brokers do not say.
+/// Whether a record in one of the group's POP retry topics belongs to that group. Older Apache brokers do not set
+/// `ORIGIN_GROUP`, so their records are judged by other properties.
 pub(super) fn is_for(shard: &Shard, record: &Record<'_>, group: &str) -> bool {
     let property = |name| message::property(record.properties, name);
     match property(prop::ORIGIN_GROUP) {
@@ -98,7 +102,8 @@ pub(super) fn is_for(shard: &Shard, record: &Record<'_>, group: &str) -> bool {
     }
 }
 
-/// Where the group's retries of a topic go. A message of a retry topic goes back there, unless that is shared.
+/// The name of the retry topic for the group's messages from `topic`. A retry topic is its own retry topic. If another
+/// group shares the usual name, the unambiguous V2 name is used.
 pub(super) fn name(shard: &Shard, topic: &str, group: &str) -> String {
     let usual = match topic.starts_with(names::RETRY_PREFIX) {
         true => topic.to_owned(),
@@ -111,7 +116,8 @@ pub(super) fn name(shard: &Shard, topic: &str, group: &str) -> String {
     }
 }
 
-/// The topic of that [`name`], created if it is missing. The group has an offset on it, by which its lag is counted.
+/// Returns the retry topic (see [`name`]) for the topic `first`, creating it if needed. Also gives the group an offset
+/// on it, so that its lag is counted.
 pub(super) async fn topic(shard: &Rc<Shard>, first: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
     let topic = saved_topic(shard, name(shard, first, group), Some(first.to_owned())).await?;
     let (key, group) = (QueueKey { topic: topic.id, queue: 0 }, group.to_owned());
@@ -124,12 +130,13 @@ pub(super) async fn topic(shard: &Rc<Shard>, first: &str, group: &str) -> Result
     Ok(topic)
 }
 
-/// The group's dead-letter topic, created if it is missing. On any shard.
+/// Returns the group's dead-letter topic, creating it if needed. May be called on any shard.
 pub(crate) async fn dead_letter_topic(shard: &Rc<Shard>, group: &str) -> Result<Arc<Topic>, BrokerError> {
     saved_topic(shard, names::dlq_topic(group), None).await
 }
 
-/// As [`control::ensure_saved_topic`], on any shard. The topic is not created once the topic `first` is deleted.
+/// Like [`control::ensure_saved_topic`], but callable on any shard. Creates nothing if the original topic `first` has
+/// been deleted.
 async fn saved_topic(shard: &Rc<Shard>, name: String, first: Option<String>) -> Result<Arc<Topic>, BrokerError> {
     let saved = &shard.get::<Pop>().saved_topics;
     if let Some(topic) = shard.topic(&name).filter(|topic| saved.borrow().contains(&topic.id)) {

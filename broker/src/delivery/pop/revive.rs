@@ -1,10 +1,11 @@
-//! Consumes the revive topic, each queue on the shard that owns it. A checkpoint opens a set of messages and acknowledgements settle them.
-//! Messages still unacknowledged when their invisible time ends are stored again in the group's retry topic. See known faults O02, O05.
+//! Consumes the revive topic, each queue on the shard that owns it. A checkpoint opens a set of messages and
+//! acknowledgements settle them. Messages still unacknowledged when their invisible time ends are stored again in the
+//! group's retry topic.
 //!
-//! A checkpoint is due once every acknowledgement due by that time has reached the queue and been read; the timer service reports its
-//! progress for this purpose. A revived message is acknowledged in the same group of records as its copy, so rereading the queue after a
-//! restart does not revive it again. After a crash the timer service redelivers some records; checkpoints that were settled shortly before
-//! the restart are recognized by their keys.
+//! A checkpoint is due once every acknowledgement due by that time has reached the queue and been read; the timer
+//! service reports its progress for this purpose. A revived message is acknowledged in the same append group as its
+//! copy, so rereading the queue after a restart does not revive it again. After a crash the timer service redelivers
+//! some records; checkpoints that were settled shortly before the restart are recognized by their keys.
 pub mod acting;
 mod copy;
 mod table;
@@ -38,13 +39,13 @@ use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry as QueueEntry;
 
-/// Between two looks.
+/// The pause between two passes over the revive queues.
 const ROUND: Duration = Duration::from_millis(100);
-/// How far back a start looks for check points that were settled.
+/// How far back startup scans for settled checkpoints, which the timer service may redeliver.
 const LOOK_BACK_MS: i64 = 30_000;
 const LOOK_BACK_ENTRIES: u64 = 256;
 
-/// Starts a task on every shard of a master with timers; each ends when its shard's doors close.
+/// Starts the revive tasks on every shard, if this broker is a master that uses timers. They run until shutdown begins.
 pub async fn start(shard: &Rc<Shard>) {
     let config = shard.config();
     if config.broker_id != 0 || !timer::is_in_use(shard) {
@@ -57,17 +58,17 @@ pub async fn start(shard: &Rc<Shard>) {
     shard.run_on_all(spawn).await;
 }
 
-/// Follows one revive queue.
+/// The reader of one revive queue.
 struct Follower {
     shard: Rc<Shard>,
     key: QueueKey,
     queue: i32,
-    /// The next entry to be read.
+    /// The queue offset of the next entry to read.
     next: u64,
     table: Table,
 }
 
-/// The queues of the revive topic, and of those that the broker had under earlier cluster names.
+/// All queues of the revive topic, and of revive topics left from earlier cluster names.
 pub(super) fn queues(shard: &Shard) -> Vec<(Arc<Topic>, u32)> {
     let topics = shard.topics.borrow();
     let revive = topics.by_name.values().filter(|topic| topic.name.starts_with(names::REVIVE_LOG_PREFIX));
@@ -120,7 +121,7 @@ fn note_failure(shard: &Shard, e: &BrokerError) {
     }
 }
 
-/// Reads all queues to their ends and revives what is ripe.
+/// Reads each revive queue to its end, and revives the checkpoints that are due.
 async fn round(shard: &Rc<Shard>, followers: &mut [Follower]) -> Result<(), BrokerError> {
     for follower in followers.iter_mut() {
         follower.read().await?;
@@ -134,7 +135,8 @@ async fn round(shard: &Rc<Shard>, followers: &mut [Follower]) -> Result<(), Brok
     }
     let delivered = shard.run_on(0, |s| async move { timer::delivered_to(&s).await }).await;
     let Some(delivered_to) = delivered.ok_or_else(stopping)?? else { return Ok(()) };
-    // An acknowledgement that the timers have delivered may still wait for the replicas, or for this shard.
+    // An acknowledgement that the timer service has delivered may not be readable yet: it may still await replication,
+    // or dispatch on this shard.
     let written = shard.marks.written.load(Ordering::Acquire);
     let is_dispatched = || {
         shard.take_quiet_hints();
@@ -153,7 +155,7 @@ async fn round(shard: &Rc<Shard>, followers: &mut [Follower]) -> Result<(), Brok
 }
 
 impl Follower {
-    /// Where the last run got to, and what it had settled just before.
+    /// Resumes at the saved offset, and loads the keys of the checkpoints settled shortly before it.
     async fn start(shard: &Rc<Shard>, key: QueueKey) -> Result<Self, StoreError> {
         let (min, max) = shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0));
         let next = progress::next(shard, key);
@@ -166,7 +168,8 @@ impl Follower {
         Ok(follower)
     }
 
-    /// Learns the keys of the check points before the first entry to be read.
+    /// Collects the keys of the settled checkpoints shortly before `self.next`, so that redelivered duplicates are
+    /// ignored. Returns their number.
     async fn look_back(&mut self, min: u64) -> Result<usize, StoreError> {
         let mut to = self.next;
         let mut limit_ms = None;
@@ -179,7 +182,8 @@ impl Follower {
                 let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
                 oldest_ms = oldest_ms.min(record.store_timestamp_ms);
                 limit_ms = limit_ms.max(Some(record.store_timestamp_ms - LOOK_BACK_MS));
-                // A direct checkpoint comes again only as a copy, which is still open.
+                // Direct checkpoints are left out. They reappear only when copied out of an expiring segment, and such
+                // a copy is still open.
                 if Route::of(&record) == Route::Timers
                     && let Some(Entry::CheckPoint(check_point)) = Entry::read(record.properties, record.body)
                 {
@@ -196,7 +200,7 @@ impl Follower {
         Ok(count)
     }
 
-    /// Reads to where the queue ends now.
+    /// Reads the revive queue into the table, up to its current end.
     async fn read(&mut self) -> Result<(), StoreError> {
         let end = bounds(&self.shard, self.key).1;
         loop {
@@ -270,13 +274,13 @@ impl Follower {
         }
     }
 
-    /// The group's offset stands before the first check point that is not settled.
+    /// Commits the revive offset, up to the first checkpoint that is still open.
     fn note_progress(&self) {
         let at = self.table.open.first_key_value().map_or(self.next, |(at, _)| *at);
         progress::commit(&self.shard, self.key, at);
     }
 
-    /// Revives the check points whose messages are visible again by `now_ms`.
+    /// Revives the checkpoints whose messages are visible again by `now_ms`.
     async fn revive(&mut self, now_ms: i64) -> Result<(), BrokerError> {
         loop {
             let due = self.table.due(now_ms);
@@ -306,7 +310,7 @@ fn retried_times(record: &Record<'_>, c: &CheckPoint) -> i32 {
     record.reconsume_times.saturating_add(i32::from(!c.suspended))
 }
 
-/// The properties of a retried message: its own, the group that it is for, and when it was popped first.
+/// The properties of a retry: those of the original message, plus the consumer group and the time of the first pop.
 fn retried_text(record: &Record<'_>, c: &CheckPoint) -> String {
     let first = message::property(record.properties, prop::FIRST_POP_TIME).filter(|_| record.reconsume_times > 0);
     let first = first.map_or_else(|| c.pop_ms.to_string(), str::to_owned);

@@ -15,7 +15,7 @@ use uringmq_proto::names;
 use uringmq_proto::receipt::ORDER_REVIVE_QUEUE;
 use uringmq_proto::types::QueueKey;
 
-/// What a client's receipt handle says.
+/// A decoded receipt handle.
 pub(crate) struct Handle {
     pub key: QueueKey,
     pub grant: Arc<Grant>,
@@ -30,7 +30,8 @@ impl Handle {
         owner.get::<Pop>().leases.of_handle(self.key, &self.grant.group, offset, self.grant.pop_ms)
     }
 
-    /// Until when renewals on behalf of this handle keep the message invisible.
+    /// The time until which the message is invisible, including a gateway's renewals of this handle. Returns `None` if
+    /// the message is not in flight, or the consumer has since changed its invisible time.
     fn renewed_to_ms(&self, owner: &Shard, offset: i64) -> Option<i64> {
         if self.is_ordered() {
             return owner.get::<Pop>().orders.renewed_to_ms(self.key, &self.grant.group, offset, self.grant.pop_ms);
@@ -59,7 +60,7 @@ struct Pending {
     leases: Vec<Lease>,
 }
 
-/// Acknowledges the messages at these offsets of each handle. Returns when that is stored.
+/// Acknowledges the given message offsets of each handle, and waits until the acknowledgements are stored.
 pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) -> Result<(), BrokerError> {
     let (pop, mut pending) = (owner.get::<Pop>(), Vec::with_capacity(acks.len()));
     let mut outcome = acks.iter().try_for_each(|(handle, offsets)| match handle.is_ordered() {
@@ -89,7 +90,8 @@ pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) 
     outcome
 }
 
-/// Leaves one record for each current checkpoint of the messages.
+/// Groups the offsets by their current checkpoint, adds one acknowledgement record per checkpoint to the append group,
+/// and removes the leases.
 fn gather_acks(
     owner: &Shard,
     handle: &Handle,
@@ -125,14 +127,15 @@ fn gather_ack(owner: &Shard, grant: &Grant, offsets: &[i64]) -> Result<Gathered,
     )
 }
 
-/// Moves the group's offset over what is settled of its last ordered pop.
+/// Acknowledges one message of an ordered pop, and advances the group's offset past the batch's acknowledged prefix.
 fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), BrokerError> {
     let (key, Grant { topic, group, pop_ms, .. }, pop) = (handle.key, &*handle.grant, owner.get::<Pop>());
     let committed = owner.offsets.get(key, group);
     if committed.is_some_and(|committed| offset < committed) {
-        return Ok(()); // settled before
+        return Ok(()); // already acknowledged
     }
-    // Of a forgotten pop only the next message counts, since those before a later one may not be settled.
+    // If the batch is no longer tracked, accept only the message at the committed offset. A later offset could skip
+    // unacknowledged messages.
     if !pop.orders.knows(key, group) && (committed != Some(offset) || was_moved(owner, key, group, *pop_ms)) {
         return Ok(());
     }
@@ -141,7 +144,7 @@ fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), Broker
             if committed.is_none_or(|committed| next > committed) {
                 owner.offsets.commit(key, group, next);
             }
-            // The queue is free now, or may be earlier than its waiters expect.
+            // The queue may be unblocked now, or sooner than its waiting pops expect.
             park::ring_pollers(owner, key);
             pop.note_acked(1);
             Ok(())
@@ -161,12 +164,12 @@ pub(crate) struct Change {
     pub invisible_ms: i64,
     /// The next delivery does not count as a further attempt.
     pub suspend: bool,
-    /// Set by a gateway that renews a consumer's handle: the pop time in that handle. Such a change never overrules the
-    /// consumer's own.
+    /// Set when a gateway renews on behalf of a consumer: the pop time in the consumer's handle. Such a renewal never
+    /// overrides a change made by the consumer.
     pub renews_ms: Option<i64>,
 }
 
-/// What the new handle of a message is made of.
+/// The fields from which the client builds the message's new receipt handle.
 #[derive(Default)]
 pub(crate) struct Changed {
     pub pop_ms: i64,
@@ -179,7 +182,7 @@ fn not_in_flight(offset: i64) -> BrokerError {
     BrokerError::refused(code::NO_MESSAGE, remark)
 }
 
-/// Stores a new checkpoint for the message, then the acknowledgement of its current one.
+/// Changes a message's invisible time. For an unordered pop, stores a new checkpoint and then acknowledges the old one.
 pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -> Result<Changed, BrokerError> {
     if handle.is_ordered() {
         let changed = change_ordered(owner, handle, change)?;
@@ -192,11 +195,12 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
         may_be_missing.then(|| Lease { first_ms, holder_ms: first_ms, ..Lease::new(&handle.grant, offset) })
     };
     let old = handle.lease(owner, offset).or_else(unknown);
-    // A lease that was rebuilt from another broker's checkpoint starts at that checkpoint.
+    // Reject a gateway's renewal if the consumer has a newer handle. `first_ms` is compared too, because a lease
+    // rebuilt from another broker's checkpoint starts at that checkpoint, not at the original pop.
     let is_overruled = |old: &Lease| renews_ms.is_some_and(|ms| old.holder_ms > ms.max(old.first_ms));
     let old = old.filter(|old| !is_overruled(old) && !ended::is_void(owner, key, &old.grant));
     let old = old.ok_or_else(|| not_in_flight(offset))?;
-    // With the same pop time, the acknowledgement would settle the new checkpoint too.
+    // The pop time must differ, or acknowledging the old checkpoint would settle the new one too.
     let pop_ms = owner.now_ms().max(old.grant.pop_ms.saturating_add(1));
     let broker = owner.config().broker_name.as_str().into();
     let is_direct = pop.leases.allows_direct(invisible_ms);
@@ -206,7 +210,7 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
     let new = Lease { first_ms: old.first_ms, holder_ms, ..Lease::new(&grant, offset) };
     let check_point = CheckPoint { suspended: change.suspend, ..grant.check_point([offset].into_iter()) };
     let system_error = |e: BrokerError| BrokerError::refused(code::SYSTEM_ERROR, e.to_string());
-    // In one group, so in this order in the log: the message is never without a checkpoint.
+    // Both records go into one append group, which keeps their order, so the message always has an open checkpoint.
     let renewed = log::gather_check_point_with(
         owner,
         (grant.revive_queue, grant.route()),
@@ -227,7 +231,7 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
     Ok(Changed { pop_ms, invisible_ms, revive_queue: grant.revive_queue })
 }
 
-/// The handle of an ordered pop keeps its pop time.
+/// Changes the invisible time of a message of an ordered pop. The new handle keeps the original pop time.
 fn change_ordered(owner: &Shard, handle: &Handle, change: Change) -> Result<Changed, BrokerError> {
     let (key, Grant { topic, group, pop_ms, .. }, offset) = (handle.key, &*handle.grant, change.offset);
     let (orders, visible_ms) = (&owner.get::<Pop>().orders, owner.now_ms().saturating_add(change.invisible_ms));

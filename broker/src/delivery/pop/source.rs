@@ -1,5 +1,5 @@
-//! Finds a delivered message again, also after its segment has expired: in the record that carries it, or among the
-//! kept messages of its compaction topic.
+//! Locates a popped message, even after its commit log segment has expired. The message is then in the revive topic
+//! record that wraps its copy, or in the compacted files of its topic.
 use crate::base::error::stopping;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::lease::Carried;
@@ -13,13 +13,13 @@ use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// The entry of a message, if its queue still has it. On the queue's owner.
+/// The consume queue entry of a message, if the queue still has it. Call on the queue's owner.
 pub(super) async fn entry(owner: &Shard, key: QueueKey, offset: i64) -> Result<Option<Entry>, StoreError> {
     let (Some(queue), Ok(offset)) = (owner.queues.get(key), u64::try_from(offset)) else { return Ok(None) };
     Ok(entry_from(owner, &queue, offset).await?.filter(|entry| entry.base <= offset && !entry.is_hole()))
 }
 
-/// The record of a popped message, as it was first stored. On the queue's owner.
+/// Reads the original record of a popped message, from its `carried` copy if there is one. Call on the queue's owner.
 pub(super) async fn read(
     owner: &Shard,
     key: QueueKey,
@@ -42,13 +42,14 @@ pub(super) async fn read_carried(shard: &Shard, carried: Option<Carried>) -> Res
     Ok((log_offset(carrier.body) == Some(from)).then(|| carrier.body.to_vec()))
 }
 
-/// The commit log offset that a record names as its own.
+/// Returns the commit log offset field of an encoded record.
 pub(super) fn log_offset(bytes: &[u8]) -> Option<u64> {
     let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
     Some(record.phy_offset as u64)
 }
 
-/// The message of `topic` that was stored at an offset before the start of the log. On any shard.
+/// Finds the message that was stored at `phy`, an offset in a deleted segment. Searches the compacted queues of `topic`
+/// and the copies of leased messages. May be called on any shard.
 pub(crate) async fn find_expired(
     shard: &Rc<Shard>,
     topic: Option<&Topic>,
@@ -73,7 +74,8 @@ pub(crate) async fn find_expired(
     Ok(None)
 }
 
-/// A binary search: a queue's records have ascending log offsets.
+/// Finds the queue's record with the commit log offset `phy`. Binary search works because log offsets ascend within a
+/// queue.
 async fn search(owner: &Shard, queue: &Queue, phy: u64) -> Result<Option<Vec<u8>>, StoreError> {
     let (mut low, mut high) = (queue.min(), queue.cq.max().0);
     while low < high {

@@ -1,5 +1,5 @@
-//! The part of a pop that runs on the shard that owns the queues. Each queue serves one pop per group at a time. The pop reads from the
-//! group's offset, stores a checkpoint for the messages it found, and only then advances the offset.
+//! The part of a pop that runs on the shard that owns the queues. Each queue serves one pop per group at a time. The
+//! pop reads from the group's offset, stores a checkpoint for the messages it found, and only then advances the offset.
 use crate::base::error::BrokerError;
 use crate::control::{confirm, persist};
 use crate::delivery::pop::lease::{Grant, Lease};
@@ -24,28 +24,29 @@ use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 
-/// Looks at one queue, should the group's offset lie outside it, or before messages that it is not owed.
+/// The maximum number of reads of one queue per pop. A read is repeated if the group's offset was out of range, or if
+/// it found only messages that the group must not receive.
 const LOOKS: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Pop,
-    /// In the order of the queue: nothing more of it until what was given is settled. Has no check point.
+    /// The queue is blocked until the delivered batch is acknowledged or visible again. No checkpoint is written.
     Ordered,
-    /// Looks and changes nothing.
+    /// Reads messages without changing any consumption state.
     Peek,
 }
 
-/// What one pop asks of every queue.
+/// The parameters of one pop attempt, shared by all the queues that it reads.
 pub struct Ask {
     pub origin: Origin,
     pub mode: Mode,
-    /// Of an ordered pop.
+    /// The attempt id of an ordered pop.
     pub attempt: Option<Arc<str>>,
     pub group: Arc<Group>,
     pub filter: Arc<Subscription>,
     pub by_properties: PropertyFilter,
-    /// A group that never popped a queue begins at its first message, else at its last.
+    /// Whether a group without an offset starts at the queue's first message instead of its last.
     pub from_min: bool,
     pub pop_ms: i64,
     pub invisible_ms: i64,
@@ -66,21 +67,21 @@ impl Target {
     }
 }
 
-/// What one queue gave.
+/// The messages that a pop took from one queue.
 pub struct Part {
     pub source: Source,
     pub queue: u32,
-    /// Where the pop began to look.
+    /// The queue offset at which the read started.
     pub start: i64,
     pub positions: Positions,
-    /// In the records there.
+    /// The number of messages in the records at `positions`. A batch record holds several.
     pub messages: u64,
-    /// Of an ordered pop: how often each was given before, and the least when all were.
+    /// For an ordered pop: the number of earlier deliveries of each redelivered offset, and the minimum over the batch.
     pub counts: Option<(BTreeMap<i64, i32>, i32)>,
 }
 
 impl Part {
-    /// Of each message.
+    /// The queue offset of each record.
     pub fn offsets(&self) -> impl Iterator<Item = i64> {
         self.positions.iter().map(|(_, _, nth)| self.start + i64::from(*nth))
     }
@@ -89,9 +90,9 @@ impl Part {
 #[derive(Default)]
 pub struct Taken {
     pub parts: Vec<Part>,
-    /// Messages behind what was taken.
+    /// The number of messages remaining in the queues, for `restNum`.
     pub rest: i64,
-    /// What went wrong with a queue; the parts are good all the same.
+    /// The error that ended the pop early, if any. `parts` is still valid.
     pub failed: Option<BrokerError>,
 }
 
@@ -105,12 +106,13 @@ impl Taken {
     }
 }
 
-/// Takes up to `want` messages from these queues, in their order. On their owner.
+/// Takes up to `want` messages from the target queues, in the given order. Call on their owner.
 pub async fn take(shard: Rc<Shard>, ask: Arc<Ask>, targets: Vec<Target>, want: usize) -> Taken {
     take_more(shard, ask, targets, want, 0).await
 }
 
-/// As [`take`], for a response that holds `bytes` already. A queue whose messages would not fit its frame is left alone.
+/// Like [`take`], for a response that already holds `bytes` bytes. Skips a queue whose messages would exceed the frame
+/// size.
 pub(crate) async fn take_more(
     shard: Rc<Shard>,
     ask: Arc<Ask>,
@@ -141,7 +143,7 @@ pub(crate) async fn take_more(
             }
         }
     }
-    // The next master would give an unconfirmed batch to a second consumer.
+    // Replicate the order lock before responding. Otherwise a new master could deliver the batch to a second consumer.
     if !given.is_empty()
         && let Err(error) = confirm::confirm(&shard).await
     {
@@ -172,18 +174,19 @@ fn pull_of(ask: &Ask, key: QueueKey, offset: i64, want: usize) -> PullAsk {
     }
 }
 
-/// Messages behind the group's offset.
+/// The number of messages from the group's offset to the end of the queue.
 async fn pop_rest(shard: &Rc<Shard>, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
     let offset = pop_offset(shard, ask, target).await?;
     Ok(behind(shard, target.key(), offset))
 }
 
-/// Until when an ordered pop gets nothing from this queue.
+/// The time until which the queue is blocked for this ordered pop, or `None` if it is not blocked.
 fn blocked(shard: &Shard, ask: &Ask, key: QueueKey) -> Option<i64> {
     shard.get::<Pop>().orders.blocked_to_ms(key, &ask.group.name, ask.attempt.as_deref(), ask.pop_ms)
 }
 
-/// When the group, which has too much of this queue in hand, may get more; `None`: now.
+/// If the group exceeds `popInflightMessageThreshold` on this queue, returns when its first in-flight message becomes
+/// visible again.
 pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
     let config = shard.config.borrow();
     match config.pop_limits_in_flight {
@@ -195,7 +198,8 @@ pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<
     }
 }
 
-/// In how many ms an ordered pop may get more of this queue; `None` when the group is at its end.
+/// The time in ms until an ordered pop can get more messages from this queue, or `None` if the group has consumed them
+/// all.
 pub fn pop_again_in_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
     let now_ms = shard.now_ms();
     let free_ms = shard.get::<Pop>().orders.blocked_to_ms(key, group, None, now_ms).unwrap_or(now_ms);
@@ -206,7 +210,8 @@ fn behind(shard: &Shard, key: QueueKey, offset: i64) -> i64 {
     shard.queues.get(key).map_or(0, |queue| (queue.cq.max().0 as i64 - offset).max(0))
 }
 
-/// Takes up to `want` messages from a queue, for a response that holds `bytes`; what is left behind them.
+/// Takes up to `want` messages from one queue, for a response that already holds `bytes` bytes. Returns the number of
+/// messages remaining in the queue, or 0 if an order lock blocks it.
 async fn take_one(
     shard: &Rc<Shard>,
     ask: &Ask,
@@ -263,7 +268,7 @@ async fn take_one(
             offset = next;
             match ask.mode {
                 Mode::Peek => {}
-                // The first of what is given is not settled.
+                // An ordered pop advances the offset only on acknowledgement.
                 Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, start)),
                 Mode::Pop | Mode::Ordered => drop(shard.offsets.commit(key, group, next)),
             }
@@ -272,18 +277,18 @@ async fn take_one(
             break;
         }
     }
-    // What is only looked at is left there.
+    // Peeked messages still count as remaining.
     Ok(behind(shard, key, if ask.mode == Mode::Peek { first } else { offset }))
 }
 
-/// Whether a reset or a deletion came since the pop began.
+/// Whether an offset reset or a deletion has happened since the pop began.
 fn is_overtaken(shard: &Shard, ask: &Ask, target: &Target) -> bool {
     let group = &ask.group.name;
     let is_void = || ask.pop_ms < shard.generations.borrow().void_before_ms(&target.topic.name, group);
     (ask.mode != Mode::Peek && shard.offsets.reset_waits(target.key(), group)) || (ask.mode == Mode::Pop && is_void())
 }
 
-/// Several groups may share a retry topic of the older form.
+/// Removes other groups' messages from `look`. Several groups may share a retry topic, because V1 names are ambiguous.
 async fn drop_foreign_retries(shard: &Shard, ask: &Ask, target: &Target, look: &mut Look) -> Result<(), StoreError> {
     if target.source != Source::RetryV1 || look.status != PullStatus::Found {
         return Ok(());
@@ -305,7 +310,7 @@ async fn drop_foreign_retries(shard: &Shard, ask: &Ask, target: &Target, look: &
     Ok(())
 }
 
-/// Stores the check point of what was found; it is taken then.
+/// Records the found messages as delivered, in a checkpoint or in the ordered pop state, and adds them to `parts`.
 async fn note_taken(
     shard: &Shard,
     ask: &Ask,
@@ -346,7 +351,8 @@ async fn note_taken(
             part.offsets().for_each(|offset| drop(leases.remove(target.key(), &Lease::new(&grant, offset))));
         })?;
         if !receipt.replicated && (!shard.holds_lease() || shard.doors.is_closed()) {
-            // The next master may lack the checkpoint, and deliver them at once. If it has it, it revives them.
+            // Withhold the messages: a new master that lacks the checkpoint would redeliver them immediately. A new
+            // master that has the checkpoint revives them.
             return Ok(());
         }
         count(&shard.get::<Pop>().popped, part.positions.len());
@@ -361,7 +367,8 @@ async fn note_taken(
     Ok(())
 }
 
-/// The offset where the record begins that holds this one, or the next record of a compaction topic.
+/// Aligns `offset` to the start of the batch record that contains it or, in a compaction topic, to the next surviving
+/// record.
 async fn whole(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerError> {
     match shard.queues.get(key).filter(|queue| queue.cq.form() == Form::Batch || queue.compacted().is_some()) {
         Some(queue) => Ok(entry_from(shard, &queue, offset.max(0) as u64).await?.map_or(offset, |at| at.base as i64)),
@@ -369,8 +376,9 @@ async fn whole(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerE
     }
 }
 
-/// The group's offset. Its first pop fixes the start in every queue that it covers, even if it takes nothing there.
-/// Otherwise the start would follow the end of the queue, past messages that were sent since.
+/// Returns the group's offset. The group's first pop stores an initial offset for every queue that it covers, even if
+/// it takes nothing there. Otherwise the initial offset would follow the end of the queue, and skip messages sent
+/// meanwhile.
 async fn pop_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
     let (key, group) = (target.key(), &ask.group.name);
     if let Some(offset) = shard.offsets.get(key, group) {
@@ -394,7 +402,7 @@ async fn start_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, 
     if ask.from_min || inherits || target.source != Source::Topic {
         return Ok(queue.min() as i64);
     }
-    // The last message, unless the queue is young: its first one is in memory, by Java's measure.
+    // Start at the last message, unless the message at offset 0 still counts as in memory by the Apache broker's rule.
     let mut first = Vec::new();
     if min == 0 && max > 0 && shard.config.borrow().pop_from_first_in_memory {
         queue.cq.read(QueueOffset(0), 1, &mut first).await.map_err(|e: StoreError| BrokerError::from(e))?;

@@ -1,5 +1,6 @@
-//! Timer messages on a slave that acts for its dead master. The slave has no timer wheel. It derives the pending messages from the timer
-//! queue and the progress that the master last reported, by the same rule as a slave that is promoted to master.
+//! Timer messages on a slave that acts for its dead master. The slave has no timer wheel. It derives the pending
+//! messages from the timer queue and the progress that the master last reported, by the same rule as a slave that is
+//! promoted to master.
 use super::follow::{self, times_of};
 use super::near::Near;
 use super::{carried, copied_check, queue_of};
@@ -11,21 +12,22 @@ use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Whether a record of the timer queue still waits, and as what.
+/// Whether a record of the timer queue is still pending, as a message or as a recall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// The master has delivered it, or it has no time.
+    /// The master has delivered the record, its destination was deleted, or it has no valid delivery time.
     No,
     Message {
         due_ms: i64,
     },
-    /// Due before any message of its slot.
+    /// A recall, which is due before any message of the same wheel slot.
     Recall {
         due_ms: i64,
     },
 }
 
-/// Hands every record of the timer queue to `each`, with its offset and entry, unless a copy has replaced it.
+/// Calls `each` with the queue offset, entry, record and state of every timer queue record that no later copy has
+/// replaced.
 pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'_>, Waits)) -> Result<(), StoreError> {
     let (config, check) = (shard.config(), copied_check(shard).await?);
     let progress = (check.master_queue_offset, check.read_ms);
@@ -49,7 +51,7 @@ pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'
     walked.await.map(drop)
 }
 
-/// The recalls of the slots that are being delivered.
+/// The recalls that apply to the wheel slots being delivered.
 pub struct Recalls {
     near: Near,
     precision_ms: i64,
@@ -60,7 +62,7 @@ impl Recalls {
         Recalls { near: Near::default(), precision_ms }
     }
 
-    /// A recall is due.
+    /// Registers a recall that has become due.
     pub fn note(&mut self, recall: &Record<'_>) {
         let key = message::property(recall.properties, prop::TIMER_DEL_UNIQKEY);
         let (Ok(times), Some(key)) = (times_of(recall, self.precision_ms), key) else { return };
@@ -70,14 +72,14 @@ impl Recalls {
         self.near.delete(times.out_ms, key);
     }
 
-    /// Whether one of them is of this message.
+    /// Whether a registered recall cancels this message.
     pub fn take_back(&self, record: &Record<'_>) -> bool {
         let property = |name| message::property(record.properties, name).unwrap_or_default();
         times_of(record, self.precision_ms)
             .is_ok_and(|times| self.near.is_deleted(times.out_ms, property(prop::REAL_TOPIC), property(prop::UNIQ_KEY)))
     }
 
-    /// All messages that were due before `due_ms` have been looked at.
+    /// Drops the recalls of earlier slots. Call once all messages due before `due_ms` have been processed.
     pub fn forget_before(&mut self, due_ms: i64) {
         self.near.sweep(due_ms.saturating_sub(self.precision_ms));
     }

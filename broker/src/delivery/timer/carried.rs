@@ -1,8 +1,9 @@
-//! Tells which timer records were replaced by copies, and holds deliveries back while copies are not on the wheel.
+//! Tracks which timer records were replaced by copies when their segment expired, and pauses deliveries until the
+//! copies are on the wheel.
 //!
-//! Timers are carried forward in log order, and each copy names its source. The newest copy therefore proves that every
-//! timer up to its source is done or has a copy. This holds for any prefix of the log, so neither a kill nor a failover
-//! delivers both a source and its copy.
+//! Timers are copied in log order, and each copy records the offset of its source. The newest copy therefore proves
+//! that every timer up to its source is finished or has a copy. This holds for any prefix of the log, so neither a
+//! crash nor a failover delivers both a source and its copy.
 use super::{Timers, queue_of};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::system_queue;
@@ -15,28 +16,33 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_proto::{fastjson, message};
 use uringmq_store::StoreError;
 
-/// Property of a copy: the log offset of the first record. It orders messages that are due in the same millisecond.
+/// The property in which a copied timer keeps the commit log offset of the original record. It orders messages that are
+/// due in the same millisecond.
 pub(super) const ORDER: &str = "CARRIED_ORDER";
-/// Property of a delayed message that goes on as a timer: its DELAY, for which Apache's broker would delay it again.
+/// The property that keeps the level of a delayed message that was turned into a timer. If the level stayed in `DELAY`,
+/// the Apache broker would delay the message again.
 pub(super) const LEVEL: &str = "CARRIED_DELAY";
 const FILE: &str = "timerCarried.json";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Saved {
-    /// An offset in the timer queue. The source is read from the record, which a truncation may have removed.
+    /// The timer queue offset of the newest copy. Its source offset is not saved but read from the record, because a
+    /// truncation may have removed the copy.
     newest_copy: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Carried {
-    /// No timer record before this log offset waits any more.
+    /// Every timer record before this commit log offset is finished or replaced by a copy.
     replaced_to: Cell<u64>,
     newest_copy: Cell<u64>,
     file: TableFile,
-    /// Until the queue is enqueued up to the offset, nothing from the time (ms) on is delivered or counted as done.
+    /// `(timer queue offset, time in ms)`. Until all records before the offset are on the wheel, nothing due at or
+    /// after the time is delivered or counted as finished.
     pub hold: Cell<(u64, i64)>,
-    /// Where the search for waiting timers resumes: in the timer log, or on a slave in the queue.
+    /// Where retention's search for pending timers resumes: a timer log offset on a master, or a timer queue offset on
+    /// a slave.
     pub searched_to: Cell<u64>,
 }
 
@@ -45,7 +51,8 @@ impl Carried {
         self.replaced_to.set(self.replaced_to.get().max(end.0));
     }
 
-    /// Called for the records of the timer queue, in order.
+    /// If `record` is a copy, marks the timers up to its source as replaced. Call for each timer queue record, in
+    /// order.
     pub fn observe(&self, record: &Record<'_>) {
         if let Some(source) = source_of(record) {
             self.replace_before(source + 1);
@@ -55,7 +62,8 @@ impl Carried {
     }
 }
 
-/// A copy's prepared transaction offset, which names its source. Unlike a property, a client cannot set that field.
+/// Encodes a source's commit log offset for the prepared transaction offset field of its copy. Unlike a property, that
+/// field cannot be set by a client.
 pub(super) fn naming(source: PhyOffset) -> i64 {
     !(source.0 as i64)
 }
@@ -65,17 +73,18 @@ pub(super) fn source_of(record: &Record<'_>) -> Option<PhyOffset> {
     (0..record.phy_offset).contains(&source).then_some(PhyOffset(source as u64))
 }
 
-/// See [`ORDER`].
+/// The commit log offset at which the message was first stored, which breaks ties between equal due times. See
+/// [`ORDER`].
 pub(super) fn order_of(record: &Record<'_>) -> u64 {
     message::property(record.properties, ORDER).and_then(|text| text.parse().ok()).unwrap_or(record.phy_offset as u64)
 }
 
-/// Whether the timer record at `phy` is to be ignored.
+/// Whether the timer record at `phy` must be ignored, because a copy has replaced it or its segment was deleted.
 pub(super) fn is_replaced(shard: &Shard, phy: PhyOffset) -> bool {
     phy.0 < shard.get::<Timers>().carried.replaced_to.get() || phy < shard.marks.min()
 }
 
-/// Finds the newest copy that was enqueued before the start.
+/// At startup, restores which records are replaced, from the newest copy that the previous run enqueued.
 pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = |text: &[u8]| fastjson::from_slice::<Saved>(text);
     let Some(saved) = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await? else {
@@ -91,7 +100,8 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Must precede the save of the queue's progress, since a start observes only the records behind that.
+/// Saves the offset of the newest copy. Call before saving the timer queue's progress, because a restart observes only
+/// the records after that point.
 pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
     let carried = &shard.get::<Timers>().carried;
     let text = async { Ok(fastjson::to_vec(&Saved { newest_copy: carried.newest_copy.get() })) };

@@ -1,5 +1,5 @@
-//! Carries the timers and recalls of an expiring segment forward: stores them again in the timer topic, with the same
-//! key and delivery time. Also takes over the delayed messages of such a segment.
+//! Copies pending timers and recalls out of an expiring segment: stores them again in the timer topic, with the same
+//! key and delivery time. Also turns the delayed messages of such a segment into timers.
 use super::carried::{self, LEVEL, ORDER};
 use super::fire::rolled_text;
 use super::follow::{master_delivered, times_of};
@@ -58,7 +58,7 @@ fn is_on_wheel(shard: &Shard, at: u64, unit: &Unit) -> bool {
     slot.is_some_and(|slot| slot.first <= at) && !carried::is_replaced(shard, unit.phy)
 }
 
-/// Takes a unit off the wheel. All units before it are done or replaced.
+/// Takes a timer log unit off the wheel. All earlier units must already be finished or replaced.
 fn retire(timers: &Timers, unit: &Unit) {
     timers.carried.replace_before(unit.phy + 1);
     if let Some(mut slot) = timers.store().wheel.get(unit.slot_ms()) {
@@ -67,7 +67,7 @@ fn retire(timers: &Timers, unit: &Unit) {
     }
 }
 
-/// Gives up these units, and returns how many they are.
+/// Drops these timer log units without delivering them, and returns their number.
 fn forget(shard: &Shard, units: &[(u64, Unit)]) -> u64 {
     let (timers, mut by_hash) = (shard.get::<Timers>(), BTreeMap::<i32, i64>::new());
     for (_, unit) in units {
@@ -82,17 +82,18 @@ fn forget(shard: &Shard, units: &[(u64, Unit)]) -> u64 {
     units.len() as u64
 }
 
-/// Holds back the deliveries from a time on, until the copies of one batch are on the wheel. Otherwise a message could
-/// overtake an earlier one, or miss its recall.
+/// A guard that pauses deliveries due at or after `from_ms` until a batch of copies is on the wheel. Otherwise a
+/// message could overtake an earlier one, or miss its recall.
 pub(crate) struct Hold<'s> {
     timers: &'s Timers,
     from_ms: i64,
-    /// The end of the copies in the timer queue.
+    /// The timer queue offset after the last copy.
     queue_end: u64,
 }
 
 impl<'s> Hold<'s> {
-    /// Waits for the previous batch. Returns `None` if the timers cannot take copies now.
+    /// Waits until the previous batch is on the wheel, then pauses deliveries. Returns `None` if the timer service
+    /// cannot accept copies now.
     pub(crate) async fn begin(shard: &'s Shard, from_ms: i64) -> Option<Self> {
         let timers = shard.get::<Timers>();
         let enqueues = timers.store.get().is_some() && !shard.config.borrow().timer_stop_enqueue;
@@ -115,12 +116,12 @@ impl Drop for Hold<'_> {
     }
 }
 
-/// A unit with its record.
+/// A timer to be copied: its timer log unit and its commit log record.
 struct Source<'r> {
     at: u64,
     unit: Unit,
     record: Record<'r>,
-    /// When it is delivered or rolls.
+    /// When the timer is delivered, or rolled to a later slot.
     due_ms: i64,
 }
 
@@ -131,7 +132,7 @@ impl<'r> Source<'r> {
         Ok(Source { at, unit, record, due_ms: if unit.rolls() { unit.slot_ms() } else { times.due_ms } })
     }
 
-    /// Its slot must not be loading, and it must not be in a delivery.
+    /// Whether the timer is still pending. Valid only while its slot is not loading and it is not being delivered.
     fn still_waits(&self, shard: &Shard) -> bool {
         let (unit, near) = (&self.unit, shard.get::<Timers>().near.borrow());
         let is_done = near.has(unit.slot_ms())
@@ -140,7 +141,7 @@ impl<'r> Source<'r> {
         !is_done && is_on_wheel(shard, self.at, unit)
     }
 
-    /// Leaves its copy for the writer, unless it is never to be delivered.
+    /// Adds a copy of the timer to the append group. Returns `None` if it is already delivered, or undeliverable.
     fn gather(&self, shard: &Shard) -> Result<Option<Gathered>, StoreError> {
         let record = &self.record;
         if !self.unit.deletes() && stops::was_done(shard, record, self.unit.slot_ms(), self.due_ms) {
@@ -155,7 +156,8 @@ impl<'r> Source<'r> {
             message::push_property(&mut text, ORDER, &record.phy_offset.to_string());
         }
         if text.len() > record::PROPERTIES_BYTES_MAX {
-            // It is then delivered at the end of its slot at the latest.
+            // The added properties do not fit. Without them, the message is delivered by the end of its slot at the
+            // latest.
             text = message::without(record.properties, &[prop::CRC32]);
         }
         let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
@@ -165,7 +167,7 @@ impl<'r> Source<'r> {
     }
 }
 
-/// Replaces one batch of units by copies. Returns false if that is not possible now.
+/// Replaces one batch of timers with copies at the end of the log. Returns false if the timer service is not ready.
 async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Result<bool, StoreError> {
     let timers = shard.get::<Timers>();
     let records = system_queue::read_in_order(shard, units.iter().map(|(_, unit)| (unit.phy, unit.bytes))).await?;
@@ -175,7 +177,7 @@ async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Re
     }
     let from_ms = sources.iter().map(|source| source.due_ms.min(source.unit.slot_ms())).min().unwrap_or(i64::MAX);
     let is_loaded = || !units.iter().any(|(_, unit)| timers.near.borrow().is_loading(unit.slot_ms()));
-    // Before the hold too, since a large slot finishes loading only while it is delivered.
+    // Wait before pausing deliveries too, because a large slot finishes loading only while it is being delivered.
     if !wait_until(shard, is_loaded).await {
         return Ok(false);
     }
@@ -206,7 +208,7 @@ async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Re
     Ok(true)
 }
 
-/// Leaves a record of the schedule topic for the writer, as a timer that is due at `due_ms`.
+/// Adds a record of the schedule topic to the append group, as a timer message that is due at `due_ms`.
 pub(crate) fn gather_delayed(shard: &Shard, record: &Record<'_>, due_ms: i64) -> Result<Gathered, StoreError> {
     let replaced = [
         ORDER,
@@ -230,12 +232,12 @@ pub(crate) fn gather_delayed(shard: &Shard, record: &Record<'_>, due_ms: i64) ->
         message::push_property(&mut text, name, &value.to_string());
     }
     let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
-    // The level's offset moves past the record as soon as the copy is acknowledged.
+    // The copy must be durable, because the level's offset moves past the original as soon as the copy is acknowledged.
     append::gather(shard, &NewMessage { wait_durable: true, ..NewMessage::copy_of(record, &topic, 0, &text) })
 }
 
-/// Whether a delayed message that is due at `due_ms` could overtake one of its level that has become a timer.
-/// Timers that an operator has stopped hold up no level.
+/// Whether delivering a delayed message that is due at `due_ms` could overtake an earlier one that retention turned
+/// into a timer. False if an operator has stopped the timer service, so that delay levels keep running.
 pub(crate) fn may_be_overtaken(shard: &Shard, due_ms: i64) -> bool {
     let (timers, config) = (shard.get::<Timers>(), shard.config());
     if config.broker_id != 0 || config.timer_stop_enqueue || config.timer_stop_dequeue || !is_in_use(shard) {
@@ -248,7 +250,8 @@ pub(crate) fn may_be_overtaken(shard: &Shard, due_ms: i64) -> bool {
     timers.deliverable_to(shard.now_ms()) < due_ms || firsts.into_iter().flatten().any(|first_ms| first_ms <= due_ms)
 }
 
-/// A slave has no wheel, so it reads the records and compares them with its master's progress.
+/// Counts the pending timers in the segment. A slave has no wheel, so it reads the records and compares them with its
+/// master's progress.
 async fn count_on_slave(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     if !is_in_use(shard) {
         return Ok(());

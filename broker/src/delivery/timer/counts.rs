@@ -1,7 +1,8 @@
-//! Counts pending timer messages per topic, for `config/timermetrics` and GET_TIMER_METRICS (61). See known fault D06.
+//! Counts pending timer messages per topic, for `config/timermetrics` and `GET_TIMER_METRICS`. Recalls must neither
+//! make a count negative nor leave it too high.
 //!
-//! A message is counted from when it is enqueued until its slot is complete. At startup the messages on the wheel are recounted by the
-//! topic hash in each timer log unit; the saved table supplies the topic names.
+//! A message is counted from when it is enqueued until its slot is complete. At startup the messages on the wheel are
+//! recounted by the topic hash in each timer log unit; the saved table supplies the topic names.
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use uringmq_proto::body::timer::{TimerMetric, TimerMetrics};
@@ -12,7 +13,7 @@ use uringmq_proto::message;
 pub struct Counts {
     topics: RefCell<BTreeMap<String, TimerMetric>>,
     version: Cell<DataVersion>,
-    /// What changed since a count of everything began.
+    /// During a recount, the change of each topic's count since the recount began.
     since: RefCell<Option<BTreeMap<String, i64>>>,
 }
 
@@ -22,12 +23,13 @@ impl Counts {
         *self.topics.borrow_mut() = stored.timing_count;
     }
 
-    /// What waits is being counted; meanwhile the table is as it was saved.
+    /// Starts a recount. Until it finishes, the counts are based on the saved table.
     pub fn begin(&self) {
         *self.since.borrow_mut() = Some(BTreeMap::new());
     }
 
-    /// What waited when the count began, for all counts; what changed since then counts too.
+    /// Ends a recount: replaces all counts with `counted`, the values as of `begin`, and reapplies the changes since
+    /// then.
     pub fn finish(&self, counted: &BTreeMap<String, i64>, now_ms: i64) {
         let since = self.since.take();
         self.set(counted, now_ms);
@@ -40,12 +42,13 @@ impl Counts {
         counted.iter().for_each(|(topic, count)| self.add(topic, *count, now_ms));
     }
 
-    /// The topic of a hash, among those that were ever counted.
+    /// Finds the topic with this Java string hash, among the topics in the table.
     pub fn topic_of(&self, hash: i32) -> Option<String> {
         self.topics.borrow().keys().find(|topic| message::java_hash(topic, 0) == hash).cloned()
     }
 
-    /// Never below 0, whatever another broker's table said.
+    /// Adds `count`, which may be negative. The result is clamped at 0, because a table saved by another broker may be
+    /// wrong.
     pub fn add(&self, topic: &str, count: i64, now_ms: i64) {
         if let Some(since) = &mut *self.since.borrow_mut() {
             *since.entry(topic.to_owned()).or_default() += count;
@@ -60,7 +63,7 @@ impl Counts {
         self.version.set(self.version.get().next(0, now_ms));
     }
 
-    /// Nothing waits: what is left of the counts is an error of whoever wrote them.
+    /// Resets all counts to zero.
     fn nothing_waits(&self, now_ms: i64) {
         for metric in self.topics.borrow_mut().values_mut().filter(|metric| metric.count != 0) {
             *metric = TimerMetric { count: 0, time_stamp: now_ms };
@@ -71,7 +74,7 @@ impl Counts {
         TimerMetrics { data_version: self.version.get(), timing_count: self.topics.borrow().clone() }
     }
 
-    /// The table less what was delivered of slots that are not done.
+    /// Returns the counts minus `done`, the messages per topic already delivered from unfinished slots.
     pub fn table_less<'a>(&self, done: impl Iterator<Item = (&'a str, i64)>) -> TimerMetrics {
         let mut table = self.table();
         for (topic, count) in done {
@@ -88,7 +91,6 @@ mod tests {
     use super::*;
     use uringmq_proto::fastjson;
 
-    /// Known fault D06.
     #[test]
     fn counts_are_never_below_zero() {
         let counts = Counts::default();

@@ -18,12 +18,12 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// Copies under way at a time; the bytes are counted without the first one.
+/// The limits of one delivery batch. The first message is always included, whatever its size.
 const BATCH: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
-/// The next due time is compared with the clock this often, should the clock be set.
+/// How often the next due time is checked against the clock, in case the system time changes.
 const CLOCK_CHECK_MS: i64 = 100;
-/// Tries of a read that fails for another reason than damage.
+/// How often a failed read is retried before its message is skipped. A corrupt record is not retried.
 const READ_TRIES: u32 = 20;
 
 pub async fn run(shard: Rc<Shard>) {
@@ -57,7 +57,7 @@ pub async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Delivers all of them, whatever it takes. Returns false if shutdown begins first.
+/// Delivers a batch, retrying until every message is finished. Returns false if shutdown begins first.
 async fn deliver(shard: &Rc<Shard>, mut open: Vec<(PhyOffset, Waiting)>) -> bool {
     let mut tries = 0;
     while !open.is_empty() {
@@ -73,8 +73,8 @@ async fn deliver(shard: &Rc<Shard>, mut open: Vec<(PhyOffset, Waiting)>) -> bool
     true
 }
 
-/// One try of what is open, in order: reads what is not in memory, hands the copies to the writer, waits for its word. What is done is
-/// taken off. The first error, if any.
+/// Makes one attempt to deliver `open` in order: reads the records that are not in memory, submits the copies to the
+/// writer, and waits for the results. Removes finished messages from `open`, and returns the first error, if any.
 async fn deliver_open(shard: &Rc<Shard>, open: &mut Vec<(PhyOffset, Waiting)>, tries: u32) -> Option<StoreError> {
     let reads = records_of(shard, open).await;
     let _delivery = Delivery::begin(shard);
@@ -97,7 +97,8 @@ async fn deliver_open(shard: &Rc<Shard>, open: &mut Vec<(PhyOffset, Waiting)>, t
             false => delivered::record_finished(shard, phy),
         }
     }
-    // A copy that waits on must be in the log before any later deletion of its topic, which shard 0 decides.
+    // Rolled timers are encoded on shard 0, which also handles deletions, so that the copy reaches the log before any
+    // later deletion of its topic.
     let encoder = if due.iter().any(|(_, waiting, _)| waiting.rolls) {
         shard.id
     } else {
@@ -148,14 +149,16 @@ fn skip(shard: &Shard, phy: PhyOffset, waiting: &Waiting, topic: Option<&str>, w
     shard.get::<Timers>().near.borrow_mut().done(waiting.slot_ms, topic);
 }
 
-/// The topic under which a record was counted as waiting; a deletion that rolls was not.
+/// The topic whose pending count includes this record. Returns `None` for a rolled recall, since recalls are not
+/// counted.
 fn counted(bytes: &[u8]) -> Option<&str> {
     let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
     let property = |name| message::property(record.properties, name);
     property(prop::REAL_TOPIC).filter(|_| property(prop::TIMER_DEL_UNIQKEY).is_none())
 }
 
-/// Otherwise counts it as done: it was recalled, was delivered before, or is no timer.
+/// Whether the message still has to be delivered. If it was recalled, was already delivered or is not a valid timer,
+/// marks it as finished and returns false.
 fn is_owed(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> bool {
     let give_up = |why| {
         skip(shard, phy, waiting, counted(bytes), why);
@@ -164,7 +167,7 @@ fn is_owed(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> bo
     let Ok(Found::Record(record)) = record::parse(bytes, false) else {
         return give_up("entry does not point to a record");
     };
-    // A record that stands where another one stood must not be delivered for it.
+    // Verify that this is a timer record: a different record may have taken its offset.
     let due_ms = match follow::times_of(&record, shard.get::<Timers>().store().wheel.precision_ms()) {
         Ok(_) if waiting.rolls => waiting.slot_ms,
         Ok(times) => times.due_ms,
@@ -185,7 +188,7 @@ fn is_owed(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> bo
     !is_recalled
 }
 
-/// Leaves the copy of a due message for the writer. On any shard, unless it rolls.
+/// Adds the copy of a due message to the append group. Runs on any shard, but a rolling timer requires shard 0.
 fn gather(shard: &Shard, bytes: &[u8], waiting: &Waiting) -> Result<Gathered, Uncopied> {
     let record = due_copies::parse(bytes)?;
     let (topic, queue) = live_destination(shard, &record, names::WHEEL_TIMER_TOPIC).map_err(Uncopied::Never)?;
@@ -201,7 +204,7 @@ fn copy(
 ) -> Result<Gathered, StoreError> {
     let text = delivered_text(record.properties, waiting.write_ms, shard.now_ms());
     match append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, topic, queue, &text))) {
-        // It had no room for the two stamps.
+        // The enqueue and dequeue timestamps do not fit, so deliver the message without them.
         Err(StoreError::TooLarge { .. }) => {
             let text = message::without(record.properties, &[prop::CRC32]);
             append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, topic, queue, &text)))
@@ -210,10 +213,10 @@ fn copy(
     }
 }
 
-/// The properties of a delivered message: all that it had, and when it was enqueued and delivered.
+/// The properties of a delivered timer message: the original ones, plus its enqueue and dequeue times.
 fn delivered_text(properties: &str, enqueued_ms: i64, now_ms: i64) -> String {
     if let Some(level) = message::property(properties, LEVEL) {
-        // It was sent with a delay level, and arrives as such a message does.
+        // Retention turned this delay-level message into a timer. Restore the properties of a delay-level message.
         let added = [LEVEL, ORDER, prop::CRC32, prop::TIMER_DELIVER_MS, prop::TIMER_OUT_MS, prop::TIMER_ROLL_TIMES];
         let mut text = message::without(properties, &added);
         message::push_property(&mut text, prop::DELAY, level);
@@ -231,7 +234,8 @@ fn roll(shard: &Shard, record: &Record<'_>) -> Result<Gathered, StoreError> {
     append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, &topic, 0, &text)))
 }
 
-/// The properties of a message that is enqueued anew; its very time in TIMER_DELIVER_MS, since the copy's store time tells it no more.
+/// The properties of a timer that is stored in the timer topic again. `TIMER_DELIVER_MS` is set to the exact due time,
+/// because a relative delay cannot be applied to the copy's store time.
 pub(super) fn rolled_text(record: &Record<'_>, precision_ms: i64) -> String {
     let property = |name| message::property(record.properties, name);
     let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);

@@ -1,5 +1,5 @@
-//! Enqueues timer messages: consumes the timer topic's queue and adds each message to the slot for its delivery time, in the timer log and
-//! on the wheel.
+//! Enqueues timer messages: consumes the timer topic's queue and adds each message to the slot for its delivery time,
+//! in the timer log and on the wheel.
 use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::put::Wish;
 use super::{carried, count, note_failure, note_skip, queue_of, recount, sleep, sleep_or};
@@ -20,9 +20,9 @@ use uringmq_store::consume_queue::Entry;
 use uringmq_store::timer::floor_ms;
 use uringmq_store::timer_log::{DELETE, PLAIN, ROLL, Unit};
 
-/// A master's timers are taken to be at most so far behind its sends.
+/// The assumed maximum lag between a master storing a timer message and putting it on the wheel.
 pub(super) const LATE_MS: i64 = 10_000;
-/// How often the queue is looked at without a ring.
+/// How often the timer queue is polled when no notification arrives.
 const IDLE_MS: i64 = 500;
 
 pub async fn run(shard: Rc<Shard>) {
@@ -49,7 +49,7 @@ pub async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Enqueues what the queue has next; false when it has nothing.
+/// Puts the next batch of the timer queue on the wheel. Returns false if the queue has no new entries.
 async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
     let timers = shard.get::<Timers>();
     let from = timers.queue_offset.get();
@@ -66,8 +66,8 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
         let entries;
         (entries, rest) = rest.split_at(batch_len(rest.iter().map(|entry| entry.bytes)));
         let reads = system_queue::records_of(shard, entries).await;
-        // A start ignores the units before the saved read time. That is ahead after a clean stop, or if the clock
-        // was set back.
+        // A restart ignores slots before the saved read time, so lower it before adding to such a slot. The saved time
+        // can be ahead after a clean shutdown, or if the clock was set back.
         while earliest_slot(shard) < timers.saved.get().read_ms {
             super::sweep(shard, true);
             super::save(shard, false).await?;
@@ -91,20 +91,20 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
     Ok(!fetched.is_empty())
 }
 
-/// The first slot that takes new units. If the clock was set back since the last sweep, it is before the read time.
+/// The earliest slot that accepts new timers. It precedes the read time if the clock was set back since the last sweep.
 fn earliest_slot(shard: &Shard) -> i64 {
     let timers = shard.get::<Timers>();
     let precision_ms = timers.store().wheel.precision_ms();
     timers.read_ms.get().min(floor_ms(shard.now_ms(), precision_ms).saturating_add(precision_ms))
 }
 
-/// A waiting record's own times.
+/// The times of a timer record: its slot time (`TIMER_OUT_MS`) and its exact due time.
 pub struct Times {
     pub out_ms: i64,
     pub due_ms: i64,
 }
 
-/// When a waiting record is due, or why that cannot be told.
+/// Returns the slot time and due time of a timer record, or the reason why it is not a valid timer.
 pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'static str> {
     if record.topic != names::WHEEL_TIMER_TOPIC {
         return Err("record belongs to a different topic");
@@ -118,35 +118,39 @@ pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'stati
             _ => {}
         }
     }
-    // A batch with timer properties, in a store of Apache's broker, has none.
+    // In a store written by the Apache broker, a batch with timer properties lacks this property.
     let out_ms: i64 = out_ms.ok_or("TIMER_OUT_MS is missing")?;
     let due_ms = wish.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms);
     Ok(Times { out_ms, due_ms })
 }
 
-/// The slot for a message of the slot `out_ms`: that one, unless it was read already or lies behind the window; whether it rolls.
+/// Chooses the wheel slot for a timer that is enqueued at `write_ms`, and returns whether the timer rolls there. The
+/// slot is `out_ms`, unless that was already read or lies beyond the roll window.
 fn slot_for(out_ms: i64, write_ms: i64, read_ms: i64, window_ms: i64) -> (i64, bool) {
     let ahead_ms = out_ms.saturating_sub(write_ms);
     if ahead_ms < window_ms {
         return (out_ms.max(read_ms), false);
     }
-    // Not so that it hangs just behind the window a second time.
+    // A timer just beyond the window advances by only half a window, so that it does not roll shortly before it is due.
     let step_ms = if ahead_ms - window_ms < window_ms / 3 { window_ms / 2 } else { window_ms };
     (write_ms + step_ms, true)
 }
 
-/// The slot of a record that is enqueued when it is stored, and whether it rolls there. All replicas agree on it.
+/// The slot that a record gets if it is enqueued at its store time, and whether it rolls there. This depends only on
+/// the record and the settings, so all replicas agree on it.
 pub(super) fn own_slot(record: &Record<'_>, times: &Times, precision_ms: i64, window_ms: i64) -> (i64, bool) {
     let slot = |ms| floor_ms(ms, precision_ms);
     slot_for(slot(times.out_ms), slot(record.store_timestamp_ms), i64::MIN, window_ms)
 }
 
-/// On which slot a master hung a message that it stored then, or a later one: what was due about when it was stored may have come late.
+/// An upper bound on the slot that a master chose for a message stored at `stored_ms`. A message that was due soon may
+/// have been enqueued up to `LATE_MS` late, on a later slot.
 fn slot_then(out_ms: i64, stored_ms: i64, window_ms: i64) -> i64 {
     slot_for(out_ms, stored_ms, stored_ms.saturating_add(LATE_MS), window_ms).0
 }
 
-/// Whether a master is done with a record, when it had enqueued those before a queue offset and all slots before a time were done.
+/// Whether a master has finished a timer record, given that it has enqueued all queue offsets before `enqueued_to` and
+/// finished all slots before `done_ms`.
 pub fn master_delivered(
     config: &BrokerConfig,
     (enqueued_to, done_ms): (i64, i64),
@@ -159,11 +163,11 @@ pub fn master_delivered(
         && slot_then(slot(times.out_ms), slot(record.store_timestamp_ms), window_ms) < done_ms
 }
 
-/// Some messages on their way to the wheel.
+/// Timer messages that are written to the timer log and added to the wheel together.
 struct Batch<'s> {
     shard: &'s Shard,
     write_ms: i64,
-    /// The newest unit of each slot that the batch touches.
+    /// For each slot that the batch touches, the timer log offset of its newest unit.
     ends: HashMap<i64, u64>,
     hung: Vec<Hung>,
 }
@@ -194,7 +198,7 @@ impl<'s> Batch<'s> {
         };
         timers.carried.observe(&record);
         if timers.known.borrow_mut().remove(&entry.phy) {
-            return; // it hangs already
+            return; // already on the wheel since before the restart
         }
         let times = match times_of(&record, precision_ms) {
             Ok(times) => times,
@@ -207,11 +211,12 @@ impl<'s> Batch<'s> {
             None => master_delivered(&self.shard.config.borrow(), timers.inherited.get(), &record, &times),
         };
         if was_delivered {
-            return; // delivered by the master whose slave this was
+            return; // already delivered, according to the previous master's progress
         }
         let earliest_ms = earliest_slot(self.shard);
         let (slot_ms, rolls) = match own_slot(&record, &times, precision_ms, window_ms) {
-            // A timer never waits beyond its own slot, where the replicated progress counts it as done.
+            // Never use a slot later than `own_ms`: once that slot is finished, the replicated progress counts the
+            // timer as finished.
             (own_ms, true) if out_ms > self.write_ms => (own_ms.min(self.write_ms + window_ms).max(earliest_ms), true),
             _ => slot_for(out_ms, self.write_ms, earliest_ms, window_ms),
         };
@@ -242,7 +247,7 @@ impl<'s> Batch<'s> {
         self.hung.push(Hung { at, unit, slot_ms, due_ms, order, topic, delete_key, record: bytes.into() });
     }
 
-    /// Writes the units, then hangs them on the wheel.
+    /// Writes the units to the timer log, then adds them to the wheel.
     async fn write(self) -> Result<(), StoreError> {
         let timers = self.shard.get::<Timers>();
         let written = self.write_units().await;
@@ -253,7 +258,8 @@ impl<'s> Batch<'s> {
         written
     }
 
-    /// Until they are written: the queue's place does not move before.
+    /// Retries until the write succeeds or shutdown begins, because the queue offset must not advance past unwritten
+    /// units.
     async fn write_units(&self) -> Result<(), StoreError> {
         while let Err(e) = self.shard.get::<Timers>().store().log.write().await {
             note_failure(self.shard, &e, "failed to write the timer log");
@@ -280,7 +286,7 @@ fn hang(shard: &Shard, hung: Hung) {
     if !near.has(hung.slot_ms) {
         let ahead_ms = hung.slot_ms - shard.now_ms();
         if !fresh || ahead_ms > LEAD_MS || timers.replay_to.get().is_some() {
-            // The loader finds it, now or later.
+            // Leave the timer to the loading task, and wake that task if the slot is due soon.
             if ahead_ms <= LEAD_MS_MAX {
                 timers.slot.set();
             }

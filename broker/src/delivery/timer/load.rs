@@ -1,4 +1,5 @@
-//! Loads the slots that are nearly due: reads each slot's chain from the timer log, then the records, which determine the delivery order.
+//! Loads the slots that are nearly due: reads each slot's chain from the timer log, then the records, which determine
+//! the delivery order.
 use super::near::{LEAD_MS, LEAD_MS_MAX, NEAR_MAX, Waiting};
 use super::{carried, follow, note_failure, note_skip, sleep, sleep_or};
 use crate::delivery::timer::Timers;
@@ -12,12 +13,12 @@ use uringmq_store::StoreError;
 use uringmq_store::timer_log::{Unit, Window};
 use uringmq_store::timer_wheel::Slot;
 
-/// Messages read per ms of lead, at least.
+/// The assumed minimum loading rate, in messages per ms. It determines how early a large slot starts loading.
 const PACE: i64 = 10;
-/// Records read at a time.
+/// The number of records read per batch.
 const READS: usize = 64;
 const IDLE_MS: i64 = 500;
-/// Tries of a read that fails for another reason than damage.
+/// The number of attempts at a read that fails with an I/O error. Corrupt data is not retried.
 const TRIES: u32 = 5;
 
 pub async fn run(shard: Rc<Shard>) {
@@ -29,7 +30,7 @@ pub async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// The first slot that is to be read now.
+/// The earliest unloaded slot that should start loading now, with its time.
 fn next(shard: &Shard) -> Option<(i64, Slot)> {
     let (wheel, near) = (&shard.get::<Timers>().store().wheel, shard.get::<Timers>().near.borrow());
     let (now_ms, mut from) = (shard.now_ms(), 0);
@@ -53,7 +54,7 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
     let mut knows_recalls = false;
     loop {
         if shard.doors.is_closed() {
-            return; // the slot stays loading, so it is not saved as done
+            return; // the slot stays marked as loading, so it is not saved as finished
         }
         let units = chain.take(shard, slot_ms).await;
         if units.is_empty() {
@@ -85,8 +86,8 @@ fn is_copy(bytes: &[u8]) -> bool {
     matches!(record::parse(bytes, false), Ok(Found::Record(record)) if carried::source_of(&record).is_some())
 }
 
-/// Reads the recalls in the rest of a chain. A copy may be newer than its recall, and a large slot is delivered while
-/// it is loaded.
+/// Loads the recalls from the rest of a slot's chain in advance. The chain is read newest first, and a large slot is
+/// delivered while it loads. A copy made by retention may be newer than its recall, and would otherwise miss it.
 async fn load_recalls(shard: &Shard, slot_ms: i64, next: Option<u64>) {
     let mut chain = Chain { window: Window::default(), next };
     loop {
@@ -110,7 +111,7 @@ async fn read_all(shard: &Shard, units: &[Unit]) -> Vec<Option<Vec<u8>>> {
     }
 }
 
-/// Of a unit's record; `None` where no try finds it.
+/// Reads a unit's commit log record, with retries. Returns `None` if it is missing, corrupt or unreadable.
 async fn read(shard: &Shard, unit: &Unit) -> Option<Vec<u8>> {
     let mut tries = 0;
     loop {
@@ -154,7 +155,7 @@ fn add(shard: &Shard, slot_ms: i64, unit: &Unit, bytes: Vec<u8>) {
     near.add_in_order(due_ms, order, unit.phy, waiting);
 }
 
-/// What is left of a slot's chain.
+/// A cursor over a slot's linked list of timer log units.
 struct Chain<F: uringmq_store::io::File> {
     window: Window<F>,
     next: Option<u64>,
@@ -164,20 +165,20 @@ impl<F: uringmq_store::io::File> Chain<F>
 where
     crate::Io: uringmq_store::io::Io<File = F>,
 {
-    /// The next units, newest first; none at the end.
+    /// Reads the next batch of units, newest first. Returns an empty list at the end of the chain.
     async fn take(&mut self, shard: &Shard, slot_ms: i64) -> Vec<Unit> {
         let log = &shard.get::<Timers>().store().log;
         let mut units = Vec::with_capacity(READS);
         let mut tries = 0;
-        // Where a file is gone, the records of its units are gone too.
+        // Stop at a deleted timer log file: the commit log records of its units are deleted too.
         while let Some(at) = self.next.filter(|at| *at >= log.first())
             && units.len() < READS
         {
             let unit: Result<Option<Unit>, StoreError> = log.unit(at, &mut self.window).await;
             match unit {
-                // So are all older ones.
+                // If this unit is replaced, all older units are too.
                 Ok(Some(unit)) if carried::is_replaced(shard, unit.phy) => self.next = None,
-                // A unit of another slot, or one that leads forward, is none of this chain.
+                // A valid unit belongs to this slot and links backward.
                 Ok(Some(unit)) if unit.slot_ms() == slot_ms && unit.prev.is_none_or(|prev| prev < at) => {
                     units.push(unit);
                     self.next = unit.prev;

@@ -1,18 +1,22 @@
-//! Timer messages, which wait in the timer topic until an arbitrary delivery time and are then stored again under their real topic. Runs on
-//! shard 0 of a master as four tasks: [`follow`] enqueues messages from the queue into the timer log and wheel, [`load`] reads the slots
-//! that are nearly due, [`fire`] delivers due messages, and a fourth task saves progress. See known faults D01, D04, D06.
+//! Timer messages, which wait in the timer topic until an arbitrary delivery time and are then stored again under their
+//! real topic. Runs on shard 0 of a master as four tasks: [`follow`] enqueues messages from the queue into the timer
+//! log and wheel, [`load`] reads the slots that are nearly due, [`fire`] delivers due messages, and a fourth task saves
+//! progress.
 //!
-//! The wheel only selects a slot of `timerPrecisionMs`. Within the slot, each message is delivered at the requested millisecond and never
-//! earlier. Long waits cost memory per wheel slot rather than per message: a record is not read until one second before its slot.
+//! The wheel only selects a slot of `timerPrecisionMs`. Within the slot, each message is delivered at the requested
+//! millisecond and never earlier. Long waits cost memory per wheel slot rather than per message: a record is not loaded
+//! until about one second before its slot, or earlier for a large slot.
 //!
-//! No message is lost. A message is on the synced wheel before the queue's progress is saved, and the read time is saved only once all
-//! copies up to it are durable. A restart redelivers at most the messages delivered since that save.
+//! No message is lost. A message is on the synced wheel before the queue's progress is saved, and the read time is
+//! saved only once all copies up to it are durable. A restart redelivers at most the messages delivered since that
+//! save.
 //!
 //! Differences from Apache's broker:
 //!
-//! - A delay that cannot be represented is rejected. Apache treats it as a past time and delivers immediately (known fault D01).
-//! - An undeliverable message is skipped and counted, and one that cannot be stored now is retried until it can be. Neither blocks others.
-//! - A message that rolls over carries its exact delivery time in TIMER_DELIVER_MS.
+//! - A relative delay that overflows is rejected. Apache treats it as a past time and delivers immediately.
+//! - An undeliverable message is skipped and counted, so it does not block others. One that cannot be stored now is
+//!   retried until it can be.
+//! - A message that rolls over carries its exact delivery time in `TIMER_DELIVER_MS`.
 pub mod acting;
 mod carried;
 pub(crate) mod carry;
@@ -60,74 +64,77 @@ use uringmq_store::{StoreError, json_table, timer as files};
 
 const CHECK_FILE: &str = "timercheck";
 const METRICS_FILE: &str = "timermetrics";
-/// Saved at least so often, whatever changed.
+/// Progress is saved at least this often, even if nothing has changed.
 const SAVE_MS_MAX: i64 = 10_000;
-/// Pause before what failed is tried again.
+/// The pause before a failed operation is retried.
 const RETRY_MS: i64 = 200;
 
-/// The timers of a broker, on shard 0.
+/// The state of the timer service. Lives on shard 0.
 #[derive(Default)]
 pub struct Timers {
-    /// Once started.
+    /// The timer log and wheel. Set when the service starts, which happens only on a master.
     store: OnceCell<TimerStore<Io>>,
     near: RefCell<Near>,
     counts: Counts,
-    /// The count that follows a start has ended.
+    /// Whether the startup recount of pending timers has finished.
     recounted: Cell<bool>,
     carried: carried::Carried,
     stops: stops::Stops,
     sampler: progress::Sampler,
-    /// The queue's end at the start, until it is enqueued. Nothing is delivered before, since a later record may recall
-    /// or replace an earlier one.
+    /// The timer queue's end offset at startup; `None` once enqueuing has reached it. Nothing is delivered until then,
+    /// because a later record may recall or replace an earlier one.
     replay_to: Cell<Option<u64>>,
-    /// The messages that are being delivered are due between these times.
+    /// The range of due times, in ms, of the batch that is being delivered.
     firing: Cell<Option<(i64, i64)>>,
-    /// Next entry of the queue to be enqueued.
+    /// The timer queue offset of the next message to put on the wheel.
     queue_offset: Cell<u64>,
-    /// All slots before it are done.
+    /// The read time: all slots before it are finished.
     read_ms: Cell<i64>,
-    /// Units from this slot on are being written: none of them may be counted as done.
+    /// The earliest slot of the units being written to the timer log. The read time must not pass it.
     writing_from_ms: Cell<Option<i64>>,
-    /// The end of the copies stored so far.
+    /// All messages delivered or rolled so far start before this commit log offset.
     copied_to: Cell<u64>,
-    /// (read time, end of copies) that becomes the saved one when the log is durable so far.
+    /// A snapshot of `(read_ms, copied_to)`. Its read time is saved once the commit log is durable up to its offset.
     candidate: Cell<Option<(i64, u64)>>,
     saved: Cell<TimerCheck>,
     saved_at_ms: Cell<i64>,
-    /// [`Timers::work`] when it was saved.
+    /// The value of [`Timers::work`] at the last save.
     saved_work: Cell<u64>,
     metrics_at_ms: Cell<i64>,
     metrics_file: TableFile,
     saving: uringmq_store::turn::Turn,
-    /// Units of the timer log that the start read before the broker was ready.
+    /// The number of timer log units read during startup, before the broker was ready.
     pub walked: Cell<u64>,
-    /// Enqueued before the start, beyond the progress that was saved.
+    /// The commit log offsets of timers that the previous run enqueued beyond its saved progress. They must not be
+    /// enqueued again.
     known: RefCell<HashSet<PhyOffset>>,
-    /// The queue has grown.
+    /// Wakes the enqueuing task when the timer queue grows.
     arrived: Event,
-    /// Something is due earlier than before.
+    /// Wakes the delivery task when a message may be due sooner than the task expects.
     due: Event,
-    /// A slot is near.
+    /// Wakes the loading task when a slot may need loading.
     slot: Event,
-    /// The read time when all of the queue was enqueued, until it has passed; and the last one that has.
+    /// The read time at a moment when the whole queue was enqueued. It moves to `delivered_to` once its slot is
+    /// finished.
     caught_up: Cell<Option<i64>>,
     delivered_to: Cell<Option<i64>>,
-    /// When, and what [`Timers::rates`] began to count from; the rates of the stretch before.
+    /// `(time in ms, enqueued, delivered)` at the start of the current sampling period of [`Timers::rates`].
     sampled: Cell<(i64, u64, u64)>,
     rates: Cell<(f64, f64)>,
     pub enqueued: Cell<u64>,
     pub delivered: Cell<u64>,
     pub cancelled: Cell<u64>,
     pub rolled: Cell<u64>,
-    /// Stepped over, because they could not become a message.
+    /// The number of undeliverable records that were skipped.
     pub skipped: Cell<u64>,
     failures: Quiet,
     skips: Quiet,
-    /// On a slave: its master's progress is in `saved`.
+    /// On a slave, whether `saved` holds progress received from the master.
     copied: Cell<bool>,
-    /// That progress is not in the file yet.
+    /// Whether the progress received from the master has yet to be written to `timercheck`.
     has_unsaved_copy: Cell<bool>,
-    /// Of a store that was a slave's: its master had enqueued the messages before this queue offset, and all slots before this time (ms) were done.
+    /// On a promoted slave, the former master's progress: it had enqueued all messages before this queue offset, and
+    /// finished all slots before this time (ms).
     inherited: Cell<(i64, i64)>,
 }
 
@@ -140,7 +147,7 @@ fn count(cell: &Cell<u64>) {
 }
 
 impl Timers {
-    /// Grows with everything that is done.
+    /// The sum of all activity counters. If it is unchanged, the service has been idle.
     fn work(&self) -> u64 {
         [&self.enqueued, &self.delivered, &self.cancelled, &self.rolled, &self.skipped]
             .iter()
@@ -152,13 +159,15 @@ impl Timers {
         self.store.get().expect("set before the tasks start")
     }
 
-    /// The time from which on the wheel is incomplete, during the replay or while copies are on their way to it.
+    /// The due time from which deliveries are paused because the wheel is incomplete: during the startup replay, or
+    /// until copies made by retention are enqueued.
     fn held_from(&self) -> Option<i64> {
         let (queue_end, from_ms) = self.carried.hold.get();
         self.replay_to.get().map(|_| i64::MIN).or((self.queue_offset.get() < queue_end).then_some(from_ms))
     }
 
-    /// The time up to which messages can be delivered in order. A slot that is too large for memory is not waited for.
+    /// The time up to which messages can be delivered in order. Delivery waits for slots to finish loading, unless more
+    /// than `NEAR_MAX` messages are already in memory.
     fn deliverable_to(&self, now_ms: i64) -> i64 {
         let to_ms = self.held_from().map_or(now_ms, |from_ms| now_ms.min(from_ms.saturating_sub(1)));
         if self.near.borrow().count() > NEAR_MAX { to_ms } else { self.loaded_to(to_ms) }
@@ -172,33 +181,34 @@ impl Timers {
         slots.find(|slot_ms| !near.has(*slot_ms) || near.is_loading(*slot_ms)).unwrap_or(to_ms)
     }
 
-    /// How far the timers are, as `timercheck` has it and 60 answers it; `None` before the start. On a slave as its master said last.
+    /// The saved progress, as in `timercheck` and the `GET_TIMER_CHECK_POINT` response. On a slave, the progress that
+    /// its master last reported. `None` until either is known.
     pub fn check(&self) -> Option<TimerCheck> {
         let known = self.store.get().is_some() || self.copied.get();
         known.then(|| self.saved.get())
     }
 
-    /// The table of waiting messages, as 61 answers it.
+    /// The pending message counts per topic, for the `GET_TIMER_METRICS` response.
     pub fn metrics(&self) -> TimerMetrics {
         self.counts.table_less(self.near.borrow().done_counts())
     }
 
-    /// Messages on the slot of a time.
+    /// The number of messages in the wheel slot for `slot_ms`.
     pub fn waiting_at(&self, slot_ms: i64) -> i64 {
         self.store.get().and_then(|store| store.wheel.get(slot_ms)).map_or(0, |slot| slot.num.into())
     }
 
-    /// Messages on the wheel.
+    /// The total number of messages on the wheel.
     pub fn waiting(&self) -> i64 {
         self.store.get().map_or(0, |store| store.wheel.total().max(0))
     }
 
-    /// How far the time that was read is behind, s.
+    /// How far the read time lags behind `now_ms`, in seconds.
     pub fn read_behind_s(&self, now_ms: i64) -> i64 {
         self.store.get().map_or(0, |_| (now_ms - self.read_ms.get()).max(0) / 1000)
     }
 
-    /// Messages enqueued and delivered a second.
+    /// The enqueue and delivery rates of the last sampling period, in messages per second.
     pub fn rates(&self) -> (f64, f64) {
         self.rates.get()
     }
@@ -228,16 +238,16 @@ fn queue_of(shard: &Shard) -> Result<(ShardId, QueueKey), StoreError> {
     Ok((shard.owner(key), key))
 }
 
-/// Entries of the queue that are not enqueued.
+/// The number of timer queue entries that are not on the wheel yet.
 pub async fn behind(shard: &Rc<Shard>) -> u64 {
     let Ok((owner, key)) = queue_of(shard) else { return 0 };
     let max = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await;
     max.map_or(0, |max| max.saturating_sub(shard.get::<Timers>().queue_offset.get()))
 }
 
-/// Reads the timers' files, brings them into agreement with the log, which ended at `log_end` when the store was opened, and starts the
-/// tasks; they end when the shard's doors close. On shard 0, once every shard has its queues; does nothing but on a master whose
-/// timers are in use.
+/// Loads the timer files, reconciles them with the commit log, and starts the timer tasks, which run until shutdown
+/// begins. `log_end` is where the commit log ended when the store was opened. Call on shard 0, after every shard has
+/// loaded its queues. Does nothing on a slave, or if timers are not in use.
 pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let config = shard.config();
@@ -267,7 +277,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     let (last, waiting) = (store.last, store.wheel.total());
     timers.walked.set(store.walked);
     if timers.store.set(store).is_err() {
-        return Ok(()); // started before
+        return Ok(()); // already started
     }
     timers.replay_to.set(Some(u64::MAX));
     timers.carried.searched_to.set(timers.store().wheel.first().unwrap_or(timers.store().log.end()));
@@ -294,12 +304,12 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     Ok(())
 }
 
-/// Whether `timerWheelEnable` is on, or was at an earlier start: what was stored then is still delivered.
+/// Whether `timerWheelEnable` is on, or was on in an earlier run. Timers stored in that run are still delivered.
 pub(crate) fn is_in_use(shard: &Shard) -> bool {
     shard.topics.borrow().get(names::WHEEL_TIMER_TOPIC).is_some()
 }
 
-/// The layout of the timers' files: the configured one, unless the stored files have another. Before any shard.
+/// The layout of the timer files: the configured one, unless existing files use another. Call before the shards start.
 pub(crate) async fn stored_files(io: &Io, config: &BrokerConfig, clean: bool) -> Result<TimerFiles, StoreError> {
     files::stored_layout(io, &files_of(config), &persist::path(&config.store_root, CHECK_FILE), clean).await
 }
@@ -312,14 +322,15 @@ pub fn files_of(config: &BrokerConfig) -> TimerFiles {
     }
 }
 
-/// The log that was opened was cut: what timers had enqueued of the messages behind goes too. Before any shard.
+/// After a truncation of the commit log, removes the truncated messages from the timer files too. Call before the
+/// shards start.
 pub async fn cut(io: &Io, files: &TimerFiles, opened: &Opened) -> Result<(), StoreError> {
     let queue = opened.queues.iter().find(|queue| queue.topic == names::WHEEL_TIMER_TOPIC && queue.queue == 0);
     let queue_end = queue.map_or(0, |queue| queue.bounds.max.0);
     files::cut(io, files, &persist::path(&files.root, CHECK_FILE), opened.end, queue_end).await
 }
 
-/// What a slave has kept of its master's progress.
+/// On a slave, the master's last known timer progress, from memory or from `timercheck`.
 async fn copied_check(shard: &Shard) -> Result<TimerCheck, StoreError> {
     match shard.get::<Timers>().copied.get() {
         true => Ok(shard.get::<Timers>().saved.get()),
@@ -327,8 +338,8 @@ async fn copied_check(shard: &Shard) -> Result<TimerCheck, StoreError> {
     }
 }
 
-/// A slave keeps how far its master's timers are, for the day when it leads: what they have delivered is not delivered again. Nothing where
-/// timers run here.
+/// On a slave, saves the master's timer progress and pending counts, so that a promotion does not repeat the master's
+/// deliveries. Does nothing if the timer service runs on this broker.
 pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     if timers.store.get().is_some() {
@@ -339,7 +350,7 @@ pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetri
     copy_counts(shard, waiting).await
 }
 
-/// Takes a master's numbers of waiting timers.
+/// Adopts and saves the master's counts of pending timers.
 pub(crate) async fn copy_counts(shard: &Shard, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     if let Some(waiting) = waiting.filter(|waiting| *waiting != timers.counts.table()) {
@@ -349,7 +360,7 @@ pub(crate) async fn copy_counts(shard: &Shard, waiting: Option<TimerMetrics>) ->
     Ok(())
 }
 
-/// Takes a master's progress into memory.
+/// Adopts the master's timer progress in memory. `save_copied` persists it.
 pub(crate) async fn copy_unsaved(shard: &Shard, theirs: &TimerCheck) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let before = copied_check(shard).await?;
@@ -380,7 +391,8 @@ async fn save_metrics(shard: &Shard, metrics: &TimerMetrics) -> Result<(), Store
     file.save(shard, METRICS_FILE, async { Ok(fastjson::to_vec(metrics)) }).await.map(drop)
 }
 
-/// Where the queue goes on: behind the newest unit's message, but not behind what the master had enqueued.
+/// Sets the timer queue offset at which enqueuing resumes: after the message of the newest timer log unit, but not
+/// beyond the saved master offset.
 async fn find_queue_offset(shard: &Rc<Shard>, check: &TimerCheck, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let mut behind_last = None;
@@ -409,7 +421,8 @@ async fn find_queue_offset(shard: &Rc<Shard>, check: &TimerCheck, last: Option<(
     Ok(())
 }
 
-/// Walks the units back from the newest to the first that the queue will not bring again: those before it hang for good.
+/// Scans the timer log backward for the messages at or after the resume offset. They are already on the wheel, and are
+/// recorded in `known` so that they are not enqueued twice.
 async fn look_back(shard: &Rc<Shard>, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let log = &timers.store().log;
@@ -431,7 +444,7 @@ async fn look_back(shard: &Rc<Shard>, last: Option<(u64, Unit)>) -> Result<(), S
     Ok(())
 }
 
-/// Not longer than until the doors close.
+/// Sleeps for `ms` (at least 1), or until shutdown begins.
 async fn sleep(shard: &Shard, ms: i64) {
     shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
 }
@@ -453,8 +466,8 @@ fn note_skip(shard: &Shard, phy: PhyOffset, why: &'static str) {
     }
 }
 
-/// Moves the read time over the slots that are done; back, should the clock be set back. Over the slot of this moment too when nothing
-/// `more` will hang on it.
+/// Removes finished slots and advances the read time past them. Moves the read time back if the clock was set back.
+/// `more` means that timers may still be added to the current slot; if it is false, that slot can be finished too.
 fn sweep(shard: &Shard, more: bool) {
     let timers = shard.get::<Timers>();
     let wheel = &timers.store().wheel;
@@ -487,7 +500,8 @@ async fn save_periodically(shard: Rc<Shard>) {
     }
 }
 
-/// Makes durable what was enqueued and saves how far the timers are. `last`: at a stop, when the log is written and synced to its end.
+/// Syncs the timer log and wheel, and saves the progress. `last` marks the final save at shutdown, after the commit log
+/// is fully synced.
 pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let timers = shard.get::<Timers>();
@@ -538,8 +552,8 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Runs a sync of the commit log, and saves the read time from before it. A slot that is done must not be read again
-/// once a segment with its recalls is deleted.
+/// Runs `sync`, a sync of the commit log, and then saves the read time reached before it. Retention needs this because
+/// a finished slot must not be reread once the segment with its recalls is deleted.
 pub(crate) async fn save_after(
     shard: &Rc<Shard>,
     sync: impl Future<Output = Result<(), StoreError>>,
@@ -554,10 +568,11 @@ pub(crate) async fn save_after(
     save(shard, false).await
 }
 
-/// A time up to which everything that waited for it is delivered, whatever was stored before that time; `None` until there is one. On shard 0.
+/// Returns a time such that every timer stored and due before it has been delivered, or `None` until such a time is
+/// known. Call on shard 0.
 ///
-/// What is enqueued late hangs on the slot of the read time, or before it. So when that has passed after the whole queue was enqueued, all
-/// of it is delivered.
+/// An overdue timer goes into the slot of the current read time, or an earlier one. So if the whole queue was enqueued
+/// at some read time, all overdue timers have been delivered once that slot is finished.
 pub async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> {
     shard.assert_shard_zero();
     let timers = shard.get::<Timers>();
@@ -583,7 +598,7 @@ pub async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> 
     Ok(timers.delivered_to.get())
 }
 
-/// Logged once at a stop.
+/// Logs the timer totals. Called once at shutdown.
 pub fn log_totals(shard: &Shard) {
     let t = shard.get::<Timers>();
     if t.enqueued.get() + t.delivered.get() + t.skipped.get() > 0 {
@@ -598,7 +613,7 @@ pub fn log_totals(shard: &Shard) {
     }
 }
 
-/// Tells shard 0's timers when their queue has grown.
+/// Notifies the timer service on shard 0 that the timer queue has new entries.
 pub fn wake(shard: &Shard) {
     if shard.id == 0 {
         shard.get::<Timers>().arrived.set();

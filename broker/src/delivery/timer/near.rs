@@ -1,45 +1,45 @@
-//! The messages whose slots are nearly due, ordered by requested delivery time, and the work that remains for each slot. In-memory state of
-//! shard 0, with no file I/O and no tasks.
+//! The messages whose slots are nearly due, ordered by requested delivery time, and the work that remains for each
+//! slot. In-memory state of shard 0, with no file I/O and no tasks.
 use std::collections::{BTreeMap, HashSet};
 use uringmq_proto::types::PhyOffset;
 
 /// A slot is loaded at least this long before it is due, and earlier the more messages it has.
 pub(super) const LEAD_MS: i64 = 1000;
 pub(super) const LEAD_MS_MAX: i64 = 60_000;
-/// With so many in memory, a slot that has passed is read no further until some are delivered.
+/// With more than this many messages in memory, loading an overdue slot pauses until some are delivered.
 pub(super) const NEAR_MAX: usize = 65_536;
-/// Bytes of records kept from the reading of a slot until they are due; beyond, they are read again.
+/// The limit on record bytes cached between loading and delivery. Records that do not fit are read again when due.
 const HELD_BYTES_MAX: usize = 32 << 20;
 
-/// A message that waits for its time.
+/// A loaded timer message that has not been delivered yet.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The time of the slot that it hangs on.
+    /// The time of the message's wheel slot.
     pub slot_ms: i64,
     pub bytes: u32,
-    /// When it was enqueued.
+    /// When the message was put on the wheel.
     pub write_ms: i64,
     pub rolls: bool,
-    /// Its record, unless memory was short.
+    /// The cached commit log record, or `None` if the cache was full.
     pub record: Option<Box<[u8]>>,
 }
 
-/// What is known of a slot that is near.
+/// The delivery state of a loaded slot.
 #[derive(Debug, Default)]
 struct Slot {
-    /// Being read.
+    /// Whether the slot is still being read from the timer log.
     loading: bool,
-    /// Messages that are not done.
+    /// The number of loaded messages that are not finished.
     open: usize,
-    /// Keys of messages that were taken back: `UNIQ_KEY`, or `topic+UNIQ_KEY`.
+    /// The keys of recalled messages: `UNIQ_KEY` or `topic+UNIQ_KEY`.
     deletes: HashSet<String>,
-    /// Messages that are done, by topic.
+    /// The number of finished messages per topic.
     done: BTreeMap<String, i64>,
 }
 
 #[derive(Debug, Default)]
 pub struct Near {
-    /// By due time, order of sending and place in the log.
+    /// Keyed by due time, send order and commit log offset.
     waiting: BTreeMap<(i64, u64, PhyOffset), Waiting>,
     slots: BTreeMap<i64, Slot>,
     held_bytes: usize,
@@ -50,7 +50,7 @@ impl Near {
         self.slots.contains_key(&slot_ms)
     }
 
-    /// The slot is near from now on; `loading`: what hangs on it is being read, until [`Near::loaded`].
+    /// Starts tracking a slot. If `loading` is true, the slot cannot finish until [`Near::loaded`] is called.
     pub fn begin(&mut self, slot_ms: i64, loading: bool) {
         self.slots.insert(slot_ms, Slot { loading, ..Slot::default() });
     }
@@ -65,7 +65,7 @@ impl Near {
         self.waiting.len()
     }
 
-    /// A message of a slot that is near. The same place twice is one message.
+    /// Adds a message. Does nothing if its slot is not tracked, or if it was already added.
     pub fn add(&mut self, due_ms: i64, phy: PhyOffset, waiting: Waiting) {
         self.add_in_order(due_ms, phy.0, phy, waiting);
     }
@@ -78,7 +78,7 @@ impl Near {
         self.waiting.contains_key(&(due_ms, order, phy))
     }
 
-    /// As [`Near::add`]. Of messages with the same time, the one with the lowest `order` comes first.
+    /// Like [`Near::add`], but `order` breaks ties between equal due times, lowest first.
     pub(super) fn add_in_order(&mut self, due_ms: i64, order: u64, phy: PhyOffset, mut waiting: Waiting) {
         let Some(slot) = self.slots.get_mut(&waiting.slot_ms) else { return };
         let bytes = waiting.record.as_ref().map_or(0, |record| record.len());
@@ -99,7 +99,7 @@ impl Near {
         }
     }
 
-    /// Whether a message of this slot was taken back.
+    /// Whether the slot has a recall for this message.
     pub fn is_deleted(&self, slot_ms: i64, topic: &str, uniq_key: &str) -> bool {
         self.slots.get(&slot_ms).is_some_and(|slot| {
             !slot.deletes.is_empty()
@@ -107,17 +107,18 @@ impl Near {
         })
     }
 
-    /// The due time and order of the next one.
+    /// The due time and send order of the next message.
     pub(super) fn next_in_order(&self) -> Option<(i64, u64)> {
         self.waiting.first_key_value().map(|((due_ms, order, _), _)| (*due_ms, *order))
     }
 
-    /// When the next one is due.
+    /// The due time of the next message.
     pub fn next_due(&self) -> Option<i64> {
         self.waiting.first_key_value().map(|((due_ms, ..), _)| *due_ms)
     }
 
-    /// Takes what is due at `now_ms`, in order: at most `count`, and `bytes` unless the first has more.
+    /// Removes and returns the messages due by `now_ms`, in order, up to `count` messages and `bytes` bytes. The first
+    /// message may exceed `bytes`.
     pub fn take_due(&mut self, now_ms: i64, count: usize, bytes: usize) -> Vec<(PhyOffset, Waiting)> {
         let mut taken = Vec::new();
         let mut taken_bytes = 0;
@@ -134,7 +135,8 @@ impl Near {
         taken
     }
 
-    /// A taken message is done; its topic, when it counts.
+    /// Marks a message returned by `take_due` as finished. `topic` is the topic whose pending count includes it, if
+    /// any.
     pub fn done(&mut self, slot_ms: i64, topic: Option<&str>) {
         let Some(slot) = self.slots.get_mut(&slot_ms) else { return };
         slot.open = slot.open.saturating_sub(1);
@@ -146,12 +148,12 @@ impl Near {
         }
     }
 
-    /// Done messages of slots that are not, by topic.
+    /// Yields `(topic, number of finished messages)` for the slots that have not been swept yet.
     pub fn done_counts(&self) -> impl Iterator<Item = (&str, i64)> {
         self.slots.values().flat_map(|slot| slot.done.iter().map(|(topic, count)| (topic.as_str(), *count)))
     }
 
-    /// Removes the slots before `before_ms` on which nothing is left; their times, and what was done on them by topic.
+    /// Removes the finished slots before `before_ms`. Returns each slot's time and its message counts per topic.
     pub fn sweep(&mut self, before_ms: i64) -> Vec<(i64, BTreeMap<String, i64>)> {
         let finished: Vec<i64> = self
             .slots

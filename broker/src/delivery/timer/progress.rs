@@ -1,4 +1,5 @@
-//! How far the timers are, in terms that hold on every replica, whatever slot its own wheel would choose.
+//! The timer progress that the state log replicates. It is valid on every replica, whichever slots that replica's own
+//! wheel would choose.
 use super::follow::{LATE_MS, Times, own_slot};
 use super::{CHECK_FILE, Timers, files_of, is_in_use, path};
 use crate::delivery::delivered::Delivered;
@@ -11,21 +12,23 @@ use uringmq_store::StoreError;
 use uringmq_store::timer::{self as files, floor_ms};
 use uringmq_store::timer_check::{self, TimerCheck};
 
-/// How long the progress advances after the last work. Readers of `timercheck` need more than [`LATE_MS`].
+/// How long the progress keeps advancing after the last timer activity. It must exceed [`LATE_MS`], the margin that
+/// readers of `timercheck` allow before they count a timer as delivered.
 const SETTLE_MS: i64 = LATE_MS + 5000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TimerProgress {
-    /// All records before this offset of the timer queue are done.
+    /// All records before this timer queue offset are finished.
     first_waiting: u64,
-    /// So are those before this one whose own slot is before `done_ms`.
+    /// A record before this timer queue offset is finished if its `own_slot` is before `done_ms`.
     enqueued: u64,
     done_ms: i64,
-    /// The master's `timerPrecisionMs`, and its roll window, which together decide a record's own slot.
+    /// The master's `timerPrecisionMs`. Together with its roll window, `window_ms`, it determines a record's
+    /// `own_slot`.
     precision_ms: i64,
     window_ms: i64,
-    /// All other finished timers are listed in the state log from this queue offset on.
+    /// Finished timers that the other fields do not cover are listed in the state log, at or after this queue offset.
     pub lists_from: u64,
 }
 
@@ -35,14 +38,14 @@ impl TimerProgress {
             && own_slot(record, times, self.precision_ms.max(1), self.window_ms).0 < self.done_ms
     }
 
-    /// In the form of Apache's `timercheck`, for a broker that has enqueued nothing itself.
+    /// Converts the progress to Apache's `timercheck` format, for a broker whose own wheel is empty.
     pub fn check(&self) -> TimerCheck {
         let (queue_offset, master_queue_offset) = (self.first_waiting as i64, self.enqueued as i64);
         TimerCheck { read_ms: self.done_ms, queue_offset, master_queue_offset, ..TimerCheck::default() }
     }
 }
 
-/// The state of the queue at one moment. It becomes progress once the slot `until_ms` is done.
+/// A snapshot of the enqueuing state. It is published as progress once the slot `until_ms` is finished.
 #[derive(Clone, Copy)]
 struct Sample {
     enqueued: u64,
@@ -53,20 +56,20 @@ struct Sample {
 
 #[derive(Default)]
 pub(super) struct Sampler {
-    /// That of the previous master, or of this broker's last run.
+    /// The progress of the previous master, or of this broker's previous run.
     pub inherited: Cell<Option<TimerProgress>>,
     current: Cell<Option<TimerProgress>>,
-    /// `Timers::work` as of `current`.
+    /// The value of `Timers::work` that `current` covers.
     covered_work: Cell<Option<u64>>,
-    /// The read time at which that last changed.
+    /// The read time at which `covered_work` last changed.
     worked_ms: Cell<i64>,
-    /// Waits for the present slot, on which overdue records were put.
+    /// A sample that is published when the then-current slot, which receives overdue timers, is finished.
     overdue: Cell<Option<Sample>>,
-    /// Waits for the last slot of the wheel.
+    /// A sample that is published when the then-last occupied slot is finished. It advances `first_waiting`.
     all: Cell<Option<Sample>>,
 }
 
-/// `None` if the broker has no timers.
+/// The progress to replicate, or `None` if the timer service is not running.
 pub(crate) fn current(shard: &Shard) -> Option<TimerProgress> {
     shard.get::<Timers>().sampler.current.get()
 }
@@ -77,7 +80,7 @@ fn with_layout(shard: &Shard, progress: TimerProgress) -> TimerProgress {
     TimerProgress { precision_ms: config.timer_precision_ms, window_ms, ..progress }
 }
 
-/// Sets the progress that holds until the first sample is done.
+/// Sets the initial progress, which applies until the first sample is published.
 pub(super) fn start(shard: &Shard, check: &TimerCheck) {
     let sampler = &shard.get::<Timers>().sampler;
     let saved = TimerProgress {
@@ -89,7 +92,8 @@ pub(super) fn start(shard: &Shard, check: &TimerCheck) {
     sampler.current.set(sampler.inherited.get().or(Some(with_layout(shard, saved))));
 }
 
-/// Called periodically, after a sweep. The progress of idle timers does not change.
+/// Publishes the samples whose slots are finished, and takes new ones. Called periodically, after a sweep. The progress
+/// does not change while the service is idle.
 pub(super) fn advance(shard: &Shard) {
     let timers = shard.get::<Timers>();
     let (sampler, wheel, read_ms) = (&timers.sampler, &timers.store().wheel, timers.read_ms.get());
@@ -121,8 +125,8 @@ pub(super) fn advance(shard: &Shard) {
     sampler.current.set(Some(progress));
 }
 
-/// Before the timers of a master start. A promoted slave discards the wheel of any earlier term, which may count
-/// deliveries that were truncated.
+/// Adopts the progress from the state log. Call before a master's timer service starts. A promoted slave discards the
+/// wheel of any earlier term as master, because it may count deliveries that were later truncated.
 pub(crate) async fn inherit(shard: &Shard, progress: TimerProgress, is_promoted: bool) -> Result<(), StoreError> {
     shard.get::<Timers>().sampler.inherited.set(Some(progress));
     if is_promoted && is_in_use(shard) {
@@ -133,7 +137,7 @@ pub(crate) async fn inherit(shard: &Shard, progress: TimerProgress, is_promoted:
 }
 
 impl Timers {
-    /// Whether the state log says that this timer was done before the start.
+    /// Whether the state log shows that this timer was finished before this broker started.
     pub(super) fn was_finished(&self, shard: &Shard, record: &Record<'_>, times: &Times) -> bool {
         self.sampler.inherited.get().is_some_and(|progress| {
             progress.covers(record, times) || Delivered::of(shard).was_finished(PhyOffset(record.phy_offset as u64))

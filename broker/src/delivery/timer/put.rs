@@ -1,5 +1,6 @@
-//! Reads the requested delivery time from a message's properties and decides how the message is stored. Used by sends on any shard, by
-//! transaction commits and by recalls. Checked against Apache's broker 5.5.0; see known faults D01, D08.
+//! Reads the requested delivery time from a message's properties and decides how the message is stored. Used by sends
+//! on any shard, by transaction commits and by recalls. A delay that overflows or exceeds `timerMaxDelaySec` is
+//! rejected. Checked against Apache's broker 5.5.0.
 use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
 use crate::delivery::timer::Timers;
@@ -13,17 +14,17 @@ pub struct Wish<'a> {
     delay_sec: Option<&'a str>,
     delay_ms: Option<&'a str>,
     deliver_ms: Option<&'a str>,
-    /// It has its time already (TIMER_OUT_MS): it was delivered once and is sent on.
+    /// `TIMER_OUT_MS` is set: the message has already passed through the timer service and is being forwarded.
     timed: bool,
     deletes: bool,
 }
 
-/// What becomes of it.
+/// Whether a message is delivered immediately or waits as a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Stored under its own topic.
+    /// Store the message directly in its real topic.
     Now,
-    /// Stored under the timer topic with this TIMER_OUT_MS, the time of its slot.
+    /// Store the message in the timer topic, with the slot time `out_ms` as its `TIMER_OUT_MS`.
     Waits { out_ms: i64 },
 }
 
@@ -34,7 +35,7 @@ impl<'a> Wish<'a> {
         wish
     }
 
-    /// Looks at one property; an empty value is none.
+    /// Records one property if it is a timer property. An empty value counts as absent.
     pub fn take(&mut self, name: &str, value: &'a str) {
         let value = (!value.is_empty()).then_some(value);
         match name {
@@ -51,14 +52,14 @@ impl<'a> Wish<'a> {
         !self.timed && self.has_time()
     }
 
-    /// It says when, whether that counts or not.
+    /// Whether the message has a delay or a delivery time, even one that has already been applied.
     pub fn has_time(&self) -> bool {
         self.delay_sec.is_some() || self.delay_ms.is_some() || self.deliver_ms.is_some()
     }
 
-    /// The time that was asked for, given that it was stored at `stored_ms`; a past one when it lies before all times.
+    /// The requested delivery time of a message stored at `stored_ms`. A huge negative delay yields a past time.
     ///
-    /// `None` when it is no number, or behind all times.
+    /// Returns `None` if the value is missing or not a number, or if the time overflows.
     pub fn time(&self, stored_ms: i64) -> Option<i64> {
         let number = |text: &str| text.parse::<i64>().ok();
         match (self.delay_sec, self.delay_ms, self.deliver_ms) {
@@ -77,8 +78,8 @@ impl<'a> Wish<'a> {
         self.delay_sec.is_some() || self.delay_ms.is_some()
     }
 
-    /// The very time that a waiting message was asked for, to the ms: its slot says it to the precision only. `rolled`: it is not as it was
-    /// stored first; its TIMER_DELIVER_MS counts then. Never before the time that was asked for.
+    /// The exact due time of a stored timer, within its slot `out_ms`. For a `rolled` copy the original store time is
+    /// lost, so `TIMER_DELIVER_MS` is used. Falls back to the end of the slot, so that delivery is never early.
     pub fn due_ms(&self, out_ms: i64, stored_ms: i64, rolled: bool, precision_ms: i64) -> i64 {
         let (first, last) = (out_ms.saturating_add(1), out_ms.saturating_add(precision_ms));
         let asked = match rolled && self.is_relative() {
@@ -88,10 +89,10 @@ impl<'a> Wish<'a> {
         asked.unwrap_or(last).clamp(first, last)
     }
 
-    /// Decides what becomes of the message when it is stored at `now_ms`.
+    /// Decides whether a message stored at `now_ms` is delivered immediately or waits as a timer.
     ///
     /// # Errors
-    /// What its sender is told.
+    /// Fails if timers are disabled, the time is invalid or too far ahead, or a recall's time has passed.
     pub fn fate(&self, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
         if !self.is_timer() {
             return Ok(Fate::Now);
@@ -103,7 +104,8 @@ impl<'a> Wish<'a> {
         self.fate_within(config.timer_max_delay_sec, config, now_ms)
     }
 
-    /// As [`Wish::fate`] for what follows from a message that was admitted before, under whatever settings.
+    /// Like [`Wish::fate`], but ignores `timerWheelEnable` and `timerMaxDelaySec`. Used for follow-up records of a
+    /// message that was already accepted, possibly under other settings.
     pub(crate) fn fate_of_admitted(&self, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
         if self.is_timer() { self.fate_within(i32::MAX.into(), config, now_ms) } else { Ok(Fate::Now) }
     }
@@ -128,34 +130,34 @@ impl<'a> Wish<'a> {
     }
 }
 
-/// The time of the slot that has passed when `deliver_ms` comes.
+/// The slot time for `deliver_ms`: the largest multiple of `precision_ms` strictly below it.
 pub(super) fn slot_of(deliver_ms: i64, precision_ms: i64) -> i64 {
     deliver_ms - 1 - (deliver_ms - 1).rem_euclid(precision_ms)
 }
 
-/// What a waiting message holds besides its own properties.
+/// Appends the properties that a message needs in the timer topic: its slot time and its real destination.
 pub fn push_times(text: &mut String, out_ms: i64, topic: &str, queue: u32) {
     message::push_property(text, prop::TIMER_OUT_MS, &out_ms.to_string());
     message::push_property(text, prop::REAL_TOPIC, topic);
     message::push_property(text, prop::REAL_QID, &queue.to_string());
 }
 
-/// Whether the messages of a slot are counted before it takes another.
+/// Whether `timerCongestNumEachSlot` limits the number of messages per slot.
 pub fn has_limit(config: &BrokerConfig) -> bool {
     config.timer_congest_each_slot < i64::from(i32::MAX)
 }
 
-/// On shard 0: whether the slot of this message is too full for it.
+/// Applies per-slot flow control to a new timer message. Call on shard 0.
 ///
 /// # Errors
-/// What its sender is told.
+/// Fails if the message's slot is too full to accept it.
 pub fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerError> {
     let (config, now_ms) = (shard.config(), shard.now_ms());
     let level: i32 = message::property(properties, prop::DELAY).and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     if level > 0 || !has_limit(&config) {
         return Ok(());
     }
-    // What is refused for another reason is refused where it is stored.
+    // Other errors are reported later, when the message is stored.
     let Ok(Fate::Waits { out_ms }) = Wish::of(properties).fate(&config, now_ms) else { return Ok(()) };
     match is_congested(shard.get::<Timers>().waiting_at(out_ms), config.timer_congest_each_slot, fastrand::i64(0..1000))
     {
@@ -164,8 +166,8 @@ pub fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerErr
     }
 }
 
-/// Whether a slot with `num` messages takes another: all up to `limit`, none from twice that on; in between, as in Apache's broker, the
-/// odds of a refusal fall. `dice`: 0 to 999.
+/// Whether a slot with `num` messages rejects another: never up to `limit`, and always from twice that. In between, the
+/// probability of rejection falls as `num` grows, as in the Apache broker. `dice` is a random number in `0..1000`.
 fn is_congested(num: i64, limit: i64, dice: i64) -> bool {
     num > limit
         && (num >= limit.saturating_mul(2) || dice as f64 > 1000.0 * (num - limit) as f64 / (limit as f64 + 0.1))
@@ -188,7 +190,8 @@ mod tests {
         Wish::of(&text).fate(&BrokerConfig::default(), NOW).map_err(|e| crate::base::responses::code_of(&e))
     }
 
-    /// Known faults D01 and D08; what is not 13 here is as with Apache's broker 5.5.0.
+    /// An overflowing or excessive delay must fail with `MESSAGE_ILLEGAL` (13), and not wrap into the past. All other
+    /// results match the Apache broker 5.5.0.
     #[test]
     fn odd_times_are_refused_or_past() {
         let waits = |out_ms| Ok(Fate::Waits { out_ms });

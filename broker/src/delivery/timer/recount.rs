@@ -1,4 +1,4 @@
-//! Counts the waiting timers of each topic and slot after a start, while the broker serves.
+//! Recounts the pending timers per topic and per slot after startup, while the broker serves requests.
 use super::{Timers, carried};
 use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::shard::Shard;
@@ -11,7 +11,7 @@ use uringmq_store::StoreError;
 use uringmq_store::timer_log::{Unit, Window};
 use uringmq_store::timer_wheel::Slot;
 
-/// Every unit of the timer log must be on the wheel.
+/// Starts the recount in the background. Call only when every unit of the timer log has been added to the wheel.
 pub(super) fn start(shard: &Rc<Shard>) {
     let timers = shard.get::<Timers>();
     let (first, end) = (timers.store().wheel.first().unwrap_or(u64::MAX), timers.store().log.end());
@@ -26,7 +26,7 @@ pub(super) fn start(shard: &Rc<Shard>) {
     .detach();
 }
 
-/// Walks the timer log back from `end` to `first`.
+/// Counts the pending timers by scanning the timer log backward, from the offset `end` to `first`.
 async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let (mut by_hash, mut by_slot) = (BTreeMap::<i32, (i64, Unit)>::new(), BTreeMap::<i64, i32>::new());
@@ -36,7 +36,7 @@ async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> 
         && !carried::is_replaced(shard, unit.phy)
     {
         if shard.doors.is_closed() {
-            return Ok(()); // the table stays as it was saved, with what changed since
+            return Ok(()); // keep the saved counts, plus the changes since startup
         }
         if unit.slot_ms() >= store.read_ms {
             *by_slot.entry(unit.slot_ms()).or_default() += if unit.deletes() { -1 } else { 1 };
@@ -46,7 +46,7 @@ async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> 
         }
         at = before;
     }
-    // After a kill or a failover, a slot may count both a copy and its source.
+    // Correct the slots' counts. After a crash or a failover, a slot may count both a copied timer and its source.
     for (row, (slot_ms, num)) in by_slot.into_iter().enumerate() {
         pace(row, OFFSET_ROWS).await;
         if let Some(slot) = store.wheel.get(slot_ms).filter(|slot| slot.last < end && slot.num != num) {

@@ -1,5 +1,5 @@
-//! Records how far into its open slots a clean stop had come, so that the next start repeats no delivery.
-//! `timercheck` counts only whole slots.
+//! Records at a clean shutdown how far delivery got within unfinished slots, so that the next start repeats no
+//! delivery. `timercheck` records only whole slots.
 use super::follow::times_of;
 use super::{Timers, carried};
 use crate::control::table_file::{self, TableFile};
@@ -14,29 +14,32 @@ use uringmq_store::timer_check::TimerCheck;
 
 const FILE: &str = "timerStops.json";
 
-/// A timer is done if it lies before all three limits.
+/// The delivery position at one shutdown. A timer was delivered if its queue offset, slot and due time all precede
+/// these fields.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Stop {
     queue_offset: i64,
-    /// The first slot that was not loaded.
+    /// The first slot that was not fully loaded.
     slot_ms: i64,
-    /// The due time and order of the next delivery.
+    /// The due time and send order of the first undelivered message.
     next: (i64, u64),
 }
 
 #[derive(Serialize, Deserialize)]
 struct Saved {
-    /// The stops hold only for this `timercheck`, which a truncation or a master's progress replaces.
+    /// Identifies the `timercheck` saved with these positions. They are ignored once a truncation or a master's
+    /// progress has replaced it.
     check: [i64; 4],
     stops: Vec<Stop>,
 }
 
 #[derive(Default)]
 pub(super) struct Stops {
-    /// There are several if a stop came before the slots of the previous one were done.
+    /// The positions of earlier shutdowns. There are several if the broker stopped again before it finished the slots
+    /// left from the previous shutdown.
     earlier: RefCell<Vec<Stop>>,
-    /// The due time and order of the first message of a delivery that has not succeeded yet.
+    /// The due time and send order of the first message in the batch that is being delivered.
     pub unfinished: Cell<Option<(i64, u64)>>,
     file: TableFile,
 }
@@ -68,7 +71,7 @@ pub(super) async fn load(shard: &Shard, check: &TimerCheck) -> Result<(), StoreE
     Ok(())
 }
 
-/// At a stop, once `check` is saved.
+/// Saves the delivery position. Call at shutdown, after `check` is saved.
 pub(super) async fn save(shard: &Shard, check: &TimerCheck) -> Result<(), StoreError> {
     let (timers, now_ms) = (shard.get::<Timers>(), shard.now_ms());
     let mut stops = timers.stops.earlier.borrow().clone();

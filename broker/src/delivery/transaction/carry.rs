@@ -1,5 +1,5 @@
-//! Carries the open half messages of an expiring segment forward, as a check does, but without using one up.
-//! Op messages need no copies: each is newer than the half messages that it names.
+//! Copies open half messages out of an expiring segment. They are requeued as for a check, but their check count stays
+//! the same. Op messages need no copies, because each is newer than the half messages that it lists.
 use super::halves::State;
 use super::{HalfMessages, flush_ops, half_in, put_back, queue_of};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
@@ -13,7 +13,7 @@ use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
 
-/// A copy that was just stored may not have its queue entry yet.
+/// How many times to look for the queue entry of a copy that was just stored and may not be dispatched yet.
 const ENTRY_TRIES: u32 = 300;
 const ENTRY_PAUSE: Duration = Duration::from_millis(10);
 
@@ -25,7 +25,7 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
         })
     };
     if shard.config().broker_id != 0 {
-        // A slave knows only how far its master's checks have come.
+        // A slave knows only the offset of its master's check scan, so all later half messages count as open.
         tally.left += count(system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?).await?;
         return Ok(());
     }
@@ -41,13 +41,14 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
     Ok(())
 }
 
-/// Copies and passes the next half messages before `end`. Returns whether to go on.
+/// Copies the open half messages among the next entries before the log offset `end`, and advances the scan past them.
+/// Returns whether to continue with another batch.
 async fn copy_batch(shard: &Rc<Shard>, key: QueueKey, end: PhyOffset, tally: &mut Tally) -> Result<bool, StoreError> {
     let halves = &shard.get::<HalfMessages>().halves;
     let (next, state) = (halves.borrow().next(), |at| halves.borrow().state(at));
     let (first, mut entries) = system_queue::step_below(shard, key, next, end).await?;
     entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
-    // One that is being ended is copied too, since that may fail.
+    // A claimed half message is copied too, because its commit or rollback may fail.
     let waits = |at| state(at) != State::Settled && !escape::was_done(shard, &Item::Half(at));
     let open = (first..).zip(&entries).filter(|(at, entry)| !entry.is_hole() && waits(*at));
     let records = system_queue::read_in_order(shard, open.map(|(_, entry)| (entry.phy, entry.bytes))).await?;

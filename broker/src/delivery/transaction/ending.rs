@@ -1,4 +1,5 @@
-//! The right to end a transaction. Shard 0 grants it and records the outcome; the connection's shard stores the commit.
+//! Ensures that only one request at a time commits or rolls back a transaction. Shard 0 grants the claim and records
+//! the outcome; the connection's shard stores the committed message.
 use super::halves::Claim;
 use super::{HalfMessages, first_offset, has_escaped};
 use crate::base::error::stopping;
@@ -8,23 +9,25 @@ use std::rc::Rc;
 use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
 
-/// It must be finished or given back.
+/// An exclusive claim to end a transaction. The holder must call `finish` or `give_back`.
 pub(crate) struct Ending {
-    /// The queue offset of the half message's first record, and that of the claim.
+    /// The half queue offset of the original record. `claimed` is the offset under which the claim was made.
     first: u64,
     claimed: u64,
-    /// The checks had set the half message aside.
+    /// The check scan has, or may have, discarded the half message.
     pub was_discarded: bool,
     delivery: usize,
 }
 
 impl Ending {
-    /// The inner error says why the transaction is not the caller's to end.
+    /// Claims the transaction of `half`. The inner error means that it is already ended, or is being ended by another
+    /// request.
     pub async fn claim(shard: &Rc<Shard>, half: &Record<'_>) -> Result<Result<Self, Claim>, StoreError> {
         let (first, own) = (first_offset(half), half.queue_offset as u64);
         let asked = shard.run_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();
-            // Of a half message's older copies, only the first is never forgotten.
+            // If a newer copy exists, claim by the original offset, which is the only older offset that is always
+            // remembered.
             let claimed = if service.halves.borrow().newest(first) > own { first } else { own };
             let claim = if has_escaped(&shard, claimed) { Claim::Ended } else { service.claim(claimed) };
             let was_discarded = claim == Claim::Past && service.passed.borrow_mut().reclaim(first);
@@ -36,13 +39,14 @@ impl Ending {
         asked.await.ok_or_else(stopping)
     }
 
-    /// Shard 0 learns of it before anything that this shard sends later.
+    /// Marks the transaction as ended, without waiting. Shard 0 applies this before any later message from this shard.
     pub fn finish(self, shard: &Rc<Shard>) {
         shard.spawn_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();
             delivered::half_finished(&shard, self.first);
             if !self.was_discarded {
-                service.passed.borrow_mut().reclaim(self.first); // it may have been discarded meanwhile
+                // The check scan may have discarded the message since the claim.
+                service.passed.borrow_mut().reclaim(self.first);
                 service.end(self.claimed, shard.config.borrow().transaction_op_bytes);
             }
             Delivered::of(&shard).end(self.delivery);

@@ -1,67 +1,68 @@
-//! Tracks which half messages are open. In-memory state with no clock and no file I/O. Offsets refer to the half queue unless they are
-//! described as op offsets.
+//! Tracks which half messages are open. In-memory state with no clock and no file I/O. Offsets refer to the half queue
+//! unless they are described as op offsets.
 //!
-//! A half message that is appended again (for a check, or because it is still immune) is represented by its newest copy. Ending the
-//! transaction by the offset of an older copy ends the newest one.
+//! A half message that is appended again (for a check, or because it is still immune) is represented by its newest
+//! copy. Ending the transaction by the offset of an older copy ends the newest one.
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use std::collections::BTreeMap;
 
-/// Older offsets that are remembered for one open half: its first, which its producer was answered, and the newest, which it was asked by.
+/// How many older offsets are remembered per open half message. They are the original, which the producer got in the
+/// send response, and the most recent copies, which check requests named.
 const OLD_OFFSETS_MAX: usize = 17;
 
-/// What is known of a half that is not open any more.
+/// The state of a half message that is no longer open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// Somebody is ending it just now.
+    /// A commit or rollback is in progress.
     Claimed,
-    /// Ended; no op message says so yet.
+    /// Committed or rolled back, but not yet recorded in an op message.
     Ended,
-    /// The op message at this op offset says so.
+    /// Ended, and recorded in the op message at this op queue offset.
     Written(u64),
 }
 
-/// What an end meets.
+/// The result of claiming a half message for a commit or rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The half was open. It is the caller's to end, or to give back.
+    /// The claim succeeded. The caller must call `end` or `give_back`.
     Open,
-    /// It was ended before, or is being ended.
+    /// The transaction is already ended, or another request is ending it.
     Ended,
-    /// The service is past it: it was ended long ago, or was discarded.
+    /// The check scan has moved past the message, so it was either ended earlier or discarded.
     Past,
 }
 
-/// How the half at an offset is.
+/// The state of a half queue entry, as the check scan sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Open,
-    /// Somebody is ending it, and may yet give it back: nothing may pass it.
+    /// A commit or rollback is in progress and may still fail, so the scan must not move past this entry.
     Claimed,
-    /// It was ended, or it goes on as a newer copy.
+    /// The transaction has ended, or a newer copy has replaced this entry.
     Settled,
 }
 
 #[derive(Debug, Default)]
 pub struct Halves {
-    /// No half before this offset is open.
+    /// The position of the check scan. No half message before this offset is open.
     next: u64,
-    /// Those at or behind `next` that are not open.
+    /// The claimed and ended half messages at or after `next`.
     ended: HashMap<u64, Fate>,
-    /// Older offset of an open half to its newest.
+    /// Maps each older offset of a requeued half message to its newest offset.
     newest: HashMap<u64, u64>,
-    /// The newest offset of an open half to its older ones, the first in front.
+    /// Maps the newest offset of a requeued half message to its older offsets, oldest first.
     older: HashMap<u64, Vec<u64>>,
-    /// Op offset to how many halves at or behind `next` it names.
+    /// Maps an op queue offset to the number of half messages at or after `next` that the op message lists.
     ops: BTreeMap<u64, usize>,
-    /// Behind the last op message that was read or written.
+    /// The op queue offset after the last op message that was read or written.
     op_next: u64,
-    /// Ended halves for the next op message.
+    /// The offsets of ended half messages, for the next op message.
     unwritten: Vec<u64>,
 }
 
 impl Halves {
-    /// Halves from `next` on may be open; op messages are read from `op_next` on.
+    /// Creates the state for a scan that resumes at the half queue offset `next` and the op queue offset `op_next`.
     pub fn starting_at(next: u64, op_next: u64) -> Self {
         Halves { next, op_next, ..Halves::default() }
     }
@@ -70,7 +71,8 @@ impl Halves {
         self.next
     }
 
-    /// Where a next start must read op messages from: none before it names a half that this start still has to know of.
+    /// The op queue offset from which a restart must read. Earlier op messages list only half messages that the scan
+    /// has passed.
     pub fn op_progress(&mut self) -> u64 {
         while let Some(first) = self.ops.first_entry().filter(|first| *first.get() == 0) {
             first.remove();
@@ -78,7 +80,7 @@ impl Halves {
         self.ops.first_key_value().map_or(self.op_next, |(op, _)| *op)
     }
 
-    /// Each older offset of an open half, with its newest.
+    /// Yields `(older offset, newest offset)` for the requeued half messages.
     pub fn copies(&self) -> impl Iterator<Item = (u64, u64)> {
         self.newest.iter().map(|(older, newest)| (*older, *newest))
     }
@@ -87,7 +89,7 @@ impl Halves {
         self.newest.get(&offset).copied().unwrap_or(offset)
     }
 
-    /// Whether the service has to look at the half at this offset.
+    /// Whether the entry at this offset is open, being ended, or needs no further checks.
     pub fn state(&self, offset: u64) -> State {
         match self.ended.get(&offset) {
             _ if self.newest.contains_key(&offset) => State::Settled,
@@ -111,7 +113,7 @@ impl Halves {
         }
     }
 
-    /// A claimed half could not be ended and is open again.
+    /// Releases a claim after a failed commit or rollback, which reopens the half message.
     pub fn give_back(&mut self, offset: u64) {
         let at = self.newest(offset);
         if self.ended.get(&at) == Some(&Fate::Claimed) {
@@ -119,7 +121,7 @@ impl Halves {
         }
     }
 
-    /// A claimed half is ended: the next op message names it.
+    /// Marks a claimed half message as ended, and queues its offset for the next op message.
     pub fn end(&mut self, offset: u64) {
         let at = self.newest(offset);
         if self.ended.get(&at) == Some(&Fate::Claimed) {
@@ -128,12 +130,12 @@ impl Halves {
         }
     }
 
-    /// Ended halves that no op message names yet.
+    /// The number of ended half messages that no op message lists yet.
     pub fn unwritten(&self) -> usize {
         self.unwritten.len()
     }
 
-    /// Takes what the next op message is to say, up to some `bytes` of text.
+    /// Takes the offsets for the next op message. Their text exceeds `bytes` by at most one offset.
     pub fn take_unwritten(&mut self, bytes: usize) -> Vec<u64> {
         let mut text = 0;
         let fits = self.unwritten.iter().take_while(|offset| {
@@ -145,12 +147,13 @@ impl Halves {
         self.unwritten.drain(..count).collect()
     }
 
-    /// The op message could not be stored.
+    /// Requeues the offsets from `take_unwritten` after their op message could not be stored.
     pub fn put_back_unwritten(&mut self, offsets: Vec<u64>) {
         self.unwritten.splice(0..0, offsets);
     }
 
-    /// The op message at `op` names these halves; it was stored now, or found at the start.
+    /// Records that the op message at the op queue offset `op` lists these half messages. Called after storing it, or
+    /// on reading it at startup.
     pub fn written(&mut self, op: u64, offsets: &[u64]) {
         let mut named = 0;
         for offset in offsets.iter().filter(|offset| **offset >= self.next) {
@@ -162,7 +165,8 @@ impl Halves {
         self.op_next = self.op_next.max(op + 1);
     }
 
-    /// The half at `old` goes on as its copy at `new`. When it was ended while it was copied, so is the copy.
+    /// Records that the half message at `old` was copied to `new`. If it was claimed or ended meanwhile, the copy
+    /// inherits that state.
     pub fn moved(&mut self, old: u64, new: u64) {
         match self.ended.get(&old) {
             None => {}
@@ -183,7 +187,7 @@ impl Halves {
         self.older.insert(new, older);
     }
 
-    /// At a start: the half at `offset` says that it is a copy of the one that was first at `first`.
+    /// During recovery, records that the half message at `offset` is a copy of the original at `first`.
     pub fn found_copy(&mut self, first: u64, offset: u64) {
         let before = self.newest(first);
         if before < offset {
@@ -191,7 +195,8 @@ impl Halves {
         }
     }
 
-    /// The half at `offset` is settled or discarded, and so is every one before it.
+    /// Advances the scan past `offset` and drops its state. That entry and all earlier ones must be settled or
+    /// discarded.
     pub fn pass(&mut self, offset: u64) {
         debug_assert_ne!(self.state(offset), State::Claimed, "it may be given back");
         self.next = self.next.max(offset + 1);
@@ -294,7 +299,7 @@ mod tests {
     fn an_end_while_it_is_copied_ends_the_copy() {
         let mut halves = Halves::default();
         halves.claim(0);
-        halves.moved(0, 10); // the copy was under way
+        halves.moved(0, 10); // the copy was being stored when the claim arrived
         assert_eq!((halves.state(0), halves.state(10)), (State::Settled, State::Claimed));
         halves.pass(0);
         halves.end(0);
@@ -327,7 +332,7 @@ mod tests {
             (Claim::Open, Claim::Ended, Claim::Open)
         );
         assert_eq!(halves.take_unwritten(100), [9, 8]);
-        halves.found_copy(100, 50); // a copy before its first: nonsense
+        halves.found_copy(100, 50); // invalid, and ignored: a copy cannot precede its original
         assert_eq!((halves.state(50), halves.state(100)), (State::Open, State::Open));
     }
 

@@ -1,14 +1,15 @@
-//! Tells whether a half message that the checks have passed was ended or discarded. A late commit must store only a
-//! discarded one. Half messages are named by the queue offset of their first record.
+//! Remembers whether a half message that the check scan has passed was ended or discarded. A late commit must store the
+//! message only if it was discarded. Half messages are identified by the queue offset of their original record.
 use hashbrown::HashSet;
 
 const DISCARDED_MAX: usize = 65_536;
 
 #[derive(Default)]
 pub(super) struct Passed {
-    /// Every discard of a half message from this offset on is recorded.
+    /// `discarded` is complete for half messages at or after this offset.
     known_from: u64,
-    /// So is that of these older ones, which were open at the start.
+    /// Half messages before `known_from` for which `discarded` is also complete, because their state was known at
+    /// startup.
     inherited: HashSet<u64>,
     discarded: HashSet<u64>,
 }
@@ -18,7 +19,7 @@ impl Passed {
         Passed { known_from, inherited: inherited.collect(), discarded: HashSet::new() }
     }
 
-    /// This one was ended before the start.
+    /// Records that this half message was ended, not discarded, before the broker started.
     pub fn inherit(&mut self, first: u64) {
         self.inherited.insert(first);
     }
@@ -31,8 +32,8 @@ impl Passed {
         self.discarded.insert(first);
     }
 
-    /// Returns whether it may have been discarded, and counts it as ended from now on.
-    /// In doubt it may, since a duplicate is better than a lost commit.
+    /// Returns whether the half message may have been discarded, and removes it from the discarded set. Returns true if
+    /// its outcome is unknown, because a duplicate is better than a lost commit.
     pub fn reclaim(&mut self, first: u64) -> bool {
         self.discarded.remove(&first) || (first < self.known_from && !self.inherited.contains(&first))
     }

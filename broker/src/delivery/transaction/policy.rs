@@ -4,22 +4,22 @@ use crate::shard::Shard;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
 
-/// A half message is kept at least so long, whatever `fileReservedTime` says.
+/// A half message is not discarded for its age before this many hours, even if `fileReservedTime` is lower.
 const RESERVED_HOURS_MIN: u32 = 72;
 
-/// What a half needs.
+/// What the check scan should do with an open half message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
-    /// It is young, and so is every one behind it.
+    /// Stop the scan: this message, and therefore every later one, is too recent to check.
     Nothing,
-    /// Its producer asked for more time: it is put back.
+    /// Requeue the message without a check, because the immunity time that its producer set has not elapsed.
     Time,
     Check,
-    /// It can never be ended, or was checked often enough.
+    /// Discard the message for the given reason: it is malformed, too old, or has reached the check limit.
     Discard(&'static str),
 }
 
-/// Limits of the service.
+/// The configured limits for transaction checks.
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
     timeout_ms: i64,
@@ -50,7 +50,7 @@ pub(super) fn need_of(half: &Record<'_>, now_ms: i64, policy: &Policy) -> Need {
         return Need::Discard("older than fileReservedTime");
     }
     let age_ms = now_ms.saturating_sub(half.born_timestamp_ms);
-    // A clock that was set back makes it older than it seems.
+    // A negative age, as after the clock was set back, does not count as young: the message may be older than it seems.
     let young = |limit_ms: i64| (0..=limit_ms).contains(&age_ms);
     match property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS) {
         Some(text) if young(immunity_ms(text, policy.timeout_ms)) => Need::Time,
@@ -59,7 +59,7 @@ pub(super) fn need_of(half: &Record<'_>, now_ms: i64, policy: &Policy) -> Need {
     }
 }
 
-/// How long a half is immune by its own property; the general limit where that is no number of seconds.
+/// Converts a `CHECK_IMMUNITY_TIME_IN_SECONDS` value to ms. Returns `timeout_ms` if the value is -1 or not a number.
 pub fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
     match text.trim().parse::<i64>() {
         Ok(-1) | Err(_) => timeout_ms,
@@ -76,7 +76,7 @@ mod tests {
 
     const POLICY: Policy = Policy { timeout_ms: 6000, checks_max: 3, reserved_ms: 3_600_000 };
 
-    /// What a half of these properties, born at 1, needs at `now_ms`.
+    /// The decision at `now_ms` for a half message with these properties and a born time of 1 ms.
     fn need(now_ms: i64, properties: &[(&str, &str)]) -> Need {
         let mut text = String::new();
         let given = |name| properties.iter().any(|(known, _)| *known == name);
@@ -115,7 +115,7 @@ mod tests {
         }
     }
 
-    /// Known fault T03.
+    /// A malformed half message must be discarded, so that it does not block the checks of later ones.
     #[test]
     fn what_can_never_be_ended_is_set_aside() {
         for odd in [

@@ -12,7 +12,7 @@ use uringmq_proto::names;
 use uringmq_proto::record::{self, NewRecord, Record};
 use uringmq_remoting::ConnId;
 
-/// The connections that a check of this half message may go to.
+/// The connections of the half message's producer group that are authorized to send to its real topic.
 fn producers_of(shard: &Shard, half: &Record<'_>) -> Vec<ConnId> {
     let property = |name| message::property(half.properties, name);
     let clients = shard.get::<Control>().clients.borrow();
@@ -23,12 +23,14 @@ fn producers_of(shard: &Shard, half: &Record<'_>) -> Vec<ConnId> {
         .unwrap_or_default()
 }
 
-/// Whether a check would reach nobody now, but may later. Without a group it never will, so those checks count.
+/// Whether the message's producer group has no eligible connection right now. False for a message without a group: no
+/// producer will ever appear for it, so its checks must count toward the limit.
 pub(super) fn lacks_producer(shard: &Shard, half: &Record<'_>) -> bool {
     message::property(half.properties, prop::PGROUP).is_some() && producers_of(shard, half).is_empty()
 }
 
-/// Asks some producer of the half's group what became of it; the answer is an end (37) by the copy's offsets.
+/// Sends `CHECK_TRANSACTION_STATE` to one producer of the message's group. The producer replies with an
+/// `END_TRANSACTION` request that names the copy's offsets.
 pub(super) fn ask_producer(shard: &Rc<Shard>, half: &Record<'_>, properties: &str, copy: &Receipt) {
     let property = |name| message::property(properties, name);
     let service = shard.get::<HalfMessages>();
@@ -53,7 +55,7 @@ pub(super) fn ask_producer(shard: &Rc<Shard>, half: &Record<'_>, properties: &st
     shard.push_oneway(*conn, request::CHECK_TRANSACTION_STATE, ext, body);
 }
 
-/// The body of a check: the copy's record, as if it stood in the queue that it is for.
+/// Encodes the body of a check request: the copy's record, with its real topic and queue id.
 fn question(shard: &Shard, half: &Record<'_>, properties: &str, copy: &Receipt) -> Option<Vec<u8>> {
     let real = NewRecord {
         topic: message::property(properties, prop::REAL_TOPIC)?,

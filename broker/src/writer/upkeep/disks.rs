@@ -1,4 +1,5 @@
-//! Measures the commit log's disks for retention. Of several directories, it logs each one that fills up or becomes unavailable.
+//! Measures the commit log's disk usage for retention. With several log directories, logs when one fills up or becomes
+//! unavailable.
 use crate::shard::Shard;
 use std::sync::atomic::Ordering;
 use tracing::{error, info, warn};
@@ -17,14 +18,15 @@ enum State {
 
 #[derive(Default)]
 pub(super) struct Disks {
-    /// What was last logged for each directory.
+    /// The last logged state of each directory.
     states: Vec<State>,
-    /// Of the writable directories together.
+    /// The combined fill rate of all writable directories.
     rate: FillRate,
 }
 
 impl Disks {
-    /// Returns the space that retention decides on, and publishes the hours until all writable directories are full.
+    /// Returns the disk usage of the writable directory with the most room, on which retention bases its decision. Also
+    /// publishes the projected hours until all writable directories are full.
     pub(super) async fn measure(
         &mut self,
         shard: &Shard,

@@ -1,6 +1,7 @@
-//! Revives popped messages on a slave that acts for its dead master. No timer service moves checkpoints and acknowledgements to the revive
-//! topic there, so both are read in place, from the revive queues and the timer queue. A checkpoint counts unless the master is known to
-//! have processed it. Every acknowledgement in the log counts. Runs on shard 0.
+//! Revives popped messages on a slave that acts for its dead master. No timer service moves checkpoints and
+//! acknowledgements to the revive topic there, so both are read in place, from the revive queues and the timer queue. A
+//! checkpoint counts unless the master is known to have processed it. Every acknowledgement in the log counts. Runs on
+//! shard 0.
 use super::{Open, Position, Table, queue_keys, retried_text, retried_times};
 use crate::base::error::stopping;
 use crate::delivery::escape::{self, EscapeError, Form};
@@ -15,10 +16,10 @@ use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
 
-/// Check points that are open at one time while the queues are read; more wait for the master.
+/// The maximum number of open checkpoints held during the scan. Further checkpoints are left for the master.
 const OPEN_MAX: usize = 1 << 17;
 
-/// Finds the check points that the master left open.
+/// Finds the checkpoints that the master left with unacknowledged messages.
 pub struct Unsettled {
     revive_topic: String,
     table: Table,
@@ -27,7 +28,7 @@ pub struct Unsettled {
 }
 
 impl Unsettled {
-    /// With the check points that had come up in the revive queues.
+    /// Starts the search by reading the unprocessed records of the revive queues.
     pub async fn begin(shard: &Rc<Shard>) -> Result<Self, StoreError> {
         let revive_topic = names::revive_topic(&shard.config().cluster_name);
         let mut found = Unsettled { revive_topic, table: Table::default(), records: 0, left_out: 0 };
@@ -44,12 +45,14 @@ impl Unsettled {
         message::property(record.properties, prop::REAL_TOPIC) == Some(&self.revive_topic)
     }
 
-    /// The next such record. A check point stands before its acknowledgements there, unless it has rolled: that one is left to the master.
+    /// Processes the next timer queue record that is destined for the revive topic. `waits` is true if the master has
+    /// not delivered it. A rolled checkpoint is left for the master, because it may come after its acknowledgements in
+    /// the queue.
     pub fn take_timer(&mut self, record: &Record<'_>, waits: bool) {
         self.take(record, waits && message::property(record.properties, prop::TIMER_ROLL_TIMES).is_none());
     }
 
-    /// `opens`: a check point counts, too.
+    /// Applies a record to the table. Checkpoints are ignored unless `opens` is true.
     fn take(&mut self, record: &Record<'_>, opens: bool) {
         self.records += 1;
         match Entry::read(record.properties, record.body) {
@@ -60,10 +63,11 @@ impl Unsettled {
             }
             None => {}
         }
-        self.table.orphans.clear(); // each acknowledgement is read behind its check point at least once
+        // Unmatched acknowledgements need not be kept: each is read at least once after its checkpoint.
+        self.table.orphans.clear();
     }
 
-    /// Those that the acknowledgements of the revive queues leave open, too.
+    /// Applies all acknowledgements in the revive queues, and returns the checkpoints that remain open.
     pub async fn finish(mut self, shard: &Rc<Shard>) -> Result<impl Iterator<Item = Open>, StoreError> {
         if self.left_out > 0 {
             warn!(left_out = self.left_out, limit = OPEN_MAX, "too many pop checkpoints; leaving some for the master");
@@ -78,10 +82,10 @@ impl Unsettled {
 }
 
 impl Open {
-    /// Sends the messages that are left to the group's retry topic at another master.
+    /// Sends the unacknowledged messages to the group's retry topic on another master.
     ///
     /// # Errors
-    /// Another try goes on with the message that failed.
+    /// Fails if a message cannot be read or sent. The next call resumes at that message.
     pub async fn escape(&mut self, shard: &Rc<Shard>) -> Result<(), EscapeError> {
         let key = self.queue(shard).ok_or(EscapeError::Odd("topic or group is unknown on this slave"))?;
         let c = &self.check_point;
@@ -101,7 +105,7 @@ impl Open {
     }
 }
 
-/// The topic that the group pops to get messages of `topic`, which may be its retry topic.
+/// The original topic if `topic` is one of the group's POP retry topics, and otherwise `topic` itself.
 fn first_topic<'t>(topic: &'t str, group: &str) -> &'t str {
     names::retried_topic(group, topic).unwrap_or(topic)
 }

@@ -22,12 +22,13 @@ pub(super) struct Revival {
     open: Open,
     revive_queue: i32,
     key: QueueKey,
-    /// `None` if an acting slave has sent the copies.
+    /// The retry topic, or `None` if an acting slave has already sent the retries to another master.
     retry: Option<Arc<Topic>>,
 }
 
 impl Revival {
-    /// Creates the retry topic. `None` if nobody is owed the messages.
+    /// Creates the retry topic if needed. Returns `None` if the messages need no retry, for example because their topic
+    /// was deleted.
     pub async fn prepare(shard: &Rc<Shard>, open: Open, revive_queue: i32) -> Result<Option<Self>, BrokerError> {
         let Some(key) = open.queue(shard) else { return Ok(None) };
         let retry = match escape::was_done(shard, &open.item()) {
@@ -37,7 +38,8 @@ impl Revival {
         Ok(Some(Revival { open, revive_queue, key, retry }))
     }
 
-    /// On any shard. Returns when the copies and their acknowledgement are stored.
+    /// Stores the retries and an acknowledgement of the checkpoint, and waits for the writer. May be called on any
+    /// shard.
     pub async fn run(self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
         shard.run_on(shard.owner(self.key), move |owner| self.store(owner)).await.ok_or_else(stopping)?
     }
@@ -54,7 +56,8 @@ impl Revival {
         if open.queue(&owner) != Some(*key) {
             return Ok(());
         }
-        // An acknowledgement or a renewal may have come since the revive queue was read. A deleted group has no leases.
+        // Skip messages that were acknowledged or renewed since the revive queue was read. This check cannot be used
+        // for a deleted group, which has no leases.
         if pop.leases.has_followed(c.pop_ms) && owner.groups.borrow().get(&c.group).is_some() {
             messages.retain(|(offset, _)| lease(*offset).is_some());
         }
@@ -90,7 +93,8 @@ impl Revival {
     }
 }
 
-/// Ends the leases whose checkpoints never came: another broker has revived them, or a full disk has dropped them.
+/// Periodically ends overdue leases whose checkpoints never reached the revive reader, because another broker revived
+/// them or they were dropped on a full disk.
 pub(super) async fn sweep_periodically(owner: Rc<Shard>) {
     let mut delivered_to_ms = None;
     while !owner.doors.is_closed() {
@@ -117,7 +121,7 @@ async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
             };
             let check_point = grant.check_point([lease.offset].into_iter());
             let open = Open { check_point, key: grant.key(), left: vec![lease.offset] };
-            // Any other message can be revived without its lease, should the checkpoint still come.
+            // If the lease is not needed, just drop it: a late checkpoint can still revive the message.
             let needs_lease = leases.has_followed(grant.pop_ms) || lease.carried.is_some();
             if needs_lease && let Some(revival) = Revival::prepare(owner, open, grant.revive_queue).await? {
                 revival.run(owner).await?;

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use uringmq_proto::body::pop::{AckBody, CheckPoint};
 use uringmq_proto::types::QueueKey;
 
-/// Check points revived together.
+/// The maximum number of checkpoints revived in one batch.
 const BATCH: usize = 32;
-/// Checkpoints that are carried forward together.
+/// The maximum number of checkpoints copied out of an expiring segment in one batch.
 const COPIES_MAX: usize = 256;
-/// An acknowledgement waits so long for its check point.
+/// How long an acknowledgement is kept if its checkpoint has not arrived.
 const ORPHAN_MS: i64 = 5000;
 const ORPHANS_MAX: usize = 10_000;
 
-/// Where a record is, and how it got there.
+/// The offsets of a revive record, and whether it came directly or through the timer service.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
     pub queue_offset: u64,
@@ -23,27 +23,28 @@ pub(super) struct Position {
     pub route: Route,
 }
 
-/// A check point whose messages are not all settled.
+/// A checkpoint that still has unacknowledged messages.
 #[derive(Clone)]
 pub struct Open {
     pub(super) check_point: CheckPoint,
     pub(super) key: Key,
-    /// Messages that are not acknowledged.
+    /// The queue offsets of the unacknowledged messages.
     pub(super) left: Vec<i64>,
 }
 
 impl Open {
-    /// When its messages are visible again.
+    /// When the checkpoint's messages become visible again.
     pub fn visible_ms(&self) -> i64 {
         self.check_point.visible_ms()
     }
 
-    /// Its name in the list of what an acting slave did.
+    /// Identifies this checkpoint in the set of items that an acting slave has processed.
     pub fn item(&self) -> Item {
         Item::Pop(self.key.check_point_id())
     }
 
-    /// Where its messages are; `None` when nobody will pop them.
+    /// The queue that the messages were popped from. Returns `None` if they must not be revived, because the topic or
+    /// group was deleted or the messages were skipped.
     pub(super) fn queue(&self, shard: &Shard) -> Option<QueueKey> {
         let c = &self.check_point;
         let void_before_ms = match shard.groups.borrow().get(&c.group) {
@@ -56,19 +57,19 @@ impl Open {
     }
 }
 
-/// What is known of one revive queue. Plain state; knows no files.
+/// Matches the checkpoints of one revive queue with their acknowledgements, in memory.
 #[derive(Default)]
 pub(super) struct Table {
-    /// By offset in the revive queue.
+    /// The open checkpoints, by revive queue offset.
     pub(super) open: BTreeMap<u64, Open>,
     by_key: HashMap<Key, Position>,
-    /// The times at which they are due, with their offsets.
+    /// `(due time in ms, revive queue offset)` of each open checkpoint.
     by_time: BTreeSet<(i64, u64)>,
-    /// The offsets of copies that are in the table before they are read.
+    /// The queue offsets of checkpoint copies that are already in the table, and that the reader must skip.
     relocated: HashSet<u64>,
-    /// Acknowledgements that came before their check point.
+    /// Acknowledgements that arrived before their checkpoint, as `(arrival time in ms, key, message offsets)`.
     pub(super) orphans: Vec<(i64, Key, Vec<i64>)>,
-    /// Check points settled lately, while the timers may bring them again.
+    /// Recently settled checkpoints. Kept only just after startup, while the timer service may redeliver them.
     pub(super) settled: Option<HashSet<Key>>,
 }
 
@@ -107,7 +108,8 @@ impl Table {
         Some((self.by_key.remove(&open.key)?, open))
     }
 
-    /// The first checkpoints before a log offset, without their settled messages.
+    /// Returns a batch of open checkpoints stored before `log_offset`, with their queue offsets. Each lists only its
+    /// unacknowledged messages.
     pub(super) fn stored_before(&self, log_offset: u64) -> Vec<(u64, CheckPoint)> {
         let rest = |Open { check_point, left, .. }: &Open| {
             let diffs = left.iter().map(|offset| (offset - check_point.start_offset) as i32).collect();
@@ -117,7 +119,7 @@ impl Table {
         first.take(COPIES_MAX).map(|(at, open)| (*at, rest(open))).collect()
     }
 
-    /// A checkpoint was stored again.
+    /// Moves the checkpoint at the queue offset `from` to the position of its new copy.
     pub(super) fn relocate(&mut self, from: u64, to: Position) {
         self.relocated.insert(to.queue_offset);
         if let Some((_, open)) = self.remove(from) {
@@ -135,7 +137,7 @@ impl Table {
         }
     }
 
-    /// These messages of a check point need nothing more.
+    /// Marks messages of the checkpoint at the queue offset `at` as acknowledged, and closes it if none remain.
     fn settle(&mut self, at: u64, offsets: &[i64]) {
         let Some(open) = self.open.get_mut(&at) else { return };
         open.left.retain(|offset| !offsets.contains(offset));
@@ -152,12 +154,12 @@ impl Table {
         }
     }
 
-    /// The first check points whose messages are visible again by `now_ms`.
+    /// The queue offsets of the next batch of checkpoints whose messages are visible again by `now_ms`.
     pub(super) fn due(&self, now_ms: i64) -> Vec<u64> {
         self.by_time.range(..=(now_ms, u64::MAX)).take(BATCH).map(|(_, at)| *at).collect()
     }
 
-    /// Whether nothing can happen before the next entry.
+    /// Whether there is no work until the revive queue gets a new entry.
     pub(super) fn is_idle(&self) -> bool {
         self.open.is_empty() && self.orphans.is_empty() && self.settled.is_none()
     }
