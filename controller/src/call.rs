@@ -7,7 +7,7 @@ pub struct Call<'a> {
     pub cmd: &'a Command<'a>,
     /// The connection's unique number.
     pub connection: u64,
-    /// Where the caller reached this controller.
+    /// The local address at which the caller reached this controller.
     pub local: SocketAddr,
     pub peer: SocketAddr,
 }

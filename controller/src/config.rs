@@ -1,5 +1,5 @@
-//! The controller's configuration, with Apache's keys and defaults. It is read once at startup. `UPDATE_CONTROLLER_CONFIG` changes it
-//! and `GET_CONTROLLER_CONFIG` returns it.
+//! The controller's configuration, with Apache's keys and defaults. It is read once at startup.
+//! `UPDATE_CONTROLLER_CONFIG` changes it and `GET_CONTROLLER_CONFIG` returns it.
 use crate::peers::Peers;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use uringmq_proto::settings::listed::{Settings, home};
 use uringmq_proto::settings::{ConfigError, Place};
 use uringmq_security::{SecurityConfig, Transport};
 
-/// Apache's keys that have no meaning here: thread pools and sockets of the Java server, its logs' files, its meters, the other Raft
-/// library.
+/// Apache's keys that are accepted but have no effect, with their defaults. Most configure the Java server's thread
+/// pools, sockets, Raft log files and metrics exporters.
 const ACCEPTED: &[(&str, &str)] = &[
     ("controllerRequestThreadPoolQueueCapacity", "50000"),
     ("controllerThreadPoolNums", "16"),
@@ -89,7 +89,7 @@ listed_config! {
 }
 
 impl Settings for ControllerConfig {
-    /// Who the controllers are, and where things lie, is read at the start alone.
+    /// Keys that `UPDATE_CONTROLLER_CONFIG` may not change. The peers, addresses and paths are read only at startup.
     const NEVER_UPDATED: &'static [&'static str] = &[
         "bindAddress",
         "configBlackList",
@@ -130,11 +130,12 @@ impl Settings for ControllerConfig {
 }
 
 impl ControllerConfig {
-    /// The controller inside a name server: its keys stand in the name server's file, where `listenPort` is the name server's, so there
-    /// have to be peers. The warnings are of the name server's keys too.
+    /// Loads the configuration of a controller embedded in a NameServer, from the NameServer's file. `listenPort` there
+    /// belongs to the NameServer, so `controllerDLegerPeers` must give the controller's port. The returned warnings
+    /// also cover the NameServer's keys.
     ///
     /// # Errors
-    /// As [`ControllerConfig::load`]; no peers.
+    /// Fails as [`ControllerConfig::load`] does, or if no peers are configured.
     pub fn load_inside(file: Option<&Path>) -> Result<(ControllerConfig, Vec<String>), ConfigError> {
         let (mut config, warnings) = Self::load(file)?;
         if config.all_peers().is_empty() {
@@ -169,7 +170,7 @@ impl ControllerConfig {
         }
     }
 
-    /// Whether the name server's file alone configures it: then no update may.
+    /// Whether this controller is embedded in a NameServer. It then refuses configuration updates.
     pub fn is_inside(&self) -> bool {
         self.inside
     }
@@ -183,12 +184,12 @@ impl ControllerConfig {
         Peers::read(&self.peers).expect("checked when the configuration was read")
     }
 
-    /// This controller's number among the peers; 0 alone.
+    /// Returns this controller's Raft node id: 2 for `n2`, and 0 if it has no peers.
     pub fn number(&self) -> u64 {
         Peers::number(&self.self_id).unwrap_or_default()
     }
 
-    /// Where this controller listens; the first address is the one that others are told.
+    /// Returns the addresses to listen on. The first has the port that is advertised to others.
     pub fn listen_addrs(&self) -> Vec<SocketAddr> {
         match self.all_peers().port(self.number()) {
             None => vec![self.bound(self.listen_port)],
@@ -199,7 +200,7 @@ impl ControllerConfig {
         }
     }
 
-    /// The directory of this controller alone.
+    /// Returns this controller's own subdirectory of `controllerStorePath`.
     pub fn own_dir(&self) -> PathBuf {
         self.store_dir.join(format!("uringmq-n{}", self.number()))
     }

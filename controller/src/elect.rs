@@ -3,15 +3,15 @@ use crate::group::Group;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// A broker that was heard of within its time, with what its last heartbeat said.
+/// A live broker, with the election data from its last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alive {
     pub id: i64,
-    /// Last master epoch in its log; -1 when the heartbeat does not say.
+    /// The last master epoch in the broker's log; -1 if the heartbeat omits it.
     pub epoch: i32,
-    /// End of its log; -1 when the heartbeat does not say.
+    /// The end offset of the broker's log; -1 if the heartbeat omits it.
     pub max_offset: i64,
-    /// Smaller is preferred.
+    /// The broker's `brokerElectionPriority`. Smaller values are preferred.
     pub priority: i32,
 }
 
@@ -23,10 +23,11 @@ pub enum Choice {
     Nobody,
 }
 
-/// `by` asks, or nobody does; with `designate` it is `by` or nobody. With `unclean` a replica outside the SyncStateSet may follow where
-/// no member is alive: what it does not have is lost.
+/// Chooses a group's master. `by` is the broker named in the request, if any; with `designate`, only that broker can
+/// win. With `unclean`, a replica outside the SyncStateSet can win if no member can, and the messages that it lacks are
+/// lost.
 ///
-/// A group that never had a master takes the broker that asks first: none of them has acknowledged anything.
+/// A group that never had a master elects the first broker that asks, because none has acknowledged anything.
 pub fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, alive: &[Alive]) -> Choice {
     let wanted = by.filter(|_| designate);
     if group.is_new() {
@@ -44,7 +45,7 @@ pub fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, al
     }
 }
 
-/// Keeps the brokers that an election considers. Returns the [`substitute`] and the [`withheld`] members.
+/// Reduces `alive` to the brokers that may be elected. Returns the [`substitute`] and the [`withheld`] members.
 pub(crate) fn keep_candidates(
     group: &Group,
     alive: &mut Vec<Alive>,
@@ -77,7 +78,7 @@ fn substitute(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> boo
 /// have been elected as it died, which removed replicas with complete logs from the set.
 fn doubted<'a>(group: &Group, alive: &'a [Alive], is_unverified: impl Fn(i64) -> bool) -> Option<&'a Alive> {
     let member = alive.iter().find(|one| group.sync_state_set.iter().eq([&one.id]))?;
-    // The loss of a master begins an epoch too.
+    // Losing a master also increments the epoch, so the member was elected in `master_epoch - 1`.
     (group.master.is_none() && is_unverified(member.id) && member.epoch < group.master_epoch - 1).then_some(member)
 }
 
@@ -85,7 +86,8 @@ fn is_majority(group: &Group, alive: &[Alive]) -> bool {
     2 * alive.iter().filter(|one| group.brokers.contains_key(&one.id)).count() > group.brokers.len()
 }
 
-/// One pass over the living that are `eligible`.
+/// Chooses among the live brokers that are `eligible`. An eligible live `master` stays, unless another broker is
+/// `wanted`.
 fn among(master: Option<i64>, wanted: Option<i64>, alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Choice {
     let is_candidate = |id: i64| eligible(id) && alive.iter().any(|one| one.id == id);
     match (master.filter(|id| is_candidate(*id)), wanted) {
@@ -97,7 +99,8 @@ fn among(master: Option<i64>, wanted: Option<i64>, alive: &[Alive], eligible: im
     }
 }
 
-/// The one with the newest log: highest epoch, then the longest, then the most preferred; the smallest id where all are equal.
+/// Returns the best eligible broker: by highest epoch, then longest log, then smallest priority value, then smallest
+/// id.
 fn first_of(alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Option<i64> {
     let key = |one: &&Alive| (Reverse(one.epoch), Reverse(one.max_offset), one.priority, one.id);
     alive.iter().filter(|one| eligible(one.id)).min_by_key(key).map(|one| one.id)
@@ -108,7 +111,7 @@ mod tests {
     use super::*;
     use crate::group::Broker;
 
-    /// Brokers 1 to 4; 1, 2 and 3 in the set.
+    /// Builds a group of brokers 1 to 4, with 1, 2 and 3 in the SyncStateSet.
     fn group(master: Option<i64>) -> Group {
         let broker = |id: i64| (id, Broker { address: format!("h:{id}"), check_code: String::new() });
         Group {

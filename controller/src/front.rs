@@ -1,5 +1,5 @@
-//! The request target for connections. It is the controller once that has joined its Raft group (see [`crate::raft::rejoin`]). Until
-//! then it responds like a follower that knows no leader.
+//! Receives the requests of all connections. It passes them to the controller once that has joined its Raft group (see
+//! [`crate::raft::rejoin`]). Until then it responds like a follower that knows no leader.
 use crate::call::Call;
 use crate::config::ControllerConfig;
 use crate::node::NodeError;
@@ -17,7 +17,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::refusal_log::RefusalLog;
 
 pub struct Front {
-    /// As at the start.
+    /// The configuration at startup, without run-time updates.
     pub config: ControllerConfig,
     pub controller: OnceLock<Arc<Controller>>,
     connections: AtomicU64,
@@ -39,7 +39,7 @@ impl Front {
         }
     }
 
-    /// Logs the line that `line` lets pass.
+    /// Logs the warning that `line` returns, if any. `line` gets the shared rate limiter.
     pub fn warn(&self, line: impl FnOnce(&mut RefusalLog) -> Option<String>) {
         if let Some(line) = line(&mut self.refusals.lock().expect("a panic ends the process")) {
             warn!("{line}");

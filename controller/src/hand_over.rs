@@ -14,7 +14,8 @@ use uringmq_security::tls::Purpose;
 const PREPARATION_MAX: Duration = Duration::from_millis(HAND_OVER_PREPARATION_MS + 200);
 
 impl Controller {
-    /// Elects another member in place of `id`, if at least `replicas` other brokers are alive. Otherwise nothing changes.
+    /// Elects another member in place of the resigning master `id`, if at least `replicas` other brokers are alive.
+    /// Otherwise nothing changes.
     pub(crate) async fn accept_resignation(&self, name: &str, id: i64, replicas: usize) -> Result<Outcome, NodeError> {
         self.node.up_to_date().await?;
         let others = self.alive_ids_of(name).into_iter().filter(|other| *other != id).count();

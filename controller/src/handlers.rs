@@ -17,7 +17,7 @@ use uringmq_proto::settings::update::{self, Update};
 
 type Handled = Result<Response, ControllerError>;
 
-/// Longest name or address that is taken; they are kept for ever.
+/// The longest accepted name or address. The limit matters because they are stored permanently.
 const TEXT_BYTES_MAX: usize = 1024;
 
 pub fn bounded(field: &'static str, text: &str) -> Result<String, ControllerError> {
@@ -36,7 +36,7 @@ fn set_of(group: &Group) -> SyncStateSet {
     SyncStateSet { sync_state_set: group.sync_state_set.clone(), sync_state_set_epoch: group.sync_state_set_epoch }
 }
 
-/// Who is master, in the header; nothing where nobody is.
+/// Adds the master's id and address to the response header, if the group has a master.
 fn with_master(response: Response, group: &Group) -> Response {
     match (group.master, group.master_address()) {
         (Some(id), Some(address)) => response.with("masterBrokerId", id).with("masterAddress", address.to_owned()),
@@ -44,7 +44,8 @@ fn with_master(response: Response, group: &Group) -> Response {
     }
 }
 
-/// From this field UringMQ brokers learn of controllers that their configuration lacks.
+/// Adds the controllers' addresses if the membership has ever changed, so that UringMQ brokers learn of controllers
+/// missing from their configuration.
 fn with_members(response: Response, server: &Controller) -> Response {
     let members = server.node.members();
     match members.have_changed && !server.node.peers.is_empty() {
@@ -61,9 +62,9 @@ pub fn member_group(name: &str, group: &Group) -> BrokerMemberGroup {
     }
 }
 
-// -- brokers
+// -- requests from brokers
 
-/// Also by a controller that does not lead: it may be the next one.
+/// Handles `BROKER_HEARTBEAT`. Followers record heartbeats too, because any of them may become the leader.
 pub async fn heartbeat(server: &Controller, header: BrokerHeartbeat<'_>, call: &Call<'_>) -> Handled {
     let id = header.broker_id.ok_or(ControllerError::HeartbeatWithoutId)?;
     bounded("clusterName", header.cluster_name)?;
@@ -93,7 +94,8 @@ pub async fn apply_broker_id(server: &Controller, header: ApplyBrokerId<'_>, _: 
     Ok(response.with("clusterName", header.cluster_name.to_owned()).with("brokerName", header.broker_name.to_owned()))
 }
 
-/// The master is named only while it is alive: otherwise the broker asks for an election.
+/// Handles `CONTROLLER_REGISTER_BROKER`. The response names the master only while it is alive; otherwise the broker
+/// requests an election.
 pub async fn register_broker(server: &Controller, header: RegisterToController<'_>, _: &Call<'_>) -> Handled {
     let name = bounded("brokerName", header.broker_name)?;
     let address = bounded("brokerAddress", header.broker_address)?;
@@ -124,7 +126,8 @@ pub async fn elect_master(server: &Controller, header: ElectMaster<'_>, call: &C
     Ok(elected(header.broker_name, &outcome))
 }
 
-/// Also where the master stays, its fields are told: the caller goes on with them.
+/// Builds the response to an election. A refusal because the master is alive also carries that master's fields, which
+/// the caller adopts.
 fn elected(name: &str, outcome: &Outcome) -> Response {
     let response = outcome.refusal.as_ref().map_or_else(Response::ok, refused);
     let keeps = matches!(outcome.refusal, Some(Refusal::MasterAlive { .. }));
@@ -137,7 +140,8 @@ fn elected(name: &str, outcome: &Outcome) -> Response {
             with_master(response, group)
                 .with("masterEpoch", group.master_epoch)
                 .with("syncStateSetEpoch", group.sync_state_set_epoch)
-                // Quoted keys, which everybody reads; mqadmin cannot read the bare ones of its own controller here.
+                // Use quoted JSON keys, which every client can parse. mqadmin cannot parse the unquoted keys that
+                // Apache's controller sends here.
                 .body(fastjson::to_vec_strict(&body))
         }
         _ => response,
@@ -169,7 +173,7 @@ pub async fn alter_sync_state_set(server: &Controller, header: AlterSyncStateSet
     }
 }
 
-// -- questions
+// -- queries
 
 pub async fn replica_info(server: &Controller, header: GetReplicaInfo<'_>, _: &Call<'_>) -> Handled {
     server.node.up_to_date().await?;
@@ -181,11 +185,12 @@ pub async fn replica_info(server: &Controller, header: GetReplicaInfo<'_>, _: &C
     Ok(response.body(fastjson::to_vec(&set_of(group))))
 }
 
-/// Answered by every controller: with it brokers and tools find the one that leads.
+/// Handles `CONTROLLER_GET_METADATA_INFO`. Every controller serves it, because brokers and tools use it to find the
+/// leader.
 pub async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let node = &server.node;
     let members = node.members().all;
-    // One alone has no configured address; where it was reached is one by which it is reached.
+    // A standalone controller has no configured address, so it reports the one that this caller connected to.
     let address = |number: u64| match members.address(number).filter(|_| !node.peers.is_empty()) {
         Some(address) => address.to_owned(),
         None => call.local.to_string(),
@@ -203,7 +208,8 @@ pub async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) -> Hand
     Ok(response.with("isLeader", leader == Some(node.number)).with("peers", peers))
 }
 
-/// The body is a list of broker names; who is not known is left out.
+/// Handles `CONTROLLER_GET_SYNC_STATE_DATA`. The request body lists broker names; unknown names are omitted from the
+/// response.
 pub async fn sync_state_data(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let names: Vec<String> = body::parse_request_list(call.cmd.body)?;
     server.node.up_to_date().await?;
@@ -237,7 +243,7 @@ fn replicas_info(name: &str, group: &Group, living: &BTreeSet<i64>) -> ReplicasI
     }
 }
 
-// -- operators
+// -- requests from operators
 
 pub async fn clean_broker_data(server: &Controller, header: CleanBrokerData<'_>, call: &Call<'_>) -> Handled {
     let listed = header.broker_controller_ids_to_clean.unwrap_or_default();
@@ -259,7 +265,7 @@ fn parse_id(text: &str) -> Result<i64, ControllerError> {
     text.trim().parse().map_err(|_| ControllerError::CleanIds(text.chars().take(40).collect()))
 }
 
-/// Of this controller alone, leading or not.
+/// Handles `UPDATE_CONTROLLER_CONFIG`. It affects only this controller, which need not be the leader.
 pub async fn update_config(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let text = std::str::from_utf8(call.cmd.body).map_err(|_| UpdateError::Syntax)?;
     if text.trim().is_empty() {
@@ -285,7 +291,7 @@ pub async fn get_config(server: &Controller, _: NoHeader, _: &Call<'_>) -> Handl
     Ok(update::show(&*server.config(), &pending, 1))
 }
 
-// -- other controllers
+// -- requests from other controllers
 
 pub fn is_from_peer(code: i32) -> bool {
     matches!(code, network::APPEND | network::VOTE | network::SNAPSHOT)

@@ -1,6 +1,6 @@
-//! The controller, which elects the masters of broker groups. It behaves like Apache's controller and works with Apache brokers. The
-//! Raft library openraft orders and replicates the state among controllers. As part of the control plane, the controller runs on its
-//! own tokio runtime and shares nothing with the shards.
+//! The controller, which elects the masters of broker groups. It behaves like Apache's controller and works with Apache
+//! brokers. The Raft library openraft orders and replicates the state among controllers. As part of the control plane,
+//! the controller runs on its own tokio runtime and shares nothing with the shards.
 mod call;
 pub mod config;
 pub mod elect;
@@ -46,12 +46,12 @@ use uringmq_proto::settings::listed::UpdateError;
 use uringmq_proto::settings::update::Pending;
 use uringmq_security::Transport;
 
-/// How long a stop waits for what is under way.
+/// How long shutdown waits for Raft, and then for the remaining tasks.
 const STOP_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for the heartbeat of a new group's first master. Brokers wait 3 s for the response to an election.
 const FIRST_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
 const FIRST_HEARTBEAT_POLL: Duration = Duration::from_millis(10);
-/// In `leads_since_ms` of one that does not lead.
+/// The value of `leads_since_ms` while this controller is not the leader.
 const NOT_LEADING: i64 = -1;
 
 /// Why a controller does not start.
@@ -65,8 +65,8 @@ pub enum StartError {
     Runtime(io::Error),
 }
 
-/// Why a request is not served; [`ControllerError::response`] is what its caller sees. What the state refuses is no error here: it has
-/// answers of its own ([`state::Refusal`]).
+/// Why a request failed; [`ControllerError::response`] builds the caller's response. Refusals by the state machine are
+/// separate: see [`state::Refusal`].
 #[derive(Debug, Error)]
 pub enum ControllerError {
     #[error(" request type {0} not supported")]
@@ -100,7 +100,7 @@ pub enum ControllerError {
 }
 
 impl ControllerError {
-    /// The one place where an error meets a response code.
+    /// Maps the error to a response code and remark.
     pub fn response(&self) -> Response {
         let code = match self {
             ControllerError::UnknownCode(_) => response::REQUEST_CODE_NOT_SUPPORTED,
@@ -122,22 +122,22 @@ impl ControllerError {
     }
 }
 
-/// One running controller. Its locks are held for moments, never across an await; only the async ones, `pending` and `changing`, are
-/// held longer.
+/// A running controller. Its blocking mutexes are held briefly, and never across an await. Only the async ones,
+/// `pending` and `changing`, are held longer.
 pub struct Controller {
     node: Node,
     live: Mutex<Live>,
     config: Mutex<Arc<ControllerConfig>>,
     pending: tokio::sync::Mutex<Pending>,
-    /// Held while the members change.
+    /// Held during a change of the controller membership.
     changing: tokio::sync::Mutex<()>,
     started: Instant,
-    /// On the clock of [`Controller::now_ms`]; [`NOT_LEADING`] otherwise.
+    /// When this controller became the leader, on the clock of [`Controller::now_ms`], or [`NOT_LEADING`].
     leads_since_ms: AtomicI64,
 }
 
 impl Controller {
-    /// A steady clock; ms since the start.
+    /// Returns the milliseconds since startup, from a monotonic clock.
     fn now_ms(&self) -> i64 {
         self.started.elapsed().as_millis() as i64
     }
@@ -162,12 +162,13 @@ impl Controller {
         self.live().alive(cluster, name, self.now_ms()).iter().map(|one| one.id).collect()
     }
 
-    /// The living of a group; nobody where there is none.
+    /// Returns the ids of a group's live brokers; empty for an unknown group.
     fn alive_ids_of(&self, name: &str) -> BTreeSet<i64> {
         self.group(name).map(|group| self.alive_ids(name, &group.cluster)).unwrap_or_default()
     }
 
-    /// An election asked for by a broker, an operator or this controller (`by` is `None`); the group's brokers are told.
+    /// Runs an election, and notifies the group's brokers of a new master. `by` is the requesting or designated broker;
+    /// it is `None` if this controller starts the election.
     async fn elect(&self, name: &str, by: Option<i64>, designate: bool) -> Result<Outcome, NodeError> {
         self.node.up_to_date().await?;
         if let Some(id) = by {
@@ -199,8 +200,9 @@ impl Controller {
         Ok(outcome)
     }
 
-    /// The live brokers that an election considers, and whether that is a substitute from outside the SyncStateSet. The
-    /// choice is made before the Raft log, so controllers of all versions apply the entry alike.
+    /// Returns the live brokers that may be elected, and whether the only candidate is a substitute from outside the
+    /// SyncStateSet. This is decided before the request enters the Raft log, so that controllers of all versions apply
+    /// the entry alike.
     fn candidates(&self, name: &str, group: &Group, is_forced: bool) -> (Vec<elect::Alive>, bool) {
         let live = self.live();
         let mut alive = live.alive(&group.cluster, name, self.now_ms());
@@ -220,8 +222,9 @@ impl Controller {
         (alive, false)
     }
 
-    /// A group's first epoch must be above those in its master's log, which only a heartbeat reports. A broker sends one just before it asks
-    /// for the election, but from another thread or on another connection, so the request may overtake it.
+    /// A group's first epoch must be above those in its master's log, which only a heartbeat reports. A broker sends
+    /// one just before it asks for the election, but from another thread or on another connection, so the request may
+    /// overtake it.
     async fn await_first_heartbeat(&self, name: &str, id: i64) {
         let is_awaited = || {
             let is_candidate = self.group(name).is_some_and(|group| group.is_new() && group.brokers.contains_key(&id));
@@ -240,8 +243,8 @@ impl Controller {
         }
     }
 
-    /// Whether a group needs an election that nobody asks for. A master that was not heard of at all is lost when this controller has
-    /// led long enough to have heard of it.
+    /// Whether this controller should start an election for the group by itself. A master that has sent it no heartbeat
+    /// counts as lost only once this controller has led long enough to receive one.
     fn needs_master(&self, name: &str, group: &Group) -> bool {
         let since = self.leads_since_ms.load(Ordering::Acquire);
         if since == NOT_LEADING || group.is_new() {
@@ -261,7 +264,7 @@ impl Controller {
         }
     }
 
-    /// Elects where a group has lost its master, or can have one again.
+    /// Runs an election for each named group that has lost its master or has an eligible candidate again.
     async fn look_at(&self, names: impl IntoIterator<Item = String>) {
         for name in names {
             let Some(group) = self.group(&name) else { continue };
@@ -310,7 +313,7 @@ impl Controller {
         }
     }
 
-    /// Notes when this controller begins and ceases to lead. Returns when openraft has stopped by a failure: why.
+    /// Tracks when this controller gains and loses leadership. Returns the reason once openraft has failed.
     async fn watch(self: Arc<Self>) -> String {
         let mut metrics = self.node.metrics();
         loop {
@@ -338,7 +341,7 @@ impl Controller {
     }
 }
 
-/// Serves until `stop` resolves, which is no error, or until the controller has failed: why.
+/// Runs the controller. Returns `None` once `stop` resolves, or the reason if Raft fails.
 async fn serve(
     mut config: ControllerConfig,
     stop: impl Future<Output = ()>,
@@ -400,8 +403,8 @@ async fn serve(
     Ok(failed)
 }
 
-/// Runs a controller on threads of its own until `stop` resolves; the process's exit code. `ready` is called once it serves, with the
-/// address that it listens on.
+/// Runs a controller on its own threads until `stop` resolves, and returns the process exit code. Calls `ready` with
+/// the listening address once it accepts requests.
 pub fn run(config: ControllerConfig, stop: impl Future<Output = ()>, ready: impl FnOnce(SocketAddr)) -> i32 {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

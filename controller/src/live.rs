@@ -1,18 +1,18 @@
-//! Tracks broker liveness from `BROKER_HEARTBEAT` requests. Each controller keeps this table in memory. Brokers send heartbeats to all
-//! controllers, so a new leader already has the data. The table reads no clock: callers pass the time in milliseconds of a monotonic
-//! clock.
+//! Tracks broker liveness from `BROKER_HEARTBEAT` requests. Each controller keeps this table in memory. Brokers send
+//! heartbeats to all controllers, so a new leader already has the data. The table reads no clock: callers pass the time
+//! in milliseconds of a monotonic clock.
 use crate::elect::Alive;
 use std::collections::{BTreeSet, HashMap};
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::headers::route::BrokerHeartbeat;
 
-/// A broker's time where its heartbeat does not say it.
+/// The heartbeat timeout of a broker whose heartbeat does not specify one.
 pub const DEFAULT_TIMEOUT_MS: i64 = 10_000;
-/// No heartbeat counts longer.
+/// The upper limit on the timeout that a heartbeat may specify.
 const TIMEOUT_MS_MAX: i64 = 600_000;
-/// How long the dead are remembered.
+/// How long a dead broker stays in the table.
 const GONE_MS: i64 = 600_000;
-/// More brokers than these are not kept.
+/// The most brokers in the table. Heartbeats of further brokers are ignored.
 const BROKERS_MAX: usize = 100_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -31,7 +31,7 @@ enum Sign {
         said: Alive,
         is_unverified: bool,
     },
-    /// It gave no sign for its time, or the connection of its heartbeats ended.
+    /// The broker's heartbeat timed out, or its heartbeat connection closed.
     Gone {
         at_ms: i64,
         heard_ms: i64,
@@ -43,7 +43,7 @@ enum Sign {
 pub struct Live(HashMap<Key, Sign>);
 
 impl Live {
-    /// Takes a heartbeat that came on `connection`. False: the table is full.
+    /// Records a heartbeat that arrived on `connection`. Returns false if the table is full.
     pub fn heard(&mut self, beat: &BrokerHeartbeat<'_>, id: i64, connection: u64, now_ms: i64) -> bool {
         let key = Key { cluster: beat.cluster_name.to_owned(), group: beat.broker_name.to_owned(), id };
         if self.0.len() >= BROKERS_MAX && !self.0.contains_key(&key) {
@@ -61,7 +61,8 @@ impl Live {
         true
     }
 
-    /// A connection ended: whose heartbeats came on it is dead, until it is heard of again.
+    /// Marks the brokers whose last heartbeat used the closed `connection` as dead until their next heartbeat, and
+    /// returns them.
     pub fn closed(&mut self, connection: u64, now_ms: i64) -> Vec<Key> {
         let mut gone = Vec::new();
         for (key, sign) in &mut self.0 {
@@ -76,7 +77,7 @@ impl Live {
         gone
     }
 
-    /// Who gave no sign for its time since the last look.
+    /// Returns the brokers whose heartbeats have timed out since the last call, and marks them as dead.
     pub fn expire(&mut self, now_ms: i64) -> Vec<Key> {
         let mut late = Vec::new();
         self.0.retain(|key, sign| match sign {
@@ -92,7 +93,7 @@ impl Live {
         late
     }
 
-    /// The living of a group.
+    /// Returns a group's live brokers.
     pub fn alive(&self, cluster: &str, group: &str, now_ms: i64) -> Vec<Alive> {
         let of_group = self.0.iter().filter(|(key, _)| key.group == group && key.cluster == cluster);
         of_group
@@ -103,7 +104,7 @@ impl Live {
             .collect()
     }
 
-    /// Whether a broker's last heartbeat said that its log may have lost its end.
+    /// Whether a broker's last heartbeat reported that its log may lack acknowledged messages.
     pub(crate) fn is_unverified(&self, cluster: &str, group: &str, id: i64) -> bool {
         let key = Key { cluster: cluster.to_owned(), group: group.to_owned(), id };
         matches!(self.0.get(&key), Some(Sign::Heard { is_unverified: true, .. }))
@@ -116,8 +117,8 @@ impl Live {
         alive.map(|(key, _)| (key.group.clone(), key.id)).collect()
     }
 
-    /// Whether somebody who has looked since `since_ms` knows it to be dead: its connection ended, or it was heard of in that time and
-    /// then no more. Who was not heard of at all may just not have come yet.
+    /// Whether a controller that has led since `since_ms` can be sure that the broker is dead: its connection closed,
+    /// or it sent a heartbeat since then and timed out. A broker without any heartbeat may just not have connected yet.
     pub fn is_lost(&self, cluster: &str, group: &str, id: i64, since_ms: i64) -> bool {
         let key = Key { cluster: cluster.to_owned(), group: group.to_owned(), id };
         match self.0.get(&key) {

@@ -1,9 +1,10 @@
 //! Adds, replaces and removes controllers while the group serves. The leader runs one change at a time:
 //!
 //! 1. A new controller becomes a learner, which receives the log but does not vote.
-//! 2. The leader waits until the learner has the log and the heartbeats of all live brokers. A later leader without those heartbeats
-//!    would take the masters for dead.
-//! 3. openraft replaces the voters through a joint membership. If the leader fails in between, [`finish_changes`] completes the change.
+//! 2. The leader waits until the learner has the log and the heartbeats of all live brokers. A later leader without
+//!    those heartbeats would take the masters for dead.
+//! 3. openraft replaces the voters through a joint membership. If the leader fails in between, [`finish_changes`]
+//!    completes the change.
 use crate::call::Call;
 use crate::node::NodeError;
 use crate::peers::Peers;
@@ -28,13 +29,13 @@ use uringmq_proto::headers::{Header, NoHeader};
 const STATUS_MAX: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 const WAIT_SECONDS: RangeInclusive<i64> = 1..=600;
-/// Brokers that an error names.
+/// The most brokers listed in one error message.
 const NAMED_MAX: usize = 5;
 
-/// What one controller reports of itself to the leader.
+/// A controller's response to the leader's `STATUS` request.
 #[derive(Serialize, Deserialize)]
 struct Status {
-    /// Its own log lists it as a voter.
+    /// Whether the controller's own Raft log lists it as a voter.
     votes: bool,
     /// The brokers whose heartbeats it receives, by name and id.
     brokers: BTreeSet<(String, i64)>,
@@ -73,7 +74,7 @@ enum Refused {
     NotReady { number: u64, seconds: u64, why: String },
 }
 
-/// A validated request.
+/// A validated request to add, remove or replace a controller.
 struct Change {
     add: Option<(u64, String)>,
     remove: Option<u64>,
@@ -109,7 +110,7 @@ fn read_peer(text: &str) -> Result<(u64, String), Refused> {
     }
 }
 
-/// `STATUS`, from the leader.
+/// Handles the leader's `STATUS` request.
 pub fn status(server: &Controller, call: &Call<'_>) -> Result<Response, ControllerError> {
     ToPeer::decode(call.cmd)?.check(&server.node.group, server.node.number)?;
     Ok(Response::ok().body(serde_json::to_vec(&own_status(server)).expect("names and numbers")))
@@ -153,7 +154,8 @@ pub async fn list(server: &Controller, _: NoHeader, _: &Call<'_>) -> Result<Resp
     Ok(Response::ok().body(fastjson::to_vec(&Vec::from_iter(rows))))
 }
 
-/// A change that is in effect already succeeds, so a caller may repeat a request whose response was lost.
+/// Handles `CONTROLLER_CHANGE_MEMBERS`. A change that is already in effect succeeds, so a caller may repeat a request
+/// whose response was lost.
 pub async fn change(
     server: &Controller,
     header: ChangeControllerMembers<'_>,
@@ -189,7 +191,7 @@ async fn apply(server: &Controller, change: &Change) -> Result<(), Refused> {
     Ok(())
 }
 
-/// The voters after the change.
+/// Checks the change against the current members, and returns the resulting voters.
 fn goal(server: &Controller, change: &Change) -> Result<BTreeSet<u64>, Refused> {
     let (members, retired) = (server.node.members(), server.node.applied().retired.clone());
     let mut goal = members.voters.clone();
@@ -235,7 +237,7 @@ async fn check_majority(server: &Controller, goal: &BTreeSet<u64>) -> Result<(),
     }
 }
 
-/// Makes the controller a learner that is ready to vote. After a refusal it is no member.
+/// Adds the new controller as a learner, and waits until it is ready to vote. Removes it again if it is refused.
 async fn admit(
     server: &Controller,
     change: &Change,
@@ -250,7 +252,8 @@ async fn admit(
     if retry(until, status).await.map_err(late)?.votes {
         return Err(Refused::Foreign(number));
     }
-    // The log also gets the configured addresses, for controllers whose own files do not list all members.
+    // Also write the configured addresses to the Raft log, for controllers whose configuration does not list all
+    // members.
     let all = node.members().all;
     let nodes = all.iter().chain([(number, address)]).map(|(number, address)| (number, BasicNode::new(address)));
     node.change_members(ChangeMembers::SetNodes(nodes.collect())).await?;
@@ -284,7 +287,7 @@ fn hears_all(heard: &BTreeSet<(String, i64)>, alive: &BTreeSet<(String, i64)>) -
     }
 }
 
-/// The first success, or the last failure.
+/// Repeats `attempt` until it succeeds or the deadline `until` passes. Returns the last result.
 async fn retry<T, F: Future<Output = Result<T, String>>>(until: Instant, attempt: impl Fn() -> F) -> Result<T, String> {
     loop {
         match attempt().await {
@@ -295,7 +298,8 @@ async fn retry<T, F: Future<Output = Result<T, String>>>(until: Instant, attempt
     }
 }
 
-/// Completes a change that was interrupted. Until then every decision needs a majority of both the old and the new voters.
+/// Completes a change that was interrupted. Until then every decision needs a majority of both the old and the new
+/// voters.
 pub async fn finish_changes(server: Arc<Controller>) {
     loop {
         tokio::time::sleep(LOOK_AGAIN).await;

@@ -1,4 +1,5 @@
-//! This controller's Raft node. It starts openraft on the stored files, appends requests to the log and reports the leader.
+//! This controller's Raft node. It starts openraft on the stored files, appends requests to the log and reports the
+//! leader.
 use crate::config::ControllerConfig;
 use crate::peers::Peers;
 use crate::raft::Raft;
@@ -17,13 +18,13 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// A leader gives a sign of life so often.
+/// The interval of the Raft leader's heartbeats.
 const HEARTBEAT_MS: u64 = 300;
-/// A follower without one waits so long before it wants to lead; each waits another time between these.
+/// The range of the randomized Raft election timeout.
 const ELECTION_MS: (u64, u64) = (1_000, 2_000);
-/// Longest wait for a majority, as Apache's controller waits.
+/// The longest wait for a quorum, the same as in Apache's controller.
 const CONSENSUS_MAX: Duration = Duration::from_secs(5);
-/// Entries that stay behind a snapshot: a follower a little behind needs no snapshot.
+/// The log entries kept although a snapshot covers them, so that a slightly lagging follower needs no snapshot.
 const ENTRIES_KEPT: u64 = 100;
 const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
@@ -55,34 +56,37 @@ fn leader_text(leader: Option<u64>) -> String {
 
 type Metrics = RaftMetrics<u64, BasicNode>;
 
-/// The controllers by this one's log.
+/// The controller membership, according to this controller's Raft log.
 pub(crate) struct Members {
     /// Voters and learners.
     pub all: Peers,
-    /// During a change, both the old and the new ones.
+    /// The voting members. During a membership change, both the old and the new voters.
     pub voters: BTreeSet<u64>,
     pub is_joint: bool,
-    /// They have changed since the group was created.
+    /// Whether the membership has changed since the Raft group was created.
     pub have_changed: bool,
 }
 
-/// One of the controllers.
+/// This controller's Raft node.
 pub struct Node {
     pub raft: Raft,
     pub number: u64,
     pub group: String,
-    /// As configured. The log decides who the members are.
+    /// The peers from `controllerDLegerPeers`. The Raft log decides the actual membership.
     pub peers: Peers,
     machine: Machine,
-    /// End of the log that the start found. A leader that comes back in its own term may still lead, and openraft then takes the snapshot
-    /// for all that was decided until its followers have answered; it is not.
+    /// The last log index at startup, which reads wait to see applied. A leader that restarts within its term may still
+    /// lead. Until its followers respond, openraft then wrongly assumes that only the snapshot is committed.
     found: Option<u64>,
     _lock: File,
 }
 
 impl Node {
+    /// Opens the stored files and starts Raft.
+    ///
     /// # Errors
-    /// Files that cannot be used; the files of a group of several, and a configuration without peers.
+    /// Fails if the files are unusable, if Raft cannot start, or if the files list other members but no peers are
+    /// configured.
     pub async fn start(config: &ControllerConfig) -> Result<Node, NodeStartError> {
         let (dir, number, peers) = (config.own_dir(), config.number(), config.all_peers());
         let shown = dir.display().to_string();
@@ -104,13 +108,14 @@ impl Node {
         if raft.is_initialized().await.map_err(|e| raft_error(&e))? {
             found = raft.metrics().borrow().last_log_index;
             let stored: BTreeSet<u64> = raft.metrics().borrow().membership_config.membership().voter_ids().collect();
-            // Nothing stored but a vote: the log, and with it who the members are, comes from the leader.
+            // `stored` is empty if only a vote was saved. The log, including the membership, then comes from the
+            // leader.
             if !stored.is_empty() && !stored.iter().eq(members.keys()) {
                 let names = |numbers: Vec<&u64>| numbers.iter().map(|n| format!("n{n}")).collect::<Vec<_>>().join(",");
                 let is_voter = stored.contains(&number);
                 let (configured, stored) = (names(members.keys().collect()), names(stored.iter().collect()));
                 if peers.is_empty() {
-                    let _ = raft.shutdown().await; // it has not begun
+                    let _ = raft.shutdown().await; // startup fails anyway, so ignore errors
                     return Err(NodeStartError::Members { configured: "nobody".to_owned(), stored, dir: shown });
                 }
                 match is_voter {
@@ -129,7 +134,7 @@ impl Node {
         Ok(Node { raft, number, group: config.group.clone(), peers, machine, found, _lock: lock })
     }
 
-    /// What is applied here; held for moments only.
+    /// Locks the applied state. Hold the guard only briefly.
     pub fn applied(&self) -> MutexGuard<'_, Applied> {
         self.machine.applied()
     }
@@ -149,7 +154,7 @@ impl Node {
         }
     }
 
-    /// On the leader: the entries that a member has not confirmed.
+    /// On the leader: returns the number of log entries that a member has not confirmed.
     pub(crate) fn entries_behind(&self, number: u64) -> u64 {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -158,12 +163,12 @@ impl Node {
         count(now.last_log_index).saturating_sub(count(matched.map(|id| id.index)))
     }
 
-    /// Once it returns, [`Node::members`] shows the change.
+    /// Commits a membership change. Once this returns, [`Node::members`] reflects it.
     pub(crate) async fn change_members(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), NodeError> {
         let changed = async {
             let written = self.raft.change_membership(change, false).await?;
             let shown = |now: &Metrics| now.last_applied >= Some(written.log_id);
-            let _ = self.raft.metrics().wait_for(shown).await; // no metrics: it stops
+            let _ = self.raft.metrics().wait_for(shown).await; // fails only if Raft is shutting down
             Ok(())
         };
         written(changed).await
@@ -178,8 +183,8 @@ impl Node {
         Ok(())
     }
 
-    /// Who leads, as far as this controller knows. Not this one where no majority has answered it for so long that the others may have
-    /// another leader. A controller that is no voter may get no news, so it names nobody.
+    /// Returns the leader, as far as this controller knows. It does not report itself once a quorum has been silent for
+    /// long enough to elect another leader. A non-voter may get no updates, so it reports no leader.
     pub fn leader(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -189,12 +194,13 @@ impl Node {
         now.current_leader.filter(|leader| (*leader != self.number || !alone) && votes(*leader) && votes(self.number))
     }
 
-    /// Once it returns, [`Node::applied`] has all that was decided before the call.
+    /// Confirms leadership for a linearizable read. Once this returns, [`Node::applied`] includes everything committed
+    /// before the call.
     pub async fn up_to_date(&self) -> Result<(), NodeError> {
         let read = async {
             self.raft.ensure_linearizable().await?;
             let applied = |now: &Metrics| now.last_applied.map(|id| id.index) >= self.found.min(now.last_log_index);
-            let _ = self.raft.metrics().wait_for(applied).await; // no metrics: it stops
+            let _ = self.raft.metrics().wait_for(applied).await; // fails only if Raft is shutting down
             Ok(())
         };
         match tokio::time::timeout(CONSENSUS_MAX, read).await {
@@ -208,7 +214,7 @@ impl Node {
         }
     }
 
-    /// Decides a request: by the log if it changes something. The outcome holds once this returns.
+    /// Evaluates a request, and commits it through the Raft log if it changes the state. The returned outcome is final.
     pub async fn decide(&self, ask: Ask) -> Result<Outcome, NodeError> {
         self.up_to_date().await?;
         {

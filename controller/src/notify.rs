@@ -1,6 +1,6 @@
-//! Notifies brokers that their group has a new master (`NOTIFY_BROKER_ROLE_CHANGED`). Each notification is one-way and uses its own
-//! connection. A broker that misses it still learns of the change, because brokers poll with `CONTROLLER_GET_REPLICA_INFO` every few
-//! seconds.
+//! Notifies brokers that their group has a new master (`NOTIFY_BROKER_ROLE_CHANGED`). Each notification is one-way and
+//! uses its own connection. A broker that misses it still learns of the change, because brokers poll with
+//! `CONTROLLER_GET_REPLICA_INFO` every few seconds.
 use crate::state::Group;
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use uringmq_security::tls::Purpose;
 
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The frame that tells of `group`'s master.
+/// Encodes the `NOTIFY_BROKER_ROLE_CHANGED` request that announces `group`'s master.
 pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
     let header = NotifyBrokerRoleChanged {
         master_address: group.master_address(),

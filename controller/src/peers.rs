@@ -1,16 +1,17 @@
-//! The ids and addresses of the controllers in one Raft group, parsed from `controllerDLegerPeers` (`n0-host:port;n1-host:port`).
+//! The ids and addresses of the controllers in one Raft group, parsed from `controllerDLegerPeers`
+//! (`n0-host:port;n1-host:port`).
 use openraft::{BasicNode, Membership};
 use std::collections::BTreeMap;
 
-/// By number: `n2-host:port` is number 2.
+/// Controller addresses by node id: `n2-host:port` has the id 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers(BTreeMap<u64, String>);
 
 impl Peers {
-    /// Reads `n0-host:port;n1-host:port`.
+    /// Parses `n0-host:port;n1-host:port`.
     ///
     /// # Errors
-    /// What is wrong, to stand after the text.
+    /// Fails on a malformed or duplicate entry. The message is worded to follow the setting's name and value.
     pub fn read(text: &str) -> Result<Peers, String> {
         let mut peers = BTreeMap::new();
         for item in text.split(';').map(str::trim).filter(|item| !item.is_empty()) {
@@ -42,7 +43,7 @@ impl Peers {
         Peers(stored.nodes().map(|(number, node)| (*number, address(number, &node.addr))).collect())
     }
 
-    /// 2 of `n2`.
+    /// Parses a controller id: `n2` gives 2.
     pub fn number(id: &str) -> Option<u64> {
         id.strip_prefix('n').filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
     }
@@ -63,7 +64,7 @@ impl Peers {
         self.0.iter().map(|(number, address)| (*number, address.as_str()))
     }
 
-    /// As code 1005 lists them: `n0:host:port;n1:host:port;`.
+    /// Formats the peers for a `CONTROLLER_GET_METADATA_INFO` response: `n0:host:port;n1:host:port;`.
     pub fn to_listing(&self) -> String {
         self.iter().map(|(number, address)| format!("n{number}:{address};")).collect()
     }

@@ -9,7 +9,7 @@ use uringmq_proto::headers::controller::*;
 use uringmq_proto::headers::route::BrokerHeartbeat;
 use uringmq_proto::headers::{Header, NoHeader};
 
-/// A code that is served, for documents and tests.
+/// A supported request code, listed for the documentation and the tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub code: i32,

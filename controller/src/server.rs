@@ -1,5 +1,5 @@
-//! The controller's socket server, which reads frames and writes responses without interpreting them. Requests on a connection run
-//! concurrently, except for heartbeats, which take effect in arrival order.
+//! The controller's socket server, which reads frames and writes responses without interpreting them. Requests on a
+//! connection run concurrently, except for heartbeats, which take effect in arrival order.
 use crate::call::Call;
 use crate::front::Front;
 use std::io;
@@ -16,10 +16,10 @@ use uringmq_proto::command::{Command, Response, write_response};
 use uringmq_proto::frame::{self, Frame, Serialize, Split};
 use uringmq_security::transport::HANDSHAKE_MAX;
 
-/// Requests of one connection under way; beyond these nothing is read.
+/// The most concurrent requests per connection. At this limit the socket is not read.
 const IN_FLIGHT_MAX: usize = 64;
 const CONNECTIONS_MAX: usize = 8192;
-/// A peer that takes no answer for so long is given up.
+/// A connection is closed if writing a response takes longer than this.
 const WRITE_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -30,7 +30,7 @@ struct Ends {
     peer: SocketAddr,
 }
 
-/// Accepts until the task is dropped.
+/// Accepts connections until the task is dropped.
 pub async fn accept(server: Arc<Front>, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let acceptor = Acceptor {
@@ -82,7 +82,7 @@ async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Ends) -> io::Re
     let (mut reader, writer) = tokio::io::split(stream);
     let writer = Arc::new(Mutex::new(writer));
     let places = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-    let broken = Arc::new(Notify::new()); // an answer was not written whole: nothing can follow it
+    let broken = Arc::new(Notify::new()); // Signals a partly written response, after which the connection is unusable.
     let (mut buffer, mut first) = (Vec::with_capacity(4096), true);
     loop {
         let late = |_| io::Error::other("idle timeout (serverChannelMaxIdleTimeSeconds)");
@@ -119,7 +119,7 @@ fn unreadable(error: impl std::error::Error + Send + Sync + 'static) -> io::Erro
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// A frame that outlives the buffer it came in.
+/// An owned copy of a request frame, which can outlive the read buffer.
 struct Request {
     serialize: Serialize,
     header: Vec<u8>,
@@ -135,7 +135,7 @@ impl Request {
         let frame = Frame { serialize: self.serialize, header: &self.header, body: &self.body };
         let cmd = Command::decode(frame).map_err(unreadable)?;
         if cmd.is_response() {
-            return Ok(()); // nothing was asked of this peer here
+            return Ok(()); // this server sends no requests, so it expects no responses
         }
         let Ends { connection, local, peer } = ends;
         let response = server.respond(&Call { cmd: &cmd, connection, local, peer }).await;

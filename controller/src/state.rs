@@ -1,9 +1,11 @@
-//! The replicated controller state: broker groups (broker sets) with their brokers, masters and SyncStateSets. It is a pure function of
-//! the ordered requests and uses no clock, sockets or randomness. Broker liveness, as seen by the leader, is part of the request.
+//! The replicated controller state: broker groups (broker sets) with their brokers, masters and SyncStateSets. It is a
+//! pure function of the ordered requests and uses no clock, sockets or randomness. Broker liveness, as seen by the
+//! leader, is part of the request.
 //!
-//! [`State::judge`] computes a request's response and changes, and [`State::apply`] applies them. The leader evaluates a request first
-//! and appends it to the Raft log only if it changes something, so rejected and repeated requests cause no disk writes. The request is
-//! evaluated again when it is applied in log order, which takes intervening changes into account.
+//! [`State::judge`] computes a request's response and changes, and [`State::apply`] applies them. The leader evaluates
+//! a request first and appends it to the Raft log only if it changes something, so rejected and repeated requests cause
+//! no disk writes. The request is evaluated again when it is applied in log order, which takes intervening changes into
+//! account.
 use crate::elect::{self, Alive, Choice};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,19 +17,19 @@ pub use crate::group::{Broker, Group};
 /// The id that the first broker of a group gets.
 pub const FIRST_BROKER_ID: i64 = 1;
 
-/// No log's epoch at or above this one is believed: there must be room for elections to come.
+/// Epochs at or above this value in a broker's log are ignored, so that future elections cannot overflow the epoch.
 const FOREIGN_EPOCH_MAX: i32 = 1 << 30;
 
 /// A request that may change the state; an entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// 1013.
+    /// `CONTROLLER_APPLY_BROKER_ID`: claims a broker id.
     ApplyBrokerId { cluster: String, group: String, id: i64, check_code: String },
-    /// 1003.
+    /// `CONTROLLER_REGISTER_BROKER`: records a broker's address.
     Register { group: String, id: i64, address: String },
-    /// 1002. `by` is `None` for an operator or the controller itself.
+    /// `CONTROLLER_ELECT_MASTER`. `by` is the requesting or designated broker, or `None` if no broker is named.
     Elect { group: String, by: Option<i64>, designate: bool, unclean: bool, alive: Vec<Alive> },
-    /// 1001. `set_epoch` is the epoch of the set that is to be replaced.
+    /// `CONTROLLER_ALTER_SYNC_STATE_SET`. `set_epoch` is the epoch of the set to be replaced.
     AlterSyncStateSet {
         group: String,
         master: i64,
@@ -36,7 +38,7 @@ pub enum Ask {
         set_epoch: i32,
         alive: BTreeSet<i64>,
     },
-    /// 1011. No ids: the whole group. `living`: also who is alive.
+    /// `CLEAN_BROKER_DATA`. Empty `ids` removes the whole group. `living` allows removing live brokers.
     Clean { group: String, ids: BTreeSet<i64>, living: bool, alive: BTreeSet<i64> },
 }
 
@@ -100,7 +102,7 @@ fn text_of(master: Option<i64>) -> String {
 }
 
 impl Refusal {
-    /// The response code. No `_` arm: a new variant asks here.
+    /// Returns the response code. The match has no `_` arm, so that each new variant must choose a code.
     pub fn code(&self) -> i32 {
         match self {
             Refusal::FirstId { .. } | Refusal::IdTaken { .. } | Refusal::IdTooSmall(_) => {
@@ -127,14 +129,14 @@ impl Refusal {
     }
 }
 
-/// The epoch of a new master. A group that is new here may be older than this controller: its brokers' logs then have epochs, and take no
-/// master of a smaller one.
+/// Returns the epoch for a new master. A group that is new to this controller may have epochs in its brokers' logs. The
+/// result exceeds those, because brokers refuse a lower epoch.
 fn next_epoch(group: &Group, alive: &[Alive]) -> i32 {
     let in_logs = alive.iter().filter(|one| group.is_new() && group.brokers.contains_key(&one.id)).map(|one| one.epoch);
     in_logs.filter(|epoch| *epoch < FOREIGN_EPOCH_MAX).fold(group.master_epoch, i32::max) + 1
 }
 
-/// A change of one group; what a granted request does.
+/// The change that a request makes to one broker group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Change {
     Added { cluster: String, id: i64, broker: Broker },
@@ -145,7 +147,7 @@ enum Change {
     GroupRemoved,
 }
 
-/// What a request comes to.
+/// The result of evaluating a request: its refusal and its change of state, each if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub refusal: Option<Refusal>,
@@ -161,18 +163,18 @@ impl Verdict {
         Verdict { refusal: Some(refusal), change: None }
     }
 
-    /// Whether the request has to go through the log.
+    /// Whether the request changes the state, and so must go through the Raft log.
     pub fn changes(&self) -> bool {
         self.change.is_some()
     }
 }
 
-/// What the caller is told: the refusal, if it is one, and the group as it is after the request.
+/// A request's result for the caller: the refusal, if any, and the group's state after the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub refusal: Option<Refusal>,
     pub group: Option<Group>,
-    /// The group's master is another now, or nobody: its brokers are to be told.
+    /// Whether an election changed or removed the group's master. Brokers are notified of a new one.
     pub role_changed: bool,
 }
 
@@ -187,12 +189,12 @@ impl State {
         self.groups.get(name)
     }
 
-    /// The answer of 1012.
+    /// Returns the id to propose in response to `CONTROLLER_GET_NEXT_BROKER_ID`.
     pub fn next_id(&self, group: &str) -> i64 {
         self.group(group).map_or(FIRST_BROKER_ID, |group| group.next_id)
     }
 
-    /// What `ask` would be answered and whether it would change anything.
+    /// Evaluates a request without applying it.
     pub fn judge(&self, ask: &Ask) -> Verdict {
         match ask {
             Ask::ApplyBrokerId { cluster, group, id, check_code } => self.judge_id(cluster, group, *id, check_code),
@@ -211,7 +213,7 @@ impl State {
         }
     }
 
-    /// Does what `ask` comes to.
+    /// Evaluates a request and applies its change, if any.
     pub fn apply(&mut self, ask: &Ask) -> Outcome {
         let Verdict { refusal, change } = self.judge(ask);
         let role_changed = matches!(change, Some(Change::Elected { .. }));
@@ -277,7 +279,8 @@ impl State {
         }
     }
 
-    /// In Apache's order: what a request has several faults of is refused by the same one.
+    /// Validates a SyncStateSet change. The checks run in Apache's order, so a request with several faults gets the
+    /// same response code.
     fn judge_alter(
         &self,
         name: &str,
@@ -379,7 +382,7 @@ impl State {
 }
 
 impl Group {
-    /// What only a bug can break.
+    /// Asserts the group's invariants, which only a bug can break.
     fn check(&self) {
         let set = &self.sync_state_set;
         assert!(set.iter().all(|id| self.brokers.contains_key(id)), "a stranger in the SyncStateSet: {self:?}");

@@ -1,4 +1,4 @@
-//! Answers the HTTP port's questions about health and metrics.
+//! Supplies the controller's health and metrics to the HTTP port.
 use crate::front::Front;
 use std::sync::Arc;
 use uringmq_monitor::metrics::{Metrics, names as m};

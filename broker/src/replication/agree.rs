@@ -1,7 +1,8 @@
-//! Checks whether a slave's log can be continued from its master's. The HA protocol does not detect a mismatch: a slave with a longer log
-//! would receive heartbeats until the master's log grew past it, and then bytes other than those it is missing. Before connecting, the
-//! slave therefore queries the master's broker port for the extent of its log (GET_BROKER_RUNTIME_INFO) and for the slave's last record
-//! (VIEW_MESSAGE_BY_ID). If the logs disagree, [`super::truncate`] decides what to do.
+//! Checks whether a slave's log can be continued from its master's. The HA protocol does not detect a mismatch: a slave
+//! with a longer log would receive heartbeats until the master's log grew past it, and then bytes other than those it
+//! is missing. Before connecting, the slave therefore queries the master's broker port for the extent of its log
+//! (GET_BROKER_RUNTIME_INFO) and for the slave's last record (VIEW_MESSAGE_BY_ID). If the logs disagree,
+//! [`super::truncate`] decides what to do.
 use crate::control::registration::Master;
 use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
@@ -15,7 +16,7 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_store::{StoreError, checkpoint};
 
-/// Why a slave does not follow.
+/// Why a slave cannot replicate from its master.
 #[derive(Debug, thiserror::Error)]
 pub enum Disagreement {
     #[error("slave is ahead of master: its commit log ends at {own}, the master's at {master}")]
@@ -24,10 +25,10 @@ pub enum Disagreement {
     Behind { own: u64, master: u64 },
     #[error("commit logs have diverged: the record at {0} differs from the master's")]
     Diverged(PhyOffset),
-    /// What [`super::truncate`] made of one of the two before.
+    /// Describes how [`super::truncate`] handled a log that is ahead or has diverged.
     #[error("{0}")]
     Settled(String),
-    /// It cannot be told now.
+    /// The logs could not be compared this time.
     #[error("failed to query the master: {0}")]
     Unknown(#[from] SyncError),
     #[error("{0}")]
@@ -37,7 +38,7 @@ pub enum Disagreement {
 pub const CURE: &str =
     "stop this slave, move its store away and start it with an empty one, or with a copy of the master's";
 
-/// The master's broker, asked about its log.
+/// A connection to the master's broker port, for queries about its commit log.
 pub struct Asked<'a> {
     shard: &'a Rc<Shard>,
     master: &'a Master,
@@ -45,7 +46,7 @@ pub struct Asked<'a> {
     conn: RefCell<Rc<Conn>>,
 }
 
-/// Where a log begins and ends.
+/// The start and end offsets of a commit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     pub min: u64,
@@ -63,12 +64,13 @@ impl<'a> Asked<'a> {
         self.conn.borrow().clone()
     }
 
-    /// See [`calls::while_followed`].
+    /// Runs `work`, failing its requests once this slave no longer replicates from the master. See
+    /// [`calls::while_followed`].
     pub(super) async fn while_followed<T>(&self, work: impl Future<Output = T>) -> T {
         calls::while_followed(self.shard, self.master, &self.conns, work).await
     }
 
-    /// Code 28.
+    /// Queries the bounds of the master's commit log with `GET_BROKER_RUNTIME_INFO`.
     pub async fn bounds(&self) -> Result<Bounds, SyncError> {
         let answer = calls::call(&self.conn(), request::GET_BROKER_RUNTIME_INFO, &[]).await?;
         let unreadable = |why: String| SyncError::Body { code: request::GET_BROKER_RUNTIME_INFO, why };
@@ -81,9 +83,11 @@ impl<'a> Asked<'a> {
         Ok(Bounds { min: number("commitLogMinOffset")?, max: number("commitLogMaxOffset")? })
     }
 
-    /// Code 33: whether the master has this very record at `at`. Where no record of its begins, Apache's master may answer with any bytes,
-    /// also with more than a frame may have, which ends the connection; so an answer that ends it twice, while the master answers other
-    /// questions in between, is no record either.
+    /// Whether the master has exactly the record `ours` at log offset `at`, according to `VIEW_MESSAGE_BY_ID`.
+    ///
+    /// If no record starts there, an Apache master may respond with arbitrary bytes. They can exceed the frame limit,
+    /// which closes the connection. So if the connection closes twice while the master still serves other requests, the
+    /// record counts as absent.
     pub async fn has(&self, at: u64, ours: &[u8]) -> Result<bool, SyncError> {
         let ext = [("offset", Value::I64(at as i64))];
         for _ in 0..2 {
@@ -107,7 +111,7 @@ impl Drop for Asked<'_> {
     }
 }
 
-/// Asks the master whether a log that ends at `own` can go on there. An empty one always can.
+/// Checks that the master can continue this slave's log, which ends at offset `own`. An empty log always passes.
 pub async fn check(shard: &Rc<Shard>, master: &Master, own: u64) -> Result<(), Disagreement> {
     if own == 0 {
         return Ok(());
@@ -116,9 +120,9 @@ pub async fn check(shard: &Rc<Shard>, master: &Master, own: u64) -> Result<(), D
     let there = asked.bounds().await?;
     compare_ends(own, there)?;
     let last = last_record(shard).await?;
-    let Some(ours) = shard.stored_record(last, 0).await? else { return Ok(()) }; // nothing here to compare
+    let Some(ours) = shard.stored_record(last, 0).await? else { return Ok(()) }; // no local record to compare
     if last.0 < there.min {
-        return Ok(()); // the master has removed it meanwhile
+        return Ok(()); // the record has expired on the master
     }
     if asked.has(last.0, &ours).await? { Ok(()) } else { Err(Disagreement::Diverged(last)) }
 }
@@ -131,7 +135,8 @@ fn compare_ends(own: u64, there: Bounds) -> Result<(), Disagreement> {
     }
 }
 
-/// The last record that this shard has dispatched, or that the checkpoint of the start names.
+/// Returns the log offset of the last known record: the last that this shard dispatched or the checkpoint's, whichever
+/// is later.
 pub async fn last_record(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let root = shard.config().store_root.clone();
     let noted = checkpoint::read(&shard.io, &root).await?.logics_phy;

@@ -1,5 +1,6 @@
-//! Reads the data that a slave is missing and that is not in the tail cache. The log is read sequentially with direct I/O, and the next
-//! read is in flight while the previous one is sent. Nothing is cached or copied here. Used by [`super::master`]; does no socket I/O.
+//! Reads the data that a slave is missing and that is not in the tail cache. The log is read sequentially with direct
+//! I/O, and the next read is in flight while the previous one is sent. Nothing is cached or copied here. Used by
+//! [`super::master`]; does no socket I/O.
 use crate::replication::pace::Precedence;
 use crate::shard::Shard;
 use crate::{Io, LogReader};
@@ -12,7 +13,7 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
-/// One read: a write of the log may have to wait for it.
+/// The size of one read. It is limited because a commit log write may have to wait behind the read.
 const READ_BYTES: usize = 512 * 1024;
 
 pub(super) struct Backlog {
@@ -22,7 +23,7 @@ pub(super) struct Backlog {
     gave_way: bool,
 }
 
-/// Runs to its end also when it is dropped.
+/// A read in flight. Its task is detached, so dropping this does not cancel it.
 struct Read {
     from: PhyOffset,
     task: JoinHandle<Result<Stretch<Io>, StoreError>>,
@@ -38,7 +39,8 @@ impl Backlog {
         }
     }
 
-    /// The next bytes from `at` on, within one segment and below `written`. Errors: those of [`LogReader::read_stretch`].
+    /// Reads the next bytes from log offset `at`, within one segment and below `written`. Fails as
+    /// [`LogReader::read_stretch`] does.
     pub(super) async fn read(
         &mut self,
         shard: &Shard,
@@ -50,7 +52,7 @@ impl Backlog {
         let read = self.ahead.take().filter(|read| read.from == at).unwrap_or_else(|| self.start(at, written));
         let stretch = read.task.await.expect("nobody cancels it")?;
         let next = PhyOffset(at.0 + stretch.bytes().len() as u64);
-        // The log's newest bytes may be in the tail cache by the time they are wanted.
+        // Do not read ahead near the end of the log: the tail cache may have those bytes when they are needed.
         if next.0 + READ_BYTES as u64 <= written.0 {
             match self.gives_way(shard, at, written) {
                 true => {
@@ -65,7 +67,7 @@ impl Backlog {
         Ok(stretch)
     }
 
-    /// Lets go of what was read ahead, and so of its buffer, which is of the same memory as the writer's.
+    /// Discards the read-ahead to free its buffer, which comes from the same memory as the writer's buffers.
     pub(super) fn forget(&mut self) {
         self.ahead = None;
     }
@@ -75,7 +77,8 @@ impl Backlog {
         Read { from, task: glommio::spawn_local(async move { reader.read_stretch(from, to).await }).detach() }
     }
 
-    /// `haProducersFirst`; but not when the producers wait for these very bytes.
+    /// Whether to pause reading in favour of producers (`haProducersFirst`). Never pauses while sends wait for these
+    /// bytes to be replicated.
     fn gives_way(&mut self, shard: &Shard, at: PhyOffset, written: PhyOffset) -> bool {
         let (marks, config) = (&shard.marks, shard.config.borrow());
         let awaited = config.awaits_slaves(marks.in_sync()) && marks.replicated.load(Ordering::Acquire) <= at.0;

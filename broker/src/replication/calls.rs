@@ -25,9 +25,9 @@ use uringmq_store::StoreError;
 
 /// The time allowed for one response. It is long, because giving up on a slow peer only adds to its work.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a waiting request checks that its master is still followed.
+/// How often a pending request checks that this slave still replicates from the same master.
 const WATCH: Duration = Duration::from_millis(100);
-/// About what a consumer offset takes in a response.
+/// The approximate size of one consumer offset in a response.
 const OFFSET_BYTES: usize = 100;
 
 /// Why a request to the master, or to a slave, failed.
@@ -52,7 +52,7 @@ impl SyncError {
     }
 }
 
-/// Why a slave failed to store something of its master's.
+/// Why a slave failed to copy metadata or messages from its master.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CopyError {
     #[error("{0}")]
@@ -137,7 +137,7 @@ pub(super) fn decompressed_body(code: i32, response: OwnedCommand) -> Result<Vec
     }
 }
 
-/// All consumer offsets, and the response without its body.
+/// Fetches all consumer offsets. Also returns the response without its body, for its header fields.
 pub(super) async fn offsets(conn: &Conn, timeout: Duration) -> Result<(ConsumerOffsetTable, OwnedCommand), SyncError> {
     let code = request::GET_ALL_CONSUMER_OFFSET;
     let mut header = call_within(conn, code, &[(COMPRESSED, true.into())], timeout).await?;
@@ -153,7 +153,7 @@ pub(super) fn offset_field(answer: &OwnedCommand, code: i32, field: &str) -> Res
     value.ok_or_else(|| SyncError::Body { code, why: format!("{field} is missing or no offset") })
 }
 
-/// The waiting timers by topic, or `None` if the broker has no timers.
+/// Fetches the number of pending timer messages per topic. `None` if the broker refuses, as it does without timers.
 pub(super) async fn timer_counts(conn: &Conn) -> Result<Option<TimerMetrics>, SyncError> {
     match ask(conn, request::GET_TIMER_METRICS, &[]).await {
         Err(SyncError::Refused { .. }) => Ok(None),

@@ -1,5 +1,5 @@
-//! Gives a slave the messages of compaction topics that are older than its log. It pulls them from its master as a consumer would, once for
-//! each queue. All later messages come with the log.
+//! Gives a slave the messages of compaction topics that are older than its log. It pulls them from its master as a
+//! consumer would, once for each queue. All later messages come with the log.
 use crate::Io;
 use crate::base::error::stopping;
 use crate::control::registration::Master;
@@ -21,7 +21,8 @@ use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_remoting::connection::Conn;
 use uringmq_store::derived::compaction::Draft;
 
-/// On shard 0: fills the queues that are not in `complete`, and adds them to it. One that fails holds up no other.
+/// Copies the compacted messages of each queue not yet in `complete`, and adds the queue to that set. A failed queue
+/// does not stop the others. Runs on shard 0.
 pub(super) async fn copy(
     shard: &Rc<Shard>,
     master: &Master,
@@ -44,7 +45,7 @@ pub(super) async fn copy(
     outcome
 }
 
-/// Of all compaction topics. The offsets in a pull of a static topic are not those of its queues, so these are left out.
+/// Lists the queues of all compaction topics. Static topics are left out, because their pulls use logical offsets.
 async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
     let (mut keys, ids) = (Vec::new(), shard.topics.borrow().by_id.len());
     for id in (0..ids as u32).map(TopicId) {
@@ -59,7 +60,8 @@ async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
     keys
 }
 
-/// On the queue's owner. Its end is known by now, also if the log has none of its messages.
+/// Pulls the compacted messages that one queue lacks from the master. Runs on the queue's owner shard. The queue's end
+/// offset is already known, even if the log has none of its messages.
 async fn fill(shard: &Rc<Shard>, master: &Master, key: QueueKey, topic: &str) -> Result<(), CopyError> {
     let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
     let kept = shard.queues.kept_of(&queue);
@@ -78,7 +80,7 @@ async fn fill(shard: &Rc<Shard>, master: &Master, key: QueueKey, topic: &str) ->
     Ok(())
 }
 
-/// A queue at the master.
+/// The master's queue that messages are pulled from.
 struct Source<'a> {
     conn: Rc<Conn>,
     topic: &'a str,
@@ -86,7 +88,8 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Until the gap is closed or the draft is full. Returns the offset that it got to.
+    /// Pulls the queue offsets in `gap` into `draft`, until all are copied or the draft is full. Returns the next
+    /// offset to pull.
     async fn pull_into(&self, draft: &mut Draft<Io>, gap: &Range<u64>) -> Result<u64, CopyError> {
         let code = request::PULL_MESSAGE;
         let mut at = gap.start;

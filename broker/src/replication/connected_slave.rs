@@ -9,16 +9,16 @@ use uringmq_base::wake::Event;
 /// One connection from a slave.
 pub struct Slave {
     pub link: Link,
-    /// Its first report: what it had before this connection.
+    /// The first log offset that the slave reported: where its log ended when it connected.
     pub brought: Cell<u64>,
-    /// Its newest report.
+    /// The latest log offset that the slave reported.
     pub acked: Cell<u64>,
-    /// The log offset of the next byte to send; known once it has reported.
+    /// The log offset of the next byte to send; `None` until the slave's first report.
     pub next: Cell<Option<u64>>,
-    /// Set when there is more to send, or its first report arrives.
+    /// Wakes the sending task when the log grows or the slave's first report arrives.
     pub bell: Event,
     pub sent: Rate,
-    /// Controller mode: its broker id, known after the handshake. A learner never joins the SyncStateSet.
+    /// Controller mode: the slave's broker id, known after the handshake.
     pub replica: Cell<Option<i64>>,
     pub learner: Cell<bool>,
     pub(super) from_last_file: Cell<bool>,

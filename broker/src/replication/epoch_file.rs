@@ -1,5 +1,6 @@
-//! `epochFileCheckpoint` in the store root, which records which master wrote each part of the log. It is read and reconciled with the log
-//! at startup, which is also when a new master begins its epoch. A slave adds the epochs that its master reports.
+//! `epochFileCheckpoint` in the store root, which records which master wrote each part of the log. It is read and
+//! reconciled with the log at startup, which is also when a new master begins its epoch. A slave adds the epochs that
+//! its master reports.
 use crate::Io;
 use crate::replication::controller::Role;
 use std::fs;
@@ -27,10 +28,11 @@ pub fn path(root: &Path) -> PathBuf {
     root.join("epochFileCheckpoint")
 }
 
-/// What the file says, or where it is unreadable or empty its backup (Apache's brokers leave one). No entries without both. Blocking.
+/// Reads the epoch file with blocking I/O. If it is unreadable or empty, uses the backup that Apache's brokers leave.
+/// Returns no entries if neither exists.
 ///
 /// # Errors
-/// Neither is of use though one is there.
+/// Fails if the file is unreadable or malformed and has no usable backup.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
     let path = path(root);
@@ -58,18 +60,19 @@ pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
     }
 }
 
-/// Durable when it returns.
+/// Replaces the epoch file durably.
 ///
 /// # Errors
-/// Those of the disk.
+/// Fails if the file cannot be written or synced.
 pub async fn save(io: &Io, root: &Path, epochs: &Epochs) -> Result<(), StoreError> {
     json_table::save_alone(io, &path(root), epochs.to_text().as_bytes()).await
 }
 
-/// The list for a log that ends at `end`, in `role`: a master in a new epoch begins it there.
+/// Reconciles the epochs with a log that ends at offset `end`. A master begins its new epoch there; a slave drops the
+/// epochs for which it has no data.
 ///
 /// # Errors
-/// `Old`.
+/// Returns `Old` if the master's epoch is lower than the log's last epoch.
 pub fn in_role(mut epochs: Epochs, end: u64, role: &Role) -> Result<Epochs, EpochFileError> {
     let own = epochs.last().map_or(0, |last| last.epoch);
     if let Role::Master { epoch: given } = role {

@@ -1,6 +1,6 @@
 //! Before a slave copies its master's consumer offsets, it commits there what was committed here. This covers what
-//! [`super::pre_online`] cannot: clients that keep an old route after the master's start, a master that was only cut off or could not reach
-//! this slave, and an Apache master. Runs on shard 0.
+//! [`super::pre_online`] cannot: clients that keep an old route after the master's start, a master that was only cut
+//! off or could not reach this slave, and an Apache master. Runs on shard 0.
 use super::calls::{self, SyncError};
 use crate::base::aside::aside;
 use crate::base::pace::{OFFSET_ROWS, pace};
@@ -14,15 +14,17 @@ use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::codes::{request, response};
 use uringmq_remoting::connection::Conn;
 
-/// The field by which a UringMQ master says, with its offsets, that it has reset some lately.
+/// The field in a `GET_ALL_CONSUMER_OFFSET` response by which a UringMQ master reports that it has recently reset
+/// offsets.
 pub(crate) const HAS_RESETS: &str = "hasResets";
-/// Commits in flight.
+/// The most offset commits in flight at once.
 const AT_ONCE: usize = 32;
 
-/// Commits that are dealt with, each with the offset that the master has now.
+/// Offset commits that need no more forwarding, each with the master's current offset.
 pub(super) type Settled = Vec<(Commit, i64)>;
 
-/// Returns the commits that the master has taken, to be [`settle`]d once `table` is copied. The others yield to `table`.
+/// Forwards the offsets committed at this slave to the master, whose offsets are in `table`. Returns the accepted
+/// commits, to be [`settle`]d once `table` is copied. `table` overrides all other commits.
 pub(super) async fn commit_at_master(
     shard: &Rc<Shard>,
     conn: &Conn,
@@ -33,7 +35,7 @@ pub(super) async fn commit_at_master(
     for (index, commit) in slave_commits::gather(shard).await.into_iter().enumerate() {
         pace(index, OFFSET_ROWS).await;
         let at_master = offset_in(table, &commit).unwrap_or(-1);
-        // A request would name a static topic's logical queue, and these are physical ones.
+        // Skip static topics: the request would address a logical queue, but these offsets belong to physical queues.
         let may_send = !shard.config.borrow().skip_pre_online && !shard.mappings.borrow().contains_key(&*commit.topic);
         let list = if may_send && commit.replaces(at_master, has_resets) { &mut newer } else { &mut older };
         list.push((commit, at_master));
@@ -59,7 +61,8 @@ fn offset_in(table: &ConsumerOffsetTable, commit: &Commit) -> Option<i64> {
     plain.or_else(|| table.lmq_offset_table.get(&name)).copied()
 }
 
-/// Whether the master took it. It refuses, for example, a group or a topic that it does not have.
+/// Sends one offset commit, and returns whether the master accepted it. The master refuses, for example, an unknown
+/// group or topic.
 async fn send(conn: &Conn, commit: &Commit) -> Result<bool, SyncError> {
     let ext = [
         ("consumerGroup", (&*commit.group).into()),

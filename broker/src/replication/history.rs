@@ -1,5 +1,5 @@
-//! Gives a slave what its master has from before the start of the slave's log: the ends of idle queues, and compacted
-//! messages. Runs on shard 0, from the first copy of the tables on.
+//! Copies data that predates a slave's log from its master: the end offsets of idle queues, and compacted messages.
+//! Runs on shard 0, after the first metadata sync.
 use crate::control::registration::Master;
 use crate::replication::agree::Asked;
 use crate::replication::calls::{self, CopyError};
@@ -20,7 +20,7 @@ struct Copied {
     has_warned_of_short_log: bool,
 }
 
-/// Until shutdown begins.
+/// Copies any missing older data once per `PERIOD`, until shutdown begins.
 pub(super) async fn follow(shard: Rc<Shard>) {
     let (mut copied, mut failing) = (Copied::default(), false);
     while !shard.doors.is_closed() {

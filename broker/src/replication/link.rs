@@ -13,7 +13,7 @@ use uringmq_security::tls::{Purpose, Session};
 
 pub struct Link {
     pub peer: SocketAddr,
-    /// Borrowed within a poll only.
+    /// Borrowed only within a single poll, so that the reading and writing futures can share it.
     stream: RefCell<TcpStream>,
     tls: Option<RefCell<Session>>,
 }
@@ -29,13 +29,13 @@ impl Link {
         Link::new(TcpStream::connect_timeout(peer, timeout).await?)
     }
 
-    /// On a slave, with `haTlsEnable`: the handshake with its master.
+    /// Performs a slave's TLS handshake with its master, if `haTlsEnable` is set.
     pub(super) async fn secure_as_slave(self, transport: &Transport) -> io::Result<Self> {
         let session = transport.client_session(Purpose::Replication, self.peer.ip())?;
         self.secure(session).await
     }
 
-    /// On a master, with `haTlsEnable`: the handshake with a slave.
+    /// Performs a master's TLS handshake with a slave, if `haTlsEnable` is set.
     pub(super) async fn secure_as_master(self, transport: &Transport) -> io::Result<Self> {
         let session = transport.server_tls(Purpose::Replication).map(|config| Session::server(config, Vec::new()));
         self.secure(session.transpose()?).await
@@ -50,7 +50,7 @@ impl Link {
         Ok(self)
     }
 
-    /// Some bytes; `UnexpectedEof` when the peer closed.
+    /// Reads at least one byte. Fails with `UnexpectedEof` if the peer has closed the connection.
     pub async fn read(&self, buf: &mut [u8]) -> io::Result<usize> {
         let read = poll_fn(|cx| match (&self.tls, &mut *self.stream.borrow_mut()) {
             (Some(tls), stream) => tls.borrow_mut().poll_read(cx, stream, buf),

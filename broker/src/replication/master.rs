@@ -1,10 +1,10 @@
-//! The master's side of replication. Each connecting slave reports where its log ends and is sent the log from there: from the tail cache
-//! while it is in sync, and by direct reads ([`super::backlog`]) while it lags. A slave uses at most three buffers, however far behind it
-//! is.
+//! The master's side of replication. Each connecting slave reports where its log ends and is sent the log from there:
+//! from the tail cache while it is in sync, and by direct reads ([`super::backlog`]) while it lags. A slave uses at
+//! most three buffers, however far behind it is.
 //!
-//! Edge cases follow Apache's broker: an empty slave starts at the last
-//! segment, and a slave that is silent for `haHousekeepingInterval` is disconnected. A slave that reports an offset it cannot have reached
-//! is also disconnected, and so is one that needs deleted data.
+//! Edge cases follow Apache's broker: an empty slave starts at the last segment, and a slave that is silent for
+//! `haHousekeepingInterval` is disconnected. A slave that reports an offset it cannot have reached is also
+//! disconnected, and so is one that needs deleted data.
 pub use crate::replication::connected_slave::{Rate, Slave};
 
 use crate::replication::backlog::Backlog;
@@ -34,13 +34,13 @@ use uringmq_remoting::turn::yield_to_io;
 use uringmq_security::transport::NodeError;
 use uringmq_store::StoreError;
 
-/// Gathered from the tail cache for one write to the socket.
+/// The target size of one socket write from the tail cache.
 const OUT_BYTES: usize = 256 * 1024;
-/// Without a hint the log is looked at again so often.
+/// How often to check the log for new data when no notification arrives.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// Reports read at a time; the newest of them counts.
+/// The size of the read buffer for a slave's offset reports. Only the latest report in each read is used.
 const REPORTS_BYTES: usize = 4096;
-/// Slaves beyond this are turned away: nobody runs so many, and each has its buffers.
+/// The most slaves connected at once. Far above real deployments, this bounds the memory for their buffers.
 const SLAVES_MAX: usize = 64;
 /// Limits on the TLS handshakes that are in progress.
 const HANDSHAKES_MAX: usize = 1024;
@@ -59,14 +59,14 @@ enum AdmitError {
     TooManySlaves,
 }
 
-/// Takes slaves in until the shard's doors close.
+/// Accepts slaves on the HA port until shutdown begins.
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     let mut accepting = Accepting::new(bound, shard.doors.clone());
     let (refusals, greeting) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
     while let Some(stream) = accepting.next().await {
         let link = match Link::new(stream.bind_to_executor()) {
             Ok(link) => link,
-            Err(_) => continue, // gone already
+            Err(_) => continue, // the peer has already disconnected
         };
         let (shard, refusals, greeting, peer) = (shard.clone(), refusals.clone(), Rc::clone(&greeting), link.peer);
         glommio::spawn_local(async move {
@@ -82,7 +82,8 @@ pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     }
 }
 
-/// `greeting` has the address of each connection that is in its TLS handshake. One host cannot take all places.
+/// Checks a new connection's address and the connection limits, and performs the TLS handshake. `greeting` has the peer
+/// address of each handshake in progress, so that one host cannot take all slots.
 async fn admit(shard: &Shard, link: Link, greeting: &RefCell<Vec<IpAddr>>) -> Result<Link, AdmitError> {
     let (transport, host) = (shard.config().transport.clone(), link.peer.ip());
     transport.check_address(host)?;
@@ -127,7 +128,7 @@ async fn run(shard: Rc<Shard>, link: Link) {
     }
 }
 
-/// Why a slave is let go.
+/// Why a slave's connection ended.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
     #[error("{0}")]
@@ -140,7 +141,8 @@ enum Ended {
     Tls,
     #[error("slave timed out: it reported nothing for {0:?} (haHousekeepingInterval)")]
     Silent(Duration),
-    /// Apache's master takes its word: it would count as a copy of what comes, and be sent what its log does not go on with (H01).
+    /// The slave reported an offset that it cannot have reached. Apache's master trusts such a report. Later sends
+    /// would then count as replicated, and the slave would get data that does not continue its log.
     #[error(
         "slave reported offset {reported}, but the master's log, or the part sent to it, ends at {sent}: the commit logs have \
      diverged"
@@ -152,7 +154,7 @@ enum Ended {
     Store(#[from] StoreError),
 }
 
-/// Reads its reports, until they stop.
+/// Reads the slave's handshake and offset reports until the connection fails or times out.
 async fn hear(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     let patience = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = [0; REPORTS_BYTES];
@@ -163,7 +165,7 @@ async fn hear(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
             Err(Ended::Silent(patience))
         };
         kept += future::or(async { Ok(slave.link.read(&mut buffer[kept..]).await?) }, silent).await?;
-        // No offset and no handshake of a slave begins like a TLS record.
+        // Detect a slave that uses TLS: no offset report or HA handshake starts with a TLS record header.
         if slave.next.get().is_none() && buffer[..kept].starts_with(&[0x16, 3]) {
             return Err(Ended::Tls);
         }
@@ -210,10 +212,11 @@ async fn hear(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     }
 }
 
-/// Controller mode: answers the handshakes that `bytes` begin with; a slave repeats its own after 5 s. How many bytes they were.
+/// Controller mode: responds to the handshakes at the start of `bytes`, and returns the number of bytes consumed. There
+/// may be several, because a slave repeats its handshake after 5 s.
 async fn greet(shard: &Rc<Shard>, switch: &Switch, slave: &Slave, bytes: &[u8]) -> Result<usize, Ended> {
     let mut taken = 0;
-    // A report, which begins with 2, is for who comes next.
+    // A handshake starts with the integer 1. An offset report starts with 2, and is left for the caller.
     while bytes[taken..].len() >= 4 && (slave.replica.get().is_none() || bytes[taken..].starts_with(&[0, 0, 0, 1])) {
         let Some(handshake) = Handshake::decode(&bytes[taken..])? else { break };
         taken += ha_switch::HANDSHAKE_BYTES;
@@ -230,12 +233,13 @@ async fn greet(shard: &Rc<Shard>, switch: &Switch, slave: &Slave, bytes: &[u8]) 
     Ok(taken)
 }
 
-/// Where a slave that asked for `asked` begins: an empty one at the last segment.
+/// Returns the log offset to start sending from, given the slave's report `asked`. An empty slave starts at the last
+/// segment.
 fn start_of(asked: u64, written: u64, segment_bytes: u64) -> u64 {
     if asked > 0 { asked } else { written - written % segment_bytes }
 }
 
-/// Sends the log from where it asked, and heartbeats when there is nothing.
+/// Streams the log to the slave from its start offset, and sends heartbeats while there is no new data.
 async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     let config = shard.config();
     let heartbeat = Duration::from_millis(config.ha_heartbeat_ms);
@@ -279,12 +283,13 @@ async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
         if let Some(pause) = limit.and_then(|bytes_per_s| pace.after(out.len(), bytes_per_s, last)) {
             sleep(pause).await;
         } else if next < written {
-            yield_to_io().await; // a socket that takes everything must not keep the core
+            yield_to_io().await; // a socket that never blocks must not starve other tasks
         }
     }
 }
 
-/// Fills `out` with frames from `at` on, up to what is written or a good write's worth; gives the offset behind them.
+/// Fills `out` with frames from log offset `at`, up to `written` or the size of one socket write. Returns the next
+/// offset to send.
 async fn gather(
     shard: &Rc<Shard>,
     backlog: &mut Backlog,
@@ -307,12 +312,13 @@ async fn gather(
     };
     match backlog.read(shard, PhyOffset(at), on_disk).await {
         Ok(stretch) => Ok(frames.of_bytes(stretch.bytes(), at, out)),
-        Err(StoreError::OutOfRange(_)) => Ok(at), // retention took it away just now
+        Err(StoreError::OutOfRange(_)) => Ok(at), // retention has just deleted the segment
         Err(e) => Err(e),
     }
 }
 
-/// Up to where the SyncStateSet has the log.
+/// Returns the confirm offset for slaves: the replicated offset with `allAckInSyncStateSet`, otherwise the end of the
+/// log.
 fn confirm_of(shard: &Shard) -> u64 {
     let written = shard.marks.written.load(Ordering::Acquire);
     match shard.config.borrow().all_in_sync() {
@@ -328,7 +334,7 @@ fn heads(shard: &Shard) -> Heads {
     }
 }
 
-/// What stands before each body.
+/// The frame header format: that of the default HA protocol, or of controller mode.
 enum Heads {
     Plain,
     Switch { epochs: Epochs, confirm: u64 },
@@ -342,7 +348,7 @@ impl Heads {
         }
     }
 
-    /// Where a body that begins at `at` has to end, be it because another epoch begins.
+    /// Returns the log offset that a body starting at `at` must not cross: the start of the next epoch, if any.
     fn end(&self, at: u64) -> u64 {
         match self {
             Heads::Plain => u64::MAX,
@@ -350,7 +356,7 @@ impl Heads {
         }
     }
 
-    /// Writes a head over the first bytes of `out`.
+    /// Overwrites the start of `out` with a frame header.
     fn write(&self, out: &mut [u8], at: u64, body_bytes: usize) {
         match self {
             Heads::Plain => out[..HEAD_BYTES].copy_from_slice(&TransferHead { at, body_bytes }.encode()),
@@ -369,7 +375,7 @@ impl Heads {
     }
 }
 
-/// How the log is cut into frames.
+/// Splits the log into HA frames.
 struct Frames {
     segment_bytes: u64,
     body_max: usize,
@@ -378,7 +384,7 @@ struct Frames {
 }
 
 impl Frames {
-    /// Frames of what the tail cache holds from `at` on without a gap.
+    /// Appends frames for the contiguous bytes in the tail cache from log offset `at`. Returns the next offset to send.
     fn of_tail(&self, tail: &TailCache, mut at: u64, out: &mut Vec<u8>) -> u64 {
         while out.len() < OUT_BYTES {
             let start = out.len();
@@ -401,7 +407,8 @@ impl Frames {
         at
     }
 
-    /// Frames of bytes that stand at `at`, within one segment.
+    /// Appends frames for `bytes`, which start at log offset `at` and lie within one segment. Returns the next offset
+    /// to send.
     fn of_bytes(&self, mut bytes: &[u8], mut at: u64, out: &mut Vec<u8>) -> u64 {
         while !bytes.is_empty() {
             let room = usize::try_from(self.heads.end(at) - at).unwrap_or(usize::MAX);
@@ -420,7 +427,7 @@ mod tests {
     use crate::shard::committed::Span;
     use std::sync::Arc;
 
-    /// The frames of `out`, put together again; each within the limits.
+    /// Concatenates the bodies of the frames in `out`, asserting that each respects the size and segment limits.
     fn joined(mut out: &[u8], frames: &Frames, mut at: u64) -> Vec<u8> {
         let mut log = Vec::new();
         while !out.is_empty() {

@@ -1,6 +1,7 @@
-//! Both sides of Apache's default HA protocol and, in controller mode, its auto-switch HA protocol: a master sends its log to the slaves
-//! that connect, and a slave replicates from its master. Runs on one shard, which is not the writer's if another is available. On a master,
-//! replication is one more reader of the log and one more condition for acknowledging a send. On a slave, it is the writer's only input.
+//! Both sides of Apache's default HA protocol and, in controller mode, its auto-switch HA protocol: a master sends its
+//! log to the slaves that connect, and a slave replicates from its master. Runs on one shard, which is not the writer's
+//! if another is available. On a master, replication is one more reader of the log and one more condition for
+//! acknowledging a send. On a slave, it is the writer's only input.
 pub mod acting;
 pub mod agree;
 mod backlog;
@@ -42,23 +43,24 @@ use std::sync::atomic::Ordering;
 use sync_set::Switch;
 use uringmq_proto::body::stats::{HaClientRuntimeInfo, HaConnectionInfo, HaRuntimeInfo};
 
-/// The shard for the role: neither the writer's nor control's where there are three, the other one of two.
+/// Chooses the replication shard. Avoids the writer's shard if there are at least two, and also shard 0 if there are at
+/// least three.
 pub fn shard_of(shards: u16, writer: ShardId) -> ShardId {
     let others = (0..shards).rev().filter(|shard| *shard != writer);
     others.clone().find(|shard| *shard != 0).or(others.clone().next()).unwrap_or(writer)
 }
 
-/// State of the role, on its shard.
+/// The replication state, kept on the replication shard.
 #[derive(Default)]
 pub struct Replication {
-    /// A master's: who is connected, in the order of coming.
+    /// On a master: the connected slaves, in connection order.
     pub slaves: RefCell<Vec<Rc<Slave>>>,
-    /// A slave's.
+    /// On a slave: the status of its connection to the master.
     pub following: Following,
     pub truncation: truncate::Truncation,
-    /// Controller mode.
+    /// The epochs and the SyncStateSet. `None` outside controller mode.
     pub switch: Option<Switch>,
-    /// A slave whose log is to be cut starts over.
+    /// Restarts the broker when a slave's log must be truncated or moved aside.
     pub stop: StopHandle,
 }
 
@@ -71,12 +73,13 @@ impl Replication {
         Replication { stop, switch, ..Replication::default() }
     }
 
-    /// There is more of the log.
+    /// Wakes each slave's sending task after the log has grown.
     pub fn ring(&self) {
         self.slaves.borrow().iter().for_each(|slave| slave.bell.set());
     }
 
-    /// A slave reported, came or went: brings the replicated mark up to date, and rings the writer when it moved.
+    /// Recomputes the replicated watermark after a slave's report or a SyncStateSet change, and notifies the writer if
+    /// it moved.
     fn settle(&self, shard: &Shard) {
         let config = shard.config.borrow();
         self.count_in_step(shard);
@@ -104,7 +107,8 @@ impl Replication {
         }
     }
 
-    /// Where no controller says it. Also on a timer, since a stalled slave reports nothing while it falls behind.
+    /// Updates the number of in-sync replicas, outside controller mode. Also runs on a timer, because a stalled slave
+    /// reports nothing while it falls behind.
     pub(crate) fn count_in_step(&self, shard: &Shard) {
         if self.switch.is_none() {
             let least =
@@ -129,7 +133,7 @@ impl Replication {
         {
             switch.note_gone(id);
             switch.renew_lease(shard);
-            // A learner closes its connection to come back as a candidate.
+            // A learner disconnects on purpose, to reconnect as a candidate for the SyncStateSet.
             if !slave.learner.get() && shard.config.borrow().shrink_on_disconnect {
                 switch.departed.set();
             }
@@ -140,7 +144,7 @@ impl Replication {
 }
 
 impl Replication {
-    /// As code 907 answers it.
+    /// Builds the response body for `GET_BROKER_HA_STATUS`.
     pub fn status(&self, shard: &Shard) -> HaRuntimeInfo {
         let end = shard.marks.written.load(Ordering::Acquire) as i64;
         if shard.follows() {
@@ -178,16 +182,18 @@ impl Replication {
     }
 }
 
-/// What one connection says of its slave.
+/// One connection's replication progress: the slave's broker id, its first reported offset and its confirmed offset.
 struct Witness {
     replica: Option<i64>,
     brought: u64,
     confirmed: u64,
 }
 
-/// What the slaves have confirmed, by their connections in the order of coming. A slave that connects anew may leave an old connection
-/// open here, which must not count beside the new one. Without a controller slaves have no names: there a connection counts once it has
-/// confirmed more than any later one brought along, which a forsaken one never does.
+/// Returns one confirmed offset per slave, given the connections from oldest to newest. A slave that reconnects may
+/// leave a stale connection open, which must not count as another copy.
+///
+/// Without a controller, slaves have no ids. A connection then counts only once it has confirmed more than every later
+/// connection first reported, which a stale connection never does.
 fn once_each(all: &[Witness]) -> SmallVec<[u64; 8]> {
     let replaces = |later: &Witness, old: &Witness| match old.replica {
         Some(_) => later.replica == old.replica,
@@ -197,7 +203,7 @@ fn once_each(all: &[Witness]) -> SmallVec<[u64; 8]> {
     all.iter().enumerate().filter(counts).map(|(_, witness)| witness.confirmed).collect()
 }
 
-/// How far `replicas - 1` slaves are, by what each has confirmed; the master's own copy is the other one.
+/// Returns the highest offset that `replicas - 1` slaves have confirmed. The master is the remaining replica.
 fn replicated_mark(mut confirmed: SmallVec<[u64; 8]>, replicas: u32) -> u64 {
     confirmed.sort_unstable_by(|a, b| b.cmp(a));
     (replicas as usize).checked_sub(2).and_then(|index| confirmed.get(index).copied()).unwrap_or(0)

@@ -13,11 +13,12 @@ use tracing::{info, warn};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::{StoreError, deleted_topics};
 
-/// Names in a log line.
+/// The most topic and group names listed in one warning.
 const EXAMPLES_MAX: usize = 10;
 const POLL: Duration = Duration::from_millis(2);
 
-/// `begins` gives the log offset of a topic's current generation. Returns the topic of each emptied queue.
+/// Empties the queues whose messages all predate their topic's current generation. `begins` gives the log offset where
+/// that generation starts. Returns the topic of each emptied queue.
 pub(super) async fn empty_queues(
     shard: &Rc<Shard>,
     begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
@@ -49,7 +50,8 @@ async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Res
     for (index, queue) in owner.queues.all().into_iter().enumerate() {
         pace(index, OFFSET_ROWS).await;
         let (begins, end) = (PhyOffset(begins(&queue.topic.name)), queue.cq.max());
-        // Otherwise expired messages may be of the current generation, or old ones are still to come.
+        // The generation must start within the retained, dispatched log. Otherwise expired messages may belong to the
+        // current generation, or old messages may still arrive.
         let is_in_log = || owner.marks.min() < begins && begins <= owner.dispatch.at();
         if end.0 == 0 || !is_in_log() {
             continue;
@@ -66,7 +68,7 @@ async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Res
     Ok(topics)
 }
 
-/// Waits until every shard has dispatched what is readable now, also one that reads the log again.
+/// Waits until every shard has dispatched the currently readable log, including shards that are rebuilding queues.
 pub(super) async fn await_dispatch(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let end = shard.marks.readable();
     while shard.run_on_all(move |each| async move { each.dispatch.at() < end }).await.contains(&true) {

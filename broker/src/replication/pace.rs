@@ -1,19 +1,20 @@
-//! Limits how fast a master sends to a slave: applies the configured rate limit, and gives producers priority over a lagging slave. Used by
-//! [`super::master`] and [`super::backlog`]; does no socket or disk I/O.
+//! Limits how fast a master sends to a slave: applies the configured rate limit, and gives producers priority over a
+//! lagging slave. Used by [`super::master`] and [`super::backlog`]; does no socket or disk I/O.
 use std::time::{Duration, Instant};
 
-/// Flow control: spreads what is sent evenly, where Apache's sends a second's worth at once and then rests.
+/// Rate limiter for one slave. It spreads the bytes evenly, whereas Apache's broker sends a second's quota at once and
+/// then sleeps.
 pub(super) struct Pace {
-    /// When all that was sent has had its time.
+    /// The earliest time at which the rate limit allows the next write.
     pub(super) due: Instant,
 }
 
 impl Pace {
-    /// Unused time counts back to here, and time owed up to here: a limit that is raised takes effect soon.
+    /// Caps the credit from idle time. `OWED_MAX` caps the pause, so that a raised limit takes effect soon.
     const SAVED_MAX: Duration = Duration::from_millis(5);
     const OWED_MAX: Duration = Duration::from_secs(1);
 
-    /// How long to rest after `bytes` were sent.
+    /// Accounts for `bytes` just sent, and returns how long to pause, if at all.
     pub(super) fn after(&mut self, bytes: usize, bytes_per_s: u64, now: Instant) -> Option<Duration> {
         let takes = Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s);
         self.due = (self.due.max(now - Self::SAVED_MAX) + takes).min(now + Self::OWED_MAX);
@@ -21,31 +22,33 @@ impl Pace {
     }
 }
 
-/// Whether reads for a slave give way to the log's writes: while the log grows, and as long as the slave gains on it all the same.
+/// Decides whether disk reads for a lagging slave yield to commit log writes. They do while the log grows, provided
+/// that the slave still catches up.
 pub(super) struct Precedence {
     written: u64,
-    /// Up to then the log counts as growing.
+    /// The log counts as growing until this time.
     grows_until: Instant,
-    /// Bytes that the slave gets without a rest.
+    /// The bytes that the slave may still be sent without a pause.
     owed: u64,
 }
 
 impl Precedence {
     const GROWS_FOR: Duration = Duration::from_millis(100);
-    /// A slave is sent at least so many times what the log grows by, if it takes them.
+    /// A slave that reads fast enough is sent at least this multiple of the log's growth.
     const GAIN: u64 = 2;
-    /// What a burst of sends leaves to be made up for.
+    /// Caps the bytes sent without a pause after a burst of log growth.
     const OWED_BYTES_MAX: u64 = 16 << 20;
-    /// Such reads have the disk for a fifth of the time; docs/performance.md has the measured effect.
+    /// The pause as a multiple of the read's duration, which gives reads the disk for a fifth of the time.
+    /// `docs/performance.md` has the measured effect.
     const REST_TIMES: u32 = 4;
     const REST_MAX: Duration = Duration::from_millis(20);
 
-    /// For a log that ends at `written`.
+    /// `written` is the current end offset of the log.
     pub(super) fn new(written: u64, now: Instant) -> Self {
         Precedence { written, grows_until: now, owed: 0 }
     }
 
-    /// Notes where the log ends now; true when the next `bytes` give way.
+    /// Records the log's end offset `written`, and returns whether to pause before reading the next `bytes`.
     pub(super) fn gives_way(&mut self, bytes: usize, written: u64, now: Instant) -> bool {
         if written > self.written {
             self.owed = (self.owed + (written - self.written) * Self::GAIN).min(Self::OWED_BYTES_MAX);
@@ -55,7 +58,7 @@ impl Precedence {
         self.owed == 0 && now < self.grows_until
     }
 
-    /// How long the disk is left alone after a read that gave way and `took` so long.
+    /// Returns how long to pause after a throttled read that lasted `took`.
     pub(super) fn rest(took: Duration) -> Duration {
         (took * Self::REST_TIMES).min(Self::REST_MAX)
     }

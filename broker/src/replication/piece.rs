@@ -1,5 +1,6 @@
-//! Splits the log bytes that a slave receives into pieces of whole records. Each record is read once, on arrival, while it is still in the
-//! CPU cache; that pass validates it and produces its entries. Used by [`super::slave`]; does no socket or disk I/O.
+//! Splits the log bytes that a slave receives into pieces of whole records. Each record is read once, on arrival, while
+//! it is still in the CPU cache; that pass validates it and produces its entries. Used by [`super::slave`]; does no
+//! socket or disk I/O.
 use crate::replication::state_log;
 use crate::shard::committed::Entry;
 use crate::shard::dispatch::{Lives, entry_of, is_former};
@@ -13,12 +14,12 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::dispatch::{self, Dispatch};
 
-/// What has to be done about topics before records can be entered.
+/// The topic changes that a slave must make before it can build queue entries for received records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Needs {
-    /// Topics to adopt: how many queues at least, and of which kind.
+    /// Topics to register locally, each with its minimum queue count and its consume queue type.
     pub topics: BTreeMap<String, (u32, Form)>,
-    /// Those of them that are lite topics whose former life is over, and where the newest begins.
+    /// The lite topics among `topics` that were recreated, each with the log offset where its latest generation starts.
     pub lives: Lives,
 }
 
@@ -33,7 +34,7 @@ impl Needs {
         }
         let (queues, form) = self.topics.entry(d.topic.to_owned()).or_default();
         *queues = (*queues).max(d.queue.saturating_add(1));
-        // Until the master's table comes, an inner batch alone tells what the topic is.
+        // Until the master's topic configuration arrives, only an inner batch reveals that the topic uses batch queues.
         if d.count.is_some() {
             *form = Form::Batch;
         }
@@ -44,29 +45,30 @@ impl Needs {
 #[derive(Clone, Copy)]
 pub struct Known {
     pub id: TopicId,
-    /// False when it may expire just now.
+    /// False for a lite topic that may be expiring at this moment.
     pub stays: bool,
 }
 
-/// What records are read by.
+/// The topic lookup and the settings needed to validate received records and build their entries.
 pub struct Rules<'a> {
     pub topic: &'a dyn Fn(&str) -> Option<Known>,
     pub delay_levels_ms: &'a [u64],
     pub light_queues: bool,
     pub segment_bytes: u64,
-    /// What the last check of these records gave, and was seen to. Those of a former life, or of a topic that is still unknown, get no entry.
+    /// The topic changes that the previous check of these records returned, once they are applied. Records of an
+    /// earlier generation, or of a topic that is still unknown, then get no entry.
     pub met: Option<&'a Needs>,
 }
 
-/// Bytes of the log that were received and not handed on. They begin with a record and may end anywhere.
+/// Log bytes received but not yet passed to the writer. They start at a record boundary and may end inside a record.
 #[derive(Default)]
 pub struct Received {
     pub bytes: Vec<u8>,
-    /// So many of them are checked.
+    /// The length of the prefix of `bytes` that holds complete, validated records.
     whole: usize,
     entries: Vec<Entry>,
     hashes: Vec<u32>,
-    /// A checked record says that users or policies have changed.
+    /// Whether a validated record announces a change of users or policies.
     pub(super) names_users: bool,
 }
 
@@ -75,15 +77,17 @@ impl Received {
         self.whole > 0
     }
 
-    /// Checks the records that have become whole; the bytes end at `end` of the log. When topics are given back nothing was taken: they
-    /// are to be adopted first. Error: `Corrupt` when the bytes are no log.
+    /// Validates the newly completed records. `end` is the log offset where the received bytes end. If the result lists
+    /// topics, no record was accepted: the caller must register them and check again. Fails with `Corrupt` if the bytes
+    /// are not a valid log.
     pub fn check(&mut self, end: u64, rules: &Rules<'_>) -> Result<Needs, StoreError> {
         let fresh = &self.bytes[self.whole..];
         let from = end - fresh.len() as u64;
         let (entries, hashes) = (&mut self.entries, &mut self.hashes);
         let before = (entries.len(), hashes.len());
         let (mut needs, mut records_to) = (Needs::default(), from);
-        // Of a master with another segment size: the first record or blank that does not fit this log's segments.
+        // `misfit` is the offset of the first record or blank that does not fit this broker's segments, which happens
+        // if the master's segment size differs.
         let (mut misfit, room) = (None, |at: u64| rules.segment_bytes - at % rules.segment_bytes);
         let is_blank_astray = |from: u64, to: u64| to > from && !to.is_multiple_of(rules.segment_bytes);
         let walked = dispatch::walk(fresh, PhyOffset(from), rules.delay_levels_ms, true, |d| {
@@ -110,7 +114,8 @@ impl Received {
         });
         let whole_to = walked.and_then(|to| {
             let misfit = misfit.or(is_blank_astray(records_to, to.0).then_some(records_to));
-            let to = if to.0 <= end { to.0 } else { records_to }; // a blank waits for its filler
+            // An end-of-segment blank is complete only once all its padding has arrived.
+            let to = if to.0 <= end { to.0 } else { records_to };
             match misfit.or((end - to >= room(to)).then_some(to)) {
                 None => Ok(to),
                 Some(at) => Err(StoreError::Corrupt { at: PhyOffset(at), what: BEYOND_SEGMENT }),
@@ -126,8 +131,9 @@ impl Received {
         whole_to.map(|_| needs)
     }
 
-    /// Takes what is checked; `end` as for [`Received::check`]. A full buffer goes with the piece and `spare` gives an empty one in its
-    /// place; of another one the piece is a copy, since the tail cache is charged by length.
+    /// Removes and returns the validated records; `end` is as for [`Received::check`]. A mostly full buffer moves into
+    /// the piece, and `spare` replaces it. Otherwise the bytes are copied, because the tail cache accounts for length,
+    /// not capacity.
     pub fn take(&mut self, end: u64, spare: impl FnOnce() -> Vec<u8>) -> Piece {
         let at = PhyOffset(end - self.bytes.len() as u64);
         let whole = mem::take(&mut self.whole);
@@ -143,7 +149,7 @@ impl Received {
     }
 }
 
-/// A record leaves this much of its segment.
+/// The space that must remain in a segment after a record, for the end-of-segment blank.
 const BLANK_BYTES: u64 = record::BLANK_BYTES_MIN as u64;
 const BEYOND_SEGMENT: &str =
     "record does not fit this broker's segments: mappedFileSizeCommitLog must match the master's";
@@ -162,7 +168,7 @@ mod tests {
         met: None,
     };
 
-    /// Records of 100 bytes and one key each: two and a blank fill a segment.
+    /// Builds a log of 100-byte records with one key each. Two records and a blank fill a segment.
     fn log(topics: &[&str]) -> Vec<u8> {
         let mut log = Vec::new();
         for (n, topic) in topics.iter().enumerate() {

@@ -1,5 +1,6 @@
-//! A starting master takes the consumer offsets that were committed at its slaves, like Apache's `BrokerPreOnlineService`. It runs on shard 0
-//! before the broker accepts connections, so no client reads an old offset, and no slave copies one over its own.
+//! A starting master takes the consumer offsets that were committed at its slaves, like Apache's
+//! `BrokerPreOnlineService`. It runs on shard 0 before the broker accepts connections, so no client reads an old
+//! offset, and no slave copies one over its own.
 use super::acting::hand_over::FIELD;
 use super::agree::{Asked, Bounds};
 use super::calls::{self, SyncError};
@@ -32,7 +33,7 @@ use uringmq_proto::{fastjson, names};
 use uringmq_remoting::connection::Conn;
 use uringmq_store::StoreError;
 
-/// For a slave's first response, and for a NameServer's if the configuration counts on slaves.
+/// How long to wait for a slave's first response, and for a NameServer's if the configuration implies slaves.
 const ASK_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +50,7 @@ enum Untaken {
     Store(#[from] StoreError),
 }
 
-/// What a slave has reported.
+/// A slave's log bounds and committed offsets, with the connections to that slave.
 struct Offer<'a> {
     slave: Asked<'a>,
     conn: Rc<Conn>,
@@ -62,11 +63,12 @@ struct Accepted {
     key: QueueKey,
     group: Arc<str>,
     offset: i64,
-    /// Where the last message before `offset` is, if both logs still reach back so far.
+    /// The log offset of the last message before `offset`, if it has expired from neither log.
     last: Option<PhyOffset>,
 }
 
-/// A failure is logged, and the start continues: it only repeats messages.
+/// Merges the slaves' consumer offsets into this master's. A failure is logged and startup continues, because it only
+/// causes redelivery.
 pub async fn take_offsets(shard: &Rc<Shard>) {
     let config = shard.config();
     if shard.follows() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
@@ -113,8 +115,9 @@ async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, Unta
     Ok(Offer { slave, conn, log, commits: Arc::new(commits?) })
 }
 
-/// A UringMQ slave returns its own commits, and an Apache slave its whole table. Of that table count the queues that were pulled there; the
-/// rest counts only if its version is not older than the master's, as in the Apache broker.
+/// Extracts the commits from a slave's response. A UringMQ slave returns only its own commits, and an Apache slave its
+/// whole table. From that table, queues that were pulled at the slave are always used. The rest is used only if the
+/// table's version is not older than the master's, as in the Apache broker.
 fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, SyncError> {
     let (code, is_own) = (request::GET_ALL_CONSUMER_OFFSET, answer.get(FIELD).is_some());
     let text = calls::decompressed_body(code, answer)?;
@@ -131,12 +134,12 @@ fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, 
     Ok(table.rows().filter_map(commit).collect())
 }
 
-/// Returns how many offsets it changed.
+/// Validates and applies one slave's offsets. Returns the number of changed offsets.
 async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>) -> Result<usize, Untaken> {
     let resets = shard.get::<Control>().resets.recent();
     let parts = shard.run_on_all(move |owner| select(owner, commits.clone(), resets.clone(), log)).await;
     let mut accepted = Vec::from_iter(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten());
-    // Logs diverge only once, so the newest message speaks for all.
+    // Logs diverge only once, so if the newest message matches, all earlier ones do.
     if let Some(newest) = accepted.iter().filter_map(|row| row.last).max()
         && let Some(record) = shard.stored_record(newest, 0).await?
         && !slave.has(newest.0, &record).await?
@@ -160,7 +163,8 @@ async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>)
     Ok(count)
 }
 
-/// The commits on this shard's queues that replace its offsets. `log` is the slave's.
+/// Selects the commits that should replace the offsets of this shard's queues. `log` holds the bounds of the slave's
+/// log.
 async fn select(
     owner: Rc<Shard>,
     commits: Arc<Vec<Commit>>,
@@ -175,7 +179,7 @@ async fn select(
         if commit.offset < 0 || [names::TRANS_CONSUMER, REVIVE_GROUP, REVIVE_NEXT_GROUP].contains(&&*commit.group) {
             continue;
         }
-        // A master that has lost the end of its log gives those offsets to new messages.
+        // Clamp to the queue's end: a master that has lost the end of its log reuses those offsets for new messages.
         let offset = commit.offset.min(queue.cq.max().0 as i64);
         let at_master = owner.offsets.get(queue.key, &commit.group).unwrap_or(-1);
         if offset == at_master || !commit.replaces(at_master, resets.has(&commit.topic, &commit.group)) {
@@ -183,7 +187,7 @@ async fn select(
         }
         let last = if offset > 0 { entry_at(&queue, offset as u64 - 1).await? } else { None };
         let last = last.map(|entry| entry.phy).filter(|phy| phy.0 >= log.min.max(owner.marks.min().0));
-        // Nobody consumed at the slave what it never had.
+        // A message beyond the end of the slave's log cannot have been consumed there.
         if last.is_none_or(|phy| phy.0 < log.max) {
             accepted.push(Accepted { key: queue.key, group: commit.group.clone(), offset, last });
         }

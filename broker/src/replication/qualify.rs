@@ -1,6 +1,6 @@
-//! Controller mode: a slave may join the SyncStateSet only when it is able to lead. A master judges by the log alone,
-//! so the slave connects as a learner, which no master of any version proposes. It connects again as a candidate once
-//! it has the log, what is older than the log, and the tables.
+//! Controller mode: a slave may join the SyncStateSet only when it could serve as master. A master judges by the log
+//! offset alone, so the slave first connects as a learner, which no master of any version adds to the set. It
+//! reconnects as a candidate once it has the log, the data that predates the log, and the metadata.
 use crate::control::Control;
 use crate::replication::sync_set::switch;
 use crate::shard::Shard;
@@ -23,7 +23,8 @@ pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     switch.copies_wanted.set(ticket);
     shard.run_on(0, |s| async move { s.get::<Control>().new_topic.set() }).await;
     switch.copies_saved.reached(ticket).await;
-    // A snapshot may have brought a topic back. The sync keeps a power cut from shortening a log that counts as verified.
+    // Check the history again, because a snapshot may have restored a deleted topic. The sync keeps a power cut from
+    // shortening a log that counts as verified.
     while switch.standing.get().lacks_history
         || (shard.marks.durable().0 < master_end && sync_log(shard).await.is_err())
     {
@@ -35,7 +36,8 @@ pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     info!("this replica has the master's log and tables, and may join the SyncStateSet");
 }
 
-/// The ticket of a slave that waits for a fresh, saved copy of all tables.
+/// If this slave waits for a fresh, saved copy of all metadata, returns that request's sequence number, to be passed to
+/// `copy_saved`.
 pub(super) async fn wanted_copy(shard: &Rc<Shard>) -> Option<u64> {
     if !shard.config().controller_mode {
         return None;
@@ -63,7 +65,7 @@ pub(super) async fn history_copied(shard: &Rc<Shard>) {
     shard.run_on(shard.ha_shard, clear).await;
 }
 
-/// Queues were rebuilt from the log, and lack what is older.
+/// Records that this slave has rebuilt queues from its log, so they lack the data that predates the log.
 pub(super) async fn history_lost(shard: &Rc<Shard>) {
     if shard.config().controller_mode && shard.follows() {
         let set = |s: Rc<Shard>| async move { switch(&s).standing.change(|standing| standing.lacks_history = true) };

@@ -23,13 +23,13 @@ use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Queries in flight.
+/// The most `GET_MAX_OFFSET` requests in flight at once.
 const AT_ONCE: usize = 32;
 const POLL: Duration = Duration::from_millis(10);
 
-/// The ends are durable when this returns.
+/// Copies the missing end offsets from the master. They are durable when this returns.
 pub(super) async fn copy(shard: &Rc<Shard>, master: &Asked<'_>) -> Result<(), CopyError> {
-    // An empty log does not know yet where it begins.
+    // The start offset of an empty log is unknown until the first data arrives.
     if shard.marks.written.load(Ordering::Acquire) == 0 {
         await_log(shard, master).await?;
     }
@@ -50,8 +50,8 @@ pub(super) async fn copy(shard: &Rc<Shard>, master: &Asked<'_>) -> Result<(), Co
         return Ok(());
     }
     let log_end = await_log(shard, master).await?;
-    // The master's confirm offset may be waiting for this replica to join. As after a start, the slave then serves no
-    // reads until its master has confirmed what the queues hold.
+    // Make the log readable without confirmation, because the master's confirm offset may be waiting for this replica
+    // to join. As after startup, the slave then serves no reads until its master has confirmed what the queues hold.
     let release = move |s: Rc<Shard>| async move {
         while s.marks.readable() < log_end && !s.doors.is_closed() {
             s.get::<Writer>().unconfirmed.release(&s, u64::MAX);
@@ -82,7 +82,8 @@ async fn await_log(shard: &Shard, master: &Asked<'_>) -> Result<PhyOffset, SyncE
     Ok(PhyOffset(end))
 }
 
-/// No table lists light queues, but the consumer offsets name those whose ends matter.
+/// Creates the light queues named in the master's consumer offsets. No table lists light queues, and only those with
+/// consumers need their end offsets.
 async fn add_light_queues(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
     let (offsets, _) = calls::offsets(conn, calls::TIMEOUT).await?;
     for (index, (name, ..)) in offsets.rows().enumerate() {
@@ -106,7 +107,7 @@ async fn all_queues(shard: &Shard) -> Vec<QueueKey> {
     keys
 }
 
-/// The master's end of a queue that has had messages there, but none here.
+/// Returns the master's end offset for a queue that has had messages there but none on this slave.
 async fn missing_end(shard: &Rc<Shard>, conn: &Conn, key: QueueKey) -> Result<Option<(QueueKey, u64)>, SyncError> {
     let own = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 }).await;
     let topic = shard.topics.borrow().by_id(key.topic).map(|topic| topic.name.clone());
@@ -118,7 +119,8 @@ async fn missing_end(shard: &Rc<Shard>, conn: &Conn, key: QueueKey) -> Result<Op
     Ok((end > 0).then_some((key, end)))
 }
 
-/// On the queue's owner: lets it continue at `end`, unless the log up to `log_end` has one of its messages.
+/// Makes the queue continue at offset `end`, unless the log up to `log_end` has one of its messages. Runs on the
+/// queue's owner shard.
 async fn continue_at(owner: Rc<Shard>, key: QueueKey, end: u64, log_end: PhyOffset) -> Result<(), StoreError> {
     while owner.dispatch.at() < log_end {
         if owner.doors.is_closed() {
@@ -132,7 +134,7 @@ async fn continue_at(owner: Rc<Shard>, key: QueueKey, end: u64, log_end: PhyOffs
     if !queue.cq.begin_at(last) {
         return Ok(());
     }
-    // Only an entry keeps the offset in the queue's files. Recovery writes the same one for an expired queue.
+    // The queue's files need an entry to persist the offset. Recovery writes the same placeholder for an expired queue.
     queue.cq.append(last, Entry::hole(PhyOffset(0)));
     let flushed = queue.cq.flush().await;
     queue.cq.trim(owner.marks.min()).await?;

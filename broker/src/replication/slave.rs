@@ -1,9 +1,10 @@
-//! The slave's side of replication: connects to the master, reports where the local log ends, and passes the received data to the writer to
-//! append. The next piece is received while the previous one is being written, and an offset report follows each piece. Any error closes
-//! the connection, and the next connection resumes from the end of the log at that time.
+//! The slave's side of replication: connects to the master, reports where the local log ends, and passes the received
+//! data to the writer to append. The next piece is received while the previous one is being written, and an offset
+//! report follows each piece. Any error closes the connection, and the next connection resumes from the end of the log
+//! at that time.
 //!
-//! A report covers data written with direct I/O (and made durable, under SYNC_FLUSH). Apache's slave reports data that has reached its page
-//! cache.
+//! A report covers data written with direct I/O (and made durable, under SYNC_FLUSH). Apache's slave reports data that
+//! has reached its page cache.
 use crate::config::HostPort;
 use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
@@ -37,17 +38,18 @@ use uringmq_remoting::connection::Conns;
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 
-/// Bounds of the pause before the next attempt. In controller mode it starts short, because sends may wait for this slave.
+/// The shortest pause before reconnecting; `RETRY` is the longest. Only controller mode starts short, because sends may
+/// wait for this slave.
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_secs(1);
-/// A master closes a silent connection, so one that has waited longer for the comparison of the logs is replaced.
+/// If comparing the logs takes longer than this, the slave reconnects, because a master closes silent connections.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// Read from the socket at a time.
+/// The most bytes read from the socket at once.
 const READ_BYTES: usize = 256 * 1024;
-/// With less room than this in the batch that is being filled, the master waits until the writer has taken it.
+/// With less free space than this in the current batch, socket reads pause until the writer has taken the batch.
 const ROOM_BYTES_MIN: usize = 4096;
 
-/// How it stands with the master; told to operators.
+/// The status of a slave's connection to its master, as reported to operators.
 #[derive(Default)]
 pub struct Following {
     pub master: RefCell<Option<String>>,
@@ -91,7 +93,7 @@ enum Ended {
     Stopping,
 }
 
-/// Follows the master until the shard's doors close.
+/// Replicates from the master, reconnecting as needed, until shutdown begins.
 pub async fn follow(shard: Rc<Shard>) {
     let (mut told, mut last_master, mut changed) = (String::new(), String::new(), Instant::now());
     while !shard.doors.is_closed() {
@@ -106,7 +108,7 @@ pub async fn follow(shard: Rc<Shard>) {
             if master != last_master || (has_followed && ended != told) {
                 (last_master, changed) = (master.clone(), Instant::now());
             }
-            // The same again and again is said once.
+            // Log repeats of the same error only at debug level.
             match ended == told {
                 true => debug!(master, error = ended, "not replicating from master"),
                 false => warn!(master, error = ended, "not replicating from master; retrying"),
@@ -114,7 +116,7 @@ pub async fn follow(shard: Rc<Shard>) {
             told = ended;
         }
         if shard.try_get::<Replication>().is_some_and(|replication| replication.stop.requested()) {
-            return; // the log is as it is to stay, or as the cut that was ordered just now found it
+            return; // the log must not change once a shutdown or a truncation is scheduled
         }
         let pause = if switch(&shard).is_some() { (changed.elapsed() / 4).clamp(RETRY_MIN, RETRY) } else { RETRY };
         future::or(shard.sleep(pause), another_master(&shard)).await;
@@ -136,7 +138,8 @@ async fn another_master(shard: &Shard) {
     }
 }
 
-/// Where the master is copied from; in controller mode, of its broker port, which says that.
+/// Returns the master's HA address. In controller mode returns its broker address instead, where the HA address can be
+/// queried.
 async fn master_name(shard: &Rc<Shard>) -> Option<String> {
     match switch(shard) {
         Some(switch) => {
@@ -148,7 +151,7 @@ async fn master_name(shard: &Rc<Shard>) -> Option<String> {
     }
 }
 
-/// haMasterAddress, else what a NameServer said when this broker registered.
+/// Returns `haMasterAddress` if set, or else the HA address that a NameServer returned at registration.
 async fn master_address(shard: &Rc<Shard>) -> Option<String> {
     let configured = shard.config().ha_master_address.clone();
     if !configured.is_empty() {
@@ -157,25 +160,25 @@ async fn master_address(shard: &Rc<Shard>) -> Option<String> {
     shard.run_on(0, |s| async move { s.get::<Control>().registration.master_ha_address() }).await?
 }
 
-/// What was received and waits for the writer.
+/// State shared by the future that receives log data and the future that passes it to the writer.
 struct Intake {
     received: RefCell<Received>,
-    /// Where the next received byte belongs; `None` until the first frame, when this log is empty.
+    /// The log offset of the next byte to receive. For an empty log, `None` until the first data frame.
     next: Cell<Option<u64>>,
-    /// Where this log ends, as reported last.
+    /// The end offset of this log, as last reported to the master.
     end: Cell<u64>,
     filled: Event,
     emptied: Event,
     last_report: Cell<Instant>,
-    /// Controller mode: epochs that frames brought and the file lacks; and the newest confirm offset.
+    /// Controller mode: epochs seen in frame headers but not yet saved in the epoch file.
     begun: RefCell<Vec<Epoch>>,
     confirm: Cell<u64>,
-    /// A learner has become able to lead, so its connection is to end.
+    /// Set when this learner is ready to join the SyncStateSet. It then reconnects as a candidate.
     has_qualified: Cell<bool>,
 }
 
 impl Intake {
-    /// For a log that ends at `end`.
+    /// `end` is the current end offset of this slave's log.
     fn new(end: u64) -> Self {
         Intake {
             received: RefCell::default(),
@@ -194,22 +197,22 @@ impl Intake {
 /// The outcome of a handshake.
 #[derive(Default)]
 struct Greeted {
-    /// False if this log has no epochs to judge by.
+    /// Whether the handshake showed that the logs match. False if this log has no epochs to compare.
     logs_agree: bool,
     master_end: u64,
 }
 
-/// Exchanges handshakes in controller mode. If the end of this log is not the master's, the broker restarts to
-/// truncate it.
+/// Exchanges handshakes in controller mode. If the tail of this log has diverged from the master's, the broker restarts
+/// to truncate it.
 async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool) -> Result<Greeted, Ended> {
     let Some(switch) = switch(shard) else { return Ok(Greeted::default()) };
-    // Before the first byte: a later start cannot tell that the log was empty.
+    // Save the replica state before any data arrives: a later startup could not tell that the log was empty.
     if end == 0 {
         switch.standing.save(shard).await?;
     }
     let config = shard.config();
-    // An Apache master removes the id of a closed connection from the SyncStateSet, also if the next connection has
-    // joined by then. So a connection whose reports count for nothing goes by an id that no replica has.
+    // An Apache master removes the id of a closed connection from the SyncStateSet, even if the next connection has
+    // joined by then. So a learner whose reports do not count uses a negated id, which no replica has.
     let id = switch.replicas.id;
     let is_anonymous = qualifying && config.all_in_sync() && !switch.view.borrow().set.contains(&id);
     let own = Handshake {
@@ -228,12 +231,12 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
         let got = future::or(async { Ok(link.read(&mut piece).await?) }, silent).await?;
         bytes.extend_from_slice(&piece[..got]);
         if let Some((reply, _)) = Reply::decode(&bytes)? {
-            break reply; // nothing more comes before a report
+            break reply; // the master sends nothing more until the first offset report
         }
     };
     let epochs = switch.epochs.borrow().clone();
     info!(end, own = ?epochs.entries(), there = reply.end, epochs = ?reply.epochs.entries(), "handshake from master");
-    // Only whole segments expire.
+    // Only whole segments expire, so the master can have deleted the next bytes only if it is in a later segment.
     if end > 0 && end / config.segment_bytes < reply.end / config.segment_bytes {
         start_afresh_if_behind(shard, end).await?;
     }
@@ -264,7 +267,7 @@ async fn master_broker(shard: &Rc<Shard>) -> Option<Master> {
     shard.run_on(0, |s| async move { s.get::<Control>().registration.master() }).await?
 }
 
-/// Controller mode: what frames said beside the log.
+/// Controller mode: saves the new epochs and publishes the confirm offset from the received frame headers.
 async fn take_notes(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     let Some(switch) = switch(shard) else { return Ok(()) };
     let begun = intake.begun.take();
@@ -274,7 +277,7 @@ async fn take_notes(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
             begun.iter().for_each(|entry| epochs.begin(entry.epoch, entry.start));
             epochs.clone()
         };
-        // Before their bytes: what the file claims too much, the next start drops.
+        // Save epochs before their data. If the data is never written, the next startup drops the extra epochs.
         epoch_file::save(&shard.io, &shard.config().store_root, &epochs).await?;
         switch.tell_epoch();
     }
@@ -285,7 +288,8 @@ async fn take_notes(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     Ok(())
 }
 
-/// Asks the broker at `master` where it is copied from (906), and has the tables copied from it, too.
+/// Queries the HA address of the broker at `master` (`EXCHANGE_BROKER_HA_INFO`), and makes that broker the source for
+/// metadata sync.
 async fn ha_address(shard: &Rc<Shard>, master: &str) -> Result<String, Ended> {
     let conns = Rc::new(Conns::default());
     let asked = async {
@@ -328,19 +332,21 @@ async fn follow_master(shard: &Rc<Shard>, master: &str) -> Result<(), Ended> {
     follow_once(shard, master, false).await
 }
 
-/// One connection. With `qualifying` it is a learner's, and ends without an error once this slave is able to lead.
+/// Replicates over one connection. With `qualifying`, connects as a learner and returns `Ok` once this slave could
+/// serve as master.
 async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Result<(), Ended> {
     let mut link = connect(shard, master).await?;
     let end = shard.run_on(shard.writer_shard, |s| async move {
         let writer = s.get::<Writer>();
         let end = writer.copier.as_ref().expect("a slave's writer has one").end().await;
-        // The comparison with the master's log reads the files. After a failed write the first append reports the error.
+        // Write the in-memory records first, because the comparison with the master's log reads the files. If that
+        // write fails, the first append reports the error.
         let _ = writer.drain_ring(&s).await;
         end
     });
     let end = end.await.flatten().ok_or(Ended::Stopping)?.0;
     let greeted = shake_hands(shard, &link, end, qualifying).await?;
-    // Without NameServer there is nobody to ask.
+    // Without a NameServer the master's broker port is unknown, so the logs cannot be compared.
     let broker = master_broker(shard).await;
     if let Some(broker) = broker.filter(|_| !greeted.logs_agree) {
         let begun = Instant::now();
@@ -383,7 +389,7 @@ async fn report(shard: &Shard, link: &Link, intake: &Intake) -> Result<(), Ended
     Ok(())
 }
 
-/// Takes frames off the socket.
+/// Reads frames from the socket into `intake`, and validates their records.
 async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
     let patience = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = vec![0; READ_BYTES];
@@ -397,7 +403,7 @@ async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
         };
         let Some(room) = room else {
             intake.emptied.wait().await;
-            yield_to_io().await; // the disk gets that piece before the next one is read
+            yield_to_io().await; // submit the previous piece's write before reading more
             continue;
         };
         let silent = async {
@@ -413,7 +419,7 @@ async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
     }
 }
 
-/// Checks the records that have become whole, and sees that every topic they name is known.
+/// Validates the newly completed records, and registers any unknown topics that they name.
 async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     let Some(end) = intake.next.get() else { return Ok(()) };
     let check = |met: Option<&Needs>| {
@@ -432,13 +438,13 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
         return Ok(());
     }
     let asked = needs.clone();
-    // A task of its own, for this one ends with its connection.
+    // Use a detached task, because this future is cancelled when the connection ends.
     shard.run_on(0, move |s| glommio::spawn_local(meet(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
     check(Some(&needs))?;
     Ok(())
 }
 
-/// On shard 0.
+/// Ends the old generations of recreated lite topics, and registers unknown topics. Runs on shard 0.
 async fn meet(shard: Rc<Shard>, needs: Needs) {
     if !needs.lives.is_empty() {
         expiry::follow(&shard, needs.lives).await;
@@ -446,14 +452,15 @@ async fn meet(shard: Rc<Shard>, needs: Needs) {
     control::adopt_topics(&shard, needs.topics).await;
 }
 
-/// Hands to the writer what is there, and reports; also now and then when nothing comes.
+/// Passes validated records to the writer, and reports the new end offset to the master. Repeats the report as a
+/// heartbeat while idle.
 async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
     let heartbeat = Duration::from_millis(shard.config().ha_heartbeat_ms);
     let mut last_quiet = None;
     loop {
         take_notes(shard, intake).await?;
         if !intake.begun.borrow().is_empty() {
-            continue; // another epoch came while the last one was saved
+            continue; // another epoch arrived while the previous one was being saved
         }
         if intake.has_qualified.get() {
             return Ok(());
@@ -461,7 +468,8 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
         if !intake.received.borrow().has_piece() {
             let quiet = intake.last_report.get().elapsed();
             if quiet >= heartbeat {
-                // A master that sends only heartbeats has sent whole records, so the size of the last one is wrong.
+                // A master that sends only heartbeats has sent all its records in full. If the last record is still
+                // incomplete, its size field is corrupt.
                 let (next, read_ms, partial) = (
                     intake.next.get(),
                     following(shard).last_read_ms.get(),
@@ -490,7 +498,7 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
         let piece = intake.received.borrow_mut().take(next, spare);
         let names_users = std::mem::take(&mut intake.received.borrow_mut().names_users);
         if names_users && shard.config().security.authentication {
-            // A task of its own, because this one ends with its connection.
+            // Use a detached task, because this future is cancelled when the connection ends.
             let fetched = shard.run_on(0, |s| glommio::spawn_local(users::fetch(s)).detach());
             fetched.await.flatten().ok_or(Ended::Stopping)?.map_err(Ended::Users)?;
         }
@@ -502,19 +510,21 @@ async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
     }
 }
 
-/// The stream, cut into frames.
+/// Incremental decoder for the master's HA frames.
 #[derive(Default)]
 struct Frames {
-    /// Controller mode: the epoch of the frame before, or of this log's end.
+    /// The epoch of the previous frame, or initially this log's last epoch. The outer `None` means that controller mode
+    /// is off.
     last: Option<Option<Epoch>>,
-    /// A head of which not all bytes came yet.
+    /// A partly received frame header.
     head: Vec<u8>,
-    /// Of the present body, still to come.
+    /// The bytes of the current frame's body that have not arrived yet.
     body_left: usize,
 }
 
 impl Frames {
-    /// Moves the bodies of `bytes` to the intake; each must go on where the one before ended.
+    /// Appends the frame bodies in `bytes` to `intake`. Each frame must start at the offset where the previous one
+    /// ended.
     fn take(&mut self, mut bytes: &[u8], intake: &Intake) -> Result<(), Ended> {
         while !bytes.is_empty() {
             if self.body_left > 0 {
@@ -541,7 +551,8 @@ impl Frames {
         Ok(())
     }
 
-    /// The head, once it is all there; what it says beside is noted.
+    /// Decodes the frame header once it is complete. In controller mode, also records its epoch and confirm offset in
+    /// `intake`.
     fn head(&mut self, intake: &Intake) -> Result<Option<TransferHead>, Ended> {
         let Some(last) = &mut self.last else { return Ok(TransferHead::decode(&self.head)?) };
         let Some(head) = Head::decode(&self.head)? else { return Ok(None) };

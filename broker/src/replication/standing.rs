@@ -22,12 +22,13 @@ pub(crate) struct Standing {
     confirmed_epoch: i32,
     /// The replica has not caught up with a master since it started empty or after an unclean stop.
     pub unverified: bool,
-    /// The replica started empty, and still lacks some of what its master has from before that.
+    /// The replica started empty, and has not yet copied all the master's data that predates its own log.
     pub lacks_history: bool,
 }
 
 impl Standing {
-    /// For a log that ends at `end`. An unreadable file counts as an unclean stop.
+    /// Loads the saved state and reconciles it with a log that ends at offset `end`. An unreadable file counts as an
+    /// unclean stop.
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     pub(crate) fn read(root: &Path, epochs: &Epochs, end: u64, stopped_clean: bool) -> Self {
         let text = std::fs::read(table_file::path(root, FILE));
@@ -47,7 +48,7 @@ impl Standing {
         standing
     }
 
-    /// A master's copy is the reference for all others.
+    /// Marks the log as verified and complete, because a master's copy is the reference for all replicas.
     pub(crate) fn of_master(self) -> Self {
         Standing { unverified: false, lacks_history: false, ..self }
     }
@@ -61,7 +62,7 @@ fn epoch_before(epochs: &Epochs, end: u64) -> i32 {
     end.checked_sub(1).and_then(|last| epochs.of(last)).map_or(0, |(entry, _)| entry.epoch)
 }
 
-/// The standing of a running broker, on the replication shard.
+/// The current and the last saved replica state, kept on the replication shard.
 #[derive(Default)]
 pub(super) struct StandingFile {
     current: Cell<Standing>,

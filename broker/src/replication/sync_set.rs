@@ -1,13 +1,14 @@
-//! Controller mode on the replication shard: the log's epochs and, on a master, the SyncStateSet, which is the set of replicas that have
-//! every acknowledged message. The master adds replicas that have caught up and removes those that have lagged for too long. The controller
-//! must approve both changes (request code 1001).
+//! Controller mode on the replication shard: the log's epochs and, on a master, the SyncStateSet, which is the set of
+//! replicas that have every acknowledged message. The master adds replicas that have caught up and removes those that
+//! have lagged for too long. The controller must approve both changes (`CONTROLLER_ALTER_SYNC_STATE_SET`).
 //!
 //! The set never shrinks below `minInSyncReplicas`. Lagging members then stay, so sends that wait for them do not
-//! succeed with too few copies, and they can still succeed the master. New sends are refused meanwhile.
+//! succeed with too few copies, and those members can still be elected. New sends are refused meanwhile.
 //!
-//! While a change is in progress, both the old and the new set apply: acknowledgements wait for the members of either. If the change gets
-//! no response, they keep doing so until a newer set shows the outcome. A new member is proposed only once it has everything that was
-//! acknowledged before acknowledgements began to wait for it. The rules are in [`uringmq_proto::in_sync`].
+//! While a change is in progress, both the old and the new set apply: acknowledgements wait for the members of either.
+//! If the change gets no response, they keep doing so until a newer set shows the outcome. A new member is proposed
+//! only once it has everything that was acknowledged before acknowledgements began to wait for it. The rules are in
+//! [`uringmq_proto::in_sync`].
 use crate::base::poll;
 use crate::replication::connected_slave::Slave;
 use crate::replication::controller::{AlterError, Replicas, View};
@@ -28,46 +29,47 @@ use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, Change, Joining, Stamp};
 
-/// A replica that does not get what it lacks within this is not proposed now.
+/// How long a joining replica has to catch up before the attempt is abandoned. Also the pause after a failed proposal.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
-/// Who had everything so short a time ago is near enough to be waited for: under load nobody has all of it at any moment.
+/// A replica that had the whole log this recently may start to join. Under load, no replica has the whole log at any
+/// given moment.
 const NEAR: Duration = Duration::from_secs(1);
-/// Heartbeats say what was true so long ago at most.
+/// How often the log offsets that heartbeats report are refreshed.
 const TELL: Duration = Duration::from_millis(200);
-/// How often a changed standing is saved.
+/// How often the replica state is saved, if it has changed.
 const SAVE: Duration = Duration::from_secs(1);
 
-/// How long a master lacks replicas before it resigns, and between its attempts.
+/// How long a master must have too few in-sync replicas before it resigns. Also the time between its attempts.
 const CUT_OFF_SECONDS: u32 = 3;
 
-/// Of one broker under a controller.
+/// A broker's replication state in controller mode.
 pub struct Switch {
     pub replicas: Replicas,
     pub epochs: RefCell<Epochs>,
-    /// As the controller has it.
+    /// The group's master and SyncStateSet, as last reported by the controller.
     pub view: RefCell<View>,
-    /// Also waited for, until it is certain whether they are members.
+    /// Replicas that are joining the SyncStateSet. Acknowledgements also wait for them until the outcome is known.
     joining: RefCell<Joining>,
-    /// One change at a time.
+    /// True while a SyncStateSet change is in progress. Only one runs at a time.
     altering: Cell<bool>,
-    /// When each replica had everything last; those of the set that never came count from the start.
+    /// When each replica last had the whole log. Members without an entry count from `started`.
     caught_up: RefCell<HashMap<i64, Instant>>,
     started: Instant,
     /// When each connected replica last reported.
     heard: RefCell<HashMap<i64, Instant>>,
-    /// Replicas whose connection ended since.
+    /// Replicas that have disconnected since their last report.
     left: RefCell<BTreeSet<i64>>,
-    /// A slave's: it is to follow another master.
+    /// On a slave: set when the controller names a different master.
     pub master_changed: Event,
-    /// A slave reported.
+    /// Set whenever a slave reports its offset.
     reported: Event,
-    /// A replica has closed its connection.
+    /// Set when a replica disconnects, to shrink the SyncStateSet without waiting for the periodic check.
     pub(super) departed: Event,
     pub(super) standing: StandingFile,
-    /// On a slave: how many copies of the master's tables were requested, and how many are saved.
+    /// On a slave: the number of full metadata syncs requested. `copies_saved` tracks the completed ones.
     pub(super) copies_wanted: Cell<u64>,
     pub(super) copies_saved: Progress,
-    /// On a slave: its connection is no longer a learner's.
+    /// On a slave: it has caught up as a learner, and may join the SyncStateSet.
     has_qualified: Cell<bool>,
 }
 
@@ -93,14 +95,15 @@ impl Switch {
         }
     }
 
-    /// Up to where everything may be acknowledged, where that was `before` and consumers are shown the log up to `shown`.
+    /// Returns the log offset up to which sends may be acknowledged. `before` is the previous value, and `shown` is the
+    /// offset up to which consumers can read.
     pub fn mark(&self, shard: &Shard, slaves: &[Rc<Slave>], before: u64, shown: u64) -> u64 {
         let (view, joining) = (self.view.borrow(), self.joining.borrow());
         let of = |id: i64| {
             let of_it = slaves.iter().filter(|slave| slave.replica.get() == Some(id) && slave.next.get().is_some());
             of_it.map(|slave| slave.confirmed(shard)).max()
         };
-        // The set of another epoch says nothing of what this one promised.
+        // The members of another epoch's SyncStateSet cannot confirm this master's writes.
         let lowest = match view.epoch == self.replicas.first.epoch {
             true => in_sync::lowest(joining.counted(&view.set, self.replicas.id).into_iter().map(of)),
             false => None,
@@ -108,19 +111,20 @@ impl Switch {
         in_sync::next_mark(before, lowest, shown)
     }
 
-    /// A change of the set as it is known now; in the epoch that this broker is master in, also when another one is known by now.
+    /// Builds a change from the current SyncStateSet. It carries the epoch in which this broker became master, even if
+    /// a newer epoch is known.
     fn change(&self, to: impl FnOnce(&BTreeSet<i64>) -> BTreeSet<i64>) -> Change {
         let view = self.view.borrow();
         Change { set: to(&view.set), of: Stamp { epoch: self.replicas.first.epoch, ..view.stamp() } }
     }
 
-    /// Heartbeats say the newest epoch of this log.
+    /// Makes heartbeats report this log's last epoch.
     pub fn tell_epoch(&self) {
         let last = self.epochs.borrow().last().map_or(0, |last| last.epoch);
         self.replicas.told.epoch.store(last.into(), Ordering::Relaxed);
     }
 
-    /// Brings the standing and the heartbeats up to date with the log.
+    /// Updates the replica state and the heartbeat fields from the log's current offsets.
     pub(super) fn observe_log(&self, shard: &Shard) {
         let readable = shard.marks.readable().0;
         if shard.config.borrow().all_in_sync() && readable <= unconfirmed::bound(shard) {
@@ -134,7 +138,8 @@ impl Switch {
         self.publish_in_sync();
     }
 
-    /// Nobody tells a slave that it has joined the SyncStateSet, and its readiness waits for that.
+    /// Polls the controller while this slave waits to join the SyncStateSet. A slave is not notified when it joins, and
+    /// its readiness depends on that.
     fn ask_if_joined(&self, shard: &Shard) {
         if self.has_qualified.get() && shard.master_is_there() && !self.replicas.is_in_sync.load(Ordering::Relaxed) {
             self.replicas.look();
@@ -160,7 +165,8 @@ impl Switch {
         self.heard.borrow_mut().remove(&id);
     }
 
-    /// A member that still reports to this master has not been elected.
+    /// Renews the master's lease from the other members' reports. A member that still reports to this master has not
+    /// been elected.
     pub(super) fn renew_lease(&self, shard: &Shard) {
         let (config, heard) = (shard.config.borrow(), self.heard.borrow());
         let term = Duration::from_millis(config.controller_heartbeat_timeout_ms.max(2 * config.ha_heartbeat_ms));
@@ -179,15 +185,15 @@ impl Switch {
         view.set.iter().copied().filter(|id| *id != self.replicas.id && late(id)).collect()
     }
 
-    /// The laggards that leave in a change that adds `added` members. They are all or none, because the controller
-    /// refuses a set with a dead member.
+    /// Returns the lagging members to remove in a change that adds `added` members. Either all or none are removed,
+    /// because the controller refuses a set with a dead member.
     fn leaving(&self, shard: &Shard, added: usize) -> BTreeSet<i64> {
         let (late, members) = (self.laggards(shard), self.view.borrow().set.len());
         let least = members.min(shard.config.borrow().min_in_sync_replicas as usize);
         if members + added - late.len() >= least { late } else { BTreeSet::new() }
     }
 
-    /// Publishes the number of members, without laggards that cannot leave.
+    /// Publishes the number of in-sync replicas: the SyncStateSet without lagging members that cannot be removed.
     fn count_in_sync(&self, shard: &Shard) {
         let stuck = if shard.follows() || !self.leaving(shard, 0).is_empty() { 0 } else { self.laggards(shard).len() };
         shard.marks.in_sync.store((self.view.borrow().set.len() - stuck) as u64, Ordering::Relaxed);
@@ -209,7 +215,7 @@ impl Switch {
     }
 }
 
-/// Keeps true what heartbeats say of the log, until the broker stops.
+/// Periodically refreshes the heartbeat fields and the master's lease, until the broker stops.
 pub async fn tell(shard: Rc<Shard>) {
     glommio::spawn_local(save_standing(shard.clone())).detach();
     let mut held_lease = true;
@@ -227,7 +233,7 @@ pub async fn tell(shard: Rc<Shard>) {
     }
 }
 
-/// Saves at the start, periodically, and when shutdown begins.
+/// Saves the replica state at startup, periodically, and when shutdown begins.
 async fn save_standing(shard: Rc<Shard>) {
     let mut failing = false;
     loop {
@@ -245,9 +251,9 @@ async fn save_standing(shard: Rc<Shard>) {
     }
 }
 
-/// Takes up what the agent learns, until the shard's doors close.
+/// Applies the views that the agent receives from the controller, until shutdown begins.
 pub async fn watch(shard: Rc<Shard>) {
-    replication(&shard).settle(&shard); // a master alone waits for nobody
+    replication(&shard).settle(&shard); // lets a master that is the only member acknowledge at once
     let views = switch(&shard).replicas.views.clone();
     while !shard.doors.is_closed() {
         let view = future::or(async { views.recv_async().await.ok() }, async {
@@ -260,7 +266,7 @@ pub async fn watch(shard: Rc<Shard>) {
     }
 }
 
-/// The master's look at who is behind, again and again.
+/// On a master: periodically removes lagging members from the SyncStateSet, and drops expired epochs.
 pub async fn check(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().check_sync_state_set_ms);
     glommio::spawn_local(resign_if_cut_off(shard.clone())).detach();
@@ -277,8 +283,8 @@ pub async fn check(shard: Rc<Shard>) {
     }
 }
 
-/// The members that this master has lost may still reach each other. Only with `allAckInSyncStateSet` are they sure to
-/// have all that it acknowledged.
+/// Offers to resign while too few members follow this master, because the others may still reach each other. Requires
+/// `allAckInSyncStateSet`, since only then do they have every acknowledged message.
 async fn resign_if_cut_off(shard: Rc<Shard>) {
     let mut seconds = 0;
     while !shard.doors.is_closed() {
@@ -302,10 +308,10 @@ pub(crate) fn members_have(shard: &Shard, end: u64) -> bool {
 async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
     let switch = switch(shard);
     let without = switch.change(|set| set - &late);
-    // Until the controller agrees they are waited for.
+    // Acknowledgements keep waiting for the lagging members until the controller approves.
     match switch.replicas.alter(without).await {
         Ok(view) => {
-            // The view also follows a refusal, as after an election.
+            // A refused change also returns a view, for example after an election.
             if view.epoch == switch.replicas.first.epoch && view.set.is_disjoint(&late) {
                 info!(?late, set = ?view.set, "removed lagging replicas from the SyncStateSet");
             }
@@ -316,7 +322,7 @@ async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
     }
 }
 
-/// A replica reported: where it has caught up and is no member yet, it is proposed.
+/// Handles a replica's offset report: if it has caught up and is not a member, starts adding it to the SyncStateSet.
 pub fn consider(shard: &Rc<Shard>, slave: &Slave) {
     let (switch, Some(id)) = (switch(shard), slave.replica.get()) else { return };
     let known = switch.view.borrow().set.contains(&id);
@@ -346,7 +352,7 @@ async fn join(shard: &Rc<Shard>, id: i64) {
     switch.joining.borrow_mut().begin(id);
     switch.renew_lease(shard);
     replication(shard).settle(shard);
-    // What the writer acknowledges from here on, it acknowledges by the mark that the new member is in.
+    // After this round trip to the writer, every acknowledgement uses a watermark that includes the new member.
     let floor = shard.run_on(shard.writer_shard, |s| async move { s.marks.written.load(Ordering::Acquire) });
     let Some(floor) = floor.await else { return };
     let has_all = async {
@@ -379,7 +385,8 @@ async fn join(shard: &Rc<Shard>, id: i64) {
             replication(shard).settle(shard);
             sleep(JOIN_WAIT).await;
         }
-        // It may become a member all the same: it is waited for until a newer set says, and proposed again when it reports.
+        // The replica may still become a member. Acknowledgements wait for it until a newer set shows the outcome, and
+        // a later report proposes it again.
         Err(AlterError::Unknown(e)) => {
             warn!(id, error = e, "outcome of adding a replica to the SyncStateSet is unknown");
             sleep(JOIN_WAIT).await;
@@ -394,7 +401,7 @@ fn ack_of(shard: &Shard, id: i64) -> Option<u64> {
     slaves.iter().filter(|slave| slave.replica.get() == Some(id)).map(|slave| slave.confirmed(shard)).max()
 }
 
-/// Epochs whose bytes retention has removed.
+/// Drops the epochs whose data retention has deleted, and saves the epoch file.
 async fn trim_epochs(shard: &Rc<Shard>) {
     let root = shard.config().store_root.clone();
     let trimmed = {

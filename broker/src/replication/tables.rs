@@ -15,7 +15,7 @@ use std::time::Duration;
 use tracing::{debug, info, warn};
 use uringmq_remoting::connection::{Conn, Conns};
 
-/// The pause between two rounds.
+/// The pause between two rounds of metadata sync.
 const GLANCE: Duration = Duration::from_millis(500);
 /// How often a slave without a master looks for one.
 const LOOK: Duration = Duration::from_millis(50);
@@ -40,14 +40,16 @@ impl Source {
     }
 }
 
-/// Until shutdown begins.
+/// Syncs metadata from the current master until shutdown begins.
 pub async fn follow(shard: Rc<Shard>) {
     let (conns, mut source) = (Rc::new(Conns::default()), None::<Source>);
     let (mut failing, mut history) = (false, Some(history::follow(shard.clone())));
     while !shard.doors.is_closed() {
-        // Before the master is looked up, so that no copy from a former master counts.
+        // Read the pending sync request before looking up the master, so that a copy from a former master cannot
+        // satisfy it.
         let ticket = qualify::wanted_copy(&shard).await;
-        // The tables of a master whose log this one cannot follow would delete topics here.
+        // Sync only while the log is replicating: the metadata of a master with an incompatible log would delete topics
+        // here.
         let master = followed_master(&shard);
         let pause = if master.is_some() { GLANCE } else { LOOK };
         if let Some(master) = master {
@@ -78,7 +80,7 @@ pub async fn follow(shard: Rc<Shard>) {
             }
         }
         let rung = async {
-            // The log names a topic that the master is creating just now, or there is a new ticket.
+            // Wake early if the log names a topic that the master is just creating, or if a full sync is requested.
             shard.get::<Control>().new_topic.wait().await;
             if qualify::wanted_copy(&shard).await.is_none_or(|wanted| Some(wanted) == ticket) {
                 sleep(LOOK).await;

@@ -1,10 +1,11 @@
-//! Handles a slave's log that has diverged from its master's. Apache's default HA protocol has no mechanism for this, so the logs are
-//! compared through the master's broker port. Two logs with a common origin have identical records up to some offset and different ones
-//! after it; a binary search finds that offset. The rest of the slave's log is truncated if `slaveTruncateBytesMax` allows that many bytes.
-//! The removed bytes are saved to a file, the truncation is scheduled ([`uringmq_store::cut`]), and the broker restarts to carry it out.
+//! Handles a slave's log that has diverged from its master's. Apache's default HA protocol has no mechanism for this,
+//! so the logs are compared through the master's broker port. Two logs with a common origin have identical records up
+//! to some offset and different ones after it; a binary search finds that offset. The rest of the slave's log is
+//! truncated if `slaveTruncateBytesMax` allows that many bytes. The removed bytes are saved to a file, the truncation
+//! is scheduled ([`uringmq_store::cut`]), and the broker restarts to carry it out.
 //!
-//! An incomplete record does not count as a record: it is truncated regardless of the limit, as it would be at startup. A log that shares
-//! no record with the master's belongs to another broker and is left untouched.
+//! An incomplete record does not count as a record: it is truncated regardless of the limit, as it would be at startup.
+//! A log that shares no record with the master's belongs to another broker and is left untouched.
 use crate::LogReader;
 use crate::control::registration::Master;
 use crate::replication::Replication;
@@ -19,37 +20,39 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::cut::{self, CutOrder};
 use uringmq_store::{StoreError, dispatch};
 
-/// Read of the own log at a time; a larger record is read whole.
+/// The bytes read from the local log at once. A larger record is read whole.
 const READ_BYTES: usize = 1 << 20;
 const READ_CACHE_BYTES: usize = 4 << 20;
-/// Of a segment's records one in so many bytes is compared at first.
+/// The first search within a segment samples one record per this many bytes.
 const STEP_BYTES: u64 = 64 << 10;
-/// What was found once is not looked for again sooner.
+/// How long the result of a search for the divergence point is reused.
 const AGAIN: Duration = Duration::from_secs(60);
 
-/// What was found last: for which case, log end and limit, and what was said then.
+/// The last search: the kind of disagreement, the log's end offset, the truncation limit, the time, and the resulting
+/// message.
 type Sought = (Discriminant<Disagreement>, u64, u64, Instant, String);
 
 #[derive(Default)]
 pub struct Truncation {
     sought: RefCell<Option<Sought>>,
-    /// The log end, the point and the limit of the last refusal, so that a retry does not read the log again.
+    /// The log's end offset, the divergence point and the limit of the last refused truncation, so that a retry does
+    /// not read the log again.
     refused: Cell<Option<(u64, u64, u64)>>,
 }
 
-/// Where two logs part.
+/// The point where the slave's log diverges from the master's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Parting {
-    /// The last record that both have: where it begins and ends.
+    /// The start offset of the last common record; `at` is its end offset.
     last: u64,
     at: u64,
-    /// Whole records behind it, the first one and its CRC.
+    /// The number of complete records after `at`; `first` is the log offset of the first.
     records: u64,
     first: Option<u64>,
 }
 
-/// The slave found that its log, which ends at `own`, cannot go on. Orders the cut and asks for the start that makes it, where that is
-/// right; the error to report in any case.
+/// Handles a mismatch between the master's log and this one, which ends at offset `own`. If truncation resolves it and
+/// is allowed, schedules the truncation and requests a restart. Always returns the error to report.
 pub async fn settle(shard: &Rc<Shard>, master: &Master, own: u64, found: Disagreement) -> Disagreement {
     if !parted(&found) {
         return found;
@@ -102,11 +105,12 @@ async fn decide(
     Ok(format!("{found}; restarting to truncate the commit log at {at}"))
 }
 
-/// Controller mode: the master's log is this one's up to `point` at most. Orders the cut there, or behind the last whole record before it, and
-/// asks for the start that makes it; where it will be. `own` itself when not one record would stay.
+/// Controller mode: schedules a truncation after the last record that ends at or before `point`, where the logs
+/// diverge, and requests a restart. Returns the new end offset. If no record would remain, does nothing and returns the
+/// current end, `own`.
 ///
 /// # Errors
-/// `Settled` if confirmed records would go, and `slaveTruncateBytesMax` does not allow that.
+/// Returns `Settled` if confirmed records would be removed and `slaveTruncateBytesMax` does not allow that.
 pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Result<u64, Disagreement> {
     let (replication, limit) = (shard.get::<Replication>(), shard.config().slave_truncate_bytes_max);
     let refusal = || {
@@ -133,7 +137,7 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
     Ok(at)
 }
 
-/// Keeps what will be cut and orders the cut; both durable when it returns.
+/// Saves the bytes to be removed, and schedules the truncation. Both are durable when this returns.
 async fn order(shard: &Rc<Shard>, own: u64, parting: Parting, found: &Disagreement) -> Result<CutOrder, Disagreement> {
     let root = shard.config().store_root.clone();
     let logs = Logs::new(shard, own);
@@ -179,13 +183,13 @@ impl Logs {
         }
     }
 
-    /// Where the master's log parts from this one; `None` when no record is in both.
+    /// Finds where this log diverges from the master's. Returns `None` if they share no record.
     async fn part(&self, master: &Asked<'_>) -> Result<Option<Parting>, Disagreement> {
         let there = master.bounds().await?;
         let (low, top) = (self.own.min.max(there.min), self.own.max.min(there.max));
         let starts: Vec<u64> = (low..top).step_by(self.segment_bytes as usize).collect();
         let Some(segment) = self.last_common(master, &starts).await? else { return Ok(None) };
-        // Coarsely first, then each record of the stretch where it changes.
+        // Search sampled records first, and then every record after the last matching sample.
         let end = top.min(segment + self.segment_bytes);
         let mut coarse: Vec<u64> = Vec::new();
         self.walk(segment, end, |at, _| {
@@ -216,7 +220,8 @@ impl Logs {
         Ok(Some(parting))
     }
 
-    /// Where this log is cut so that nothing behind `point` stays; `None` when no record would.
+    /// Finds the record boundary to truncate at, so that nothing after `point` remains. Returns `None` if no record
+    /// would remain.
     async fn parting_at(&self, point: u64) -> Result<Option<Parting>, StoreError> {
         let mut parting = Parting { last: 0, at: 0, records: 0, first: None };
         let before = point.min(self.own.max).saturating_sub(1);
@@ -241,27 +246,29 @@ impl Logs {
             if begin <= self.own.min {
                 return Ok(None);
             }
-            // No record ends in this segment before the point: the one before has the last.
+            // No record of this segment ends by `point`, so search the previous segment.
             segment = self.own.min.max(begin - self.segment_bytes);
             (parting.records, parting.first) = (0, None);
         }
     }
 
-    /// Calls `each` with place and size of the whole records in `from..to`, which lies in one segment and begins with a record.
+    /// Calls `each` with the offset and size of every complete record in `from..to`. The range must lie in one segment
+    /// and start at a record.
     async fn walk(&self, from: u64, to: u64, mut each: impl FnMut(u64, u32)) -> Result<(), StoreError> {
         let mut at = from;
         while at < to {
             let bytes = self.reader.read_records(PhyOffset(at), READ_BYTES, PhyOffset(to)).await?;
             let walked = dispatch::walk(&bytes, PhyOffset(at), &self.levels, false, |d| each(d.phy.0, d.bytes))?.0;
             if walked == at {
-                break; // what is left is not whole
+                break; // the remainder is an incomplete record
             }
             at = walked;
         }
         Ok(())
     }
 
-    /// The last of these records of this log, in order, that the master has too; from the first one that it lacks on it lacks all.
+    /// Binary-searches the ascending log offsets `records` for the last record that the master also has. Assumes that
+    /// no record matches after the first mismatch.
     async fn last_common(&self, master: &Asked<'_>, records: &[u64]) -> Result<Option<u64>, Disagreement> {
         let (mut known, mut lacking) = (0, records.len());
         while known < lacking {

@@ -11,8 +11,8 @@ use uringmq_security::acl::{AclError, VERSION_FIELD};
 /// How often a copy is tried while the master's table keeps changing.
 const TRIES: usize = 20;
 
-/// Copies and saves them for a record of the state log, which the slave must not store before. A slave that its master
-/// refuses goes on without them.
+/// Copies and saves the users and policies. A slave must do so before it stores a state log record that announces their
+/// change. If the master refuses, the slave continues with its own.
 pub(super) async fn fetch(shard: Rc<Shard>) -> Result<(), SyncError> {
     let Some(master) = calls::followed_master(&shard) else { return Ok(()) };
     let conns = Rc::new(Conns::default());
@@ -40,7 +40,8 @@ pub(super) fn warn_of_failure(error: &SyncError) {
     warn!(%error, "failed to copy users and policies from the master; this broker keeps its own");
 }
 
-/// Copies them unless the master's version is `known`. Returns that version, or an empty one if it changed meanwhile.
+/// Copies the users and policies unless the master's version is `known`. Returns the master's version, or an empty
+/// string if it changed during the copy.
 pub(super) async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<Option<String>, SyncError> {
     let code = request::AUTH_LIST_USER;
     let users = call(conn, code, &[(VERSION_FIELD, known.into())]).await?;
@@ -50,7 +51,7 @@ pub(super) async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<
     }
     let acls = call(conn, request::AUTH_LIST_ACL, &[]).await?;
     if acls.get(VERSION_FIELD) != version.as_deref() {
-        return Ok(Some(String::new())); // it changed in between: next time
+        return Ok(Some(String::new())); // the version changed between the requests; the caller retries
     }
     let copied = with_keeper(shard, move |keeper| keeper.copy_from_master(&users.body, &acls.body)).await;
     copied.map(|()| version).map_err(|error| match error {

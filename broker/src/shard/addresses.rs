@@ -6,15 +6,16 @@ use std::cell::{Cell, RefCell};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::derived::compaction::Kept;
 
-/// An address is this bit, the queue's number and the offset.
+/// The bit that distinguishes an address from a log offset. The other bits hold the queue's number and the queue
+/// offset.
 const ADDRESS: u64 = 1 << 63;
 const OFFSET_BITS: u32 = 43;
 const NUMBERS: u32 = 1 << (63 - OFFSET_BITS);
 
-/// What the queue of a compaction topic has beside its consume queue.
+/// The extra state of a compaction topic's queue: its compacted files and its number in addresses.
 pub(crate) struct Compacted {
     pub kept: Kept<Io>,
-    /// Stands for the queue in addresses, from the first read on. Its remainder by the number of shards is the owner.
+    /// Identifies the queue in addresses; assigned on the first read. Modulo the shard count, it gives the owner shard.
     number: Cell<Option<u32>>,
 }
 
@@ -24,8 +25,8 @@ impl Compacted {
     }
 }
 
-/// The numbers of this shard's queues. They are given out in a cycle, so that an address is long out of use
-/// before it names another queue.
+/// Maps the numbers used in addresses to this shard's queues. Numbers are assigned cyclically, so an address is long
+/// out of use before its number is reused.
 #[derive(Default)]
 pub(super) struct Numbers {
     keys: RefCell<HashMap<u32, QueueKey>>,
@@ -62,7 +63,7 @@ pub(super) fn is_address(phy: PhyOffset) -> bool {
     phy.0 & ADDRESS != 0
 }
 
-/// The queue's number and the offset.
+/// Splits an address into the queue's number and the queue offset.
 pub(super) fn parts(address: PhyOffset) -> (u32, u64) {
     (((address.0 & !ADDRESS) >> OFFSET_BITS) as u32, address.0 % (1 << OFFSET_BITS))
 }

@@ -3,14 +3,14 @@ use std::time::Instant;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 
-/// What the derived files need of one record of a group.
+/// The data needed to build one record's consume queue and key index entries.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordMeta {
     pub bytes: u32,
     /// Tag hash; for the schedule topic the delay in ms, to which the store time is added.
     pub tags_code: i64,
     pub delayed: bool,
-    /// Its index key hashes: `hashes[hash_from..hash_from + hash_count]` of the group.
+    /// The record's index key hashes are `hashes[hash_from..hash_from + hash_count]` of its `AppendGroup`.
     pub hash_from: u32,
     pub hash_count: u16,
 }
@@ -18,28 +18,28 @@ pub struct RecordMeta {
 /// Describes the properties that the writer appends to a record, because they contain queue offsets.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Late {
-    /// Bytes reserved for them in the record; 0 if there are none.
+    /// The bytes reserved in the record for these properties; 0 if there are none.
     pub reserved: u32,
-    /// Messages of an inner batch; 0 for any other record.
+    /// The number of messages in an inner batch; 0 for any other record.
     pub messages: u16,
-    /// The light queues that it is in, too: `lights[first_light..first_light + light_count]` of the group.
+    /// The record's light queues are `lights[first_light..first_light + light_count]` of its `AppendGroup`.
     pub first_light: u32,
     pub light_count: u16,
 }
 
-/// Records that stay together (one message, or a client batch).
+/// Records that are stored and acknowledged together: one message, or a client batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
     pub token: u32,
     pub key: QueueKey,
     pub numbered: bool,
-    /// Its response waits for stable storage under SYNC_FLUSH, and for slaves under SYNC_MASTER.
+    /// Whether the response waits for stable storage under SYNC_FLUSH, and for slaves under SYNC_MASTER.
     pub wait_durable: bool,
     pub first_record: u32,
     pub record_count: u32,
     pub at: u32,
     pub bytes: u32,
-    /// Applies only to a run of one record.
+    /// The properties that the writer fills in. Applies only to a run of one record.
     pub late: Late,
 }
 
@@ -51,7 +51,7 @@ pub struct AppendGroup {
     pub lens: Vec<u32>,
     pub records: Vec<RecordMeta>,
     pub hashes: Vec<u32>,
-    /// Light queues of all runs, and the offsets there, which the writer gives.
+    /// The light queues of all runs, each with the queue offset that the writer assigns.
     pub lights: Vec<(QueueKey, QueueOffset)>,
     pub runs: Vec<Run>,
     pub stamps: Stamps,
@@ -91,17 +91,17 @@ pub struct Stamps {
     pub taken: Instant,
 }
 
-/// Where a run was stored.
+/// Where and when a message or a client batch was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     pub phy: PhyOffset,
     pub queue_offset: QueueOffset,
     pub store_timestamp_ms: i64,
-    /// False when the slaves that it was to wait for did not confirm in time. It is stored all the same.
+    /// False if the required slaves did not confirm in time. The records are stored on this broker regardless.
     pub replicated: bool,
 }
 
-/// Why a run was refused; crosses cores, so the store's error is reduced to what the sender needs.
+/// Why the writer refused an append. It crosses cores, so the store's error is reduced to what the sender needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     TooLarge {
@@ -146,7 +146,7 @@ impl Refusal {
 }
 
 pub struct Appended {
-    /// When the writer sent it.
+    /// When the writer sent these acknowledgements.
     pub sent: Instant,
     pub acks: Vec<(u32, Result<Receipt, Refusal>)>,
 }

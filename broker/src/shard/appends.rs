@@ -1,4 +1,5 @@
-//! Sends records to the writer. The records from one event loop iteration are sent as one group, and acknowledgements return per batch.
+//! Sends records to the writer. The records from one event loop iteration are sent as one group, and acknowledgements
+//! return per batch.
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 pub use crate::shard::append_messages::{AppendGroup, Appended, Late, Receipt, RecordMeta, Refusal, Run, Stamps};
@@ -20,20 +21,21 @@ use uringmq_remoting::memory::{Account, Pool};
 use uringmq_store::consume_queue::Form;
 use uringmq_store::{StoreError, dispatch};
 
-/// A group is pushed when another run like its last would exceed this, or at the end of the turn. A buffer that grew
-/// beyond it would be half empty, and be copied for the tail cache.
+/// The target size of an `AppendGroup`. A group goes to the writer when another run the size of its last would exceed
+/// this, or at the end of the event loop iteration. A buffer that grew beyond it would be half empty, and be copied for
+/// the tail cache.
 const GROUP_BYTES: usize = 256 * 1024;
 #[deprecated = "the limit is a share of memoryLimitBytes"]
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// What a run takes beside its records, until it is answered.
+/// The memory overhead of one unacknowledged append, excluding its records.
 const RUN_BYTES: usize = 384;
-/// With more than this on its way to the disk, a small group gives up its spare room.
+/// With more bytes than this in flight to the disk, a mostly empty group is shrunk to free its spare capacity.
 const BACKLOG_BYTES: usize = 1024 * 1024;
-/// A fresh buffer; one that grew is kept as it is.
+/// The initial capacity of a group's buffer. Reused buffers keep any larger capacity.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Digits of the largest queue offset.
 const NUMBER_CHARS_MAX: usize = 20;
-/// Buffers kept for reuse.
+/// The most buffers kept for reuse.
 const SPARE_BUFFERS: usize = 16;
 
 /// A client waiting for its append.
@@ -41,16 +43,16 @@ pub struct PendingSend {
     pub conn: Rc<Conn>,
     pub opaque: i32,
     pub oneway: bool,
-    /// As asked (or picked), not the schedule topic's.
+    /// The queue id that the client requested or the broker picked, even if the message waits in the schedule topic.
     pub queue_id: u32,
-    /// Of a static topic: what the logical queue's offsets are more.
+    /// For static topics, the logical offset minus the physical offset.
     pub offset_delta: i64,
     pub uniq_key: SmallVec<[u8; 40]>,
-    /// Record lengths of a batch, for its ids; empty for one message.
+    /// The record lengths of a batch, used to compute its message ids; empty for a single message.
     pub batch_lens: Box<[u32]>,
-    /// Of a message that waits for its time; empty otherwise.
+    /// The recall handle of a timer message; empty for other messages.
     pub recall: Box<str>,
-    /// A batch stored as one record: it is answered with its key.
+    /// True for a batch stored as one record, whose response carries the batch's unique key.
     pub batch_key: bool,
     pub held_bytes: usize,
 }
@@ -60,23 +62,23 @@ enum Pending {
     Wait(flume::Sender<Result<Receipt, Refusal>>),
 }
 
-/// A run on its way to the writer and back.
+/// An append that the writer has not acknowledged yet.
 struct InFlight {
     pending: Pending,
     topic: TopicId,
     messages: u32,
     bytes: usize,
-    /// When its group was begun.
+    /// When the first record was added to this append's group.
     since: Instant,
 }
 
-/// One shard's appends.
+/// One shard's appends: the group being filled, and those that await the writer's acknowledgement.
 pub struct Appends {
     group: RefCell<Option<Box<AppendGroup>>>,
     pending: RefCell<Slab<InFlight>>,
     in_flight_bytes: Cell<usize>,
     pub(crate) memory: Account,
-    /// The time of the sends of this turn.
+    /// The cached wall-clock time for all sends of this event loop iteration.
     turn_ms: Cell<Option<i64>>,
     spare: RefCell<Vec<Vec<u8>>>,
     delay_levels_ms: Vec<u64>,
@@ -124,7 +126,7 @@ impl Appends {
         }
     }
 
-    /// An empty buffer with room for `bytes`; a used one where there is one.
+    /// Returns an empty buffer with a capacity of at least `bytes`, reusing a spare one if possible.
     pub fn buffer(&self, bytes: usize) -> Vec<u8> {
         let used = self.spare.borrow_mut().pop().filter(|used| used.capacity() >= bytes);
         used.unwrap_or_else(|| Vec::with_capacity(bytes))
@@ -155,7 +157,7 @@ impl Appends {
     }
 }
 
-/// A message that broker code stores (delay, send-back, ...).
+/// A message that the broker itself stores, such as a due delayed message or a send-back.
 #[derive(Clone)]
 pub struct NewMessage<'a> {
     pub topic: &'a Arc<Topic>,
@@ -168,12 +170,13 @@ pub struct NewMessage<'a> {
     pub prepared_transaction_offset: i64,
     pub body: &'a [u8],
     pub properties: &'a str,
-    /// Under SYNC_FLUSH: answer only once it is on stable storage.
+    /// Under SYNC_FLUSH, whether the acknowledgement waits until the message is on stable storage.
     pub wait_durable: bool,
 }
 
 impl<'a> NewMessage<'a> {
-    /// What a stored message said of itself, for another place and with other properties. Nobody waits for its sync.
+    /// Copies a stored message to another topic and queue, with new properties. Its acknowledgement does not wait for a
+    /// sync.
     pub fn copy_of(record: &Record<'a>, topic: &'a Arc<Topic>, queue: u32, properties: &'a str) -> Self {
         NewMessage {
             topic,
@@ -191,7 +194,7 @@ impl<'a> NewMessage<'a> {
     }
 }
 
-/// A message of broker code on its way to the writer.
+/// A handle for awaiting the append of a message that the broker itself stores.
 pub struct Gathered(flume::Receiver<Result<Receipt, Refusal>>);
 
 impl Gathered {
@@ -203,10 +206,11 @@ impl Gathered {
     }
 }
 
-/// Fills one run of the shard's current group; nothing is kept when it is dropped without `finish`.
+/// Adds one message or client batch to the shard's current `AppendGroup`. Dropping it without `finish` removes the
+/// records again.
 pub struct RunBuilder<'s> {
     appends: &'s Appends,
-    /// Some until `drop` puts it back.
+    /// Always `Some`, until `drop` returns the group to `appends`.
     group: Option<Box<AppendGroup>>,
     start: Run,
 }
@@ -234,7 +238,7 @@ impl<'s> RunBuilder<'s> {
         self.group.as_mut().expect("held until drop")
     }
 
-    /// Adds one record with what its derived entries need. `topic_seed` is the hash of `topic#`.
+    /// Encodes one record, and computes its tag code and index key hashes.
     pub fn record(&mut self, r: &NewRecord<'_>, keys: &KeyProps<'_>) -> Result<(), EncodeError> {
         let delay_levels = &self.appends.delay_levels_ms;
         let group = self.group.as_mut().expect("held until drop");
@@ -255,8 +259,9 @@ impl<'s> RunBuilder<'s> {
         Ok(())
     }
 
-    /// As `record`, for a run's only record that is an inner batch of so many messages (0: it is none) or in these light queues, too: the
-    /// writer puts the numbers behind its properties.
+    /// Like `record`, but reserves property space for the queue offsets that the writer fills in. They are needed for
+    /// an inner batch of `messages` messages (0 if it is not one), and for the light queues `lights`. Such a record
+    /// must be the only one of its run.
     pub fn record_late(
         &mut self,
         r: &NewRecord<'_>,
@@ -308,7 +313,7 @@ impl<'s> RunBuilder<'s> {
         group.runs.push(Run { token, numbered, wait_durable, ..self.start });
         let (at, first_record) = (group.bytes.len() as u32, group.records.len() as u32);
         let first_light = group.lights.len() as u32;
-        self.start.at = at; // nothing to take back in drop
+        self.start.at = at; // so that `drop` rolls nothing back
         self.start.first_record = first_record;
         self.start.late.first_light = first_light;
         at as usize + bytes > GROUP_BYTES
@@ -328,13 +333,13 @@ impl Drop for RunBuilder<'_> {
     }
 }
 
-/// The properties that decide about a record's derived entries, found in one pass.
+/// The properties that determine a record's consume queue and key index entries, parsed in one pass.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KeyProps<'a> {
     pub uniq_key: Option<&'a str>,
     pub keys: Option<&'a str>,
     pub tags: Option<&'a str>,
-    /// Of the DELAY property, when it is a number.
+    /// The value of the `DELAY` property; 0 if it is absent or not a number.
     pub delay_level: i32,
     pub indexed: bool,
 }
@@ -362,14 +367,14 @@ impl<'a> KeyProps<'a> {
 }
 
 impl Shard {
-    /// The time, read once for all sends that one socket read brought.
+    /// Returns the wall-clock time in ms, read once for all sends from one socket read.
     pub(crate) fn turn_ms(&self) -> i64 {
         let now_ms = self.appends.turn_ms.get().unwrap_or_else(|| self.now_ms());
         self.appends.turn_ms.set(Some(now_ms));
         now_ms
     }
 
-    /// Sends what was gathered this turn to the writer.
+    /// Sends the records gathered in this event loop iteration to the writer.
     pub fn push_appends(&self) {
         self.appends.turn_ms.set(None);
         let group = {
@@ -395,18 +400,18 @@ impl Shard {
         self.push_appends();
     }
 
-    /// Queues a finished run whose client is answered when it is stored.
+    /// Queues the records of a client's send. The client gets its response once they are stored.
     pub fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend, numbered: bool, wait_durable: bool) {
         if run.finish(Pending::Send(pending), numbered, wait_durable) {
             self.push_appends();
         }
     }
 
-    /// Leaves one message of broker code in the shard's current group, and in these light queues. The caller owes a `push_appends` before it
-    /// waits.
+    /// Adds one of the broker's own messages to the shard's current group, to be listed also in the light queues
+    /// `lights`. The caller must call `push_appends` before awaiting the result.
     pub fn gather_in(&self, m: &NewMessage<'_>, lights: &[QueueKey]) -> Result<Gathered, StoreError> {
         let key = QueueKey { topic: m.topic.id, queue: m.queue };
-        // A copy of what was in light queues is told its own numbers, or none.
+        // A copied message must not keep the original's light queue offsets. The writer assigns new ones if needed.
         let told = m.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET);
         let stripped = told.then(|| message::without(m.properties, &[prop::INNER_MULTI_QUEUE_OFFSET]));
         let properties = stripped.as_deref().unwrap_or(m.properties);
@@ -438,7 +443,8 @@ impl Shard {
         Ok(Gathered(rx))
     }
 
-    /// Responds to the sends that have waited for longer than `patience`; how many. Their records stay on their way.
+    /// Responds to the sends that have waited longer than `patience`, and returns their count. Their appends are not
+    /// cancelled.
     pub(crate) fn answer_overdue(&self, patience: Duration, answer: impl Fn(&PendingSend)) -> usize {
         let (now, mut count) = (Instant::now(), 0);
         for (_, InFlight { pending, since, .. }) in self.appends.pending.borrow_mut().iter_mut() {
@@ -447,7 +453,7 @@ impl Shard {
                 && now - *since > patience
             {
                 answer(send);
-                send.oneway = true; // no second response
+                send.oneway = true; // prevents a second response
                 count += 1;
             }
         }

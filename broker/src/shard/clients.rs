@@ -21,7 +21,7 @@ impl Shard {
         self.respond(origin, response);
     }
 
-    /// A one-way request to a client on any shard.
+    /// Sends a one-way request to a client connected to any shard.
     pub fn push_oneway(&self, to: ConnId, code: i32, ext: Vec<(&'static str, Value<'static>)>, body: Vec<u8>) {
         if to.shard == self.id {
             if let Some(conn) = self.conns.get(to) {
@@ -32,7 +32,7 @@ impl Shard {
         self.mesh.push(to.shard, Msg::Run(Box::new(move |shard| shard.push_oneway(to, code, ext, body))));
     }
 
-    /// A request to a client on any shard, and its answer.
+    /// Sends a request to a client connected to any shard, and waits for the response.
     pub async fn call_client(
         self: &Rc<Self>,
         to: ConnId,

@@ -31,10 +31,11 @@ impl Shard {
         now.1 - log_end.get().1 < GROWING
     }
 
-    /// At least one caller passes in each iteration.
+    /// Throttles a read of old records while the log grows. At least one caller proceeds in each event loop iteration.
     pub(super) async fn await_cold_turn(&self) {
         if self.is_log_growing() {
-            let (_first, begun) = (self.cold_pace.queue.acquire_permit(1).await, Instant::now()); // never closed
+            // Cannot fail, because the semaphore is never closed.
+            let (_first, begun) = (self.cold_pace.queue.acquire_permit(1).await, Instant::now());
             if begun > self.cold_pace.open_until.get() {
                 yield_to_io().await;
                 self.cold_pace.open_until.set(Instant::now() + begun.elapsed());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 
-/// Contiguous log bytes that stand in a shared buffer.
+/// A contiguous range of the log, held in a shared buffer.
 #[derive(Clone, Debug)]
 pub struct Span {
     pub phy: PhyOffset,
@@ -23,9 +23,9 @@ pub struct Entry {
     pub bytes: u32,
     pub tags_code: i64,
     pub store_timestamp_ms: i64,
-    /// Messages in it: more than one in an inner batch.
+    /// The number of messages in the record: more than one for an inner batch.
     pub count: u16,
-    /// False for prepared and rollback records.
+    /// Whether the record gets a consume queue entry. False for prepared and rollback records.
     pub numbered: bool,
     pub hash_from: u32,
     pub hash_count: u16,
@@ -34,24 +34,25 @@ pub struct Entry {
 /// A written (SYNC_FLUSH: durable) range of the log with its records. Immutable.
 #[derive(Debug)]
 pub struct Committed {
-    /// When it became readable.
+    /// When the batch became readable.
     pub since: Instant,
     pub from: PhyOffset,
     pub to: PhyOffset,
     pub spans: SmallVec<[Span; 4]>,
-    /// Grouped by the owners of their queues when shards get them, and in log order within a group. The last is the log's last.
+    /// Grouped by owner shard before the shards receive them, and in log order within a group. The final entry is the
+    /// batch's last record.
     pub entries: Vec<Entry>,
     pub hashes: Vec<u32>,
 }
 
 impl Committed {
-    /// The place of an owner's group.
+    /// Returns the position of `owner`'s group among the groups in `entries`. The owner of the last record comes last.
     fn rank(&self, owner: ShardId, shards: u16) -> usize {
         let last = self.entries.last().map_or(0, |entry| placement::owner(entry.key, shards));
         usize::from((owner + shards - last - 1) % shards)
     }
 
-    /// A counting sort of entries that are in log order.
+    /// Groups the entries, which must be in log order, by owner shard with a stable counting sort.
     pub(crate) fn group_by_owner(&mut self, shards: u16) {
         if shards == 1 || self.entries.len() < 2 {
             return;
@@ -67,7 +68,7 @@ impl Committed {
         }
     }
 
-    /// After [`Committed::group_by_owner`].
+    /// Returns the entries of the queues on shard `owner`. Requires a prior [`Committed::group_by_owner`].
     pub(crate) fn entries_of(&self, owner: ShardId, shards: u16) -> &[Entry] {
         let (rank, owner_of) = (self.rank(owner, shards), |entry: &Entry| placement::owner(entry.key, shards));
         let rest = &self.entries[self.entries.partition_point(|entry| self.rank(owner_of(entry), shards) < rank)..];

@@ -1,6 +1,6 @@
-//! Reads the queues of compaction topics. Their messages move from the commit log to the compacted files, and within these, at any time.
-//! So their entries carry an address in place of a position in the log: it names the queue and the offset, and the queue's owner finds the
-//! record when it is read.
+//! Reads the queues of compaction topics. Their messages move from the commit log to the compacted files, and within
+//! these, at any time. So their entries carry an address in place of a position in the log: it names the queue and the
+//! offset, and the queue's owner finds the record when it is read.
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
@@ -12,8 +12,8 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
 impl Shard {
-    /// Appends up to `count` entries of one of this shard's queues to `out`, from the one that holds `from` on. The offsets of a
-    /// compaction topic have gaps, so its first entry may be a later one.
+    /// Appends up to `count` entries of one of this shard's queues to `out`, from the one that holds `from` on. The
+    /// offsets of a compaction topic have gaps, so its first entry may be a later one.
     pub(crate) async fn entries(
         &self,
         queue: &Queue,
@@ -43,7 +43,8 @@ impl Shard {
         Ok(())
     }
 
-    /// The records at these addresses of one queue, without those that are damaged or that compaction has removed. On any shard.
+    /// Reads the records at these addresses of one queue, skipping damaged records and those removed by compaction. Can
+    /// be called on any shard.
     pub(super) async fn read_addressed(&self, addresses: Vec<PhyOffset>) -> Result<Vec<u8>, StoreError> {
         let Some(first) = addresses.first() else { return Ok(Vec::new()) };
         let owner = (parts(*first).0 % u32::from(self.shards)) as ShardId;
@@ -67,7 +68,8 @@ impl Shard {
             if offset >= kept.end() {
                 match self.read_queued(&queue, offset, &mut records).await {
                     Ok(true) => continue,
-                    // Its segment may have been deleted meanwhile.
+                    // The record was compacted during the read, and its segment may be gone. Read the compacted file
+                    // instead.
                     _ if offset < kept.end() => {}
                     other => {
                         other?;
@@ -90,7 +92,8 @@ impl Shard {
         }
     }
 
-    /// As `read_queued`, for an entry of a consume queue.
+    /// Appends the record that a consume queue entry points to, to `out`. Returns false if it has expired or is
+    /// damaged.
     pub(crate) async fn read_entry(&self, entry: &Entry, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if entry.is_hole() {
             return Ok(false);

@@ -1,12 +1,13 @@
-//! State that higher layers keep on a shard. The shard stores it without naming its types, so it imports none of those layers.
+//! State that higher layers keep on a shard. The shard stores it without naming its types, so it imports none of those
+//! layers.
 use std::any::{Any, TypeId, type_name};
 
-/// The place of one component.
+/// Identifies one component of a shard's state.
 #[derive(Clone, Copy, Debug)]
 pub enum Slot {
-    /// The writer shard only.
+    /// Present only on the writer shard.
     Writer,
-    /// Shard 0 only.
+    /// Present only on shard 0.
     Control,
     Access,
     LiteSends,
@@ -16,9 +17,9 @@ pub enum Slot {
     Timers,
     Pop,
     Lite,
-    /// The replication shard only.
+    /// Present only on the replication shard.
     Replication,
-    /// Controller mode only.
+    /// Present only in controller mode.
     Replicas,
     History,
     Figures,
@@ -34,13 +35,13 @@ pub(crate) trait ComponentSet: Any {
     /// Returns `None` for a role that the shard does not have.
     fn slot(&self, slot: Slot) -> Option<&dyn Any>;
 
-    /// Finds a component that has no [`Slot`], which as a released enum cannot grow.
+    /// Finds a component that has no [`Slot`]. That enum is released API, so it cannot get new variants.
     fn private(&self, _: TypeId) -> Option<&dyn Any> {
         None
     }
 }
 
-/// Filled once, at startup.
+/// A shard's components, created once at startup.
 pub struct Components(pub(crate) Box<dyn ComponentSet>);
 
 impl super::Shard {
@@ -49,13 +50,13 @@ impl super::Shard {
         self.try_get().unwrap_or_else(|| panic!("shard {} has no {}", self.id, type_name::<T>()))
     }
 
-    /// A component without a slot.
+    /// Returns a component that has no `Slot`, looked up by type. Panics if this shard lacks it.
     pub(crate) fn private<T: Any>(&self) -> &T {
         let found = self.components.0.private(TypeId::of::<T>()).and_then(<dyn Any>::downcast_ref);
         found.unwrap_or_else(|| panic!("shard {} has no {}", self.id, type_name::<T>()))
     }
 
-    /// A component that only some shards have.
+    /// Returns a component, or `None` if this shard does not have it.
     pub fn try_get<T: Component>(&self) -> Option<&T> {
         self.components.0.slot(T::SLOT)?.downcast_ref()
     }

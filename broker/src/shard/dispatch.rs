@@ -1,6 +1,9 @@
-//! The shard's dispatch cursor over the commit log (Apache's reput). It builds the consume queue entries of the shard's own queues and,
-//! on shard 0, the key index. The writer's hints normally carry all the data needed; any gap between the cursor and a hint is read from
-//! the commit log. A hint without work for the shard is quiet: it waits until the shard runs for another reason.
+//! The shard's dispatch cursor over the commit log (Apache's reput). It builds the consume queue entries of the shard's
+//! own queues and, on one shard, the key index.
+//!
+//! The writer announces each written batch with a hint, which normally carries all the data needed. Any gap between the
+//! cursor and a hint is read from the commit log. A hint without work for the shard is quiet: it does not wake the
+//! shard, and waits until the shard runs for another reason.
 use crate::shard::Shard;
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::queues::Queue;
@@ -26,19 +29,19 @@ const CATCH_UP_BYTES: usize = 1024 * 1024;
 
 pub struct Cursor {
     at: Cell<u64>,
-    /// Start of the last record dispatched, and its store time: what a checkpoint may claim.
+    /// The log offset and store time of the last dispatched record. A checkpoint must not go beyond it.
     last: Cell<(PhyOffset, i64)>,
-    /// Records that start below are in the key index.
+    /// Records that start below this log offset are in the key index.
     indexed: Cell<u64>,
     catching_up: Cell<bool>,
-    /// Hints that came while catching up.
+    /// Batches that the writer announced while the cursor was catching up from the log.
     waiting: RefCell<VecDeque<Arc<Committed>>>,
-    /// Where the last hint ended.
+    /// The end offset of the last batch announcement (hint) received from the writer.
     hinted: Cell<u64>,
-    /// A quiet hint that follows one which has not arrived yet.
+    /// A batch from the quiet (non-waking) channel, held back until the batch before it arrives.
     early: Cell<Option<Arc<Committed>>>,
     pub moved: Event,
-    /// The furthest that the cursor has been. Reads wait for it.
+    /// The highest offset that the cursor has reached. Reads wait on it to see all acknowledged messages.
     pub(super) visible: Progress,
     /// Counts the batches that brought entries for this shard's queues.
     pub(crate) batches: Progress,
@@ -97,7 +100,7 @@ impl Cursor {
     }
 }
 
-/// What the derived files need of a record that was read from the log.
+/// Builds the consume queue and key index data for a record that was read from the log.
 pub fn entry_of(d: &dispatch::Dispatch<'_>, topic: TopicId, hash_from: u32, hash_count: u16) -> Entry {
     Entry {
         key: QueueKey { topic, queue: d.queue },
@@ -114,7 +117,7 @@ pub fn entry_of(d: &dispatch::Dispatch<'_>, topic: TopicId, hash_from: u32, hash
 }
 
 impl Shard {
-    /// Written, and to be read by slaves only as yet.
+    /// Caches log bytes that are written but not yet readable by consumers, so that they can be sent to slaves.
     pub(crate) fn on_written(&self, spans: &[Span]) {
         self.cache(spans);
         self.events.log_grew(self);
@@ -146,7 +149,8 @@ impl Shard {
         self.take_quiet_hints();
     }
 
-    /// Caches a hint's records. False if the cursor is catching up, and the hint has to wait.
+    /// Adds an announced batch to the tail cache. Returns false if its dispatch must wait because the cursor is
+    /// catching up.
     fn admit_hint(&self, c: &Arc<Committed>) -> bool {
         let cursor = &self.dispatch;
         self.cache(&c.spans);
@@ -163,10 +167,11 @@ impl Shard {
         self.take_quiet_up_to(0);
     }
 
-    /// Takes the quiet hints that begin at `from` or before, and those that follow them without a gap.
+    /// Processes the batches announced without a wake-up that start at or before log offset `from`, and any that follow
+    /// them without a gap.
     fn take_quiet_up_to(&self, from: u64) {
         if self.id == self.writer_shard {
-            return; // it gets none
+            return; // the writer sends no quiet hints to its own shard
         }
         let cursor = &self.dispatch;
         while let Some(c) = cursor.early.take().or_else(|| self.mesh.take_quiet()) {
@@ -179,7 +184,8 @@ impl Shard {
         }
     }
 
-    /// Waits until this shard's queues have got more than `seen` batches, for at most `most`, and not beyond the closing of the doors.
+    /// Waits until more than `seen` batches have reached this shard's queues, the timeout `most` passes, or shutdown
+    /// begins.
     pub(crate) async fn await_entries(&self, seen: u64, most: std::time::Duration) {
         futures_lite::future::or(self.dispatch.batches.reached(seen + 1), self.sleep(most)).await;
     }
@@ -240,7 +246,8 @@ impl Shard {
         }
     }
 
-    /// `properties` as far as they are at hand; the tail cache has them otherwise.
+    /// Appends one entry to its consume queue, if this shard owns it. If `properties` is `None` and they are needed,
+    /// they come from the tail cache.
     fn dispatch_one(&self, e: &Entry, properties: Option<&str>, woken: &mut Vec<QueueKey>) {
         if !e.numbered || self.owner(e.key) != self.id {
             return;
@@ -252,7 +259,8 @@ impl Shard {
             return;
         }
         match e.queue_offset.0 {
-            // All that tells a slave of a topic that was deleted and made again between two copies of the table.
+            // Offsets restarting at 0 are a slave's only sign that the topic was deleted and recreated between two
+            // metadata syncs.
             0 if queue.cq.max().0 > 0 && self.follows() => {
                 info!(
                     topic = %queue.topic.name, queue = e.key.queue, at = %e.phy,
@@ -261,7 +269,8 @@ impl Shard {
                 self.offsets.remove_queue(e.key);
                 queue = self.queues.begin_anew(queue);
             }
-            1.. if self.follows() => _ = queue.cq.begin_at(e.queue_offset), // what was before is older than this slave's log
+            // An empty queue starts at this offset, because earlier messages predate this slave's log.
+            1.. if self.follows() => _ = queue.cq.begin_at(e.queue_offset),
             _ => {}
         }
         queue.known_to.set(PhyOffset(e.phy.0 + 1));
@@ -289,7 +298,8 @@ impl Shard {
         }
     }
 
-    /// What the queue's extension gets of an entry, where it has one. As with Apache's, entries of light queues have none.
+    /// Builds an entry's unit for the consume queue extension, if the queue has one. As in Apache's broker, light
+    /// queues get none.
     fn unit_of(&self, queue: &Queue, e: &Entry, properties: Option<&str>) -> Option<Unit> {
         if !queue.cq.makes_units() || names::is_light_queue(&queue.topic.name) {
             return None;
@@ -305,7 +315,7 @@ impl Shard {
                 let stored = tail.get(e.phy, e.bytes).and_then(|stored| record::parse(stored, false).ok());
                 match stored {
                     Some(Found::Record(record)) => map_of(record.properties),
-                    // Without a map it is looked at itself.
+                    // Without a bitmap, a pull evaluates its filter on the record itself.
                     _ => Box::default(),
                 }
             }
@@ -313,8 +323,8 @@ impl Shard {
         Some(Unit { tags_code: e.tags_code, stored_ms: e.store_timestamp_ms, map })
     }
 
-    /// Goes through the log once more, for queues that have to be made anew; to the others all is known. No checkpoint claims anything until it
-    /// is through.
+    /// Dispatches the whole log again to rebuild dropped queues. Other queues skip the records that they already have.
+    /// The checkpoint does not advance until this finishes.
     pub(crate) fn dispatch_again(self: &Rc<Self>) {
         self.dispatch.at.set(self.marks.min().0);
         let (_, store_timestamp_ms) = self.dispatch.last.get();
@@ -322,7 +332,8 @@ impl Shard {
         self.start_catch_up();
     }
 
-    /// Reads the log from the cursor to the readable mark; also called by the shard's timer, should the last hint have been thinned.
+    /// Starts a task that dispatches the log from the cursor to the readable watermark. The shard's timer also calls
+    /// this, in case the writer's last announcement was dropped.
     pub fn start_catch_up(self: &Rc<Self>) {
         if self.dispatch.catching_up.replace(true) {
             return;
@@ -331,7 +342,7 @@ impl Shard {
         glommio::spawn_local(async move {
             let readable = shard.marks.readable();
             shard.catch_up().await;
-            // If the log could not be read, reads go on with what there is.
+            // Even if the log could not be read, release the waiting reads to use the entries that exist.
             shard.dispatch.visible.raise(readable.0);
             shard.dispatch.catching_up.set(false);
             loop {
@@ -350,7 +361,8 @@ impl Shard {
         loop {
             self.take_quiet_hints();
             let limit = self.marks.readable();
-            // A slave that had nothing begins where its master's last segment does.
+            // The log of a slave that started empty may begin past the cursor, for example at the master's last
+            // segment.
             self.dispatch.advance(self.dispatch.at.get().max(self.marks.min().0));
             let at = self.dispatch.at();
             if at >= limit {
@@ -364,7 +376,7 @@ impl Shard {
                 }
             };
             if self.dispatch.at() != at {
-                continue; // it begins again
+                continue; // `dispatch_again` rewound the cursor during the read
             }
             let mut woken = self.queues.touched();
             let mut hashes = Vec::new();
@@ -418,10 +430,10 @@ impl Shard {
     }
 }
 
-/// Lite topics that expired at the master, and where in the log their next lives begin.
+/// Lite topics that expired on the master, each with the log offset where its next generation starts.
 pub type Lives = HashMap<Arc<str>, PhyOffset>;
 
-/// Whether the record at `phy` is of a life of this queue that is over.
+/// Whether the record at `phy` belongs to an earlier generation of the lite topic `queue`.
 pub fn is_former(lives: &Lives, queue: &str, phy: PhyOffset) -> bool {
     lives.get(queue).is_some_and(|begins| phy < *begins)
 }

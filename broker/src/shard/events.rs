@@ -10,25 +10,25 @@ pub(crate) type Repairing = flume::Receiver<Result<Option<Vec<u8>>, uringmq_stor
 pub trait ShardEvents {
     /// The commit log has new bytes for slaves.
     fn log_grew(&self, shard: &Shard);
-    /// The queue that the cursor watches has new entries.
+    /// The queue in `Cursor::watched`, which is the timer queue, has new entries.
     fn watched_queue_grew(&self, shard: &Shard);
     /// A queue has new entries, for consumers that wait by other means than a held pull.
     fn queue_changed(&self, shard: &Shard, queue: &Queue);
-    /// A topic was created or changed, or deleted if there is none.
+    /// A topic was created or changed, or was deleted if `topic` is `None`.
     fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>);
-    /// Each tick of the shard's timer.
+    /// Called on each tick of the shard's timer.
     fn ticked(&self, shard: &Shard);
-    /// Idle queues have given back their memory; other idle state may go too.
+    /// Called after idle queues have released their memory, so that higher layers can release idle state too.
     fn rested(&self, shard: &Shard, now_ms: i64);
     /// The offsets that a group has acknowledged out of order. Its pulls and pops leave them out.
     fn acked_ahead(&self, _shard: &Shard, _key: QueueKey, _group: &Arc<str>) -> Vec<i64> {
         Vec::new()
     }
-    /// A read has found a record damaged. The channel brings it from another replica, or `None`.
+    /// A read has found a damaged record. The channel delivers an intact copy from another replica, or `None`.
     fn record_damaged(&self, _shard: &Shard, _at: PhyOffset, _bytes: u32) -> Repairing {
         flume::bounded(0).1
     }
 
-    /// A pull has taken the reset of its group's offset.
+    /// A pull has consumed the pending offset reset of its group.
     fn reset_taken(&self, _shard: &Shard, _key: QueueKey, _group: &Arc<str>) {}
 }

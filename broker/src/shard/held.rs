@@ -7,10 +7,11 @@ use std::rc::Rc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::types::QueueKey;
 
-/// A held pull that new entries do not match is answered with the moved offset after so long (Java's hold service period).
+/// If new messages do not match a held pull's filter, it gets the advanced offset after this time, which is the period
+/// of Apache's hold service.
 const RECHECK_MS: i64 = 5000;
 
-/// With a subscription of its own, as text and as tag codes.
+/// Estimates the memory of a held pull, including its own copy of the subscription as text and as tag codes.
 fn bytes_of(ask: &PullAsk) -> usize {
     2 * size_of::<Held>() + 3 * ask.filter.expression.len()
 }
@@ -24,7 +25,8 @@ impl Held {
 impl Shard {
     pub(super) fn hold_or_answer(self: &Rc<Self>, mut ask: PullAsk, look: Look, first: bool) {
         let nothing = look.status.code(ask.offset) == code::PULL_NOT_FOUND;
-        // A slave holds nobody who can go to its master. In controller mode the client may take it for the master.
+        // A slave holds no pull while the client can use the master. Controller mode is exempt, because the client may
+        // believe that this broker is the master.
         let knows_master = self.follows() && self.master_is_there() && !self.config.borrow().controller_mode;
         let elsewhere = self.doors.is_closed() || knows_master;
         if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !elsewhere) {
@@ -60,7 +62,7 @@ impl Shard {
         held.ask
     }
 
-    /// Entries came for these queues.
+    /// Retries the held pulls, and notifies other waiting consumers, of the queues that got new entries.
     pub(super) fn wake_held(self: &Rc<Self>, woken: Vec<QueueKey>) {
         for key in &woken {
             let Some(queue) = self.queues.get(*key) else { continue };
@@ -76,13 +78,13 @@ impl Shard {
 
     fn wake_one(self: &Rc<Self>, queue: &Rc<Queue>, mut held: Held) {
         if held.looked_to == queue.cq.max().0 as i64 {
-            return queue.held.borrow_mut().push(held); // it has seen what it is woken for
+            return queue.held.borrow_mut().push(held); // the pull has already scanned the new entries
         }
         match self.look_hot(&held.ask, held.looked_to) {
             Some(look) if look.status.code(held.ask.offset) == code::PULL_NOT_FOUND => {
                 queue.held.borrow_mut().push(held);
             }
-            // Nothing that it wants: it waits on, and the timer answers with the moved offset.
+            // No new message matches, so the pull stays held. The timer later responds with the advanced offset.
             Some(look) if look.status == PullStatus::NoMatchedMessage && look.next == queue.cq.max().0 as i64 => {
                 held.looked_to = look.next;
                 queue.held.borrow_mut().push(held);
@@ -92,7 +94,8 @@ impl Shard {
         }
     }
 
-    /// The timer's look at held pulls: expired ones are answered as they stand, the others looked at again every 5 s without filter.
+    /// Responds to the held pulls that have timed out. Every 5 s, also responds to those whose queue has grown, even if
+    /// no new message matches their filter.
     pub fn check_held(self: &Rc<Self>, now_ms: i64) {
         while let Some(queue) = self.queues.take_due(now_ms) {
             let due: Vec<Held> = {
@@ -117,7 +120,7 @@ impl Shard {
         }
     }
 
-    /// Answers every held pull as it stands: the topic is going, or the broker stops.
+    /// Responds at once to every held pull of the queue, for example on topic deletion or shutdown.
     pub fn release_held(self: &Rc<Self>, queue: &Rc<Queue>) {
         for h in queue.held.take() {
             self.look_and_answer(self.unhold(h), false);

@@ -16,9 +16,10 @@ use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::{Conns, Reserved};
 use uringmq_remoting::memory::{Account, Charge, Pool};
 
-/// A request's task, without its frame.
+/// The estimated memory of a request's task, excluding the request frame.
 pub(crate) const TASK_BYTES: usize = 2048;
-/// What one connection may hold on a shard once half of the memory for held requests is used.
+/// The bytes of held requests that one connection may have on a shard, once half of the memory for held requests is
+/// used.
 const HELD_SHARE_BYTES: usize = 256 * 1024;
 const ROOM_POLL: Duration = Duration::from_millis(5);
 
@@ -50,11 +51,11 @@ pub(crate) struct Memory {
     pub(crate) work: Account,
     pub(crate) held: Account,
     held_by: RefCell<HashMap<ConnId, usize>>,
-    /// Pulls that read the log at a time. Each read has a buffer that the block cache does not count yet.
+    /// Limits concurrent disk reads for consumers. Each read has a buffer that the block cache does not count yet.
     pub(super) cold_reads: Semaphore,
 }
 
-/// SYSTEM_BUSY for lack of the memory of `account`.
+/// Builds the SYSTEM_BUSY error for an exhausted memory `account`. `what` names its users in the remark.
 pub(crate) fn busy(what: &str, account: &Account) -> BrokerError {
     let (used, limit) = (account.used() >> 10, account.limit() >> 10);
     BrokerError::Busy(format!("[OVERLOAD]system busy, {what} take {used} KiB of {limit} (memoryLimitBytes)").into())
@@ -71,15 +72,15 @@ impl Memory {
         }
     }
 
-    /// Counts a request's task that keeps `bytes` of it.
+    /// Charges the memory pool for a request's task, which retains `bytes` of the request.
     pub(crate) fn task(&self, bytes: usize) -> Charge {
         self.work.pool().charge(TASK_BYTES + bytes)
     }
 
-    /// Counts a request that waits for messages, until `release`.
+    /// Charges the memory pool for a long-polling request, until `release`.
     ///
     /// # Errors
-    /// There is no room for it. The connections that hold the most are refused first.
+    /// Fails with SYSTEM_BUSY if memory is short. The connections that hold the most are refused first.
     pub(crate) fn hold(&self, conn: ConnId, bytes: usize) -> Result<(), BrokerError> {
         let mut held_by = self.held_by.borrow_mut();
         let has_its_share = || held_by.get(&conn).is_some_and(|held| *held >= HELD_SHARE_BYTES);
@@ -105,15 +106,15 @@ impl Memory {
 /// Memory for one response, on whichever shard its connection is.
 pub(crate) struct Reservation {
     _here: Option<Reserved>,
-    /// Its drop ends the task that has the reservation.
+    /// For a connection on another shard: dropping this ends the task that holds the reservation there.
     _there: Option<flume::Sender<()>>,
 }
 
 impl Shard {
-    /// Waits until the client of `origin` may be sent `bytes`.
+    /// Waits for, and reserves, memory for a response of `bytes` to the client of `origin`.
     ///
     /// # Errors
-    /// Its connection is closed.
+    /// Fails if the client's connection is closed.
     pub(crate) async fn reserve_response(&self, origin: Origin, bytes: usize) -> Result<Reservation, BrokerError> {
         let closed = || BrokerError::Busy("[OVERLOAD]the connection closed before its response had memory".into());
         if origin.conn.shard == self.id {
@@ -127,7 +128,7 @@ impl Shard {
                 if let Some(_reserved) = conn.reserve(bytes).await
                     && grant.send(()).is_ok()
                 {
-                    let _ = kept.recv_async().await; // nothing is sent
+                    let _ = kept.recv_async().await; // returns when the `Reservation` is dropped
                 }
             })
             .detach();
@@ -137,7 +138,8 @@ impl Shard {
         Ok(Reservation { _here: None, _there: Some(keep) })
     }
 
-    /// For a small request that stores a copy of a message. It may use a quarter more than sends do, so it passes while they are refused.
+    /// Waits for append memory, for a small request that stores a copy of a message. Its limit is a quarter higher than
+    /// that of sends, so it proceeds while sends are refused.
     pub(crate) async fn await_append_room(&self) {
         while !self.appends.memory.is_below(5) && !self.doors.is_closed() {
             sleep(ROOM_POLL).await;

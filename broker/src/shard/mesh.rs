@@ -1,4 +1,5 @@
-//! Messages between cores. Except for quiet hints, all of them use one mesh and one enum, so they stay in order between each pair of cores. `push` never waits.
+//! Messages between cores. Except for quiet hints, all of them use one mesh and one enum, so they stay in order between
+//! each pair of cores. `push` never waits.
 use crate::base::placement::ShardId;
 use crate::metadata::snapshot::{GroupTable, TopicTable};
 use crate::shard::Shard;
@@ -17,46 +18,49 @@ use uringmq_proto::command::Response;
 use uringmq_remoting::memory::Pool;
 use uringmq_remoting::turn::yield_to_io;
 
-/// Elements of one channel. More wait in the sender's outbox, which stays small because each element stands for a request admitted
-/// at a socket.
+/// The capacity of each shard's inbox. Further messages wait in the sender's outbox, which stays small because each
+/// stands for a request admitted at a socket.
 const CHANNEL_MESSAGES: usize = 4096;
 const JAM_MESSAGES: usize = 4 * CHANNEL_MESSAGES;
-/// Hints that wait for a sleeping shard. The writer wakes it before there are so many.
+/// The most batch announcements queued for a sleeping shard. The writer wakes the shard before this limit is reached.
 pub(crate) const QUIET_HINTS_MAX: usize = 2048;
-/// Messages taken in one go before other tasks of the core get their turn.
+/// The most messages handled before yielding to the core's other tasks.
 const TURN_MESSAGES: usize = 256;
 
 /// A piece of work for another shard (slow paths only).
 pub type Job = Box<dyn FnOnce(Rc<Shard>) + Send>;
 
-/// What crosses cores. Each variant says what happens if it is lost or late.
+/// A message between shards. Each variant says what happens if it is lost or late.
 pub enum Msg {
-    /// shard -> writer. Not lost while the process lives; answered by `Appended`.
+    /// Records from a shard to the writer, which replies with `Appended`. Never lost while the process runs.
     Append(Box<AppendGroup>),
-    /// writer -> shard, once per batch and asker. Answers the tokens inside.
+    /// The writer's acknowledgements, sent once per batch to each shard that appended to it.
     Appended(Box<Appended>),
-    /// writer -> the shards that have work in it. A hint: the receiver's cursor finds the same in the log.
+    /// Announces a written batch to the shards that have work in it. Only a hint: a shard that misses it reads the log.
     Committed(Arc<Committed>),
-    /// writer -> the replication shard, before the sync of a batch. A hint: slaves are fed from the log otherwise.
+    /// Passes a batch from the writer to the replication shard before it is synced. Only a hint: slaves are otherwise
+    /// served from the log.
     Written(Box<[Span]>),
-    /// the replication shard -> writer: the replicated mark moved. A later one says the same; deadlines cover silence.
+    /// Notifies the writer that the replicated watermark has moved. If it is late, the next one or the sends' timeouts
+    /// take effect.
     Replicated,
-    /// shard -> owner of the queue, and back. The asking client's own deadline covers silence.
+    /// A pull sent to the queue's owner shard, which replies with `PullFound`. The client's timeout covers a missing
+    /// reply.
     Pull(Box<PullAsk>),
     PullFound(Box<PullFound>),
-    /// shard -> home shard of a request. The client's deadline covers silence.
+    /// A request sent to the shard that handles it. The client's timeout covers a missing response.
     Forward(Box<Forward>),
-    /// home shard -> the shard of the connection.
+    /// A response, from the shard that handled the request to the shard of the connection.
     Respond(Box<(Origin, Response)>),
-    /// control -> the shard of the connection: run it again, what was missing is there now.
+    /// A request to run again, because the metadata that it lacked has been created.
     Retry(Box<Forward>),
-    /// control -> every shard, at the start. Changes follow as jobs.
+    /// The initial topic table, sent by shard 0 to every shard at startup. Later changes travel as `Run` jobs.
     Topics(Arc<TopicTable>),
     Groups(Arc<GroupTable>),
-    /// any -> any. Used by [`Shard::run_on`], whose caller sees a lost one as a stop.
+    /// A closure to run on the receiving shard. Used by [`Shard::run_on`], whose caller treats a lost job as shutdown.
     Run(Job),
 }
-const _: () = assert!(std::mem::size_of::<Msg>() <= 24); // thousands sit in queues
+const _: () = assert!(std::mem::size_of::<Msg>() <= 24); // kept small, because thousands are queued
 
 impl Msg {
     /// Has the receiver run `job` as a task.
@@ -66,7 +70,7 @@ impl Msg {
         Msg::Run(Box::new(move |shard| drop(glommio::spawn_local(job(shard)).detach())))
     }
 
-    /// What it keeps of a request while it waits for its shard.
+    /// Returns the memory used by the request in this message, if it carries one.
     fn request_bytes(&self) -> Option<usize> {
         match self {
             Msg::Forward(forward) | Msg::Retry(forward) => Some(forward.frame.len() + size_of::<Forward>()),
@@ -75,13 +79,13 @@ impl Msg {
     }
 }
 
-/// A request on its way to its home shard.
+/// A request frame on its way to the shard that handles it.
 pub struct Forward {
     pub frame: Vec<u8>,
     pub origin: Origin,
 }
 
-/// The channel ends of all shards; made before they start.
+/// The channel ends of all shards, created before the shards start.
 #[derive(Clone)]
 pub struct Wires {
     senders: Vec<flume::Sender<Msg>>,
@@ -104,7 +108,7 @@ impl Wires {
         self.senders[usize::from(to)].clone()
     }
 
-    /// Requests on their way count against `work`.
+    /// Charges requests in transit between shards to the memory pool `work`.
     pub(crate) fn within(self, work: Arc<Pool>) -> Self {
         Wires { work, ..self }
     }
@@ -169,7 +173,8 @@ impl Mesh {
         // A disconnected receiver means that the process is stopping.
     }
 
-    /// Leaves a hint for another shard without waking it. If it has too many, it reads the log instead.
+    /// Queues a batch announcement for another shard without waking it. If the queue is full, the hint is dropped and
+    /// that shard reads the log instead.
     pub(crate) fn push_quiet(&self, to: ShardId, hint: Arc<Committed>) {
         let _ = self.quiet_senders[to as usize].try_send(hint);
     }
@@ -178,12 +183,14 @@ impl Mesh {
         self.quiet.try_recv().ok()
     }
 
-    /// For the writer: every shard has been sent its hints up to the log offset `to`, or has to read the log for them.
+    /// Called by the writer once every batch up to log offset `to` has been announced to each shard, or left for it to
+    /// read from the log.
     pub(crate) fn announce(&self, to: u64) {
         self.announced.store(to, Ordering::Release);
     }
 
-    /// Unlike the readable watermark, this never precedes a quiet hint, which would not wake a shard that waits for it.
+    /// Returns the log offset up to which the writer has announced batches. Unlike the readable watermark, it advances
+    /// only after the quiet hints are queued. A shard must not wait for a quiet hint, which would not wake it.
     pub(super) fn announced(&self) -> u64 {
         self.announced.load(Ordering::Acquire)
     }
@@ -194,7 +201,8 @@ impl Mesh {
         }
     }
 
-    /// Messages that wait in the outbox to `to`; hints are thinned when there are many.
+    /// Returns the number of messages in the outbox for shard `to`. The writer drops batch announcements when there are
+    /// many.
     pub fn backlog(&self, to: ShardId) -> usize {
         self.outboxes[to as usize].waiting.borrow().len()
     }
@@ -204,14 +212,15 @@ impl Mesh {
         if to == self.me { self.local.borrow().len() > JAM_MESSAGES } else { self.backlog(to) > JAM_MESSAGES }
     }
 
-    /// Empties the outbox to `to` as the channel takes it; one task per destination.
+    /// Drains the outbox for shard `to` as its channel gets free space. One task runs per destination.
     pub async fn run_outbox(&self, to: ShardId) {
         let outbox = &self.outboxes[to as usize];
         loop {
             outbox.ready.wait().await;
             loop {
                 let Some(msg) = outbox.waiting.borrow_mut().pop_front() else { break };
-                // While this one waits the outbox may look empty: a placeholder keeps later ones behind it.
+                // While this send waits, a placeholder keeps the outbox non-empty, so that later messages cannot
+                // overtake it.
                 outbox.waiting.borrow_mut().push_front(Msg::Run(Box::new(|_| {})));
                 let sent = self.senders[to as usize].send_async(msg).await;
                 outbox.waiting.borrow_mut().pop_front();
@@ -222,8 +231,9 @@ impl Mesh {
         }
     }
 
-    /// Waits for a message, then hands over what is there, up to one turn. `on` is synchronous, so no receive loop waits for another.
-    /// The shard's own messages go first, so that a peer's pull cannot overtake the writer's hint to itself.
+    /// Passes up to `TURN_MESSAGES` messages to `on`, or waits if there are none. `on` is synchronous, so no receive
+    /// loop waits for another. The shard's own messages go first, so that a peer's pull cannot overtake the writer's
+    /// batch announcement to its own shard.
     pub async fn receive(&self, mut on: impl FnMut(Msg)) {
         let mut on = |msg: Msg| {
             if let Some(bytes) = msg.request_bytes() {

@@ -1,5 +1,5 @@
-//! The data path of one core: appends, dispatch, queues, offsets and pulls. State is held in cells, which are never borrowed across an
-//! await.
+//! The data path of one core: appends, dispatch, queues, offsets and pulls. State is held in cells, which are never
+//! borrowed across an await.
 mod addresses;
 mod append_messages;
 pub mod appends;
@@ -61,36 +61,39 @@ use uringmq_remoting::stop::Gate;
 use uringmq_store::io::Io as _;
 use uringmq_store::turn::Turn;
 
-/// How far the log is, readable on every core. Written by the writer core alone (but for `checkpointed`); each only grows.
+/// The commit log's watermarks and status flags, readable on every core. The writer shard updates them unless a field
+/// says otherwise. The watermarks only grow, except that `replicated` falls back from `u64::MAX` when a lone master
+/// gains a replica.
 ///
 /// The first eight fields share a cache line, which changes with every write. Requests read the other five without
 /// touching that line.
 #[derive(Debug, Default)]
 #[repr(C, align(64))]
 pub struct Marks {
-    /// Up to here the log survives a kill: it is written, or in the ring.
+    /// The log survives a process crash up to this offset: it is written to its files or to the shared-memory ring.
     pub written: AtomicU64,
     pub durable: AtomicU64,
     /// Consumers may read up to here: written, or durable with SYNC_FLUSH.
     pub readable: AtomicU64,
     /// Start of the last record that the checkpoint on the disk covers. Written by shard 0.
     pub checkpointed: AtomicU64,
-    /// Behind the last byte that as many slaves have as inSyncReplicas asks for. Written by the replication shard.
+    /// The offset up to which the required number of slaves have the log. Written by the replication shard.
     pub replicated: AtomicU64,
-    /// Controller mode: up to there consumers may read a slave's log. Written by the replication shard.
+    /// Controller mode: the offset up to which consumers may read a slave's log. Written by the replication shard.
     pub confirmed: AtomicU64,
-    /// Slaves connected. Written by the replication shard.
+    /// The number of connected slaves. Written by the replication shard.
     pub slaves: AtomicU64,
     /// Hours until the disk is full at the present rate; `u64::MAX` when that is not known, or never.
     pub disk_hours_left: AtomicU64,
     pub min: AtomicU64,
-    /// Replicas in step, this one counted; in controller mode the members of the SyncStateSet. Written by the replication shard.
+    /// The number of in-sync replicas, including this broker; in controller mode, based on the SyncStateSet. Written by
+    /// the replication shard.
     pub in_sync: AtomicU64,
-    /// A slave: 1 while its master feeds it. Written by the replication shard.
+    /// On a slave: 1 while it replicates from its master. Written by the replication shard.
     pub following: AtomicU64,
-    /// The disk is nearly full: writes are refused (1) until use falls.
+    /// 1 while the disk is nearly full and writes are refused.
     pub disk_full: AtomicU64,
-    /// The disk is so full that topics of `diskRefuseEarlyTopics` are refused (1).
+    /// 1 while the disk is so full that sends to the topics in `diskRefuseEarlyTopics` are refused.
     pub disk_early: AtomicU64,
 }
 
@@ -119,29 +122,29 @@ pub struct Shard {
     pub config: RefCell<Arc<BrokerConfig>>,
     /// brokerIP1:listenPort, in every record and message id.
     pub store_host: SocketAddr,
-    /// Of the machine; Java's measure of what is "in memory".
+    /// The machine's memory. As in Apache's broker, a share of it decides which messages count as "in memory".
     pub memory_bytes: u64,
     pub(crate) memory: memory::Memory,
     pub mesh: Mesh,
     pub conns: Rc<Conns>,
-    /// Closed last: background tasks end with it.
+    /// The second shutdown signal, which stops the remaining background tasks.
     pub gate: Rc<Gate>,
-    /// Closed first: listeners end with it.
+    /// The first shutdown signal, which stops the listeners.
     pub doors: Rc<Gate>,
     pub topics: RefCell<Arc<TopicTable>>,
-    /// Of static topics.
+    /// The queue mappings of static topics.
     pub mappings: RefCell<Arc<MappingTable>>,
     pub groups: RefCell<Arc<GroupTable>>,
     pub(crate) generations: RefCell<Arc<Generations>>,
     pub marks: Arc<Marks>,
-    /// A master in controller mode has one.
+    /// The lease that a master in controller mode needs to acknowledge writes. `None` on other brokers.
     pub(crate) lease: Option<Arc<MasterLease>>,
     /// The tables are replicated through the commit log.
     pub(crate) has_state_log: Cell<bool>,
-    /// New sends are refused. It follows `topics`.
+    /// True while the broker is drained and refuses new sends. Derived from the drain topic's permission in `topics`.
     pub(crate) is_draining: Cell<bool>,
     pub(crate) on_disk: Arc<records::OnDisk>,
-    /// Set when something happened that the shard's timer has to follow closely.
+    /// Wakes the shard's timer from its idle interval, for example after new entries or a held pull.
     pub(crate) stirred: uringmq_base::wake::Event,
     pub io: Io,
     pub reader: LogReader,
@@ -152,9 +155,9 @@ pub struct Shard {
     pub queues: queues::Queues,
     pub offsets: offsets::Offsets,
     pub dispatch: dispatch::Cursor,
-    /// What groups filter by, for bit maps.
+    /// The consumer groups' SQL92 filters, used to compute filter bitmaps.
     pub group_filters: RefCell<Arc<FilterTable>>,
-    /// SQL92 expressions that requests brought.
+    /// A cache of the parsed SQL92 expressions from requests.
     pub filters: uringmq_filter::Cache,
     /// Traffic since startup. Only the `count_*` methods write it.
     pub counters: Counters,
@@ -164,7 +167,7 @@ pub struct Shard {
     pub(crate) slow: slow::Slow,
     /// The key index, on one shard only, and only with `messageIndexEnable`.
     pub index: Option<Index>,
-    /// Held by whoever writes the checkpoint; shard 0 only.
+    /// An async lock, held while the checkpoint is written. Used only on shard 0.
     pub checkpoint_turn: Turn,
     pub components: components::Components,
     pub events: &'static dyn events::ShardEvents,
@@ -193,7 +196,7 @@ impl Shard {
     pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
         self.topics.borrow().get(name).cloned()
     }
-    /// A slave: its log is its master's.
+    /// Whether this broker is a slave.
     pub fn follows(&self) -> bool {
         self.config.borrow().role == BrokerRole::Slave
     }
@@ -207,11 +210,11 @@ impl Shard {
         self.lease.as_ref().is_none_or(|lease| lease.is_held(Instant::now()))
     }
 
-    /// A slave's master feeds it just now.
+    /// Whether this slave is currently replicating from its master.
     pub fn master_is_there(&self) -> bool {
         self.marks.following.load(Ordering::Relaxed) != 0
     }
-    /// What counts against the memory ceiling beside the caches, by pool, for the whole process.
+    /// Returns the bytes that the whole process uses in each memory pool. The caches are not included.
     pub(crate) fn memory_used(&self) -> [(&'static str, usize); 5] {
         let ((requests, responses), memory) = (self.conns.buffered_bytes(), &self.memory);
         [
@@ -222,7 +225,7 @@ impl Shard {
             ("held", memory.held.used()),
         ]
     }
-    /// Waits for so long, not longer than until the doors close.
+    /// Sleeps for `time`, or until shutdown begins.
     pub async fn sleep(&self, time: Duration) {
         let timer = async {
             Timer::new(time).await;
@@ -230,7 +233,8 @@ impl Shard {
         future::or(timer, self.doors.closed()).await;
     }
 
-    /// Runs `job` on shard `to` and returns what it gave. For slow paths: it allocates. `None` while the process stops.
+    /// Runs `job` on shard `to` and returns its result, or `None` during shutdown. It allocates, so use it only on slow
+    /// paths.
     pub async fn run_on<T, F, Fut>(self: &Rc<Self>, to: ShardId, job: F) -> Option<T>
     where
         T: Send + 'static,
@@ -244,7 +248,7 @@ impl Shard {
         self.run_boxed(to, job).await
     }
 
-    /// As `run_on`, always through the mesh.
+    /// Like `run_on`, but always sends the job as a message, even to this shard.
     async fn run_boxed<T, F, Fut>(&self, to: ShardId, job: F) -> Option<T>
     where
         T: Send + 'static,
@@ -269,7 +273,7 @@ impl Shard {
         }
     }
 
-    /// As `run_on` for every shard in turn; the answers in shard order.
+    /// Runs `job` on every shard in sequence, and returns the results in shard order.
     pub async fn run_on_all<T, F, Fut>(self: &Rc<Self>, job: F) -> Vec<T>
     where
         T: Send + 'static,
@@ -284,13 +288,13 @@ impl Shard {
         all
     }
 
-    /// Resolves when every shard has taken what was pushed to it before, as the lanes keep their order. Who is answered after that finds a
-    /// change of a table on whichever shard his next connection is.
+    /// Waits until every shard has processed the messages that this shard sent earlier; the channels preserve order.
+    /// Once this returns, clients see an earlier table change on every shard.
     pub async fn taken_by_all(self: &Rc<Self>) {
         self.run_on_all(|_| async {}).await;
     }
 
-    /// Answers a request from wherever it was handled. One-way requests and closed connections are dropped silently.
+    /// Sends a response from any shard. Does nothing for a one-way request or a closed connection.
     pub fn respond(&self, origin: Origin, response: Response) {
         if origin.oneway {
             return;

@@ -1,6 +1,6 @@
-//! Consumer offsets of the queues that this shard owns. For each group it stores the committed offset, any reset waiting for the next
-//! pull, and the offset reached by the latest pull. This module has no access to the queues; the handlers check whether an offset is in
-//! range.
+//! Consumer offsets of the queues that this shard owns. For each group it stores the committed offset, any reset
+//! waiting for the next pull, and the offset reached by the latest pull. This module has no access to the queues; the
+//! handlers check whether an offset is in range.
 //!
 //! Many pulls carry a commit, so committing for a known group costs two lookups and no allocation.
 pub(crate) mod logged;
@@ -19,24 +19,25 @@ use uringmq_monitor::survey::Offset;
 use uringmq_proto::names::split_topic_group;
 use uringmq_proto::types::{QueueKey, TopicId};
 
-/// Between topic and group in the stored table.
+/// The separator in the `topic@group` keys of the stored table.
 const AT: char = '@';
-/// No offset.
+/// Marks an unset offset or time.
 const NONE: i64 = -1;
 
-/// A group as this shard numbers it.
+/// A consumer group's shard-local id: its index in `Tables::names`.
 type GroupNo = u32;
 
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     committed: i64,
-    /// Commits are swallowed while this is set; the next pull of the queue takes it.
+    /// The target of a pending offset reset, which the next pull consumes. Commits are ignored while it is set.
     reset: i64,
-    /// In memory only.
+    /// The offset that the latest pull reached. Not persisted.
     pulled: i64,
     /// The time of the last pull or pop, and the serial of its connection. In memory only.
     last_pull: (i64, u64),
-    /// An offset and the store time of its message, so that a group that stands still costs a scrape no read.
+    /// Caches an offset and its message's store time, so that a metrics scrape reads nothing for a group that has not
+    /// advanced.
     dated: (u64, i64),
 }
 
@@ -47,13 +48,14 @@ const NO_PROGRESS: Progress =
 struct Tables {
     numbers: HashMap<Arc<str>, GroupNo>,
     names: Vec<Arc<str>>,
-    /// Indexed, so that a survey can walk it in steps.
+    /// An `IndexMap`, so that metrics collection can walk it in steps.
     progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
     /// Rows of `progress` per topic, so that a new topic table is checked without walking them.
     rows: HashMap<TopicId, usize>,
-    /// Stored rows whose topic is not known here: written back as they were. Shard 0 only.
+    /// Stored offsets of unknown topics, which are saved again unchanged. Shard 0 only.
     ghosts: BTreeMap<String, BTreeMap<u32, i64>>,
-    /// On a slave: the rows that were committed here and that the master may lack, each with the master's offset before that.
+    /// On a slave: the rows that were committed here and that the master may lack, each with the master's offset before
+    /// that.
     own: Option<IndexMap<(QueueKey, GroupNo), i64, DefaultHashBuilder>>,
     unlogged: Unlogged<(QueueKey, GroupNo)>,
 }
@@ -63,7 +65,8 @@ impl Tables {
         self.unlogged.add(|| (key, self.numbers[group]));
     }
 
-    /// A client has changed a row whose offset was `before`.
+    /// Records that a client has changed an offset from `before`, for the state log and, on a slave, for forwarding to
+    /// the master.
     fn note_own(&mut self, key: QueueKey, group: &str, before: i64) {
         self.note_unlogged(key, group);
         if let Some(own) = &mut self.own {
@@ -120,7 +123,7 @@ impl Tables {
     }
 }
 
-/// A reset that waits for the next pull or pop, as it is stored.
+/// The persisted form of an offset reset that waits for the next pull or pop.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PendingReset {
     pub topic: Arc<str>,
@@ -143,7 +146,7 @@ impl Rows {
         self.rows.len() + self.ghosts.len()
     }
 
-    /// `topic@group`, queue and offset.
+    /// Yields each row as (`topic@group`, queue id, offset).
     pub(crate) fn into_named(self) -> impl Iterator<Item = (String, u32, i64)> {
         let (topics, groups): (HashMap<_, _>, _) = (self.topics.into_iter().collect(), self.groups);
         let known = self.rows.into_iter().filter_map(move |(key, no, offset)| {
@@ -180,8 +183,8 @@ impl Offsets {
         self.tables.borrow().progress.len()
     }
 
-    /// Stores what a client commits; a smaller one than before is taken too. False when a reset waits: the commit is swallowed.
-    /// An offset that no queue can have changes nothing.
+    /// Stores a client's offset commit, even if it moves backwards. Returns false and ignores the commit while a reset
+    /// is pending. A negative or impossibly large offset changes nothing.
     pub fn commit(&self, key: QueueKey, group: &str, offset: i64) -> bool {
         let is_possible = (0..=crate::metadata::ranges::OFFSET_MAX).contains(&offset);
         let mut tables = self.tables.borrow_mut();
@@ -204,7 +207,8 @@ impl Offsets {
         true
     }
 
-    /// Stores an offset in place of any waiting reset (cloned offsets, a new group's first).
+    /// Stores an offset and cancels any pending reset. Used, for example, for cloned offsets and a new group's first
+    /// offset.
     pub fn set(&self, key: QueueKey, group: &str, offset: i64) {
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
@@ -213,7 +217,8 @@ impl Offsets {
         self.note();
     }
 
-    /// Commits `offset` for the group and tells its next pull of this queue to go there; commits in between are swallowed.
+    /// Resets the group to `offset`, and redirects its next pull of this queue there. Commits are ignored until that
+    /// pull.
     pub fn reset(&self, key: QueueKey, group: &str, offset: i64) {
         let offset = offset.max(0);
         let mut tables = self.tables.borrow_mut();
@@ -224,7 +229,8 @@ impl Offsets {
         self.note();
     }
 
-    /// Starts to record which rows clients change, as a slave does. `known` are those of the last run, each with the master's offset.
+    /// Starts recording which offsets clients change at this slave. `known` lists the changes from the previous run,
+    /// each with the master's offset.
     pub(crate) fn record_own_commits<'a>(&self, known: impl Iterator<Item = (QueueKey, &'a str, i64)>) {
         let mut tables = self.tables.borrow_mut();
         tables.own = Some(IndexMap::default());
@@ -235,14 +241,15 @@ impl Offsets {
         }
     }
 
-    /// The recorded row at an index: its queue, group and offset, and the master's offset.
+    /// Returns the commit at `index` among those made at this slave: queue, group, offset, and the master's offset.
     pub(crate) fn own_commit(&self, index: usize) -> Option<(QueueKey, Arc<str>, i64, i64)> {
         let tables = self.tables.borrow();
         let (row @ (key, no), copied) = tables.own.as_ref()?.get_index(index)?;
         Some((*key, tables.names[*no as usize].clone(), tables.progress[row].committed, *copied))
     }
 
-    /// The master has taken or overruled `offset`, and is at `at_master`. A row that has changed since stays recorded.
+    /// Forgets this slave's commit of `offset` once the master has accepted or overruled it. If the offset has changed
+    /// again, it stays recorded, with `at_master` as the master's offset.
     pub(crate) fn settle_own_commit(&self, key: QueueKey, group: &str, offset: i64, at_master: i64) {
         let Tables { own: Some(own), numbers, progress, .. } = &mut *self.tables.borrow_mut() else { return };
         let Some(row) = numbers.get(group).map(|no| (key, *no)).filter(|row| own.contains_key(row)) else { return };
@@ -254,7 +261,7 @@ impl Offsets {
         self.mark_dirty();
     }
 
-    /// The target of a waiting reset, which this ends: the pull that takes it answers "moved" with it.
+    /// Clears a pending reset and returns its target offset, which a pull reports with `PULL_OFFSET_MOVED`.
     pub fn take_reset(&self, key: QueueKey, group: &str) -> Option<i64> {
         let mut tables = self.tables.borrow_mut();
         let row = tables.find_mut(key, group)?;
@@ -272,19 +279,21 @@ impl Offsets {
         self.tables.borrow().find(key, group).is_some_and(|row| row.reset != NONE)
     }
 
-    /// Notes how far a pull read; kept in memory only.
+    /// Records the offset that a pull reached. Not persisted.
     pub fn pulled(&self, key: QueueKey, group: &str, next: i64) {
         self.tables.borrow_mut().row(key, group).pulled = next;
     }
 
-    /// Notes a pull and how far it read, or a pop; with its time and the serial of its connection.
+    /// Records a pull or a pop. `next` is the offset that a pull reached, and `last_pull` holds the time (ms) and the
+    /// connection's serial number.
     pub(crate) fn asked(&self, key: QueueKey, group: &str, next: Option<i64>, last_pull: (i64, u64)) {
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
         (row.pulled, row.last_pull) = (next.unwrap_or(row.pulled), last_pull);
     }
 
-    /// The row at an index, and the offset that its `oldest_ms` belongs to. Removing rows moves those behind them.
+    /// Returns the row at `index` for metrics, and the offset that its `oldest_ms` belongs to. Removing rows shifts the
+    /// indexes of later rows.
     pub(crate) fn surveyed(&self, index: usize) -> Option<(Offset, u64)> {
         let tables = self.tables.borrow();
         let ((key, no), row) = tables.progress.get_index(index)?;
@@ -316,29 +325,29 @@ impl Offsets {
         self.commits.set(self.commits.get() + 1);
     }
 
-    /// Changed since the last export.
+    /// Whether the offsets have changed since the last export.
     pub fn dirty(&self) -> bool {
         self.dirty.get()
     }
 
-    /// What the last export held could not be written: it is due again.
+    /// Makes the offsets due for saving again, for example after a failed write.
     pub fn mark_dirty(&self) {
         self.dirty.set(true);
     }
 
-    /// Changes since the start; the stored table's version steps by them.
+    /// The number of offset changes since startup, which advances the stored table's data version.
     pub fn commits(&self) -> u64 {
         self.commits.get()
     }
 
-    /// Every committed offset as (`topic@group`, queue, offset), the rows of unknown topics included; what is exported is no longer
-    /// dirty.
+    /// Returns every committed offset as (`topic@group`, queue, offset), including those of unknown topics, and clears
+    /// the dirty flag.
     pub fn export(&self, topics: &TopicTable) -> Vec<(String, u32, i64)> {
         self.dirty.set(false);
         self.rows(topics).into_named().collect()
     }
 
-    /// As `export`, but it stays dirty, and the slow part is left to [`Rows::into_named`].
+    /// Like `export`, but keeps the dirty flag and leaves the slow formatting of names to [`Rows::into_named`].
     pub(crate) fn rows(&self, topics: &TopicTable) -> Rows {
         let tables = self.tables.borrow();
         let (mut rows, mut resets) = (Vec::with_capacity(tables.progress.len()), Vec::new());
@@ -364,7 +373,7 @@ impl Offsets {
         self.dirty.set(false);
     }
 
-    /// Takes its part of the stored table: the queues that shard `me` of `shards` owns and, on shard 0, what names no known topic.
+    /// Loads the stored offsets of the queues that shard `me` owns. Shard 0 also keeps the offsets of unknown topics.
     pub fn import<'a>(
         &self,
         me: ShardId,
@@ -388,7 +397,8 @@ impl Offsets {
         }
     }
 
-    /// A slave takes its master's table over: as `import`, and to be saved when it differs. Its own recorded commits stay.
+    /// Imports the master's offsets on a slave, and marks the table dirty if any differ. Commits that still have to
+    /// reach the master are kept.
     pub fn copy<'a>(
         &self,
         me: ShardId,
@@ -408,7 +418,8 @@ impl Offsets {
         }
     }
 
-    /// Brings committed offsets behind the end of their queue (`end_of`) there; how many.
+    /// Lowers committed offsets that are past the end of their queue (`end_of`) to that end. Returns how many were
+    /// lowered.
     pub fn lower_to(&self, end_of: impl Fn(QueueKey) -> u64) -> usize {
         let mut lowered = 0;
         for ((key, _), row) in self.tables.borrow_mut().progress.iter_mut() {
@@ -424,8 +435,8 @@ impl Offsets {
         lowered
     }
 
-    /// Forgets the offsets of topics that are gone. A stored row of a topic that was unknown and is made anew goes too: its offsets
-    /// belong to another topic of that name (known fault F05).
+    /// Removes the offsets of deleted topics. Also removes the stored offsets of a formerly unknown topic that exists
+    /// again, so that a recreated topic does not inherit stale offsets.
     pub fn drop_deleted(&self, topics: &TopicTable) {
         let mut tables = self.tables.borrow_mut();
         let ghosts = tables.ghosts.len();
@@ -439,7 +450,7 @@ impl Offsets {
         }
     }
 
-    /// As `drop_deleted` does for the stored rows of one topic that was unknown.
+    /// Removes the offsets that were loaded for `topic` while it was unknown.
     pub(crate) fn drop_unknown(&self, topic: &str) {
         let (ghosts, prefix) = (&mut self.tables.borrow_mut().ghosts, format!("{topic}{AT}"));
         let names = ghosts.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix));
@@ -450,14 +461,14 @@ impl Offsets {
         }
     }
 
-    /// Forgets how far all groups are in a queue that is numbered anew.
+    /// Removes all groups' offsets for a queue whose offsets restart at 0.
     pub fn remove_queue(&self, queue: QueueKey) {
         if self.tables.borrow_mut().remove(|key, _| key == queue) {
             self.note();
         }
     }
 
-    /// Forgets all offsets of a group (code 207 with cleanOffset).
+    /// Removes all offsets of a group, as for `DELETE_SUBSCRIPTIONGROUP` with `cleanOffset`.
     pub fn remove_group(&self, group: &str) {
         let mut tables = self.tables.borrow_mut();
         let ghosts = tables.ghosts.len();
@@ -605,7 +616,6 @@ mod tests {
         assert_eq!((offsets.lower_to(|_| 100), offsets.dirty()), (0, true));
     }
 
-    /// Known fault F05.
     #[test]
     fn offsets_of_a_deleted_topic_do_not_reach_the_next_one_of_that_name() {
         let before = topic_table(&[Some("T"), Some("U")]);

@@ -11,6 +11,6 @@ pub struct Origin {
     pub peer: SocketAddr,
     pub version: i32,
     pub language: u8,
-    /// Whether it arrived on the fast port, listenPort - 2.
+    /// Whether the request arrived on the fast (VIP) port, `listenPort - 2`.
     pub fast: bool,
 }

@@ -1,8 +1,9 @@
 //! Brings the next records of a lagging queue into the page cache before its consumer asks for them.
 //!
-//! No state is kept for a consumer. A queue is divided into steps, and a read that enters a new step has the owner look up
-//! a later one. The connection's shard reads it, unless it reads that part of the log in whole blocks.
-//! It reads the steps of all its consumers together and in log order, so records of different queues share a read.
+//! No state is kept per consumer. A queue is divided into offset ranges, called steps. When a read enters a new step,
+//! the queue's owner looks up the entries of a later step. The connection's shard reads their records, unless it reads
+//! that part of the log in whole blocks. Each pass reads the steps of all the shard's consumers in log order, so
+//! records of different queues share a read.
 use crate::base::poll;
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
@@ -25,28 +26,30 @@ use uringmq_store::log_reader::Extent;
 
 const STEP_ENTRIES_MAX: u64 = 256;
 const STEP_BYTES: u64 = 512 * 1024;
-/// The whole steps between a consumer and the one that is read.
+/// The prefetch distance: the number of whole steps (offset ranges) between the consumer's step and the prefetched one.
 const LEAD_STEPS: u64 = 2;
-/// Limits a lookup whose records are larger or more than expected.
+/// The most steps' worth of entries or bytes in one lookup, in case the records are larger or more numerous than
+/// expected.
 const LOOKUP_STEPS_MAX: u64 = 4;
-/// The lookups, and the records that wait for the next pass, on one shard. Further ones are dropped.
+/// Per-shard limits on concurrent queue lookups, and on records waiting to be prefetched. Any excess is dropped.
 const LOOKUPS_MAX: u64 = 32;
 const WAITING_MAX: usize = 16_384;
-/// The time before a pass in which other consumers can add their steps.
+/// The delay before each prefetch pass, in which other consumers can add their records.
 const GATHERING: Duration = Duration::from_micros(500);
-/// After this time a consumer reads its records itself.
+/// How long a consumer waits for a prefetch before it reads the records itself.
 const AWAIT_MAX: Duration = Duration::from_millis(100);
-/// The reads that a shard submits together. They are fewer while producers send, whose writes wait behind them.
+/// The most reads that a shard submits together. The limit is lower while producers send, because their writes wait
+/// behind the reads.
 const READS_MAX: usize = 64;
 const READS_BESIDE_WRITES: usize = 8;
-/// A step counts as cached if this many of its records are.
+/// The number of records sampled to decide whether a range is already in the page cache.
 const SAMPLES: usize = 4;
-/// The memory that a record takes in the lists of a pass.
+/// The bookkeeping memory charged for each record that waits to be prefetched.
 const LISTED_BYTES: usize = 3 * size_of::<Extent>();
 
 pub(crate) struct Prefetch {
     lookups: Rc<Semaphore>,
-    /// The records of the next pass, and those that the current one has still to read.
+    /// The records queued for the next prefetch pass. `reading` holds the rest of the current pass.
     waiting: RefCell<BTreeSet<Extent>>,
     reading: RefCell<VecDeque<Extent>>,
     /// Raised whenever records have been read.
@@ -69,7 +72,7 @@ impl Prefetch {
         self.waiting.borrow().is_empty() && self.reading.borrow().is_empty()
     }
 
-    /// Waits if the record is about to be read anyway, and returns whether it was.
+    /// Waits for the record's prefetch, if one is pending. Returns whether it waited.
     pub(super) async fn await_record(&self, record: Extent) -> bool {
         let is_pending =
             || self.waiting.borrow().contains(&record) || self.reading.borrow().binary_search(&record).is_ok();
@@ -131,12 +134,13 @@ async fn look_up(queue: &Queue, mut offsets: Range<u64>, filter: &Subscription) 
 }
 
 impl Shard {
-    /// On the queue's owner, when a pull or a pop has `found` records before the queue offset `next`.
+    /// Starts prefetching after a pull or a pop has `found` old records before the queue offset `next`. Runs on the
+    /// queue's owner shard.
     pub(crate) fn prefetch_after(self: &Rc<Self>, ask: &PullAsk, found: &[(PhyOffset, u32, u32)], next: i64) {
         let Some(&(at, ..)) = found.first().filter(|first| first.0 < self.cold_end()) else { return };
         let mean_bytes = found.iter().map(|(_, bytes, _)| u64::from(*bytes)).sum::<u64>() / found.len() as u64;
         let offsets = offsets_after(ask.offset as u64..next as u64, mean_bytes);
-        // The bit maps of a property filter may rule out most records.
+        // Do not prefetch for a property filter, whose bitmaps may rule out most records.
         if offsets.is_empty() || !ask.by_properties.is_none() || self.reader.is_dense(at) {
             return;
         }
@@ -152,7 +156,7 @@ impl Shard {
         .detach();
     }
 
-    /// On the connection's shard, for a consumer at the log offset `at`.
+    /// Queues `records` for prefetching, for a consumer at log offset `at`. Runs on the connection's shard.
     fn start_prefetch(self: Rc<Self>, at: PhyOffset, mut records: Vec<Extent>) {
         records.truncate(self.reader.pageable(&records, self.cold_end()).len());
         let is_cached = |part: &[Extent]| self.reader.is_paged(part[0].0);
@@ -169,7 +173,8 @@ impl Shard {
         }
     }
 
-    /// Prefetching uses only the first quarter of the memory for requests in progress, so it causes no refusal by itself.
+    /// Prefetching uses only the first quarter of the memory for requests in progress, so it causes no refusal by
+    /// itself.
     fn prefetch_room(&self) -> usize {
         (self.memory.work.limit() / 4).saturating_sub(self.memory.work.used())
     }

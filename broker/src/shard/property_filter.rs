@@ -1,5 +1,5 @@
-//! Evaluates a subscription's property filter on the shard that owns the queue. That shard reads the record from the tail cache or the
-//! commit log and tests it before sending its position to the connection's shard.
+//! Evaluates a subscription's property filter on the shard that owns the queue. That shard reads the record from the
+//! tail cache or the commit log and tests it before sending its position to the connection's shard.
 use crate::metadata::filters::UNBORN_MS;
 use crate::metadata::snapshot::GroupFilter;
 use crate::shard::Shard;
@@ -15,7 +15,7 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Bytes of records that one pull reads from the log to find what matches. It answers with the offset it got to.
+/// The most bytes that one pull reads from the log in search of matches. It then responds with the offset reached.
 const COLD_BYTES: usize = 8 << 20;
 const BATCH_BYTES: usize = 256 * 1024;
 
@@ -52,7 +52,7 @@ impl PropertyFilter {
     }
 }
 
-/// Which of the entries that one pull looks at cannot match by their bit maps.
+/// Marks, by index, the entries of one pull that the filter bitmaps rule out.
 #[derive(Default)]
 pub(super) struct Excluded(Vec<bool>);
 
@@ -69,7 +69,8 @@ impl Excluded {
 }
 
 impl Shard {
-    /// The filter that the group has had since it was born, when it is the one that the pull asks by.
+    /// Returns the group's registered filter if its bitmaps apply to this pull: it has the same expression, and its
+    /// `born_time` is set.
     fn filter_of_bits(&self, ask: &PullAsk) -> Option<Arc<GroupFilter>> {
         if !matches!(ask.by_properties, PropertyFilter::Sql(_)) {
             return None;
@@ -81,7 +82,7 @@ impl Shard {
         same.then(|| filter.clone())
     }
 
-    /// By the units that are in memory; `None` when one would have to be read.
+    /// Finds the entries that the filter bitmaps rule out. Returns `None` if a bitmap would have to be read from disk.
     pub(super) fn excluded_hot(&self, ask: &PullAsk, queue: &Queue, entries: &[Entry]) -> Option<Excluded> {
         let mut excluded = Excluded::default();
         let Some(filter) = self.filter_of_bits(ask) else { return Some(excluded) };
@@ -105,7 +106,7 @@ impl Shard {
 
     /// Whether an entry matches; `None` when its record would have to be read from the disk.
     pub(super) fn matches_hot(&self, ask: &PullAsk, entry: &Entry) -> Option<bool> {
-        // Without its tags it goes to the client, who looks at them itself.
+        // An entry whose tag code is unknown passes, because the client filters by tag too.
         if entry.tags().is_some_and(|tags_code| !ask.filter.matches(tags_code)) {
             return Some(false);
         }
@@ -115,7 +116,8 @@ impl Shard {
         self.tail.borrow().get(entry.phy, entry.bytes).map(|stored| ask.by_properties.matches(stored))
     }
 
-    /// Whether each of the first entries matches: up to those that fill an answer, or to a limit of bytes read.
+    /// Tests the entries in order, reading records from disk as needed. Stops once enough match to fill a response, or
+    /// `COLD_BYTES` are read. Returns one verdict per tested entry.
     pub(super) async fn matches_cold(
         &self,
         ask: &PullAsk,

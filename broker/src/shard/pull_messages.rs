@@ -24,16 +24,16 @@ pub struct PullAsk {
     pub max_count: u32,
     pub filter: Arc<Subscription>,
     pub by_properties: PropertyFilter,
-    /// How long it may be held when there is nothing.
+    /// How long the pull may be held while there are no messages.
     pub suspend_ms: Option<u64>,
-    /// An offset to store for the group, once.
+    /// The consumer offset to commit with this pull. Cleared once it is stored.
     pub commit: Option<i64>,
     /// For static topics, the logical offset minus the physical offset.
     pub delta: Option<i64>,
     pub sys_flags: SysFlags,
 }
 
-/// The system flags that every pull response carries (checked on 5.5.0).
+/// The system flags that every pull response carries, as observed on Apache 5.5.0.
 #[derive(Clone, Copy, Debug)]
 pub struct SysFlags {
     pub topic: i32,
@@ -43,7 +43,7 @@ pub struct SysFlags {
 /// A pull waiting for messages, on the queue's owner.
 pub struct Held {
     pub ask: PullAsk,
-    /// Entries before this one were looked at and do not match.
+    /// Entries before this queue offset were already scanned and do not match the filter.
     pub looked_to: i64,
     pub until_ms: i64,
     pub recheck_ms: i64,
@@ -106,7 +106,7 @@ pub struct PullFound {
     /// The id of the broker that the client should pull from next.
     pub suggested: i64,
     pub positions: Positions,
-    /// Copied from the request.
+    /// For static topics, the logical offset minus the physical offset.
     pub delta: Option<i64>,
     pub sys_flags: SysFlags,
 }

@@ -1,5 +1,5 @@
-//! Serves pull requests. The shard that owns the queue finds the record positions or holds the request (`held.rs`). The connection's
-//! shard reads the records and sends the response.
+//! Serves pull requests. The shard that owns the queue finds the record positions or holds the request (`held.rs`). The
+//! connection's shard reads the records and sends the response.
 use crate::base::descriptors;
 use crate::config::BrokerRole;
 use crate::shard::Shard;
@@ -24,17 +24,18 @@ use uringmq_remoting::connection::Reserved;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Entries looked at by one pull with a filter (`maxFilterMessageSize` 16000 / 20).
+/// The most entries that one filtered pull scans: Apache's `maxFilterMessageSize` of 16000 bytes, at 20 bytes per
+/// entry.
 const FILTERED_ENTRIES: usize = 800;
 
-/// What one look at the queue gave.
+/// The result of one scan of a consume queue.
 pub struct Look {
     pub status: PullStatus,
     pub next: i64,
     /// The reader is so far behind that a slave should serve it.
     slow: bool,
     pub positions: Positions,
-    /// In the records at these positions: more than one in an inner batch.
+    /// The number of messages at `positions`. An inner batch holds several in one record.
     pub messages: u64,
 }
 
@@ -44,7 +45,7 @@ impl Look {
     }
 }
 
-/// Limits of one answer (`maxTransferCountOnMessageInMemory` and its siblings).
+/// The size limits of one pull response (`maxTransferCountOnMessageInMemory` and related settings).
 #[derive(Clone, Copy)]
 struct Caps {
     count: usize,
@@ -69,7 +70,7 @@ impl Shard {
         if self.is_caught_up() || is_filled() {
             return self.serve_pull(ask);
         }
-        // A later commit must not be overwritten after the wait.
+        // Commit before waiting, so that this offset cannot overwrite a later commit.
         self.commit_of(&mut ask);
         self.defer_read(ask.filter.expression.len(), move |shard| shard.serve_pull(ask));
     }
@@ -83,7 +84,8 @@ impl Shard {
         self.look_and_answer(ask, true);
     }
 
-    /// Looks once; what needs the queue's files goes on in a task. `first`: it may be held, and its commit counts.
+    /// Scans the queue and responds, in a new task if that needs disk reads. Only a pull's `first` attempt commits its
+    /// offset and may be held.
     pub(super) fn look_and_answer(self: &Rc<Self>, mut ask: PullAsk, first: bool) {
         match self.look_hot(&ask, ask.offset) {
             Some(look) => {
@@ -129,9 +131,9 @@ impl Shard {
         }
     }
 
-    /// Bounds checks made before any entry is read; their result is final. A slave's bounds may differ, so without `offsetCheckInSlave`
-    /// it does not correct an out-of-range offset. An Apache slave makes such a consumer retry immediately, and indefinitely if the
-    /// master is down. UringMQ holds the pull like one at the end of the queue.
+    /// Bounds checks made before any entry is read; their result is final. A slave's bounds may differ, so without
+    /// `offsetCheckInSlave` it does not correct an out-of-range offset. An Apache slave makes such a consumer retry
+    /// immediately, and indefinitely if the master is down. UringMQ holds the pull like one at the end of the queue.
     fn outside(&self, offset: i64, min: i64, max: i64) -> Option<Look> {
         let uncorrected = self.follows() && !self.config.borrow().offset_check_in_slave;
         let (status, next) = if uncorrected && (offset < min || offset > max) {
@@ -156,7 +158,8 @@ impl Shard {
         most.min((max - from).max(0) as usize)
     }
 
-    /// Looks from the asked offset on, for a pop: an acknowledgement names its messages by their distance from there, which is limited.
+    /// Scans the queue from the requested offset, for a pop. The span is limited, because acknowledgements identify
+    /// messages by their distance from that offset.
     pub async fn look(&self, ask: &PullAsk) -> Result<Look, StoreError> {
         match self.look_hot(ask, ask.offset) {
             Some(look) => Ok(look),
@@ -164,7 +167,8 @@ impl Shard {
         }
     }
 
-    /// Looks from `from` on, at or behind the asked offset. `None` when the entries, or records that must be looked at, are not in memory.
+    /// Scans the queue in memory from `from`, which is at or after the requested offset. Returns `None` if entries or
+    /// records would have to be read from disk.
     pub(super) fn look_hot(&self, ask: &PullAsk, from: i64) -> Option<Look> {
         let (queue, min, max) = self.bounds(ask.key);
         if let Some(look) = self.outside(ask.offset, min, max) {
@@ -185,11 +189,12 @@ impl Shard {
         Some(look)
     }
 
-    /// Looks at no more than `span` offsets of a compaction topic, whose entries may be far apart.
+    /// Scans the queue, reading from disk as needed. Covers at most `span` offsets of a compaction topic, whose entries
+    /// may be far apart.
     async fn look_cold(&self, ask: &PullAsk, span: u64) -> Result<Look, StoreError> {
         thread_local!(static LOOKS: Rc<Semaphore> = Rc::new(Semaphore::new(descriptors::COLD_LOOKS_MAX as u64)));
         let looks = LOOKS.with(Rc::clone);
-        let _permit = looks.acquire_permit(1).await; // never closed
+        let _permit = looks.acquire_permit(1).await; // cannot fail: the semaphore is never closed
         let (queue, min, max) = self.bounds(ask.key);
         if let Some(look) = self.outside(ask.offset, min, max) {
             return Ok(look);
@@ -216,14 +221,14 @@ impl Shard {
         Ok(look)
     }
 
-    /// Counts those that the pull has passed over, up to the offset `next`.
+    /// Counts the entries before offset `next` that the pull skipped because of their filter bitmaps.
     fn count_excluded(&self, excluded: &Excluded, entries: &[Entry], next: i64) {
         let passed = entries.iter().enumerate().filter(|(index, e)| excluded.has(*index) && (e.base as i64) < next);
         self.count_skipped_by_bitmap(passed.count());
     }
 
-    /// Picks the entries that match, up to the caps. The first one is taken however large it is. `entries` begin at the offset `from`;
-    /// `None` when `matches` cannot tell.
+    /// Picks the entries that match, up to the caps. The first one is taken however large it is. `entries` begin at the
+    /// offset `from`; `None` when `matches` cannot tell.
     fn choose(
         &self,
         ask: &PullAsk,
@@ -239,7 +244,7 @@ impl Shard {
         let mut last = None;
         let acked = self.events.acked_ahead(self, ask.key, &ask.group.name);
         for (index, e) in entries.iter().enumerate() {
-            // A record is given whole, the first one however many messages it holds.
+            // A batch record is never split. The first record is returned however many messages it holds.
             let count = messages + e.count as usize;
             if !positions.is_empty() && count > (ask.max_count as usize).max(1) {
                 break;
@@ -268,8 +273,9 @@ impl Shard {
         Some(Look { status, next, slow, positions, messages: messages as u64 })
     }
 
-    /// Whom the client had better ask next. Where slaves are not read it is always the master. A slave sends whoever is in step back to
-    /// its master, as long as that is there.
+    /// Returns the broker id that the client should pull from next. Without `slaveReadEnable` that is always the
+    /// master. A slave sends consumers that have caught up back to its master, as long as it is connected to the
+    /// master.
     fn suggested(&self, ask: &PullAsk, slow: bool) -> i64 {
         let config = self.config.borrow();
         match config.role {
@@ -281,7 +287,8 @@ impl Shard {
         }
     }
 
-    /// Java's test for "in memory" is the distance from the end of the log, against a share of the machine's memory.
+    /// Whether the record at `phy` counts as "in memory". As in Apache's broker, its distance from the end of the log
+    /// must be within a share of the machine's memory.
     pub fn is_hot(&self, config: &crate::config::BrokerConfig, phy: PhyOffset) -> bool {
         phy >= self.hot_from(config)
     }
@@ -329,7 +336,7 @@ impl Shard {
         }
     }
 
-    /// On the connection's shard: fetch the bytes, answer.
+    /// Reads the records that the queue's owner found, and sends the response. Runs on the connection's shard.
     pub(crate) fn on_pull_found(self: &Rc<Self>, found: PullFound) {
         let Some(conn) = self.conns.get(found.origin.conn).filter(|_| !found.origin.oneway) else { return };
         let bytes = bytes_of(&found.positions);
@@ -380,7 +387,8 @@ impl Shard {
         .detach();
     }
 
-    /// Reads a pull's records after the first `cached`. Counts the read by whether it waits for the disk, and logs a slow one.
+    /// Reads a pull's records after the first `cached`. Counts the read by whether it waits for the disk, and logs a
+    /// slow one.
     async fn read_cold(
         self: &Rc<Self>,
         found: &PullFound,
@@ -424,7 +432,7 @@ impl Shard {
             (Cow::Borrowed("maxOffset"), Value::I64(found.max.saturating_add(delta))),
             (Cow::Borrowed("topicSysFlag"), Value::I64(found.sys_flags.topic.into())),
             (Cow::Borrowed("groupSysFlag"), Value::I64(found.sys_flags.group.into())),
-            // The records in the body have the offsets of the physical queue: the client adds it.
+            // The records in the body carry physical queue offsets, to which the client adds this delta.
             (Cow::Borrowed("offsetDelta"), Value::I64(delta)),
         ];
         let ext = if found.delta.is_some() { &ext[..] } else { &ext[..6] };
@@ -443,7 +451,7 @@ pub(crate) fn bytes_of(positions: &[(PhyOffset, u32, u32)]) -> usize {
     positions.iter().map(|(_, bytes, _)| *bytes as usize).sum()
 }
 
-/// An answer with the four fields that clients unbox without a look.
+/// Builds an error response to a pull, with the four fields that Java clients unbox without a null check.
 pub fn pull_refusal(code: i32, remark: impl Into<Cow<'static, str>>, next: i64) -> Response {
     Response::err(code, remark)
         .with("suggestWhichBrokerId", 0i64)

@@ -58,7 +58,7 @@ pub async fn base_at(queue: &Queue, offset: u64) -> Result<Option<u64>, StoreErr
     Ok(entry_at(queue, offset).await?.map(|entry| entry.base))
 }
 
-/// As [`entry_at`]; in a compaction topic, the next entry where that of `offset` was removed.
+/// Like [`entry_at`], but returns the next entry if compaction has removed the one at `offset`.
 pub(crate) async fn entry_from(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<Entry>, StoreError> {
     let mut entries = Vec::with_capacity(1);
     if (queue.min()..queue.cq.max().0).contains(&offset) {
@@ -67,8 +67,8 @@ pub(crate) async fn entry_from(shard: &Shard, queue: &Queue, offset: u64) -> Res
     Ok(entries.first().copied())
 }
 
-/// Store time (ms) of the message at one offset of a queue, or of the next one where compaction has removed it; `None` when it has
-/// expired, or is damaged.
+/// Store time (ms) of the message at one offset of a queue, or of the next one where compaction has removed it; `None`
+/// when it has expired, or is damaged.
 pub async fn store_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<i64>, StoreError> {
     let Some(entry) = entry_from(shard, queue, offset).await? else { return Ok(None) };
     if entry.phy < shard.marks.min() {
@@ -86,7 +86,8 @@ pub async fn store_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<
     }
 }
 
-/// What one queue's owner knows of it, with the store times (ms) that were asked for; `None` where there is no such message.
+/// A queue's offsets and the requested store times (ms). A time is `None` if it was not requested or the message does
+/// not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     pub queue: u32,
@@ -96,14 +97,14 @@ pub struct Facts {
     pub pulled: Option<i64>,
     pub first_ms: Option<i64>,
     pub last_ms: Option<i64>,
-    /// Of the message before the committed offset.
+    /// The store time of the message before the committed offset.
     pub before_ms: Option<i64>,
-    /// Of the message at the committed offset.
+    /// The store time of the message at the committed offset.
     pub at_ms: Option<i64>,
 }
 
 impl Facts {
-    /// The queue's row of 202.
+    /// Converts to the queue's row in a `GET_TOPIC_STATS_INFO` response.
     pub fn topic_offset(&self) -> TopicOffset {
         TopicOffset {
             last_update_timestamp: self.last_ms.unwrap_or(0),
@@ -113,7 +114,7 @@ impl Facts {
     }
 }
 
-/// Which times to look up; each is a read of the log.
+/// Selects the store times to look up. Each costs a read of the log.
 #[derive(Clone, Copy, Default)]
 pub struct Wanted {
     pub first: bool,
@@ -122,7 +123,7 @@ pub struct Wanted {
     pub at: bool,
 }
 
-/// Asks the owners about these queues; in the order of topic ids and queues.
+/// Collects the offsets and store times of these queues from their owner shards, sorted by topic id and queue id.
 pub async fn facts_of(
     shard: &Rc<Shard>,
     keys: Arc<[QueueKey]>,
@@ -154,7 +155,7 @@ pub async fn facts_of(
     Ok(all)
 }
 
-/// On the queue's owner.
+/// Reads one queue's offsets and the wanted store times. Must run on the queue's owner shard.
 pub(crate) async fn facts(
     owner: &Shard,
     key: QueueKey,

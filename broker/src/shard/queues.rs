@@ -22,25 +22,25 @@ use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
 use uringmq_store::{StoreConfig, StoreError};
 
-/// About so many queues stay in a core's cache while they are sent to.
+/// Roughly how many actively written queues fit in a core's CPU cache.
 const CACHED_QUEUES_MAX: usize = 256;
 
 pub struct Queue {
     pub key: QueueKey,
     pub topic: Arc<Topic>,
     pub cq: ConsumeQueue,
-    /// Its records that start below are dispatched.
+    /// This queue's records that start below this log offset are already dispatched.
     pub known_to: Cell<PhyOffset>,
     pub held: RefCell<Vec<Held>>,
-    /// Shards where pops wait for this queue; each is told once.
+    /// The shards on which pops wait for this queue. Each is notified once.
     pub pollers: RefCell<SmallVec<[placement::ShardId; 2]>>,
-    /// Of a lite topic: whether a notice to its subscribers is on its way to shard 0.
+    /// For a lite topic: whether a notification for its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
-    /// Of a compaction topic.
+    /// The compacted messages. Set only for a compaction topic.
     compacted: OnceCell<Box<Compacted>>,
-    /// In the list of queues to wake already.
+    /// Whether the queue is already in the list of queues to wake.
     touched: Cell<bool>,
-    /// When its held pulls are checked next.
+    /// When this queue's held pulls are checked next.
     due_ms: Cell<i64>,
 }
 
@@ -49,13 +49,13 @@ impl Queue {
         self.compacted.get().map(|compacted| &**compacted)
     }
 
-    /// The first offset that consumers may ask for: below the consume queue's where a compaction topic has kept messages.
+    /// Returns the first readable offset. Compacted messages can put it below the consume queue's minimum.
     pub(crate) fn min(&self) -> u64 {
         let min = self.cq.min().0;
         self.compacted().and_then(|of| of.kept.start()).map_or(min, |start| start.min(min))
     }
 
-    /// Gives back files and memory that nobody has used lately.
+    /// Releases the file descriptors and memory that were not used recently.
     pub(super) fn rest(&self) {
         self.cq.rest();
         self.compacted().inspect(|of| of.kept.rest());
@@ -68,7 +68,7 @@ impl Queue {
         }
     }
 
-    /// Notes that entries came, when someone waits for them.
+    /// Adds this queue to `woken` after new entries, at most once and only if a consumer may be waiting.
     pub fn touch(&self, woken: &mut Vec<QueueKey>) {
         let awaited =
             || !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty() || self.lite_notice.is_some();
@@ -86,18 +86,18 @@ pub struct Queues {
     io: Io,
     store: StoreConfig,
     table: RefCell<HashMap<QueueKey, Rc<Queue>>>,
-    /// See [`Queues::width`]. Topics with only queue 0 are left out.
+    /// An upper bound on the queue ids of each topic; see [`Queues::width`]. Topics with only queue 0 are left out.
     widths: RefCell<HashMap<TopicId, u32>>,
     spare: RefCell<Vec<Vec<QueueKey>>>,
     /// Queues that (may) have held pulls.
     holding: RefCell<HashSet<QueueKey>>,
-    /// The same by the time of their next check: time, topic id, queue.
+    /// The queues with held pulls, ordered by their next check: time (ms), topic id, queue id.
     due: RefCell<BTreeSet<(i64, u32, u32)>>,
-    /// Queues of deleted topics so far, and those of them whose files are gone.
+    /// The number of queues dropped by topic deletions. `removed` counts those whose files are deleted too.
     dropped: Cell<u64>,
     removed: Rc<Progress>,
     pub(super) numbers: Numbers,
-    /// Set when the queue of a compaction topic has got kept messages.
+    /// Wakes this shard's compaction task, for example after messages were added to a queue's compacted files.
     pub(crate) compaction_due: Event,
 }
 
@@ -118,7 +118,7 @@ impl Queues {
         }
     }
 
-    /// Takes over what recovery found in a log that ends at `end`, as far as this shard owns it.
+    /// Installs the recovered queues that this shard owns. `end` is the end offset of the recovered log.
     pub fn adopt(
         &self,
         states: &[QueueState],
@@ -166,23 +166,25 @@ impl Queues {
         queue
     }
 
-    /// A bound, at least 1, above the ids of this shard's queues of a topic. It covers those that a resize has removed.
+    /// Returns an exclusive upper bound, at least 1, on this shard's queue ids for a topic. It covers queues that a
+    /// resize has removed.
     pub(crate) fn width(&self, topic: TopicId) -> u32 {
         self.widths.borrow().get(&topic).copied().unwrap_or(1)
     }
 
-    /// The kept messages of a queue, which from now on is that of a compaction topic.
+    /// Returns the store of the queue's compacted messages, creating it if needed. The queue counts as compacted from
+    /// then on.
     pub(crate) fn kept_of<'q>(&self, queue: &'q Queue) -> &'q Kept {
         let kept = || Kept::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form());
         &queue.compacted.get_or_init(|| Compacted::new(kept())).kept
     }
 
-    /// A queue that has, or had, entries; reads never make one (known fault S16).
+    /// Returns an existing queue. Reads must never create one, or a query could bring a deleted topic back.
     pub fn get(&self, key: QueueKey) -> Option<Rc<Queue>> {
         self.table.borrow().get(&key).cloned()
     }
 
-    /// For the dispatcher and held pulls: made when missing; `None` when the topic is gone.
+    /// Returns the queue, creating it if needed; `None` if the topic was deleted. Meant for dispatch and held pulls.
     pub fn get_or_make(&self, key: QueueKey, topics: &TopicTable) -> Option<Rc<Queue>> {
         if let Some(q) = self.table.borrow().get(&key) {
             return Some(q.clone());
@@ -191,11 +193,11 @@ impl Queues {
         Some(self.put_empty(key, topic.form(), topic))
     }
 
-    /// Has the processor fetch queues that are about to get entries, where there are more than its cache holds.
+    /// Loads queues that are about to get entries into the CPU cache, if this shard has more queues than fit there.
     pub fn prefetch(&self, keys: impl Iterator<Item = QueueKey>) {
         let table = self.table.borrow();
         if table.len() > CACHED_QUEUES_MAX {
-            // In passes: the loads of one do not depend on each other.
+            // Use separate passes, so that the memory loads within a pass are independent and can overlap.
             let queues: SmallVec<[&Rc<Queue>; 256]> = keys.filter_map(|key| table.get(&key)).collect();
             for queue in &queues {
                 std::hint::black_box((Rc::strong_count(queue), queue.known_to.get(), queue.held.borrow().len()));
@@ -210,7 +212,7 @@ impl Queues {
         queue
     }
 
-    /// Puts an empty queue in the place of `former`, whose files go.
+    /// Replaces `former` with an empty queue, and deletes its files in the background.
     pub fn begin_anew(&self, former: Rc<Queue>) -> Rc<Queue> {
         let key = former.key;
         let queue = self.put_empty(key, former.cq.form(), former.topic.clone());
@@ -219,7 +221,7 @@ impl Queues {
         queue.pollers.swap(&former.pollers);
         former.compacted().inspect(|of| self.numbers.forget(of));
         let next = queue.clone();
-        // A task runs up to its first wait when it is spawned, so no flush comes before it.
+        // A spawned task runs at once up to its first wait, so no flush of the new queue can precede it.
         glommio::spawn_local(async move {
             if let (Err(e), _) | (_, Err(e)) = future::zip(next.cq.succeed(&former.cq), former.destroy_kept()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
@@ -229,9 +231,10 @@ impl Queues {
         queue
     }
 
-    /// Removes a queue of a deleted topic whose id lives on. Its next generation begins at `begins`.
+    /// Removes a queue of a deleted topic whose id stays in use. Only records from log offset `begins` on belong to the
+    /// recreated topic.
     pub(crate) async fn discard(&self, former: Rc<Queue>, begins: PhyOffset) -> Result<(), StoreError> {
-        // Takes the entries that come while the files are removed.
+        // The replacement queue receives any entries that arrive while the old files are deleted.
         let next = self.begin_anew(former.clone());
         next.known_to.set(begins);
         former.cq.destroy().await?;
@@ -249,7 +252,7 @@ impl Queues {
         self.holding.borrow_mut().insert(key);
     }
 
-    /// Has the held pulls of a queue checked at `due_ms`, unless that happens sooner.
+    /// Schedules a check of the queue's held pulls at `due_ms`, unless an earlier check is scheduled.
     pub(super) fn check_at(&self, queue: &Queue, due_ms: i64) {
         if due_ms < queue.due_ms.get() {
             let (key, mut due) = (queue.key, self.due.borrow_mut());
@@ -263,7 +266,8 @@ impl Queues {
         self.due.borrow().first().map(|(due_ms, ..)| *due_ms)
     }
 
-    /// A queue whose check is due. The caller asks for the next one if pulls remain.
+    /// Takes the next queue whose held pulls are due for a check. The caller must call `check_at` again if pulls
+    /// remain.
     pub(super) fn take_due(&self, now_ms: i64) -> Option<Rc<Queue>> {
         while self.next_due_ms()? <= now_ms {
             let (_, topic, queue) = self.due.borrow_mut().pop_first()?;
@@ -318,8 +322,9 @@ impl Queues {
         gone
     }
 
-    /// A slave got records of a topic before its configuration, and the topic has the other kind of queues: those made meanwhile are dropped.
-    /// Their files stay for the next start, which builds the queues anew should this process not come to it. True when there were any.
+    /// Drops the queues whose type (plain or batch) differs from their topic's, and returns whether there were any.
+    /// That happens when a slave gets a topic's records before its configuration. The files stay, so that the next
+    /// startup rebuilds the queues if this process does not.
     pub fn drop_changed(&self, topics: &TopicTable) -> bool {
         let mut table = self.table.borrow_mut();
         let before = table.len();

@@ -1,5 +1,5 @@
-//! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY` the newest records are
-//! readable before they are on the disk; one that the tail cache lacks is waited for.
+//! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY` the
+//! newest records are readable before they are on the disk; one that the tail cache lacks is waited for.
 use crate::Io;
 use crate::base::disk_watch::DiskWatch;
 use crate::shard::Shard;
@@ -20,17 +20,19 @@ use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
-/// Between two looks at [`OnDisk`]. The ring is written about twice as rarely.
+/// How often a waiting read polls [`OnDisk`]. This is about half the interval at which the in-memory ring is written to
+/// disk.
 const WRITE_POLL: Duration = Duration::from_millis(1);
-/// Read at a time by a scan.
+/// The bytes that a log scan reads at once.
 const SCAN_BYTES: usize = 1 << 20;
 
 /// How far the log's files reach, readable on every core. Written by the writer core alone.
 #[derive(Debug)]
 pub(crate) struct OnDisk {
-    /// The end of a record; `u64::MAX` without a ring, where nothing is readable before it is written.
+    /// The end offset of the last record on disk. `u64::MAX` without the in-memory ring, where nothing is readable
+    /// before it is written.
     pub(crate) to: AtomicU64,
-    /// A write failed: `to` stays where it is.
+    /// Set after a failed write; `to` then never advances.
     pub(crate) failed: AtomicBool,
     pub(crate) watch: Arc<DiskWatch>,
 }
@@ -56,12 +58,12 @@ impl Stored {
     }
 }
 
-/// The records of one response. Neighbours in the block cache share one element.
+/// The records of one response. Adjacent records in the block cache share one element.
 #[derive(Default)]
 pub(super) struct Records(SmallVec<[Stored; 32]>);
 
 impl Records {
-    /// Before a wait, so that blocks which the cache drops meanwhile are freed.
+    /// Copies the records out of the block cache. Called before a wait, so that blocks evicted meanwhile can be freed.
     fn detach(&mut self) {
         for record in self.0.iter_mut().filter(|record| matches!(record, Stored::Cached(_))) {
             *record = Stored::Copied(record.bytes().to_vec());
@@ -83,13 +85,13 @@ impl Records {
 }
 
 impl Shard {
-    /// The log is readable, and in its files, up to here.
+    /// Returns the offset up to which the log is both readable and written to its files.
     pub(crate) fn settled_end(&self) -> PhyOffset {
         self.marks.readable().min(PhyOffset(self.on_disk.to.load(Ordering::Acquire)))
     }
 
-    /// Waits until the byte at `at` can be read, if it is below `limit`. The writer's hint may still be on its way to this
-    /// shard, and can arrive long before the disk has the byte, so `from_tail` is tried again during the wait.
+    /// Waits until the byte at `at` can be read, if it is below `limit`. The writer's hint may still be on its way to
+    /// this shard, and can arrive long before the disk has the byte, so `from_tail` is tried again during the wait.
     pub(crate) async fn locate<T>(
         &self,
         at: PhyOffset,
@@ -122,7 +124,7 @@ impl Shard {
         if record.is_empty() { Err(StoreError::OutOfRange(phy)) } else { Ok(()) }
     }
 
-    /// As `read_record`, for a position in the log.
+    /// Like `read_record`, but `phy` must be a commit log offset, not the address of a compacted message.
     pub(super) async fn read_logged(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let copy = |tail: &TailCache| tail.get(phy, bytes).map(|stored| out.extend_from_slice(stored));
         let Located::OnDisk(limit) = self.locate(phy, self.marks.readable(), copy).await? else { return Ok(()) };
@@ -136,7 +138,8 @@ impl Shard {
         read
     }
 
-    /// A damaged record, from another replica. Without a size the offset may be a client's, so a record must start there.
+    /// Fetches an intact copy of a damaged record from another replica. If `bytes` is 0, the offset may come from a
+    /// client, so a repair is tried only if a record appears to start there.
     async fn repaired(&self, phy: PhyOffset, bytes: u32, limit: PhyOffset) -> Result<Option<Vec<u8>>, StoreError> {
         let head = self.reader.read_range(phy, record::BLANK_BYTES_MIN, limit);
         if bytes == 0 && head.await.is_ok_and(|head| record::stated_bytes(&head).is_none()) {
@@ -145,7 +148,8 @@ impl Shard {
         self.events.record_damaged(self, phy, bytes).recv_async().await.unwrap_or(Ok(None))
     }
 
-    /// The stored bytes of one record; `None` when it is gone, damaged or cannot be read: no later try would find it. `bytes` 0 = unknown.
+    /// Reads one record; pass 0 for `bytes` if its size is unknown. Returns `None` if it has expired or is damaged, so
+    /// that a retry would not help.
     pub async fn stored_record(&self, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
         let mut out = Vec::with_capacity(bytes as usize);
         match self.read_record(phy, bytes, &mut out).await {
@@ -155,7 +159,7 @@ impl Shard {
         }
     }
 
-    /// About `bytes` of the log from the record at `at` on, below `limit`, with at least that record whole.
+    /// Reads about `bytes` of the log from the record at `at`, below `limit`. At least the first record is complete.
     pub(super) async fn read_records(
         &self,
         at: PhyOffset,
@@ -208,7 +212,8 @@ impl Shard {
         }
     }
 
-    /// Adds the first records of `positions` as far as the block cache has them, checked and without a copy; how many.
+    /// Adds the leading records of `positions` that are in the block cache, validated but not copied. Returns their
+    /// count.
     pub(super) fn gather_cached(&self, positions: &[(PhyOffset, u32, u32)], records: &mut Records) -> usize {
         let limit = self.settled_end();
         let mut gathered = 0;
@@ -252,12 +257,13 @@ impl Shard {
     }
 
     async fn stored_copy(&self, phy: PhyOffset, bytes: u32) -> Result<Stored, StoreError> {
-        let _permit = self.memory.cold_reads.acquire_permit(1).await; // never closed
+        let _permit = self.memory.cold_reads.acquire_permit(1).await; // cannot fail: the semaphore is never closed
         let mut copy = Vec::with_capacity(bytes as usize);
         self.read_record(phy, bytes, &mut copy).await.map(|()| Stored::Copied(copy))
     }
 
-    /// A sparse consumer that passes through cached blocks must not keep their read-ahead going.
+    /// Starts read-ahead only if consumers want most of the log around `at`. A sparse consumer that passes through
+    /// cached blocks must not keep the read-ahead going.
     pub(crate) fn read_ahead_if_dense(self: &Rc<Self>, at: PhyOffset) {
         if self.reader.wants_ahead().is_some() && self.reader.is_dense(at) {
             self.read_ahead();

@@ -1,5 +1,5 @@
-//! Logs requests that take longer than `slowRequestMillis`. The writer's shard remembers its long waits, so that a slow send can be
-//! explained afterwards, and a fast one costs nothing.
+//! Logs requests that take longer than `slowRequestMillis`. The writer's shard remembers its long waits, so that a slow
+//! send can be explained afterwards, and a fast one costs nothing.
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
 use std::cell::{Cell, RefCell};
@@ -12,10 +12,11 @@ use uringmq_proto::types::TopicId;
 
 const REMEMBERED_MIN: Duration = Duration::from_millis(1);
 const WAITS_MAX: usize = 256;
-/// A stall makes thousands of sends slow at once, all for the same reason.
+/// The shortest time between two warnings about slow sends. A stall makes thousands of sends slow at once, all for the
+/// same reason.
 const SENDS_APART: Duration = Duration::from_secs(1);
 
-/// What the writer waits for.
+/// The kinds of wait that can delay the writer's acknowledgement.
 #[derive(Clone, Copy)]
 pub(crate) enum Wait {
     Write,
@@ -25,13 +26,13 @@ pub(crate) enum Wait {
 
 #[derive(Default)]
 pub(crate) struct Slow {
-    /// With start and end, in the order of their ends.
+    /// The writer's recent long waits with their start and end times, ordered by end time.
     waits: RefCell<VecDeque<(Wait, Instant, Instant)>>,
     last_send: Cell<Option<Instant>>,
 }
 
 impl Slow {
-    /// On the writer's shard, when a wait ends.
+    /// Records a finished wait if it was long enough. Called on the writer's shard.
     pub fn waited(&self, wait: Wait, from: Instant, to: Instant) {
         if to - from >= REMEMBERED_MIN {
             let mut waits = self.waits.borrow_mut();
@@ -42,7 +43,8 @@ impl Slow {
         }
     }
 
-    /// How much of a span each [`Wait`] took. Where two overlap, the one that ended last counts.
+    /// Returns the time spent in each kind of [`Wait`] between `start` and `end`. An overlap counts for the wait that
+    /// ended last.
     fn within(&self, start: Instant, mut end: Instant) -> [Duration; 3] {
         let mut parts = [Duration::ZERO; 3];
         for &(wait, from, to) in self.waits.borrow().iter().rev().skip_while(move |wait| wait.2 > end) {
@@ -54,7 +56,7 @@ impl Slow {
 }
 
 impl Shard {
-    /// On the writer's shard, when a write or a sync ends.
+    /// Records the duration of a finished write or sync. Called on the writer's shard.
     pub(crate) fn waited_for_disk(&self, stage: Stage, since: Instant) {
         let now = Instant::now();
         self.stages.took(stage, now - since);
@@ -67,7 +69,8 @@ impl Shard {
         if limit_ms == 0 { Duration::MAX } else { Duration::from_millis(limit_ms) }
     }
 
-    /// The send arrived at `since`, and the writer acknowledged it at `acked`.
+    /// Logs a slow send with a breakdown of its time. The send arrived at `since`, and the writer acknowledged it at
+    /// `acked`.
     #[cold]
     pub(super) fn log_slow_send(self: &Rc<Self>, peer: SocketAddr, topic: TopicId, since: Instant, acked: Instant) {
         let now = Instant::now();

@@ -19,8 +19,8 @@ impl Shard {
         self.tail.borrow().first().unwrap_or(PhyOffset(u64::MAX)).min(self.settled_end())
     }
 
-    /// Before a pull or a pop reads old records: waits for their prefetch, and for the consumer's turn beside producers.
-    /// Returns whether it waited for a prefetch.
+    /// Delays a pull or a pop of old records until their prefetch is done and the throttle that protects producers
+    /// admits it. Returns whether it waited for a prefetch.
     pub(crate) async fn admit_consumer(&self, positions: &[(PhyOffset, u32, u32)]) -> bool {
         let Some(&(phy, bytes, _)) = positions.last().filter(|_| positions[0].0 < self.cold_end()) else {
             return false;
@@ -47,7 +47,7 @@ impl Shard {
         if copied == records.len() {
             return copied;
         }
-        let _permit = self.memory.cold_reads.acquire_permit(1).await; // never closed
+        let _permit = self.memory.cold_reads.acquire_permit(1).await; // cannot fail: the semaphore is never closed
         copied + Box::pin(self.reader.read_paged(&records[copied..], out)).await
     }
 

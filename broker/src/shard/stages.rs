@@ -1,41 +1,41 @@
-//! Measures the time that messages spend in each stage. Each shard keeps one histogram per stage, and the histograms are merged on
-//! request (`GET_BROKER_RUNTIME_INFO`, `bench --stages`). Samples are recorded per group or batch, never per message, which is cheap
-//! enough to leave always on.
+//! Measures the time that messages spend in each stage. Each shard keeps one histogram per stage, and the histograms
+//! are merged on request (`GET_BROKER_RUNTIME_INFO`, `bench --stages`). Samples are recorded per group or batch, never
+//! per message, which is cheap enough to leave always on.
 use crate::shard::Shard;
 use hdrhistogram::Histogram;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// In the order of the path.
+/// The stages of a send, in the order that a message passes through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// First record of a group gathered -> the group is on its way to the writer: the rest of that read.
+    /// From a group's first record until the group is sent to the writer, which covers the rest of that socket read.
     Gather,
-    /// -> the writer's core took it.
+    /// From sending a group until the writer's shard receives it.
     ToWriter,
-    /// -> its batch is being written: the wait for the write in flight.
+    /// From the writer receiving a group until its write starts: the wait for the write in flight.
     Wait,
     /// One write of the log.
     Write,
-    /// One sync of the log under SYNC_FLUSH, with its write where both are one request.
+    /// One sync of the log under SYNC_FLUSH. Includes the write if both are a single I/O request.
     Sync,
-    /// The writer's answer -> the asker's core took it.
+    /// From the writer sending acknowledgements until the connection's shard receives them.
     Back,
-    /// That core has written the answers into its connections' buffers.
+    /// From receiving the acknowledgements until the responses are in the connections' buffers.
     Answer,
-    /// A batch readable -> its consume-queue entries made, on each core.
+    /// From a batch becoming readable until its consume queue entries are built, on each shard.
     Dispatch,
-    /// A batch readable -> the pulls held for it are answered, on each core.
+    /// From a batch becoming readable until the held pulls get their responses, on each shard.
     Wake,
 }
 
 const NAMES: [&str; 9] =
     ["1-gather", "2-toWriter", "3-wait", "4-write", "5-sync", "6-back", "7-answer", "8-dispatch", "9-wake"];
-/// Beyond it all is the same.
+/// The histograms' upper bound. Longer durations are clamped to it.
 const LONGEST_NS: u64 = 60_000_000_000;
 
-/// One shard's histograms, in ns, to two digits.
+/// One shard's histograms, in nanoseconds, with two significant digits.
 pub struct Stages(RefCell<Vec<Histogram<u32>>>);
 
 impl Default for Stages {
@@ -69,7 +69,8 @@ impl Stages {
     }
 }
 
-/// All shards' histograms added up, each with its stage's name; begun anew when `reset`.
+/// Returns each stage's name and its histogram summed over all shards. With `reset`, also clears the shards'
+/// histograms.
 pub async fn gathered(shard: &Rc<Shard>, reset: bool) -> Vec<(&'static str, Histogram<u32>)> {
     let mut sums = empty();
     for mine in shard.run_on_all(move |shard| async move { shard.stages.read(reset) }).await {
@@ -80,7 +81,7 @@ pub async fn gathered(shard: &Rc<Shard>, reset: bool) -> Vec<(&'static str, Hist
     NAMES.into_iter().zip(sums).collect()
 }
 
-/// One line of a histogram, in microseconds.
+/// Formats a histogram's count and percentiles as one line, in microseconds.
 pub fn told(histogram: &Histogram<u32>) -> String {
     let us = |ns: u64| ns as f64 / 1e3;
     let at = |quantile| us(histogram.value_at_quantile(quantile));

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use uringmq_proto::names::{DRAIN_TOPIC, perm};
 use uringmq_proto::types::QueueKey;
 
-/// What the queues have to follow.
+/// The effects of topic changes that must still be applied to the shard's queues.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Aftermath {
     deleted: bool,
-    /// A topic has the other kind of queues now.
+    /// A topic's consume queue type has changed between plain and batch.
     reformed: bool,
 }
 
@@ -24,7 +24,8 @@ impl Shard {
         self.topics.replace(topics);
     }
 
-    /// From now on requests on this shard see the changes. [`Shard::follow_topics`] is the second step.
+    /// Applies topic changes to this shard's table, where requests see them at once. Pass the result to
+    /// [`Shard::follow_topics`] to update the queues.
     pub(crate) fn change_topics(&self, changes: &[TopicChange]) -> Aftermath {
         let (mut topics, mut aftermath) = (self.topics.borrow_mut(), Aftermath::default());
         let topics = Arc::make_mut(&mut topics);
@@ -53,7 +54,8 @@ impl Shard {
             let is_dropped = |queue: &&Rc<_>| self.queues.has_replaced(queue);
             holding.iter().filter(is_dropped).for_each(|queue| self.release_held(queue));
         }
-        // A topic made anew starts at 0, and this tells whoever waits for the old one (known fault F05).
+        // A recreated topic starts at offset 0. Respond to pulls held on the deleted topic, so that consumers drop
+        // their stale offsets.
         gone.iter().for_each(|queue| self.release_held(queue));
         for change in changes {
             if let Some(topic) = change.topic.as_ref().filter(|_| change.visible) {
@@ -63,7 +65,8 @@ impl Shard {
         }
     }
 
-    /// The start of a queue of a recreated topic, for a group that consumed the deleted one. On the queue's owner.
+    /// Returns the queue's first offset if its topic was recreated and the group consumed the deleted topic. Runs on
+    /// the queue's owner shard.
     pub(crate) fn inherited_start(&self, key: QueueKey, group: &str) -> Option<u64> {
         let inherits = self.generations.borrow().inherits(&self.topics.borrow().by_id(key.topic)?.name, group);
         inherits.then(|| self.queues.get(key).map_or(0, |queue| queue.min()))
@@ -81,7 +84,7 @@ impl Shard {
         }
     }
 
-    /// A name without a group is deleted.
+    /// Applies group changes to this shard's table. `None` deletes the named group.
     pub(crate) fn change_groups(&self, changes: &[(Arc<str>, Option<Arc<Group>>)]) {
         let mut groups = self.groups.borrow_mut();
         let by_name = &mut Arc::make_mut(&mut groups).by_name;

@@ -1,5 +1,5 @@
-//! Keeps the newest part of the commit log in memory for pulls near the tail. All shards share the writer's own buffers, so the memory
-//! budget is spent once per process.
+//! Keeps the newest part of the commit log in memory for pulls near the tail. All shards share the writer's own
+//! buffers, so the memory budget is spent once per process.
 use crate::shard::committed::Span;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ impl TailCache {
         TailCache { spans: VecDeque::new(), bytes: 0, bytes_max }
     }
 
-    /// Adds a span behind all others; the oldest ones over the budget go. A buffer whose last reference this was is given to `freed`.
+    /// Appends a span, and evicts the oldest spans while over budget. Passes each evicted buffer with no other
+    /// reference to `freed`.
     pub fn push(&mut self, span: Span, mut freed: impl FnMut(Vec<u8>)) {
         if self.spans.back().is_some_and(|last| span.phy < last.phy + last.bytes as u64) {
             return;
@@ -47,7 +48,7 @@ impl TailCache {
         rest.get(..bytes as usize)
     }
 
-    /// What the cache holds from `phy` to the end of its span.
+    /// Returns the cached bytes from log offset `phy` to the end of the span that contains it.
     pub fn rest(&self, phy: PhyOffset) -> Option<&[u8]> {
         let span = &self.spans[self.spans.partition_point(|s| s.phy <= phy).checked_sub(1)?];
         let held = &span.buffer[span.at as usize..(span.at + span.bytes) as usize];

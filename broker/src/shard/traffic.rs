@@ -11,7 +11,7 @@ use uringmq_monitor::metrics::Buckets;
 pub(crate) use uringmq_monitor::survey::Series;
 use uringmq_proto::types::TopicId;
 
-/// Further series are not counted.
+/// The most per-topic and per-group series that are tracked. Further series are not counted.
 pub(crate) const SERIES_MAX: usize = 50_000;
 const LONGEST_US: u64 = 3_600_000_000;
 
@@ -23,7 +23,7 @@ pub(crate) struct Count {
 }
 
 impl Count {
-    /// Of one request.
+    /// Returns the count for a single request.
     pub fn of(messages: u64, bytes: usize) -> Self {
         Count { requests: 1, messages, bytes: bytes as u64 }
     }
@@ -78,7 +78,7 @@ impl Totals {
     }
 }
 
-/// What a shard has counted since the last collection.
+/// The traffic that a shard has counted since the last collection.
 #[derive(Default)]
 pub(crate) struct Counted {
     /// Pulls and pops, without peeks.
@@ -88,7 +88,7 @@ pub(crate) struct Counted {
     pub send_times: Option<Histogram<u64>>,
     pub longest_read: Duration,
     pub spreads: Spreads,
-    /// The run of sends to one topic that is not in `series` yet.
+    /// Accumulates consecutive sends to one topic before they are added to `series`.
     run: Option<(TopicId, Count)>,
 }
 
@@ -101,14 +101,14 @@ pub(crate) enum Source {
     Disk,
 }
 
-/// The counts that only metrics show.
+/// Size and latency distributions and read counts, which are exported only as metrics.
 #[derive(Clone)]
 pub(crate) struct Spreads {
     pub sizes: Buckets,
     pub sends: Buckets,
-    /// By request code.
+    /// The latencies of async handlers, by request code.
     pub tasks: Vec<(i32, Buckets)>,
-    /// By [`Source`].
+    /// The number of pull reads, indexed by [`Source`].
     pub reads: [u64; 4],
 }
 

@@ -14,18 +14,19 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::derived::{self};
 
 pub(crate) const TICK_MS: u64 = 50;
-/// Between the ticks of a shard on which nothing happens.
+/// The tick interval of an idle shard.
 const IDLE_TICK_MS: i64 = 2000;
 const FLUSH_MS: i64 = 1000;
-/// A page of a queue's file. A queue that has less than this to flush waits for the checkpoint, which flushes all, or for [`FLUSH_ALL_MS`]:
-/// thousands of queues with a handful of entries each would cost more than their messages.
+/// About one page of a consume queue file. A queue with fewer unflushed entries waits for the checkpoint, which flushes
+/// all queues, or for [`FLUSH_ALL_MS`]. Flushing thousands of queues with a few entries each would cost more than
+/// storing their messages.
 const FLUSH_ENTRIES: u64 = 200;
-/// For when checkpoints do not get to them.
+/// All queues are flushed after this long without a checkpoint.
 const FLUSH_ALL_MS: i64 = 60_000;
-/// A queue that nobody used for so long gives back its files and its memory.
+/// A queue that is idle for this long releases its file descriptors and memory.
 const REST_MS: i64 = 10_000;
 
-/// The shard's timer.
+/// Runs the shard's periodic work until the broker stops.
 pub async fn tick(shard: Rc<Shard>) {
     let seen = Cell::new((PhyOffset(0), PhyOffset(0)));
     let (mut checkpointed, mut reads) = (0, 0);
@@ -82,12 +83,12 @@ async fn await_tick(shard: &Shard) {
     sleep(Duration::from_millis(TICK_MS)).await;
 }
 
-/// Queues of this shard that may hold files at the same time: its share of what the process keeps open.
+/// Returns how many of this shard's queues may have open files at once: its share of the process's descriptor budget.
 pub(crate) fn files_max(shard: &Shard) -> usize {
     crate::base::descriptors::kept_files() / usize::from(shard.shards)
 }
 
-/// Those that have `entries` or more to flush.
+/// Flushes the consume queues that have at least `entries` unflushed entries.
 async fn flush(shard: &Rc<Shard>, entries: u64) {
     let queues = shard.queues.all();
     let all: Vec<&ConsumeQueue> = queues.iter().map(|queue| &queue.cq).collect();

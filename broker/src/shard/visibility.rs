@@ -26,7 +26,7 @@ impl Shard {
     /// Waits until this shard's queues and index hold every message that has been acknowledged.
     pub(crate) async fn caught_up(&self) {
         if let Some(offset) = self.awaited_offset() {
-            // If the hint was dropped, the shard's timer starts to read the log.
+            // Wake the shard's timer, which reads the log if the writer's announcement was dropped.
             self.stirred.set();
             self.dispatch.visible.reached(offset).await;
         }

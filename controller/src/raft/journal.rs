@@ -1,5 +1,5 @@
-//! The file that backs the Raft log. It records every vote and log change in order, and each change is synced before it takes effect.
-//! This module handles frames and contains no Raft logic.
+//! The file that backs the Raft log. It records every vote and log change in order, and each change is synced before it
+//! takes effect. This module handles frames and contains no Raft logic.
 //!
 //! | at | bytes | field                                              |
 //! | -- | ----- | -------------------------------------------------- |
@@ -8,8 +8,9 @@
 //! | 8  | 4     | CRC-32 of the length field and the payload         |
 //! | 12 | n     | JSON of a [`Record`]                               |
 //!
-//! Each frame is written and synced before the next one starts. Only the last frame can therefore be torn, and since it was never
-//! acknowledged, it is truncated. A bad frame followed by a good one means corruption, and the controller refuses to start.
+//! Each frame is written and synced before the next one starts. Only the last frame can therefore be torn, and since it
+//! was never acknowledged, it is truncated. A bad frame followed by a good one means corruption, and the controller
+//! refuses to start.
 use super::{Entry, LogId, Vote};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
@@ -40,14 +41,14 @@ pub fn io_error(op: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Disk
     move |source| DiskError::Io { op, path, source }
 }
 
-/// One change.
+/// One change of the Raft vote or log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Record {
     Vote(Vote),
     Append(Vec<Entry>),
-    /// Entries from this index on are gone.
+    /// Removes the entries from this index on.
     Truncate(u64),
-    /// Entries up to this one are gone: a snapshot has them.
+    /// Removes the entries up to and including this one, because a snapshot covers them.
     Purge(LogId),
 }
 
@@ -79,7 +80,7 @@ pub fn payload(bytes: &[u8]) -> Result<&[u8], &'static str> {
     if crc(&head[4..8], payload) == word(8) { Ok(payload) } else { Err("frame checksum mismatch") }
 }
 
-/// An open journal. After an error of a write nothing more is written: what is on disk is not known.
+/// An open journal. After a failed write it refuses further writes, because the file's contents are unknown.
 #[derive(Debug)]
 pub struct Journal {
     file: File,
@@ -87,19 +88,19 @@ pub struct Journal {
     broken: bool,
 }
 
-/// What a start finds.
+/// The contents of the journal when it was opened.
 #[derive(Debug)]
 pub struct Found {
     pub records: Vec<Record>,
-    /// Bytes of a torn frame that were cut off the end.
+    /// The number of bytes of a torn last frame that were truncated.
     pub cut: usize,
 }
 
 impl Journal {
-    /// Opens or makes the journal in `dir`. Blocking.
+    /// Opens or creates the journal in `dir`. Blocking.
     ///
     /// # Errors
-    /// What the filesystem says; damage before the last frame.
+    /// Fails on an I/O error, or if the file is damaged before its last frame.
     pub fn open(dir: &Path) -> Result<(Journal, Found), DiskError> {
         let path = dir.join(NAME);
         let bytes = read_if_there(&path)?.unwrap_or_default();
@@ -109,14 +110,15 @@ impl Journal {
         if good < bytes.len() {
             file.set_len(good as u64).map_err(io_error("cut", &path))?;
         }
-        // Also what an earlier process wrote and did not sync is durable before anybody builds on it.
+        // A previous process may have written frames without syncing them. Make them durable before Raft relies on
+        // them.
         file.sync_all().map_err(io_error("sync", &path))?;
         sync_dir(dir)?;
         file.seek(SeekFrom::Start(good as u64)).map_err(io_error("seek", &path))?;
         Ok((Journal { file, path, broken: false }, Found { records, cut: bytes.len() - good }))
     }
 
-    /// Durable when it returns. Blocking.
+    /// Appends a record and syncs it. Blocking.
     pub fn append(&mut self, record: &Record) -> Result<(), DiskError> {
         let mut bytes = Vec::new();
         frame(&mut bytes, record);
@@ -126,7 +128,8 @@ impl Journal {
         wrote.map_err(io_error("append to", &self.path))
     }
 
-    /// Replaces all by `records`; durable when it returns, and old or new after a crash. Blocking.
+    /// Durably replaces the journal's contents with `records`. A crash leaves either the old or the new contents.
+    /// Blocking.
     pub fn rewrite(&mut self, records: &[Record]) -> Result<(), DiskError> {
         let mut bytes = Vec::new();
         records.iter().for_each(|record| frame(&mut bytes, record));
@@ -151,13 +154,13 @@ pub(super) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
     }
 }
 
-/// The whole records of the journal in `dir`, which is left as it is. Blocking.
+/// Reads the complete records of the journal in `dir`, without modifying it. Blocking.
 pub(super) fn read(dir: &Path) -> Result<Vec<Record>, DiskError> {
     let path = dir.join(NAME);
     Ok(scan(&path, &read_if_there(&path)?.unwrap_or_default())?.0)
 }
 
-/// The records of `bytes` and how many bytes they are.
+/// Decodes the records in `bytes`. Also returns the length of the valid prefix.
 fn scan(path: &Path, bytes: &[u8]) -> Result<(Vec<Record>, usize), DiskError> {
     let (mut records, mut at) = (Vec::new(), 0);
     while at < bytes.len() {
@@ -183,7 +186,8 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<(Vec<Record>, usize), DiskError> {
     Ok((records, at))
 }
 
-/// Puts `bytes` in the place of the file `path`: a new file, synced, renamed, the directory synced. The open new file, at its end.
+/// Atomically and durably replaces the file at `path` with `bytes`. Returns the new file, open and positioned at its
+/// end.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<File, DiskError> {
     let replaced = AtomicFile::new(path, path.with_extension("tmp")).write(bytes);
     replaced.map_err(|FailedStep { op, path, source }| DiskError::Io { op, path, source })
@@ -193,7 +197,7 @@ pub fn sync_dir(dir: &Path) -> Result<(), DiskError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error("sync", dir))
 }
 
-/// Holds `dir` against a second controller for as long as it lives. Makes the directory.
+/// Creates `dir` if needed, and locks it against other controllers until the returned file is dropped.
 pub fn lock(dir: &Path) -> Result<File, DiskError> {
     fs::create_dir_all(dir).map_err(io_error("make", dir))?;
     let path = dir.join("lock");

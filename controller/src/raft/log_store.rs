@@ -1,5 +1,5 @@
-//! The Raft log and vote. They are kept in memory and written to the [`Journal`] before they are acknowledged. File writes run on the
-//! runtime's blocking threads, and the in-memory state is locked only briefly.
+//! The Raft log and vote. They are kept in memory and written to the [`Journal`] before they are acknowledged. File
+//! writes run on the runtime's blocking threads, and the in-memory state is locked only briefly.
 use super::journal::{DiskError, Journal, Record};
 use super::{Entry, LogId, Membership, StorageError, StorageIoError, Types, Vote};
 use openraft::storage::{LogFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -43,7 +43,7 @@ impl Memory {
         memory
     }
 
-    /// The same as the fewest records.
+    /// Returns the fewest journal records that reproduce this state.
     fn records(&self) -> Vec<Record> {
         let mut records = Vec::new();
         records.extend(self.vote.map(Record::Vote));
@@ -55,13 +55,13 @@ impl Memory {
     }
 }
 
-/// The vote and the last entry that these records leave.
+/// Replays journal records, and returns the resulting vote and last log id.
 pub(super) fn vote_and_last(records: &[Record]) -> (Option<Vote>, Option<LogId>) {
     let memory = Memory::of(records);
     (memory.vote, memory.last())
 }
 
-/// The newest membership among the entries that these records leave.
+/// Replays journal records, and returns the latest membership entry in the resulting log.
 pub(super) fn last_membership(records: &[Record]) -> Option<(LogId, Membership)> {
     Memory::of(records).entries.into_values().rev().find_map(|entry| match entry.payload {
         EntryPayload::Membership(members) => Some((entry.log_id, members)),
@@ -69,7 +69,7 @@ pub(super) fn last_membership(records: &[Record]) -> Option<(LogId, Membership)>
     })
 }
 
-/// A handle; clones are the same log. openraft writes with one of them only.
+/// A shared handle to the Raft log. openraft writes through only one of the clones.
 #[derive(Clone, Debug)]
 pub struct LogStore {
     memory: Arc<Mutex<Memory>>,
@@ -77,7 +77,7 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Opens or makes the log in `dir`. Blocking.
+    /// Opens or creates the log in `dir`. Blocking.
     ///
     /// # Errors
     /// See [`Journal::open`].
@@ -94,7 +94,7 @@ impl LogStore {
         self.memory.lock().expect("a panic ends the process")
     }
 
-    /// Durable and readable when it returns.
+    /// Syncs a record to the journal, and then applies it in memory.
     async fn write(&self, record: Record) -> Result<(), DiskError> {
         let journal = self.journal.clone();
         let record = blocking(move || {
@@ -107,12 +107,12 @@ impl LogStore {
     }
 }
 
-/// Runs what blocks on a thread that may.
+/// Runs `work` on tokio's blocking thread pool.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
-/// As openraft wants it told. It stops the node.
+/// Converts a disk error to openraft's storage error, which stops the node.
 pub fn storage_error(subject: ErrorSubject<u64>, verb: ErrorVerb, error: &DiskError) -> StorageError {
     StorageError::IO { source: StorageIoError::new(subject, verb, openraft::AnyError::new(error)) }
 }
@@ -171,7 +171,7 @@ impl RaftLogStorage<Types> for LogStore {
         done.map_err(|error| storage_error(ErrorSubject::Log(from), ErrorVerb::Delete, &error))
     }
 
-    /// The file is made anew without them.
+    /// Rewrites the journal without the entries up to `upto`.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let (records, journal) = {
             let mut memory = self.memory();

@@ -1,6 +1,6 @@
-//! The state machine adapter for openraft. It applies committed entries to the [`State`] and stores its snapshot in the file
-//! `snapshot`, as one frame in the journal's format. After a restart, the state is that of the snapshot until the later log entries are
-//! known to be committed.
+//! The state machine adapter for openraft. It applies committed entries to the [`State`] and stores its snapshot in the
+//! file `snapshot`, as one frame in the journal's format. After a restart, the state is that of the snapshot until the
+//! later log entries are known to be committed.
 use super::journal::{self, DiskError};
 use super::log_store::{blocking, storage_error};
 use super::{Entry, LogId, StorageError, StorageIoError, Types};
@@ -19,25 +19,26 @@ pub(super) const NAME: &str = "snapshot";
 type Meta = SnapshotMeta<u64, BasicNode>;
 type Membership = StoredMembership<u64, BasicNode>;
 
-/// The state and how far in the log it is.
+/// The controller's state, with the id of the last applied log entry.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Applied {
     pub last: Option<LogId>,
     membership: Membership,
-    /// Former voters. Their ids are never used again, so an outdated configuration cannot give a member another one's address.
+    /// Former voters. Their ids are never used again, so an outdated configuration cannot give a member another one's
+    /// address.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) retired: BTreeSet<u64>,
     pub state: State,
 }
 
-/// What the snapshot file holds.
+/// The contents of the snapshot file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Saved {
     meta: Meta,
     applied: Applied,
 }
 
-/// A handle; clones are the same machine.
+/// A shared handle to the state machine.
 #[derive(Clone, Debug)]
 pub struct Machine {
     applied: Arc<Mutex<Applied>>,
@@ -47,22 +48,22 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Opens the machine of `dir` in the state of its snapshot. Blocking.
+    /// Opens the state machine from the snapshot in `dir`, if there is one. Blocking.
     ///
     /// # Errors
-    /// A snapshot that cannot be read or is damaged.
+    /// Fails if the snapshot is unreadable or damaged.
     pub fn open(dir: &Path) -> Result<Machine, DiskError> {
         let (path, saved) = (dir.join(NAME), read_snapshot::<Saved>(dir)?);
         let applied = saved.as_ref().map(|saved| saved.applied.clone()).unwrap_or_default();
         Ok(Machine { applied: Arc::new(Mutex::new(applied)), saved: Arc::new(Mutex::new(saved)), path })
     }
 
-    /// The state as it is now; held for moments only.
+    /// Locks the applied state. Hold the guard only briefly.
     pub fn applied(&self) -> MutexGuard<'_, Applied> {
         self.applied.lock().expect("a panic ends the process")
     }
 
-    /// Makes `saved` the snapshot on disk unless that one is newer.
+    /// Writes `saved` to the snapshot file, unless the file holds a newer snapshot.
     async fn save(&self, saved: Saved) -> Result<(), StorageError> {
         let (path, place) = (self.path.clone(), self.saved.clone());
         let meta = saved.meta.clone();

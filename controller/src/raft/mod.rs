@@ -1,5 +1,5 @@
-//! Adapters for openraft: the entry type, the durable log, the state machine with its snapshots, and the transport to peers. openraft
-//! implements consensus itself.
+//! Adapters for openraft: the entry type, the durable log, the state machine with its snapshots, and the transport to
+//! peers. openraft implements consensus itself.
 use crate::state::{Ask, Outcome};
 use openraft::BasicNode;
 use std::io::Cursor;
@@ -12,7 +12,8 @@ mod pool;
 pub(crate) mod rejoin;
 
 openraft::declare_raft_types!(
-    /// Requests as entries, their outcomes as answers; a node is the number in its id (`n2` is 2).
+    /// The openraft type configuration. Log entries are requests, and applying one yields its outcome. The node id of
+    /// `n2` is 2.
     pub Types:
         D = Ask,
         R = Outcome,

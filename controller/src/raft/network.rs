@@ -1,6 +1,6 @@
-//! The transport between controllers. openraft's messages travel as JSON bodies of remoting frames on the port that brokers also use,
-//! as Apache's controllers do with their own messages. The request codes are specific to UringMQ, so other controller implementations
-//! reject them as unknown.
+//! The transport between controllers. openraft's messages travel as JSON bodies of remoting frames on the port that
+//! brokers also use, as Apache's controllers do with their own messages. The request codes are specific to UringMQ, so
+//! other controller implementations reject them as unknown.
 use super::pool::Pool;
 use super::{Raft, Types};
 use crate::ControllerError;
@@ -25,7 +25,7 @@ use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 
-/// Followers get the log and the leader's signs of life by this.
+/// The request code of Raft's `AppendEntries`, which carries log entries and the leader's heartbeats.
 pub const APPEND: i32 = 61_001;
 pub const VOTE: i32 = 61_002;
 pub const SNAPSHOT: i32 = 61_003;
@@ -34,12 +34,13 @@ pub const HISTORY: i32 = 61_004;
 /// The leader asks whether a controller can take part in a change of the members.
 pub(crate) const STATUS: i32 = 61_005;
 
-/// Between two tries to reach a peer that cannot be reached.
+/// The pause between attempts to contact an unreachable peer.
 const AGAIN: Duration = Duration::from_millis(300);
 /// How long a call may take, also after openraft has stopped waiting for it.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
-/// Who asks whom; a message that went astray by a wrong address in a configuration must not count.
+/// The header that names a Raft message's addressee, so that a message misdirected by a wrong configured address is
+/// rejected.
 #[derive(Clone, Debug)]
 pub struct ToPeer<'c> {
     pub group: &'c str,
@@ -64,10 +65,10 @@ impl<'c> Header<'c> for ToPeer<'c> {
     }
 }
 
-/// Hands a peer's message to this node; the body of the answer.
+/// Passes a peer's Raft message to this node, and returns the response body.
 ///
 /// # Errors
-/// A body that cannot be read.
+/// Fails if the request body cannot be parsed.
 pub async fn receive(raft: &Raft, code: i32, body: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
     match code {
         APPEND => serde_json::to_vec(&raft.append_entries(serde_json::from_slice(body)?).await),
@@ -76,7 +77,7 @@ pub async fn receive(raft: &Raft, code: i32, body: &[u8]) -> Result<Vec<u8>, ser
     }
 }
 
-/// Makes the ways to the peers.
+/// Creates openraft's clients for the other controllers.
 #[derive(Clone, Debug)]
 pub struct Network {
     pub group: String,
@@ -104,7 +105,7 @@ impl RaftNetworkFactory<Types> for Secured {
     }
 }
 
-/// The way to one peer.
+/// A client for one other controller.
 #[derive(Clone, Debug)]
 pub struct Way {
     target: u64,
@@ -121,7 +122,7 @@ impl Way {
         Way { target, address, group, pool: Arc::default(), transport }
     }
 
-    /// One message on a connection of its own.
+    /// Sends one request on a new connection, and decodes the JSON response.
     pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, question: &Q) -> io::Result<A> {
         let mut client = self.connect().await?;
         Ok(serde_json::from_slice(&self.exchange(&mut client, code, &serde_json::to_vec(question)?).await?)?)
@@ -132,13 +133,13 @@ impl Way {
         code: i32,
         question: &Q,
     ) -> Result<A, Failed<E>> {
-        // openraft pauses before it tries an unreachable peer again, and only then.
+        // openraft backs off before a retry only if the error is `Unreachable`.
         let lost = |error: io::Error| match error.kind() {
             io::ErrorKind::ConnectionRefused => Failed::Unreachable(Unreachable::new(&error)),
             _ => Failed::Network(NetworkError::new(&error)),
         };
         let call = async {
-            // As a task, a call that openraft cancels still leaves its connection for the next.
+            // Spawn a task, so that the connection returns to the pool even if openraft cancels the call.
             let pooled = self.clone().call_pooled(code, serde_json::to_vec(question)?);
             tokio::spawn(tokio::time::timeout(CALL_MAX, pooled)).await??
         };
@@ -148,7 +149,8 @@ impl Way {
         answer.map_err(|error| Failed::RemoteError(RemoteError::new(self.target, error)))
     }
 
-    /// Sends the message again if the peer has closed an idle connection. Raft's messages may be repeated.
+    /// Sends a request on a pooled connection. Retries on a new one if that fails, because the peer may have closed it.
+    /// Raft messages are safe to repeat.
     async fn call_pooled(self, code: i32, body: Vec<u8>) -> io::Result<Vec<u8>> {
         let call = async |mut client| {
             let answer = self.exchange(&mut client, code, &body).await?;

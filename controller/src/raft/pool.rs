@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use tokio::sync::Mutex;
 use uringmq_net::tokio::Client;
 
-/// For each peer. After a silent failure, each of them costs one message.
+/// The most idle connections per peer. After a silent network failure, each stale connection loses one message.
 const PEER_IDLE_MAX: usize = 4;
-/// For all peers, including removed ones.
+/// The most idle connections in total, including those to removed peers.
 const IDLE_MAX: usize = 64;
 
-/// By address, oldest first.
+/// The idle connections with their peer addresses, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Pool(Mutex<VecDeque<(String, Client)>>);
 

@@ -1,13 +1,13 @@
-//! Startup of a controller whose directory is empty. It may be new, or it may have lost its files. Raft does not allow a member to
-//! forget a vote or an entry, so the controller queries its peers before it joins:
+//! Startup of a controller whose directory is empty. It may be new, or it may have lost its files. Raft does not allow
+//! a member to forget a vote or an entry, so the controller queries its peers before it joins:
 //!
-//! - If a majority, including this controller, has never had a leader, the group is new. Unresponsive peers get [`GRACE`] to report
-//!   otherwise.
-//! - Otherwise the newest log names the voters. If this controller is one of them, it waits for all the others, copies the files of the
-//!   peer with the newest log, and adopts the highest vote of any peer. That covers every entry that it may have acknowledged and every
-//!   vote that can still count.
-//! - If it is no voter, it has promised nothing. A majority of the voters is enough to show that. It copies the same files, and takes no
-//!   part until the leader adds it.
+//! - If a majority, including this controller, has never had a leader, the group is new. Unresponsive peers get
+//!   [`GRACE`] to report otherwise.
+//! - Otherwise the newest log names the voters. If this controller is one of them, it waits for all the others, copies
+//!   the files of the peer with the newest log, and adopts the highest vote of any peer. That covers every entry that
+//!   it may have acknowledged and every vote that can still count.
+//! - If it is no voter, it has promised nothing. A majority of the voters is enough to show that. It copies the same
+//!   files, and takes no part until the leader adds it.
 use super::journal::{self, DiskError, Record, io_error};
 use super::log_store::{self, blocking};
 use super::network::{HISTORY, Way};
@@ -26,7 +26,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 const GRACE: Duration = Duration::from_secs(5);
 const WARN_EVERY: Duration = Duration::from_secs(5);
 
-/// The files of one controller.
+/// The contents of one controller's Raft journal and snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct History {
     records: Vec<Record>,
@@ -34,12 +34,13 @@ pub struct History {
 }
 
 impl History {
-    /// Reads them, also while their controller runs: the log first, since entries leave it only after a snapshot has them. Blocking.
+    /// Reads the files in `dir`, even while their controller runs. The log is read first, because entries leave it only
+    /// after a snapshot covers them. Blocking.
     pub fn read(dir: &Path) -> Result<History, DiskError> {
         Ok(History { records: journal::read(dir)?, snapshot: machine::read_snapshot(dir)? })
     }
 
-    /// No vote and no entry.
+    /// Whether the journal has neither a vote nor a log entry.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
@@ -59,12 +60,14 @@ impl History {
         both.max_by_key(|(id, _)| *id).map(|(_, members)| members)
     }
 
-    /// Entry 0 lists the members, and each writes it by itself.
+    /// Whether a leader has written to this log. Entry 0 does not count: it is the initial membership, which each
+    /// controller writes itself.
     fn had_leader(&self) -> bool {
         self.last().is_some_and(|last| last.index > 0)
     }
 
-    /// The log last: until it is there, the directory counts as empty. Blocking.
+    /// Writes the files to `dir`. The log comes last, because the directory counts as empty until it has a log.
+    /// Blocking.
     fn write(&self, dir: &Path) -> Result<(), DiskError> {
         let path = dir.join(machine::NAME);
         match &self.snapshot {
@@ -82,7 +85,8 @@ impl History {
     }
 }
 
-/// Returns when this controller may take part; `own` is what its directory holds.
+/// Waits until this controller may safely join its Raft group, copying a peer's files if needed. `own` holds its
+/// current files.
 pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskError> {
     let (peers, number, dir) = (config.all_peers(), config.number(), config.own_dir());
     let mut addresses: BTreeMap<u64, String> = peers.iter().map(|(peer, address)| (peer, address.to_owned())).collect();
@@ -137,13 +141,13 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
     }
 }
 
-/// The newest log with the highest vote, for controller `number`.
+/// Combines the newest log with the highest vote into the files for controller `number`.
 fn newest(all: Vec<History>, number: u64) -> History {
     let votes = all.iter().filter_map(|history| log_store::vote_and_last(&history.records).0);
     let vote = votes.max_by_key(|vote| (vote.leader_id, vote.committed));
     let mut copy = all.into_iter().max_by_key(History::last).expect("at least its own");
     copy.records.extend(vote.map(|vote| match vote.leader_id.node_id == number {
-        // It must not resume a leadership of which it has forgotten what it sent.
+        // Start a new term: this controller must not resume a leadership whose sent entries it has forgotten.
         true => Record::Vote(Vote::new(vote.leader_id.term + 1, number)),
         false => Record::Vote(vote),
     }));

@@ -40,7 +40,8 @@ fn clean(ids: &[i64], living: bool, alive: &[i64]) -> Ask {
     }
 }
 
-/// Applies it; the code, and that a refused request changed nothing but what an election that fails has to.
+/// Applies a request and returns its response code. Asserts that a refusal changes nothing, except that a failed
+/// election may remove the master.
 fn code(state: &mut State, ask: Ask) -> i32 {
     let before = state.clone();
     let judged = state.judge(&ask);
@@ -54,7 +55,7 @@ fn code(state: &mut State, ask: Ask) -> i32 {
     code
 }
 
-/// Brokers 1, 2, 3 at h:1 to h:3, nobody master yet.
+/// Builds a group of brokers 1 to 3, at `h:1` to `h:3`, with no master yet.
 fn three() -> State {
     let mut state = State::default();
     for (n, check) in [(1, "h:1;7"), (2, "h:2;7"), (3, "h:3;7")] {
@@ -63,7 +64,7 @@ fn three() -> State {
     state
 }
 
-/// 1 is master in epoch 1, the set is {1, 2} in its epoch 2; 3 is behind.
+/// Builds a group with master 1 in epoch 1, and the SyncStateSet {1, 2} in set epoch 2. Broker 3 is out of sync.
 fn led() -> State {
     let mut state = three();
     assert_eq!(code(&mut state, elect(Some(1), false, &[1])), SUCCESS);
@@ -180,7 +181,7 @@ fn alterations_are_refused_by_the_first_fault_in_order() {
         "no such group"
     );
     for (ask, want) in [
-        (alter(9, 9, &[1, 2], 9, &[]), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED), // the same set
+        (alter(9, 9, &[1, 2], 9, &[]), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED), // the set is unchanged
         (alter(2, 9, &[9], 9, &[]), CONTROLLER_INVALID_MASTER),
         (alter(1, 9, &[9], 9, &[]), CONTROLLER_FENCED_MASTER_EPOCH),
         (alter(1, 0, &[1, 2, 3], 2, &all), CONTROLLER_FENCED_MASTER_EPOCH),
@@ -188,7 +189,7 @@ fn alterations_are_refused_by_the_first_fault_in_order() {
         (alter(1, 1, &[1, 2, 3], 1, &all), CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH),
         (alter(1, 1, &[1, 9], 2, &[1, 9]), CONTROLLER_INVALID_REPLICAS),
         (alter(1, 1, &[1, 3], 2, &[1, 2]), CONTROLLER_BROKER_NOT_ALIVE),
-        (alter(1, 1, &[2, 3], 2, &all), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED), // without its master
+        (alter(1, 1, &[2, 3], 2, &all), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED), // the set lacks the master
         (alter(1, 1, &[], 2, &all), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED),
     ] {
         let shown = format!("{ask:?}");
@@ -249,8 +250,8 @@ fn groups_do_not_touch_each_other() {
     assert_eq!(state.group("h").map(|group| group.cluster.as_str()), Some("d"));
 }
 
-/// Every request in every state that two brokers can get into: the asserts of [`Group::check`] hold, epochs only grow, and no epoch has
-/// two masters.
+/// Applies every request in every state that two brokers can reach, up to a bound on the epochs. The assertions of
+/// [`Group::check`] must hold, epochs must only grow, and no epoch may have two masters.
 #[test]
 fn what_two_brokers_can_do_to_a_group() {
     let subsets: [&[i64]; 4] = [&[], &[1], &[2], &[1, 2]];

@@ -6,19 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `controllerHeartBeatTimeoutMills`, in ticks.
 const PERIOD: u8 = 2;
 
-/// Each number is the ticks that remain of a period.
+/// The modelled lease of one master. Each `u8` counts the ticks left of a lease period.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Lease {
     from_controller: u8,
     /// A renewal whose response is on its way.
     requested: Option<u8>,
     reports: BTreeMap<i64, u8>,
-    /// Begins when a successor starts to serve. Only the properties read this; the master does not know it.
+    /// A period that starts when a successor begins to serve. Only the checked properties read it; the master does not
+    /// know it.
     replaced: Option<u8>,
 }
 
 impl Lease {
-    /// The lease that comes with the role.
+    /// Returns the full lease that a broker gets when it becomes master.
     pub fn granted() -> Self {
         Lease { from_controller: PERIOD, ..Lease::default() }
     }

@@ -12,10 +12,10 @@ mod world;
 
 use rules::{Rule, Rules, Scope};
 use stateright::{Checker, HasDiscoveries, Model, Path, Property};
-use uringmq_controller::state as group; // as `elect` names it
+use uringmq_controller::state as group; // the module name that `elect.rs` imports
 use world::{Action, Role, World};
 
-/// A group and how much may happen to it.
+/// The initial broker group, and the bounds on writes, crashes, SyncStateSet changes and epochs in one search.
 #[derive(Clone, Copy, Debug)]
 struct Search {
     rules: Rules,
@@ -68,7 +68,7 @@ impl Search {
         match master.told {
             Some(_) => actions.push(Action::Take(id)),
             None if self.is_behind(world, id) => actions.push(Action::Ask(id)),
-            // An answer that says nothing new matters only where an older one is taken after a newer one.
+            // A poll that returns nothing new matters only if a stale view can overwrite a newer one.
             None if master.pending.is_some() && !self.rules.has(Rule::NewestView) => actions.push(Action::Ask(id)),
             None => {}
         }
@@ -76,7 +76,7 @@ impl Search {
 
     fn elections(&self, world: &World, actions: &mut Vec<Action>) {
         let master = world.group().master;
-        // Unless logs are compared, any member can win, and one live broker at a time gives every outcome.
+        // Unless logs are compared, any member can win, so elections with one live broker already cover every outcome.
         let most = if self.rules.scope == Scope::Standing { self.brokers as u32 } else { 1 };
         for bits in (0..1_u32 << self.brokers).filter(|bits| bits.count_ones() <= most) {
             let living = Vec::from_iter(world.ids().filter(|id| bits >> (id - 1) & 1 == 1));
@@ -173,7 +173,7 @@ impl Model for Search {
                     master.confirmed.keys().all(|slave| log.starts_with(&world.broker(*slave).log))
                 })
             }),
-            // What has to be possible at all, or the rest would say nothing.
+            // These states must be reachable, or the safety properties would hold vacuously.
             Property::sometimes("a record is acknowledged by two", |_, world: &World| {
                 world.acked.len() > 1 && world.ids().any(|id| world.master(id).is_some_and(|m| m.set.len() > 1))
             }),
@@ -195,7 +195,7 @@ impl Model for Search {
 
 fn standing_properties() -> [Property<Search>; 2] {
     [
-        // A member that returns empty stays in the set.
+        // Disk damage is exempt, because a member that restarts with an empty log stays in the SyncStateSet.
         Property::always(MEMBERS_COMPLETE, |_, world: &World| {
             world.damaged || world.group().sync_state_set.iter().all(|id| !world.broker(*id).standing.lacks_history)
         }),
@@ -217,7 +217,7 @@ fn lease_properties() -> [Property<Search>; 4] {
         Property::sometimes("members keep the lease without the controller", |search, world| {
             holders(search, world).any(|master| master.set.len() > 1 && !master.lease.is_from_controller())
         }),
-        // So the lease alone cannot keep acknowledged records safe.
+        // Leases can overlap, so the lease alone cannot protect acknowledged records.
         Property::sometimes("two masters hold a lease", |search, world| holders(search, world).count() > 1),
     ]
 }
@@ -229,7 +229,7 @@ const MEMBERS_COMPLETE: &str = "a replica joins the set with what is kept outsid
 const LEASE_ENDS: &str = "a lease ends within one period after a successor starts to serve";
 const STEPS_DOWN: &str = "a master that knows of a newer epoch has no lease";
 
-/// Two brokers, and much happens to them.
+/// Two brokers, with the largest bounds on writes, crashes and elections.
 const TWO: Search = Search {
     rules: Rules::all(Scope::Logs),
     brokers: 2,
@@ -239,12 +239,14 @@ const TWO: Search = Search {
     changes: 2,
     epochs: 4,
 };
-/// Three, one of which may join; and three that are in step and may crash.
+/// Two searches with three brokers: in the first, one may join the SyncStateSet; in the second, all are in sync and one
+/// may crash.
 const THREE: [Search; 2] = [
     Search { brokers: 3, records: 1, crashes: 0, epochs: 3, ..TWO },
     Search { brokers: 3, members: &[1, 2, 3], records: 1, crashes: 1, changes: 1, epochs: 3, ..TWO },
 ];
-/// Two members that may both crash; three members; and a master with a new replica.
+/// The searches for election eligibility: two members that may both crash; three members; and a master with a new
+/// replica.
 const STANDING: [Search; 3] = {
     let two = Search { rules: Rules::all(Scope::Standing), records: 1, changes: 1, epochs: 3, ..TWO };
     [
@@ -253,7 +255,7 @@ const STANDING: [Search; 3] = {
         Search { members: &[1], crashes: 1, ..two },
     ]
 };
-/// A master and a replica that may join; and three members.
+/// The searches for the lease: a master with a replica that may join; and three members.
 const LEASE: [Search; 2] = {
     let two = Search { rules: Rules::all(Scope::Lease), members: &[1], records: 1, crashes: 0, epochs: 2, ..TWO };
     [two, Search { brokers: 3, members: &[1, 2, 3], changes: 0, ..two }]
@@ -290,7 +292,7 @@ fn three_brokers_in_step_lose_nothing() {
     holds(in_step);
 }
 
-/// Each rule is needed: without it the search finds what is lost, and how.
+/// Each rule is necessary: without it, the search finds a trace that loses an acknowledged record.
 #[test]
 fn without_any_one_rule_something_acknowledged_is_lost() {
     let two = Search { crashes: 1, epochs: 3, ..TWO };

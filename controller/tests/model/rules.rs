@@ -4,67 +4,72 @@ use uringmq_proto::in_sync;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A change without an answer is open until a newer set is seen. Broken: the next look is its outcome.
+    /// A SyncStateSet change without a response stays undecided until a newer set is seen. When broken, the next poll
+    /// is taken as its outcome.
     CertainOutcome,
-    /// A change carries the epochs of the set that it was made from. Broken: the newest that the agent knows.
+    /// A SyncStateSet change carries the epochs of the set that it was based on. When broken, it carries the newest
+    /// known epochs.
     EpochsOfTheSet,
-    /// A broker that has just started does not lead on in its epoch. Broken: it does.
+    /// A restarted broker must not resume as master in its old epoch. When broken, it continues that epoch.
     NewEpoch,
-    /// The same. Broken: it does, and begins the same epoch anew where its log ends.
+    /// The same rule as `NewEpoch`. When broken, the broker resumes and moves the epoch's start to the end of its log.
     NotAnew,
-    /// An older view is passed over.
+    /// A master ignores controller state that is older than the state it has.
     NewestView,
-    /// A member counts, connected or not. Broken: only those that are connected.
+    /// Acknowledgements wait for every member, connected or not. When broken, they wait only for connected members.
     AbsentCount,
-    /// Only members of the SyncStateSet are elected. Broken: `enableElectUncleanMaster`.
+    /// Only members of the SyncStateSet are elected. Breaking this models `enableElectUncleanMaster`.
     CleanElection,
-    /// A slave cuts off what is not its master's.
+    /// A slave truncates the part of its log that has diverged from the master's.
     Truncation,
-    /// A replica is proposed once it has all that was acknowledged before it counted.
+    /// A replica is proposed for the SyncStateSet only once it has every record that was acknowledged without it.
     HasAll,
-    /// A member is not elected on its own after an unclean stop.
+    /// After an unclean stop, a member's log is unverified, and the member is not elected without comparing logs.
     Unverified,
-    /// Unverified members compete only if they are a majority of the set. Broken: whenever no other is alive.
+    /// Unverified members compete only if they are a majority of the set. When broken, they compete whenever no
+    /// verified broker is alive.
     Majority,
-    /// The newest and longest log wins. Broken: the smallest id.
+    /// The newest and longest log wins an election. When broken, the smallest id wins.
     LongestLog,
-    /// A log is verified when it has caught up with a master's. Broken: when the slave connects.
+    /// A log counts as verified once it has caught up with a master's. When broken, connecting is enough.
     CaughtUp,
-    /// That copy is synced by then. Broken: it is only written.
+    /// A log must be synced before it counts as verified. When broken, being written is enough.
     SyncedCopy,
     /// A learner is not proposed for the set.
     Learner,
     /// An assumption: the only member of the set does not lose records that it has synced.
     SecondCopy,
-    /// A master needs a lease.
+    /// A master accepts writes only while it holds a lease.
     Lease,
-    /// A lease counts from the sending of the request. Broken: from the response.
+    /// A lease starts when its request is sent. When broken, it starts when the response arrives.
     LeaseFromSending,
-    /// Only a response that names this master in its epoch renews the lease. Broken: any response.
+    /// Only a response that names this master in its epoch renews the lease. When broken, any response does.
     NamedMaster,
-    /// Without the controller, all other members must report. Broken: any one.
+    /// Without the controller, the lease needs reports from all other members. When broken, one report is enough.
     AllReport,
-    /// Joining replicas must report too.
+    /// Without the controller, the lease also needs reports from replicas that are joining the SyncStateSet.
     JoiningReport,
-    /// A report counts for one period. Broken: while the connection seems open.
+    /// A slave's report supports the lease for one period. When broken, it never expires while the connection seems
+    /// open.
     RecentReports,
     /// The lease ends when the master learns of a newer epoch.
     LeaseOfEpoch,
-    /// Acknowledgements wait for the members. Broken: the lease is enough, as without `allAckInSyncStateSet`.
+    /// Acknowledgements wait for the members. When broken, the lease is enough, as without `allAckInSyncStateSet`.
     Confirmations,
 }
 
-/// What a search models beside logs, epochs and the SyncStateSet. All at once would be too many states.
+/// Selects what a search models besides logs, epochs and the SyncStateSet. Modelling everything at once would give too
+/// many states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// Any member may be elected, as by Apache's controller, and a master's lease never ends.
     Logs,
-    /// Unverified logs, learners, and one disk that loses synced records.
+    /// Adds unverified logs, learners, and one disk that loses synced records.
     Standing,
     Lease,
 }
 
-/// All of them, or all but one.
+/// The rules in force for a search: all of them, or all but `without`.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     pub scope: Scope,
@@ -85,7 +90,8 @@ impl Rules {
         broken || in_sync::may_lead(own, given)
     }
 
-    /// Whether a master of `epoch` forgets that it was that before.
+    /// Whether a broker that already led `epoch` starts it again at the end of its log. True only if `NotAnew` is
+    /// broken.
     pub fn begins_anew(&self, epochs: &Epochs, epoch: i32) -> bool {
         !self.has(Rule::NotAnew) && epochs.last().is_some_and(|last| last.epoch == epoch)
     }

@@ -1,5 +1,5 @@
-//! Who may be elected: what a replica knows about its own copy, and what the controller concludes from heartbeats.
-//! The broker's side follows `standing.rs` and `qualify.rs` in `broker/src/replication`.
+//! Models election eligibility: what a replica knows about its own log, and what the controller concludes from
+//! heartbeats. The broker's side follows `standing.rs` and `qualify.rs` in `broker/src/replication`.
 use crate::elect;
 use crate::rules::{Rule, Rules};
 use uringmq_controller::elect::Alive;
@@ -7,15 +7,16 @@ use uringmq_controller::state::Group;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Standing {
-    /// It has not caught up with a master since an unclean stop.
+    /// The replica has not caught up with a master since an unclean stop.
     pub unverified: bool,
-    /// It started empty, and lacks what its master keeps outside the log.
+    /// The replica started empty, and lacks the data that its master keeps outside the log.
     pub lacks_history: bool,
-    /// It is connected as a learner, and may qualify once its log has this length.
+    /// Set while the replica is connected as a learner: the log length that it must reach to join the SyncStateSet.
     pub learns_until: Option<usize>,
 }
 
-/// Keeps the brokers that an election considers. Returns whether that is a substitute from outside the set.
+/// Reduces `alive` to the brokers that may be elected. Returns whether the only candidate is a substitute from outside
+/// the SyncStateSet.
 pub fn keep_candidates(
     group: &Group,
     alive: &mut Vec<Alive>,

@@ -1,6 +1,6 @@
-//! The model of a broker group: the brokers with their logs, the controller, and SyncStateSet changes in flight to it. Decisions are
-//! made by production code: the controller's `State`, its election, `Epochs` and the rules in `in_sync`. Data transfer, time, the lease
-//! and a replica's standing are modelled.
+//! The model of a broker group: the brokers with their logs, the controller, and SyncStateSet changes in flight to it.
+//! Decisions are made by production code: the controller's `State`, its election, `Epochs` and the rules in `in_sync`.
+//! Data transfer, time, the lease and a replica's standing are modelled.
 use crate::lease::Lease;
 use crate::rules::{Rule, Rules, Scope};
 use crate::standing::{self, Standing};
@@ -13,35 +13,35 @@ use uringmq_proto::in_sync::{self, ALONE, Change, Joining, Stamp};
 
 pub const NAME: &str = "g";
 
-/// A record is a number of its own; its place in the log is its offset.
+/// A record is modelled as a unique number. Its index in the log is its offset.
 pub type Record = u8;
 
-/// One broker. Its id is its place in [`World::brokers`] and 1.
+/// A modelled broker. Its id is its index in [`World::brokers`] plus 1.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Broker {
     pub role: Role,
     pub log: Vec<Record>,
-    /// So many records of the log are on stable storage (all brokers run with SYNC_FLUSH).
+    /// The number of records on stable storage. All brokers run with SYNC_FLUSH.
     pub synced: usize,
-    /// The file; durable with each change.
+    /// The epoch file. Every change is durable at once.
     pub epochs: Epochs,
     pub standing: Standing,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// It is down, or has no role yet. `own`: the newest epoch of its log as it stood before.
+    /// The broker is down or has no role yet. `own` is the last epoch of its log before the crash.
     Starting {
         own: Option<i32>,
     },
-    /// It follows no master of an older epoch than `seen`.
+    /// A slave, which refuses masters of an epoch older than `seen`.
     Slave {
         seen: i32,
     },
     Master(Box<Master>),
 }
 
-/// What a master has in memory.
+/// A master's in-memory state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Master {
     pub epoch: i32,
@@ -49,15 +49,15 @@ pub struct Master {
     pub set: BTreeSet<i64>,
     pub joining: Joining,
     pub unanswered: Option<Stamp>,
-    /// A change that it waits for.
+    /// The SyncStateSet change whose response the master awaits.
     pub pending: Option<Change>,
-    /// What the agent has heard and the master not yet taken up.
+    /// Controller state that the agent thread has received, but the master has not applied yet.
     pub told: Option<(Stamp, BTreeSet<i64>)>,
-    /// Replicas that are connected, and up to where they have confirmed.
+    /// The confirmed log offset of each connected replica.
     pub confirmed: BTreeMap<i64, u64>,
     pub mark: u64,
     pub shown: u64,
-    /// Where its log ended when it became master: it answers only what is written from there on.
+    /// The log's end when the broker became master. It acknowledges only writes from there on.
     pub began: u64,
     pub lease: Lease,
 }
@@ -66,11 +66,12 @@ pub struct Master {
 pub struct World {
     pub brokers: Vec<Broker>,
     pub controller: Arc<State>,
-    /// Changes on their way to the controller, by who sent them; they come in any order, however late, or never.
+    /// SyncStateSet changes in flight to the controller, with the sender's id. They arrive in any order, arbitrarily
+    /// late, or never.
     pub requests: BTreeSet<(i64, Change)>,
-    /// What was acknowledged, from the first record on.
+    /// The acknowledged records, indexed by log offset.
     pub acked: Vec<Record>,
-    /// Something acknowledged was not the same as what was acknowledged at its place before.
+    /// Two different records were acknowledged at the same offset.
     pub differs: bool,
     /// A disk has lost synced records.
     pub damaged: bool,
@@ -82,43 +83,44 @@ pub struct World {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     Write(i64),
-    /// The slave's log on stable storage, which it reports; the master's.
+    /// The broker syncs its log. A slave also reports the new offset to its master.
     Sync(i64),
     Connect(i64, i64),
     Disconnect(i64, i64),
-    /// One record from master to slave.
+    /// The slave (first id) copies one record from the master (second id).
     Copy(i64, i64),
-    /// The process ends; the machine does not.
+    /// The process is killed but the machine stays up, so unsynced records survive.
     Kill(i64),
     PowerCut(i64),
-    /// It crashes and keeps only so many records, although it had synced more.
+    /// The broker crashes and keeps only this many records, although it had synced more.
     LoseEnd(i64, usize),
     /// A learner has caught up, copies what is outside the log, and becomes a candidate for the set.
     Qualify(i64),
-    /// The controller has no sign of the master any more, be that dead or cut off, and of the others only these.
-    /// It does not wait for the master's lease to end.
+    /// The controller loses the master's heartbeats, through a crash or a partition, and sees only the listed brokers
+    /// alive. It does not wait for the master's lease to end.
     MasterLost(Vec<i64>),
-    /// There is no master, these are alive, and the first asks for an election.
+    /// The group has no master. The listed brokers are alive, and the first requests an election.
     Elect(Vec<i64>),
-    /// It takes up what the controller says of its role, by an orderly stop and a start where it has another one.
+    /// The broker adopts the role that the controller assigned, by a graceful restart if it had another role.
     TakeRole(i64),
     Join(i64, i64),
     Leave(i64, i64),
-    /// A change reaches the controller, and its answer the master or nobody.
+    /// The controller processes a SyncStateSet change. The flag says whether the response reaches the master.
     Handle(i64, Change, bool),
-    /// The master's patience with the answer is over.
+    /// The master's pending SyncStateSet change times out.
     TimeOut(i64),
-    /// The agent asks the controller; the master takes up what it was told.
+    /// The master's agent polls the controller. With `Take`, the master applies the result.
     Ask(i64),
     Take(i64),
-    /// The controller handles a request that renews the lease; the response arrives.
+    /// The controller processes a request that renews the lease. With `RenewLease`, the response arrives.
     RequestLease(i64),
     RenewLease(i64),
     Tick,
 }
 
 impl World {
-    /// `count` brokers of which the first is master in epoch 1; `members` are connected and in the SyncStateSet. All have one record.
+    /// Creates `count` brokers with one record each. Broker 1 is master in epoch 1, and `members` are connected and in
+    /// the SyncStateSet.
     pub fn new(count: usize, members: &[i64], rules: &Rules) -> Self {
         let mut state = State::default();
         for id in 1..=count as i64 {
@@ -197,7 +199,7 @@ impl World {
         })
     }
 
-    /// What the controller says of the set.
+    /// Returns the controller's current epochs and SyncStateSet.
     fn view(&self) -> (Stamp, BTreeSet<i64>) {
         (self.stamp(), self.group().sync_state_set.clone())
     }
@@ -207,18 +209,18 @@ impl World {
         Stamp { epoch: group.master_epoch, set_epoch: group.sync_state_set_epoch }
     }
 
-    /// By the controller's word.
+    /// Whether the controller lists broker `id` as master.
     fn leads(&self, id: i64) -> bool {
         self.group().master == Some(id)
     }
 
-    /// Whether it is still named master in an epoch that it led before its start.
+    /// Whether the restarted broker `id` is still listed as master of the epoch that it led before.
     pub fn lies_low(&self, id: i64, rules: &Rules) -> bool {
         let Role::Starting { own } = self.broker(id).role else { return false };
         self.leads(id) && !rules.may_lead(own, self.group().master_epoch)
     }
 
-    /// Whether there is another role for it than the one that it has.
+    /// Whether the controller has assigned broker `id` a role other than its current one.
     pub fn has_other_role(&self, id: i64, rules: &Rules) -> bool {
         let group = self.group();
         match &self.broker(id).role {
@@ -228,18 +230,18 @@ impl World {
         }
     }
 
-    /// Whether it runs as master in the controller's current epoch.
+    /// Whether broker `id` runs as master in the controller's current epoch.
     pub fn is_current_master(&self, id: i64) -> bool {
         self.leads(id) && self.master(id).is_some_and(|master| master.epoch == self.group().master_epoch)
     }
 
-    /// Whether it is the only member of the set, or a change on its way can make it that.
+    /// Whether broker `id` is the only member of the SyncStateSet, or a change in flight could make it so.
     pub fn may_be_only_member(&self, id: i64) -> bool {
         let proposed = self.requests.iter().map(|(_, change)| &change.set);
         proposed.chain([&self.group().sync_state_set]).any(|set| set.iter().eq([&id]))
     }
 
-    /// Whether it is a master that accepts sends and changes.
+    /// Whether broker `id` is a master that accepts sends and changes.
     pub fn holds_lease(&self, id: i64, rules: &Rules) -> bool {
         let Some(master) = self.master(id) else { return false };
         if rules.scope != Scope::Lease || !rules.has(Rule::Lease) {
@@ -252,9 +254,9 @@ impl World {
         master.lease.is_from_controller() || master.lease.is_from_members(&joining.counted(&master.set, id), rules)
     }
 
-    // -- what happens
+    // -- state transitions
 
-    /// `action` done, by these rules; it was possible.
+    /// Applies `action` under `rules`. The action must be enabled in this state.
     pub fn step(&mut self, action: &Action, rules: &Rules) {
         match action {
             Action::Write(id) => {
@@ -300,10 +302,10 @@ impl World {
         self.forget(rules);
     }
 
-    /// What makes no difference any more: states that differ in nothing else are one.
+    /// Drops state that cannot affect the future, so that the checker merges equivalent states.
     fn forget(&mut self, rules: &Rules) {
         let now = self.stamp();
-        // The controller's epochs never go back, so they are refused for ever.
+        // The controller's epochs never decrease, so a change based on older epochs will always be refused.
         self.requests.retain(|(_, change)| change.of >= now);
         for id in self.ids() {
             let is_learner = self.broker(id).standing.learns_until.is_some();
@@ -356,7 +358,8 @@ impl World {
         }
     }
 
-    /// The slave cuts off what is not the master's and follows it, where the epochs say how far the logs are one.
+    /// Connects a slave, after truncating its log to the prefix that it shares with the master according to their
+    /// epochs.
     fn connect(&mut self, slave: i64, master: i64, rules: &Rules) {
         let there = self.broker(master);
         let (epochs, end, epoch) =
@@ -371,7 +374,8 @@ impl World {
             broker.epochs.cut(point);
             broker.synced = broker.synced.min(point as usize);
         }
-        // A verified slave also begins as a learner, but that only delays it.
+        // A real slave starts as a learner even if it is verified. The model omits that, because it only causes a
+        // delay.
         if broker.standing.unverified {
             broker.standing.learns_until = Some(if rules.has(Rule::CaughtUp) { end as usize } else { 0 });
         }
@@ -416,7 +420,7 @@ impl World {
         self.apply(&Ask::Elect { group: NAME.into(), by, designate: false, unclean, alive });
     }
 
-    /// Copies the controller's state only if the request changes it.
+    /// Applies a request to the controller. Clones the shared state only if the request changes it.
     fn apply(&mut self, ask: &Ask) {
         if self.controller.judge(ask).changes() {
             Arc::make_mut(&mut self.controller).apply(ask);
@@ -429,7 +433,7 @@ impl World {
         let epoch = self.group().master_epoch;
         let broker = self.broker_mut(id);
         if matches!(broker.role, Role::Master(_) | Role::Slave { .. }) {
-            broker.synced = broker.log.len(); // an orderly stop
+            broker.synced = broker.log.len(); // a graceful shutdown syncs the log
         }
         let end = broker.log.len() as u64;
         if !leads {
@@ -446,7 +450,7 @@ impl World {
         self.lead(id);
     }
 
-    /// The master's memory at the beginning of its role.
+    /// Makes broker `id` a master, with fresh in-memory state.
     fn lead(&mut self, id: i64) {
         let (stamp, set) = self.view();
         let end = self.broker(id).log.len() as u64;
@@ -492,7 +496,7 @@ impl World {
             master_epoch: change.of.epoch,
             set: change.set.clone(),
             set_epoch: change.of.set_epoch,
-            alive: self.ids().collect(), // it may have come when they were
+            alive: self.ids().collect(), // the controller may still consider every broker alive
         };
         self.apply(&ask);
         let (stamp, set) = self.view();
@@ -518,7 +522,7 @@ impl World {
         }
     }
 
-    /// Brings the mark up to date; what it allows is acknowledged.
+    /// Updates the master's replicated watermark, and acknowledges the records below it.
     fn settle(&mut self, id: i64, rules: &Rules) {
         let synced = self.broker(id).synced as u64;
         let Some(master) = self.master_mut(id) else { return };
@@ -533,7 +537,8 @@ impl World {
         master.mark = in_sync::next_mark(master.mark, lowest, master.shown);
         let end = master.mark.min(synced);
         master.shown = master.shown.max(end);
-        // A mark beyond the beginning is what all others have, so all before it is promised, too.
+        // Once the watermark passes the offset where this master began, all members have the earlier records, so those
+        // count as acknowledged too.
         let end = if master.mark > master.began { end } else { 0 };
         let promised = &self.brokers[id as usize - 1].log[..end as usize];
         for (at, record) in promised.iter().copied().enumerate() {
@@ -554,7 +559,7 @@ impl Master {
         self.joining.settle(stamp);
     }
 
-    /// Whether it counts nobody beside itself.
+    /// Whether this master acknowledges without waiting for any other replica.
     pub fn is_alone(&self) -> bool {
         self.mark == ALONE
     }

@@ -1,6 +1,6 @@
-//! Handles timer messages, half messages and pops on an acting slave. The slave's log does not grow while it acts as master, so all pending
-//! work is known at the start. Each of the three services lists its open items by its own rules, and this module sends each item when it is
-//! due. Runs on shard 0.
+//! Handles timer messages, half messages and pops on an acting slave. The slave's log does not grow while it acts as
+//! master, so all pending work is known at the start. Each of the three services lists its open items by its own rules,
+//! and this module sends each item when it is due. Runs on shard 0.
 use super::hand_over;
 use crate::base::quiet::Quiet;
 use crate::delivery::append::real_topic;
@@ -22,18 +22,19 @@ use uringmq_proto::names;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Jobs in memory, some 100 bytes each: those that are due first. The others wait for the master.
+/// The most jobs kept in memory, at about 100 bytes each. The earliest jobs are kept; the rest wait for the master to
+/// return.
 const JOBS_MAX: usize = 1 << 20;
-/// Between two looks at the clock, and at whether this slave acts.
+/// How often to check for due jobs, and whether this slave is acting as master.
 const LOOK: Duration = Duration::from_millis(50);
-/// What failed is tried again after so long.
+/// The delay before a failed job or scan is retried.
 const RETRY: Duration = Duration::from_secs(2);
 const SAVE: Duration = Duration::from_secs(1);
 
-/// Numbers are queue offsets.
+/// One item of the master's pending work. Each `u64` is the message's offset in the timer or half message queue.
 enum Job {
     Timer(u64, Entry),
-    /// Takes a timer back.
+    /// Cancels a timer message.
     Recall(Entry),
     Half(u64, Entry),
     Pop(Box<Open>),
@@ -50,7 +51,7 @@ impl Job {
     }
 }
 
-/// Jobs by when they are due (ms), then in the order of their coming.
+/// Pending jobs, ordered by due time (ms) and then by insertion.
 #[derive(Default)]
 struct Agenda {
     jobs: BTreeMap<(i64, usize), Job>,
@@ -66,19 +67,20 @@ impl Agenda {
         }
     }
 
-    /// The first one, if it is due.
+    /// Removes and returns the earliest job with its due time, if that job is due.
     fn take(&mut self, now_ms: i64) -> Option<(i64, Job)> {
         let first = self.jobs.first_entry().filter(|first| first.key().0 <= now_ms)?;
         Some((first.key().0, first.remove()))
     }
 }
 
-/// Does the duties whenever this slave acts, until the doors close.
+/// Processes the master's pending work whenever this slave acts as master, until shutdown begins.
 pub(super) async fn run(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
         shard.sleep(LOOK).await;
         let end = shard.marks.readable();
-        // What a master has added since may end a half, or acknowledge a message.
+        // The plan is valid only while the log is unchanged: new records from a master may end a transaction or
+        // acknowledge a message.
         let lasts = || {
             acting(&shard) && shard.config().remote_escape && shard.marks.readable() == end && !shard.doors.is_closed()
         };
@@ -96,7 +98,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// What the master left open and this slave has not done before. What the master is past goes off the list of what is done.
+/// Lists the work that the master left pending and this slave has not done yet. Also drops items that are no longer
+/// pending from the record of completed work.
 async fn plan(shard: &Rc<Shard>) -> Result<Agenda, StoreError> {
     let (mut agenda, mut done) = (Agenda::default(), Done::default());
     let mut add = |due_ms, job: Job| match job.item().filter(|item| crate::delivery::escape::was_done(shard, item)) {
@@ -126,7 +129,7 @@ async fn plan(shard: &Rc<Shard>) -> Result<Agenda, StoreError> {
     Ok(agenda)
 }
 
-/// One stretch of acting.
+/// One uninterrupted period in which this slave acts as master.
 struct Term<'s> {
     shard: &'s Rc<Shard>,
     recalls: RefCell<Recalls>,
@@ -159,7 +162,7 @@ impl<'s> Term<'s> {
         hand_over::save(self.shard).await;
     }
 
-    /// Tries some of the jobs that are due; whether any was done.
+    /// Attempts a batch of due jobs. Returns whether any of them finished.
     async fn round(&self, agenda: &mut Agenda) -> bool {
         let (mut batch, mut any) = (Vec::new(), false);
         if let Some(((due_ms, _), _)) = agenda.jobs.first_key_value() {
@@ -172,7 +175,7 @@ impl<'s> Term<'s> {
             } else if self.attempt(&mut job).await {
                 any = true;
             } else {
-                agenda.add(due_ms, job); // nothing passes a recall that is not read yet
+                agenda.add(due_ms, job); // later jobs must wait, because the unread recall may cancel one of them
                 break;
             }
         }
@@ -186,7 +189,7 @@ impl<'s> Term<'s> {
         any
     }
 
-    /// Whether the job needs no other try.
+    /// Runs the job once. Returns false if it must be retried.
     async fn attempt(&self, job: &mut Job) -> bool {
         let Err(e) = self.carry_out(job).await else {
             if let Some(item) = job.item() {
@@ -198,7 +201,7 @@ impl<'s> Term<'s> {
         if let Some(times) = self.failures.note(self.shard.now_ms()) {
             warn!(item = ?job.item(), error = %e, times, "failed to forward a message to another master");
         }
-        // What cannot be read is left to the master: a later try might miss its recall, which is forgotten by then.
+        // An unreadable message is left to the master: a retry might miss its recall, which is forgotten by then.
         !matches!(job, Job::Recall(_)) && matches!(e, EscapeError::Odd(_) | EscapeError::Store(_))
     }
 

@@ -1,6 +1,7 @@
-//! The work that a slave did for its master: persisted in `config/escaped.json` and reported to the master when it starts
-//! (GET_ALL_DELAY_OFFSET, with the UringMQ-specific field `handOver`). Offsets are meaningful only within one log, so each report names the
-//! last record of its log and is accepted only by a broker that has that exact record. Runs on shard 0.
+//! The work that a slave did for its master: persisted in `config/escaped.json` and reported to the master when it
+//! starts (GET_ALL_DELAY_OFFSET, with the UringMQ-specific field `handOver`). Offsets are meaningful only within one
+//! log, so each report names the last record of its log and is accepted only by a broker that has that exact record.
+//! Runs on shard 0.
 use crate::control::peers::PeerError;
 use crate::control::{Control, table_file};
 use crate::delivery::delay::{self, Delay};
@@ -22,12 +23,12 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// The header field by which a master asks.
+/// The header field by which a master requests the hand-over report.
 pub const FIELD: &str = "handOver";
 const FILE: &str = "escaped.json";
-/// How long a master that starts waits for a NameServer, and then for each slave's word.
+/// How long a starting master waits for a NameServer, and then for each slave's report.
 const ASK_MAX: Duration = Duration::from_secs(3);
-/// How long what is under way is waited for.
+/// The longest wait for in-flight sends to finish, or for written records to become readable.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 const GLANCE: Duration = Duration::from_millis(10);
 
@@ -44,7 +45,7 @@ enum ReportError {
     Malformed(#[source] serde_json::Error),
 }
 
-/// A record, by its place and the checksum of all its bytes.
+/// Identifies a record by its commit log offset and the CRC of all its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Anchor {
     phy: u64,
@@ -53,21 +54,22 @@ struct Anchor {
 
 #[derive(Serialize, Deserialize)]
 struct Report {
-    /// `None` of an empty log.
+    /// The last record of the reporting broker's commit log; `None` if the log is empty.
     last: Option<Anchor>,
-    /// Delay level to its next offset.
+    /// The next queue offset to deliver, by delay level.
     levels: BTreeMap<u32, u64>,
     done: Done,
 }
 
-/// The record that begins at `phy`, and its bytes.
+/// Returns the anchor and the size in bytes of the record at log offset `phy`, if a record starts there.
 async fn anchor_at(shard: &Shard, phy: u64) -> Result<Option<(Anchor, u64)>, StoreError> {
     let bytes = shard.stored_record(PhyOffset(phy), 0).await?;
     let bytes = bytes.filter(|bytes| matches!(record::parse(bytes, false), Ok(Found::Record(_))));
     Ok(bytes.map(|bytes| (Anchor { phy, crc: record::body_crc(&bytes) }, bytes.len() as u64)))
 }
 
-/// The last record of this log. The one that is known may be an earlier one, after a kill.
+/// Returns the anchor of the last record in this log. Scans forward from the last known record, which may be stale
+/// after a crash.
 async fn last_anchor(shard: &Rc<Shard>) -> Result<Option<Anchor>, StoreError> {
     let mut at = agree::last_record(shard).await?.max(shard.marks.min()).0;
     let (end, mut last) = (shard.marks.readable().0, None);
@@ -85,21 +87,21 @@ impl Report {
         serde_json::from_slice(text).map_err(ReportError::Malformed)
     }
 
-    /// This slave's, as text.
+    /// Builds this slave's report, encoded as JSON.
     async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
         let (mut levels, done) = (BTreeMap::new(), shard.get::<Escape>().done.borrow().clone());
         for (level, offset) in shard.get::<Delay>().progress() {
-            // An offset that was copied from the master may lie behind the end of this log, for which alone the report speaks.
+            // The report describes only this log, but an offset copied from the master may be past its end.
             levels.insert(level, offset.min(delay::bounds_of(shard, level as usize).await?.1));
         }
         let report = Report { last: last_anchor(shard).await?, levels, done };
         Ok(serde_json::to_vec(&report).expect("numbers and texts"))
     }
 
-    /// Whether its log is this broker's, or the beginning of it.
+    /// Whether the log that the report describes equals this broker's log or is a prefix of it.
     async fn is_of_this_log(&self, shard: &Shard) -> Result<bool, StoreError> {
         let Some(last) = self.last else { return Ok(false) };
-        // A slave that follows again is fed what is not synced here yet.
+        // A reconnected slave may already have records that this master has written but not yet synced.
         let unsynced = || shard.marks.readable().0..shard.marks.written.load(Ordering::Acquire);
         wait_while(SETTLE_MAX, || unsynced().contains(&last.phy)).await;
         Ok(anchor_at(shard, last.phy).await?.is_some_and(|(anchor, _)| anchor == last))
@@ -113,7 +115,7 @@ async fn wait_while(most: Duration, waits: impl Fn() -> bool) {
     }
 }
 
-/// Keeps what this slave did, for its next start; nothing when there is no news.
+/// Persists the work that this slave did for its master, so that it survives a restart. Does nothing if unchanged.
 pub async fn save(shard: &Rc<Shard>) {
     let escape = shard.get::<Escape>();
     if let Err(e) = escape.file.save(shard, FILE, Report::text(shard)).await
@@ -123,20 +125,21 @@ pub async fn save(shard: &Rc<Shard>) {
     }
 }
 
-/// A slave acts no more, until its next look says otherwise; what is under way gets a moment for its answer.
+/// Stops acting as master until the next check of the group's members, and waits briefly for in-flight sends.
 pub async fn lay_down(shard: &Shard) {
     crate::replication::acting::set_acting(shard, false);
     wait_while(SETTLE_MAX, || shard.get::<Escape>().under_way.get() > 0).await;
 }
 
-/// A slave's answer to its master. It stops first, so that the answer has all.
+/// Returns this slave's hand-over report for its master. The slave stops acting first, so that the report is complete.
 pub async fn give(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     lay_down(shard).await;
     Report::text(shard).await
 }
 
-/// Learns what was done in a master's place: by this broker before its start and, on a master, by its slaves. Every shard knows it
-/// afterwards ([`crate::delivery::escape::was_done`]). Gives how far slaves brought each delay level. Once the broker is registered, before its services start.
+/// Loads the work done in a master's place: by this broker before it restarted and, on a master, by its slaves.
+/// Afterwards every shard can query it ([`crate::delivery::escape::was_done`]). Returns the offset that the slaves
+/// reached in each delay level. Call it after the broker has registered and before its services start.
 pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
     let (config, mut levels, mut done) = (shard.config(), BTreeMap::new(), Done::default());
     if !config.slave_acting_master || config.controller_mode {
@@ -173,7 +176,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
     Ok(levels)
 }
 
-/// The addresses of this master's slaves, by any NameServer.
+/// Returns the addresses of this master's slaves, merged from all NameServers that respond.
 async fn slaves(shard: &Shard) -> BTreeSet<String> {
     let (config, registration) = (shard.config(), &shard.get::<Control>().registration);
     wait_while(ASK_MAX, || matches!(registration.up(), (0, 1..))).await;

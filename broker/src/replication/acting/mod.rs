@@ -1,7 +1,7 @@
 //! A slave that acts for its dead master (`enableSlaveActingMaster`). Runs on shard 0.
 //!
-//! Delay levels run as on a master; [`duties`] covers timers, half messages and pops. [`hand_over`] reports all four to the returning
-//! master.
+//! Delay levels run as on a master; [`duties`] covers timers, half messages and pops. [`hand_over`] reports all four to
+//! the returning master.
 pub(crate) mod duties;
 pub mod hand_over;
 
@@ -14,7 +14,8 @@ use std::time::Duration;
 use tracing::info;
 use uringmq_proto::body::route::BrokerMemberGroup;
 
-/// Follows who of the group is alive and does the duties that follow from it, until the doors close. On shard 0 of a slave that may act.
+/// Polls the group's live members, and acts as master while this slave has the smallest broker id. Runs until shutdown
+/// begins, on shard 0 of a slave that may act as master.
 pub async fn follow(shard: Rc<Shard>) {
     glommio::spawn_local(duties::run(shard.clone())).detach();
     while !shard.doors.is_closed() {
@@ -40,7 +41,8 @@ fn set_acting(shard: &Shard, acts: bool) {
     }
 }
 
-/// Every NameServer that answers knows no smaller id, nor the master, and one does.
+/// Whether at least one NameServer responded, and every response lists `id` as the smallest broker id. A live master
+/// has id 0.
 fn is_smallest(groups: &[BrokerMemberGroup], id: i64) -> bool {
     let smallest = |group: &BrokerMemberGroup| group.broker_addrs.0.keys().min() == Some(&id);
     !groups.is_empty() && groups.iter().all(smallest)

@@ -1,5 +1,5 @@
-//! The agent thread: finds the controller leader, obtains this broker's id, reports that the broker is alive, and polls for the state of
-//! its replica group.
+//! The agent thread: finds the controller leader, obtains this broker's id, reports that the broker is alive, and polls
+//! for the state of its replica group.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 mod resign;
 
@@ -28,11 +28,11 @@ use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::*;
 use uringmq_proto::in_sync::{self, Change, Stamp};
 
-/// Without a role it is asked for so often.
+/// How often to poll the controller while this broker has no role or its group has no master.
 const LOOK_SOON: Duration = Duration::from_secs(1);
-/// Numbers that others were faster to take are given up on after so many tries, until the next look.
+/// How many broker ids to apply for in one poll, when other brokers keep taking them first.
 const ID_TRIES: usize = 5;
-/// How often a master asks the controller within the term of its lease.
+/// How many times a master polls the controller within one lease term.
 const RENEWALS: u32 = 3;
 
 #[derive(Debug, Error)]
@@ -74,7 +74,7 @@ pub enum AgentError {
     Identity(IdentityError),
 }
 
-/// The periods and limits of the configuration.
+/// The configured intervals for polling the group and finding the controller leader again, and the master's lease term.
 struct Times {
     look: Duration,
     leader: Duration,
@@ -95,9 +95,9 @@ pub struct Agent {
     leader: Option<Line>,
     beats: Beats,
     view: View,
-    /// The newest epoch of the log as it was found, until there is a role.
+    /// The commit log's last epoch at startup. Cleared once this broker has a role.
     own: Option<i32>,
-    /// The set that the newest change without an answer was made from.
+    /// The epochs that the latest SyncStateSet change with an unknown outcome was based on.
     unanswered: Option<Stamp>,
     complaint: String,
     orders: flume::Receiver<Order>,
@@ -105,11 +105,14 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Registers this broker and waits until the controller gives it a role, then goes on in a thread of its own. `told` is what heartbeats say.
-    /// `own` is the newest epoch of the log: in it this broker leads no more. `Ok(None)` when a stop was asked for meanwhile.
+    /// Registers this broker, waits until the controller assigns it a role, and then starts the agent thread. Returns
+    /// `Ok(None)` if shutdown is requested first.
+    ///
+    /// `told` holds the log state that heartbeats report. `own` is the log's last epoch, in which this broker must not
+    /// be master again.
     ///
     /// # Errors
-    /// A store that is another broker's.
+    /// Fails if the identity file is unusable or belongs to another broker, or if a thread cannot be started.
     pub fn launch(
         config: &BrokerConfig,
         who: Who,
@@ -198,7 +201,7 @@ impl Agent {
         })
     }
 
-    /// The same again and again is said once.
+    /// Logs a failed request. Consecutive repeats of the same error are logged only at debug level.
     fn complain(&mut self, e: &AskError) {
         let text = e.to_string();
         match text == self.complaint {
@@ -223,7 +226,8 @@ impl Agent {
                 leader = now + self.times.leader;
             }
             if now >= look {
-                // This replica is about to join the SyncStateSet, and cannot succeed its master until a heartbeat says so.
+                // This replica is about to join the SyncStateSet. It cannot replace its master until a heartbeat
+                // reports that its log is verified.
                 if was_unverified && !self.beats.say_unverified() {
                     was_unverified = false;
                     self.beat();
@@ -236,8 +240,9 @@ impl Agent {
                 Ok(Order::Look) => look = Instant::now(),
                 Ok(Order::Alter { change, done }) => {
                     let altered = self.alter_or_look(change);
-                    look = look.min(Instant::now() + LOOK_SOON); // a refusal may say that another is master
-                    let _ = done.send(altered); // nobody waits any more
+                    // A refusal may mean that another broker is the master, so poll soon.
+                    look = look.min(Instant::now() + LOOK_SOON);
+                    let _ = done.send(altered); // the caller may have stopped waiting
                 }
                 Ok(Order::End(done)) => {
                     let _ = done.send(self.beats.end());
@@ -249,8 +254,8 @@ impl Agent {
         }
     }
 
-    /// The controller has not noticed that this broker was away, and names it master in an epoch that it led before its start. Until that master is
-    /// lost for the controller, and another epoch has begun, this broker gives no sign of life.
+    /// Whether the controller missed this broker's restart, and still lists it as master of the epoch that it led
+    /// before. The broker then sends no heartbeats until the controller has timed it out and begun a new epoch.
     fn lies_low(&self) -> bool {
         self.leads() && !in_sync::may_lead(self.own, self.view.epoch)
     }
@@ -259,7 +264,7 @@ impl Agent {
         self.view.master.as_ref().is_some_and(|master| Some(master.id) == self.id)
     }
 
-    /// One heartbeat to each controller: the next one that leads is to know who is alive.
+    /// Sends one heartbeat to every controller, so that a future leader also knows which brokers are alive.
     fn beat(&self) {
         if let Some(id) = self.id.filter(|_| !self.lies_low()) {
             self.beats.once(id);
@@ -288,11 +293,12 @@ impl Agent {
             _ => {}
         }
         if self.view != before && self.to_shards.try_send(self.view.clone()).is_err() {
-            self.view = before; // told the next time
+            self.view = before; // makes the next poll send the change again
         }
     }
 
-    /// Brings the view up to date; registers first where that is not done yet, and asks for an election where there is no master.
+    /// Polls the controller for the group's state. Registers first if necessary, and requests an election if the group
+    /// has no master.
     fn look(&mut self) -> Result<(), AskError> {
         let asked = Instant::now();
         self.controllers.take_lookup();
@@ -303,9 +309,10 @@ impl Agent {
         };
         self.id = Some(id);
         if self.own.is_some() {
-            // What it answers to a registration depends on whether it takes this broker for alive.
+            // Query before registering: the response to a registration depends on whether the controller considers this
+            // broker alive.
             match self.ask_view() {
-                Ok(()) | Err(AskError::Refused { .. }) => {} // it may not know the group
+                Ok(()) | Err(AskError::Refused { .. }) => {} // the controller may not know the group yet
                 Err(e) => return Err(e),
             }
             if self.lies_low() {
@@ -315,7 +322,7 @@ impl Agent {
         if !self.registered {
             self.register(id)?;
             self.registered = true;
-            self.beat(); // who is not alive is not elected
+            self.beat(); // the controller elects only live brokers
         } else {
             self.ask_view()?;
         }
@@ -377,12 +384,12 @@ impl Agent {
                 response::SUCCESS => {
                     let kept = Identity { check_code: None, ..asking };
                     identity::write(&self.files.kept, &kept)?;
-                    let _ = std::fs::remove_file(&self.files.asking); // without use from now on
+                    let _ = std::fs::remove_file(&self.files.asking); // never read once the identity is saved
                     info!(id = kept.id, "controller assigned a broker id");
                     return Ok(kept.id);
                 }
                 response::CONTROLLER_BROKER_ID_INVALID => {
-                    let _ = std::fs::remove_file(&self.files.asking); // written over otherwise
+                    let _ = std::fs::remove_file(&self.files.asking); // makes the next attempt request a new id
                 }
                 _ => return Err(refused(request::CONTROLLER_APPLY_BROKER_ID, answer)),
             }
@@ -434,7 +441,7 @@ impl Agent {
         self.take_view(&answer, code, set.sync_state_set, Some(set.sync_state_set_epoch))
     }
 
-    /// Asks to become the master; where another one is alive, its word is as good.
+    /// Asks the controller to elect this broker. If another master is alive, adopts the state in the response instead.
     fn elect(&mut self, id: i64) -> Result<(), AskError> {
         let who = self.who.clone();
         let header = ElectMaster {
@@ -459,14 +466,15 @@ impl Agent {
         }
     }
 
-    /// The set as it is afterwards. A look at it says what became of a change only when the change was refused, or when the set that
-    /// it was made from is no more: before that the controller may still make one whose answer was lost.
+    /// Requests a SyncStateSet change, and returns the resulting view. After a failure it polls the controller. That
+    /// poll settles the outcome only if the change was refused, or the set it was based on has been replaced. Until
+    /// then the controller may still apply a change whose response was lost.
     fn alter_or_look(&mut self, change: Change) -> Result<View, AlterError> {
         let of = change.of;
         if let Err(e) = self.alter(change) {
             info!(error = %e, "failed to alter the SyncStateSet");
             self.look().map_err(|e| match in_sync::is_settled(self.unanswered, of) {
-                true => AlterError::NotMade(e.to_string()), // it was not sent, or is refused
+                true => AlterError::NotMade(e.to_string()), // the change was refused or never sent
                 false => AlterError::Unknown(e.to_string()),
             })?;
         }
@@ -476,8 +484,9 @@ impl Agent {
         }
     }
 
-    /// With the epochs of the set that the change was made from, though newer ones may be known here by now: then it is to be refused. Sent
-    /// once; what is no answer to it is noted.
+    /// Sends `CONTROLLER_ALTER_SYNC_STATE_SET` once, and records an inconclusive outcome in `unanswered`. The request
+    /// carries the epochs that the change was based on, even if newer ones are known, so that the controller refuses a
+    /// stale change.
     fn alter(&mut self, change: Change) -> Result<(), AskError> {
         let broker = self.who.broker.clone();
         let id = self.id.expect("who runs has a number");
@@ -507,7 +516,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Asks the controller that leads; which one that is, is asked first where it is not known, or not any more.
+    /// Sends a request to the controller leader. Looks the leader up first if it is unknown, and retries once if it has
+    /// changed or is unreachable.
     fn ask(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, AskError> {
         for last in [false, true] {
             let mut line = match self.leader.take() {
@@ -567,8 +577,8 @@ impl Agent {
     }
 }
 
-/// Whether a change that is answered so is made, or is refused for good. Others may be made all the same, as when a controller ceases to lead
-/// while it has the change in hand.
+/// Whether this response code proves that a SyncStateSet change was applied or finally refused. After any other code
+/// the change may still be applied, for example if the controller lost leadership while processing it.
 fn says_outcome(code: i32) -> bool {
     matches!(
         code,

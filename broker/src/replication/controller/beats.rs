@@ -1,5 +1,5 @@
-//! Sends heartbeats, with one thread per controller. A controller that stops reading, a slow name lookup or an agent request awaiting its
-//! response therefore cannot delay heartbeats to the other controllers.
+//! Sends heartbeats, with one thread per controller. A controller that stops reading, a slow name lookup or an agent
+//! request awaiting its response therefore cannot delay heartbeats to the other controllers.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use super::{Kept, Told, Who, call};
 use crate::config::{BrokerConfig, HostPort};
@@ -17,17 +17,18 @@ use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 use uringmq_security::tls::blocking::Stream;
 
-/// A controller that takes no heartbeat is tried again after so long.
+/// The delay before retrying a controller after a failed heartbeat.
 const RETRY: Duration = Duration::from_secs(5);
-/// By then the controller has surely read a heartbeat from the new connection.
+/// How long the socket from before a restart stays open, so that the controller first reads a heartbeat from the new
+/// connection.
 const OVERLAP: Duration = Duration::from_secs(5);
-/// How long the agent waits for the threads.
+/// How long the agent waits for the heartbeat threads to send or to exit.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Threads for controllers that are no longer listed, but still connected.
+/// The most threads kept for controllers that are no longer listed but still connected.
 const UNLISTED_MAX: usize = 32;
 
-/// What all heartbeats say.
+/// The heartbeat fields and settings that all heartbeat threads share.
 struct Content {
     who: Who,
     told: Arc<Told>,
@@ -35,33 +36,34 @@ struct Content {
     alive_ms: i64,
     priority: i32,
     period: Duration,
-    /// This broker's number, from when the threads beat unasked.
+    /// This broker's id. Once it is set, the threads send heartbeats periodically.
     steady: OnceLock<i64>,
 }
 
-/// One heartbeat under this number; the sender is dropped when it was tried.
+/// A request for one heartbeat with this broker id. Dropping the sender signals that the attempt is over.
 type Ask = (i64, flume::Sender<()>);
 
-/// The thread for one controller. It ends when this is dropped.
+/// A handle to one controller's heartbeat thread. Dropping it ends the thread.
 struct Thread {
     at: HostPort,
     asks: flume::Sender<Ask>,
-    /// An unlisted controller keeps its connection until that breaks. The address may be the alias of a member, which would take a closed
-    /// connection for this broker's death.
+    /// An unlisted controller keeps its connection until that breaks. The address may be the alias of a member, which
+    /// would take a closed connection for this broker's death.
     is_listed: Arc<AtomicBool>,
 }
 
-/// The threads; they end with it.
+/// Owns the heartbeat threads, which end when this is dropped.
 pub struct Beats {
     content: Arc<Content>,
     threads: Vec<Thread>,
     leave: flume::Sender<(HostPort, TcpStream)>,
-    /// What each leaves at its end.
+    /// Receives each thread's open socket when the thread exits.
     sockets: flume::Receiver<(HostPort, TcpStream)>,
 }
 
 impl Beats {
-    /// Silent until asked. Goes on with the sockets of the start before.
+    /// Starts the heartbeat threads, reusing any sockets inherited across a restart. They send nothing until `once` or
+    /// `keep_on` is called.
     pub fn start(config: &BrokerConfig, who: Who, told: Arc<Told>, controllers: &[HostPort]) -> io::Result<Self> {
         let content = Arc::new(Content {
             who,
@@ -72,7 +74,7 @@ impl Beats {
             period: Duration::from_millis(config.broker_heartbeat_ms),
             steady: OnceLock::new(),
         });
-        let (leave, sockets) = flume::unbounded(); // at most one for each thread
+        let (leave, sockets) = flume::unbounded(); // holds at most one socket per thread
         let mut beats = Beats { content, threads: Vec::new(), leave, sockets };
         let mut kept = Kept::take_over().0;
         for at in controllers {
@@ -91,7 +93,7 @@ impl Beats {
         let (content, leave) = (self.content.clone(), self.leave.clone());
         std::thread::Builder::new().name("heartbeats".to_owned()).spawn(move || {
             if let Some(stream) = content.run(&at, stream, &asked, &is_listed) {
-                let _ = leave.send((at, stream)); // nobody starts over
+                let _ = leave.send((at, stream)); // fails if the sockets are not wanted for a restart
             }
         })?;
         self.threads.push(thread);
@@ -107,7 +109,7 @@ impl Beats {
             unlisted += usize::from(!is_listed);
             !thread.asks.is_disconnected() && (is_listed || unlisted <= UNLISTED_MAX)
         });
-        self.sockets.drain(); // of threads that were dropped
+        self.sockets.drain(); // closes the sockets of dropped threads
         for at in controllers {
             if self.threads.iter().all(|thread| thread.at != *at)
                 && let Err(e) = self.spawn(at.clone(), None, true)
@@ -117,11 +119,11 @@ impl Beats {
         }
     }
 
-    /// One heartbeat to each controller; returns when all are written, or after [`PATIENCE`].
+    /// Sends one heartbeat to each controller. Returns when all attempts are over, or after [`PATIENCE`].
     pub fn once(&self, id: i64) {
         let (tried, all_tried) = flume::bounded(0);
         for thread in &self.threads {
-            let _ = thread.asks.try_send((id, tried.clone())); // it is still busy with earlier ones
+            let _ = thread.asks.try_send((id, tried.clone())); // skips a thread that is busy with earlier heartbeats
         }
         drop(tried);
         let _ = all_tried.recv_timeout(PATIENCE);
@@ -131,12 +133,12 @@ impl Beats {
         self.content.told.confirm_offset.load(Ordering::Relaxed) == UNVERIFIED_LOG
     }
 
-    /// From now on one every `brokerHeartbeatInterval`.
+    /// Starts sending a heartbeat every `brokerHeartbeatInterval`.
     pub fn keep_on(&self, id: i64) {
         self.content.steady.get_or_init(|| id);
     }
 
-    /// Ends the threads; the sockets of those that do not hang.
+    /// Stops the threads, and returns the open sockets of those that exit in time.
     pub fn end(self) -> Kept {
         drop((self.threads, self.leave));
         let until = Instant::now() + PATIENCE;
@@ -145,7 +147,7 @@ impl Beats {
 }
 
 impl Content {
-    /// One controller's thread; gives its socket at the end.
+    /// Runs the heartbeat loop for one controller. Returns the open socket on exit.
     fn run(
         &self,
         at: &HostPort,
@@ -153,7 +155,8 @@ impl Content {
         asks: &flume::Receiver<Ask>,
         is_listed: &AtomicBool,
     ) -> Option<TcpStream> {
-        // A TLS session does not survive a restart. Its socket stays open beside the new one, so that the controller sees no death.
+        // A TLS session does not survive a restart. Its socket stays open beside the new one, so that the controller
+        // does not consider this broker dead.
         let (mut stream, mut former) = match self.transport.client_tls(Purpose::Remoting) {
             None => (kept.map(Stream::plain), None),
             Some(_) => (None, kept),
@@ -166,7 +169,8 @@ impl Content {
                 Err(RecvTimeoutError::Disconnected) => return stream.map(Stream::into_socket).or(former),
             };
             let Some(id) = id.filter(|_| Instant::now() >= again) else { continue };
-            // A connection that the controller closed takes one more write; what is on the way back says so sooner.
+            // The first write to a connection that the controller has closed still succeeds, so check for the close
+            // beforehand.
             let open = match stream.take().take_if(Stream::is_open) {
                 Some(open) => Ok(open),
                 None if std::mem::take(&mut is_first) || is_listed.load(Ordering::Relaxed) => {

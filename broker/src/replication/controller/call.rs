@@ -10,7 +10,7 @@ use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_security::Transport;
 use uringmq_security::tls::blocking::Stream;
 
-/// The Apache broker waits as long for a response.
+/// Matches the Apache broker's timeout for controller requests.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The write timeout is short, so that a controller that stops reading does not hold up its caller.
 const TIMEOUTS: Timeouts =

@@ -1,5 +1,5 @@
-//! The broker id assigned by the controller, stored in Apache's files: `brokerIdentity`, and `brokerIdentity-temp` while the id is being
-//! requested.
+//! The broker id assigned by the controller, stored in Apache's files: `brokerIdentity`, and `brokerIdentity-temp`
+//! while the id is being requested.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use uringmq_base::atomic_file::AtomicFile;
 
-/// `cluster#broker#id`, and in the temporary file `#registerCheckCode`.
+/// A broker's identity, stored as `cluster#broker#id`. The temporary file appends `#registerCheckCode`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster: String,
     pub broker: String,
     pub id: i64,
-    /// `address;milliseconds`; of the temporary file.
+    /// The `registerCheckCode`, as `address;milliseconds`. Only the temporary file has it.
     pub check_code: Option<String>,
 }
 
@@ -44,7 +44,7 @@ impl Identity {
     }
 }
 
-/// Where both files are.
+/// The paths of the permanent and the temporary identity file.
 pub struct Files {
     pub kept: PathBuf,
     pub asking: PathBuf,
@@ -56,10 +56,10 @@ impl Files {
     }
 }
 
-/// What a file says of this broker; `None` without the file.
+/// Reads an identity file. Returns `None` if it does not exist.
 ///
 /// # Errors
-/// One that cannot be read, or is another broker's.
+/// Fails if the file is unreadable or malformed, or belongs to another broker.
 pub fn read(path: &Path, cluster: &str, broker: &str) -> Result<Option<Identity>, IdentityError> {
     let text = match fs::read_to_string(path) {
         Ok(text) => text,
@@ -75,10 +75,10 @@ pub fn read(path: &Path, cluster: &str, broker: &str) -> Result<Option<Identity>
     Ok(Some(found))
 }
 
-/// Durable when it returns. A crash leaves the old file or the new one.
+/// Replaces an identity file durably. A crash leaves either the old or the new file.
 ///
 /// # Errors
-/// Those of the disk.
+/// Fails if the file cannot be written or synced.
 pub fn write(path: &Path, identity: &Identity) -> Result<(), IdentityError> {
     let written = AtomicFile::new(path, path.with_extension("tmp")).write(identity.to_text().as_bytes());
     written.map(drop).map_err(|step| IdentityError::Io { path: step.path, source: step.source })

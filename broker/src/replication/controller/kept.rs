@@ -1,5 +1,5 @@
-//! Keeps sockets open across a restart, which re-executes the program in the same process. This is needed because the controller treats a
-//! closed heartbeat connection as the broker's death.
+//! Keeps sockets open across a restart, which re-executes the program in the same process. This is needed because the
+//! controller treats a closed heartbeat connection as the broker's death.
 use crate::config::HostPort;
 use std::io;
 use std::net::TcpStream;
@@ -17,30 +17,32 @@ fn close_on_exec(fd: RawFd, on: bool) -> io::Result<()> {
     }
 }
 
-/// Leaves a descriptor open for the next program.
+/// Keeps a descriptor open across `exec`, and returns its number.
 pub(crate) fn bequeath(fd: OwnedFd) -> io::Result<RawFd> {
     close_on_exec(fd.as_raw_fd(), false).map(|()| fd.into_raw_fd())
 }
 
-/// Takes a descriptor that the previous program has left open.
+/// Takes ownership of a descriptor inherited across `exec`. Returns `None` for any other descriptor.
 pub(crate) fn adopt(fd: RawFd) -> Option<OwnedFd> {
     // SAFETY: F_GETFD on a descriptor number touches no memory.
     let is_inherited = fd > 2 && unsafe { libc::fcntl(fd, libc::F_GETFD) } == 0;
-    // SAFETY: it is open, and has no other owner: all that this program opens or adopts has FD_CLOEXEC.
+    // SAFETY: `fd` is open and has no other owner, because every descriptor that this program opens or adopts has
+    // FD_CLOEXEC.
     (is_inherited && close_on_exec(fd, true).is_ok()).then(|| unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 impl Kept {
-    /// In the environment of the next start: `address=descriptor` entries separated by `,`.
+    /// The environment variable that passes the sockets across a restart: `address=descriptor` entries separated by
+    /// `,`.
     pub const VARIABLE: &str = "URINGMQ_HEARTBEATS";
 
-    /// Leaves the sockets open for the next program; the value of [`Kept::VARIABLE`] for it.
+    /// Keeps the sockets open across `exec`, and returns the value for [`Kept::VARIABLE`].
     pub fn hand_on(self) -> String {
         let entry = |(at, stream): (HostPort, TcpStream)| Some(format!("{at}={}", bequeath(stream.into()).ok()?));
         self.0.into_iter().filter_map(entry).collect::<Vec<_>>().join(",")
     }
 
-    /// What the program before handed on. What is no connected socket is left alone.
+    /// Adopts the sockets inherited across `exec`. Ignores descriptors that are not connected sockets.
     pub fn take_over() -> Self {
         std::env::var(Self::VARIABLE).map_or_else(|_| Kept::default(), |text| Self::of_text(&text))
     }
@@ -52,7 +54,7 @@ impl Kept {
             match stream.peer_addr() {
                 Ok(_) => Some((at, stream)),
                 Err(_) => {
-                    let _ = stream.into_raw_fd(); // something else's
+                    let _ = stream.into_raw_fd(); // not a heartbeat socket, so do not close it
                     None
                 }
             }

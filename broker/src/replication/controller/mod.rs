@@ -1,9 +1,9 @@
 //! The broker's side of controller mode: its identity at the controller, its heartbeats and its role.
 //!
-//! The agent is an ordinary thread with blocking sockets. It starts before the shards and outlives them, because a role change is a
-//! graceful shutdown and restart of the whole program (as is a log truncation), and the controller must keep receiving heartbeats
-//! throughout. For the same reason, the heartbeat sockets are passed on to the restarted program ([`Kept`]). Shards communicate with the
-//! agent over two channels: they send it commands and receive views.
+//! The agent is an ordinary thread with blocking sockets. It starts before the shards and outlives them, because a role
+//! change is a graceful shutdown and restart of the whole program (as is a log truncation), and the controller must
+//! keep receiving heartbeats throughout. For the same reason, the heartbeat sockets are passed on to the restarted
+//! program ([`Kept`]). Shards communicate with the agent over two channels: they send it commands and receive views.
 mod agent;
 mod beats;
 mod call;
@@ -27,14 +27,14 @@ use thiserror::Error;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::in_sync::{Change, Stamp};
 
-/// Orders that wait for the agent; more come only from a controller that repeats itself.
+/// The capacity of the agent's command, view and resignation channels.
 const ORDERS_MAX: usize = 64;
 
-/// What the controller says of the group.
+/// The broker group's master and SyncStateSet, as reported by the controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
     pub master: Option<Master>,
-    /// 0 before the first election.
+    /// The master epoch; 0 before the first election.
     pub epoch: i32,
     pub set: BTreeSet<i64>,
     pub set_epoch: i32,
@@ -43,17 +43,17 @@ pub struct View {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
     pub id: i64,
-    /// Of its broker port.
+    /// The address of the master's broker port, not its HA port.
     pub address: String,
 }
 
-/// What a broker is, by the controller's word.
+/// The role that the controller has assigned to a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
     Master {
         epoch: i32,
     },
-    /// Of whom, is in the view and may change.
+    /// The current `View` names the master, which can change while the role stays the same.
     Slave,
 }
 
@@ -64,12 +64,13 @@ impl View {
         Some(if master.id == id { Role::Master { epoch: self.epoch } } else { Role::Slave })
     }
 
-    /// How new it is.
+    /// Returns the master epoch and the SyncStateSet epoch, which order views by age.
     pub fn stamp(&self) -> Stamp {
         Stamp { epoch: self.epoch, set_epoch: self.set_epoch }
     }
 
-    /// Takes what the controller said unless it is older than what is known: answers and notices come by more than one way. Whether it was taken.
+    /// Replaces this view with `told` unless that is older, and returns whether it did. Updates take several paths, so
+    /// they can arrive out of order.
     pub fn renew(&mut self, told: View) -> bool {
         let news = told.stamp() >= self.stamp();
         if news {
@@ -81,27 +82,27 @@ impl View {
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum AlterError {
-    /// Nor will it be by this change; what the set is now is not known.
+    /// The change was not applied and never will be. The current SyncStateSet is unknown.
     #[error("failed to alter the SyncStateSet: {0}")]
     NotMade(String),
-    /// It may be either, and may change to the other while the set stands that the change was made from.
+    /// The change may have been applied, or may still be, until the set that it was based on is replaced.
     #[error("outcome of the SyncStateSet change is unknown: {0}")]
     Unknown(String),
     #[error("the broker is stopping")]
     Stopping,
 }
 
-/// To the agent.
+/// A command for the agent thread.
 pub enum Order {
-    /// Something changed at the controller (1008).
+    /// Polls the controller at once, for example after `NOTIFY_BROKER_ROLE_CHANGED`.
     Look,
-    /// The master's: another SyncStateSet (1001). The answer is the set as it is now.
+    /// Sends `CONTROLLER_ALTER_SYNC_STATE_SET` for a master. `done` receives the resulting view.
     Alter { change: Change, done: flume::Sender<Result<View, AlterError>> },
-    /// Ends the agent, which gives back its heartbeats' sockets.
+    /// Stops the agent, which returns its heartbeat sockets.
     End(flume::Sender<Kept>),
 }
 
-/// What heartbeats say of the log; the shards keep it true.
+/// The commit log state that heartbeats report. The shards keep it up to date.
 #[derive(Debug, Default)]
 pub struct Told {
     pub epoch: AtomicI64,
@@ -115,37 +116,38 @@ impl Told {
         self.confirm_offset.store(confirm as i64, Ordering::Relaxed);
     }
 
-    /// As `set_log`, but an unverified log has no confirm offset, and one without its history ranks last in its epoch.
+    /// Like `set_log`, but an unverified log reports a marker instead of its confirm offset. A replica that lacks older
+    /// data reports an end of 0, so that elections rank it last in its epoch.
     pub(crate) fn set_log_of(&self, standing: Standing, end: u64, confirm: u64) {
         let end = if standing.lacks_history { 0 } else { end };
         self.set_log(end, if standing.unverified { UNVERIFIED_LOG as u64 } else { confirm });
     }
 }
 
-/// What the shards have of the agent. Cheap to clone.
+/// The shards' handle to the agent thread. Cheap to clone.
 #[derive(Clone)]
 pub struct Replicas {
-    /// This broker's at the controller.
+    /// The broker id that the controller assigned to this broker.
     pub id: i64,
     pub told: Arc<Told>,
     orders: flume::Sender<Order>,
-    /// Newest views; read by one task of the replication shard.
+    /// Updates of the group's state from the agent. One task on the replication shard reads them.
     pub views: flume::Receiver<View>,
-    /// As the role was decided.
+    /// The view from which this broker's role was decided at startup.
     pub first: View,
-    /// As of the start.
+    /// The state of this replica's log at startup.
     pub(crate) standing: Standing,
     pub(crate) lease: Arc<MasterLease>,
     /// This slave is in the SyncStateSet, and has caught up since it last connected.
     pub(crate) is_in_sync: Arc<AtomicBool>,
-    /// Requests that this broker has sent on to its master.
+    /// The number of requests that this broker has forwarded to its master.
     pub(crate) forwarded: Arc<AtomicU64>,
     pub(crate) disk: Arc<DiskWatch>,
     /// The size of the largest SyncStateSet since the start.
     pub(crate) members_max: Arc<AtomicUsize>,
     /// The current value of `minInSyncReplicas`, for the agent.
     pub(crate) replicas_min: Arc<AtomicU32>,
-    /// The agent keeps it current until the shards have ended.
+    /// The group's current master. The agent updates it until the shards have stopped.
     master: Arc<ArcSwapOption<Master>>,
     resignations: flume::Sender<flume::Sender<()>>,
 }
@@ -165,26 +167,27 @@ impl Replicas {
         let (request, tried) = flume::bounded(0);
         if self.resignations.try_send(request).is_ok() {
             self.look();
-            let _ = tried.recv_async().await; // nothing is sent
+            let _ = tried.recv_async().await; // returns when the agent drops the sender
         }
     }
 
-    /// Nothing is lost when the agent has no room: it has as many orders to look already.
+    /// Asks the agent to poll the controller. A full queue is harmless, because it already holds such requests.
     pub fn look(&self) {
         let _ = self.orders.try_send(Order::Look);
     }
 
-    /// Asks to replace the SyncStateSet, of which this broker is the master; what it is afterwards, replaced or not, once that is for good.
+    /// Asks the controller to change the SyncStateSet of this master. Returns the resulting view once the outcome is
+    /// final, whether or not the change was applied.
     ///
     /// # Errors
-    /// [`AlterError`].
+    /// See [`AlterError`].
     pub async fn alter(&self, change: Change) -> Result<View, AlterError> {
         let (done, answer) = flume::bounded(1);
         self.orders.try_send(Order::Alter { change, done }).map_err(|_| AlterError::Stopping)?;
         answer.recv_async().await.unwrap_or(Err(AlterError::Stopping))
     }
 
-    /// The thread ends; its heartbeats' sockets stay open in what is returned.
+    /// Stops the agent thread, and returns its heartbeat sockets, which stay open.
     #[expect(clippy::disallowed_methods, reason = "runs after the shards stop")]
     pub fn end(&self) -> Kept {
         let (sender, kept) = flume::bounded(1);

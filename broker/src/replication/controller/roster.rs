@@ -2,8 +2,8 @@
 //!
 //! - `controllerAddr`;
 //! - with `fetchControllerAddrByDnsLookup`, every address of its host names, which a thread looks up again and again;
-//! - the members that the leader lists once they have changed. They are saved in `controllerMembers` in the store's root, because all
-//!   configured controllers may be gone by the next start.
+//! - the members that the leader lists once they have changed. They are saved in `controllerMembers` in the store's
+//!   root, because all configured controllers may be gone by the next start.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use crate::config::{BrokerConfig, HostPort, HostPortError};
 use flume::TrySendError;
@@ -17,13 +17,13 @@ use tracing::{info, warn};
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 
-/// A replacement adds one controller to a full group.
+/// The most addresses in a list. Replacing a controller briefly adds one to a full group.
 const LISTED_MAX: usize = CONTROLLERS_MAX + 1;
-/// The time between lookups while a name has never had an address.
+/// The time between DNS lookups while some name has never resolved.
 const LOOKUP_SOON: Duration = Duration::from_secs(1);
 
 pub struct Roster {
-    /// `controllerAddr`. The saved members count only for the value that they were learnt under.
+    /// The value of `controllerAddr`. Saved members are used only if they were saved with the same value.
     setting: String,
     configured: Vec<HostPort>,
     lookups: Option<flume::Receiver<Vec<HostPort>>>,
@@ -33,7 +33,7 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Blocks for the first lookup.
+    /// Loads the saved members. If DNS discovery is enabled, blocks for the first lookup and starts the lookup thread.
     pub fn open(config: &BrokerConfig) -> io::Result<Self> {
         let mut roster = Roster {
             setting: joined(&config.controller_addr.0),
@@ -66,7 +66,7 @@ impl Roster {
         Ok(roster)
     }
 
-    /// Each address once; the members come first.
+    /// Returns all controller addresses without duplicates, the leader's member list first.
     pub fn all(&self) -> Vec<HostPort> {
         let mut all = Vec::new();
         for at in self.members.iter().chain(&self.configured) {
@@ -77,14 +77,14 @@ impl Roster {
         all
     }
 
-    /// Takes the result of the newest lookup, if there is one.
+    /// Applies the result of a new DNS lookup, if there is one.
     pub fn take_lookup(&mut self) {
         if let Some(found) = self.lookups.as_ref().and_then(|lookups| lookups.try_recv().ok()) {
             self.configured = found;
         }
     }
 
-    /// Takes the leader's list of the members.
+    /// Adopts and saves the leader's list of controller addresses, separated by `;`.
     pub fn take_members(&mut self, listed: &str) {
         let members = match read_list(listed) {
             Ok(members) => members,

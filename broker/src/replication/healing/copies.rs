@@ -27,7 +27,8 @@ pub(super) fn segment_end(shard: &Shard, at: u64) -> u64 {
     (at + 1).next_multiple_of(shard.config.borrow().segment_bytes)
 }
 
-/// Names the master whose log this one is known to agree with. Only replicas of the same lineage exchange bytes.
+/// Returns `address/epoch` of the master whose log this log is known to match. Replicas exchange bytes only if their
+/// values are equal.
 async fn lineage(shard: &Rc<Shard>) -> Option<String> {
     let master = if shard.follows() { calls::followed_master(shard)?.broker } else { shard.store_host.to_string() };
     let epoch =
@@ -35,7 +36,8 @@ async fn lineage(shard: &Rc<Shard>) -> Option<String> {
     Some(format!("{master}/{}", shard.run_on(shard.ha_shard, epoch).await?))
 }
 
-/// The body may end early: at the end of the segment or of the log, or before an unreadable block.
+/// Handles `READ_COMMIT_LOG`. The body may end early: at the end of the segment or of the log, or before an unreadable
+/// block.
 pub(crate) async fn read_for_peer(shard: &Rc<Shard>, asked: &ReadCommitLog<'_>) -> Result<Response, BrokerError> {
     let (Ok(from), Ok(length @ 0..=CHUNK_BYTES)) = (u64::try_from(asked.offset), usize::try_from(asked.length)) else {
         let remark = format!("offset must be 0 or more, and length from 0 to {CHUNK_BYTES}");
@@ -63,7 +65,8 @@ pub(super) async fn peers(shard: &Shard) -> Vec<String> {
     replicas.unwrap_or_default().into_values().filter(|address| *address != shard.store_host.to_string()).collect()
 }
 
-/// Each peer's copy of `own`, which starts at the log offset `from`. `None` for a peer that may have one later.
+/// Fetches each peer's copy of the bytes `own`, which start at log offset `from`. `None` marks a peer that is
+/// unavailable but may have a copy later.
 pub(super) async fn fetch(shard: &Rc<Shard>, from: u64, own: &[u8]) -> Vec<Option<Vec<u8>>> {
     let (lineage, peers) = (lineage(shard).await, peers(shard).await);
     let of_peer = async |address: &String| fetch_one(shard, address, lineage.as_deref()?, from, own).await;

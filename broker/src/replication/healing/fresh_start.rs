@@ -1,5 +1,6 @@
-//! Controller mode: a replica whose log ends before its master's begins sets that log aside, and copies the master's.
-//! The running broker saves an order and restarts. The start carries it out, and repeats that after a crash.
+//! Controller mode: a replica whose log ends before its master's begins moves that log aside, and copies the master's.
+//! The running broker writes a marker file and restarts. Startup then moves the log, and repeats the move after a
+//! crash.
 use crate::config::BrokerConfig;
 use crate::control::table_file;
 use crate::replication::{Replication, epoch_file};
@@ -12,16 +13,17 @@ use uringmq_store::consume_queue::Form;
 use uringmq_store::io::Io as _;
 use uringmq_store::{EXTENSION_DIR, StoreError, derived, json_table};
 
-/// Holds the offset at which the old log ends.
+/// The marker file that requests a fresh start. It holds the end offset of the old log.
 const ORDER: &str = "freshStart.json";
-/// Of a subdirectory in each directory of the log. It sorts before every segment, as Apache's broker needs.
+/// The name prefix of the subdirectory that receives the old segments in each commit log directory. It sorts before
+/// every segment, as Apache's broker requires.
 const PREFIX: &str = "0-set-aside-";
-/// What was built from the old log, below the store's root.
+/// Directories under the store root whose contents were built from the old log.
 const DERIVED_DIRS: [&str; 5] = [Form::Plain.dir(), Form::Batch.dir(), EXTENSION_DIR, "index", "timerlog"];
 const DERIVED_FILES: [&str; 5] =
     ["checkpoint", "timerwheel", "config/queueEnds.json", "config/keptQueueEnds.json", "config/ring.json"];
 
-/// On the replication shard.
+/// Writes the marker file for a log that ends at `end`, and requests a restart. Runs on the replication shard.
 pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(), StoreError> {
     let path = table_file::path(&shard.config().store_root, ORDER);
     json_table::save_alone(&shard.io, &path, end.to_string().as_bytes()).await?;
@@ -29,13 +31,14 @@ pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(),
     Ok(())
 }
 
-/// The old logs that are still there.
+/// Counts the logs that were moved aside and not yet deleted.
 pub(super) async fn count(shard: &Shard) -> u64 {
     let names = shard.io.list(&shard.config().log_dirs().all()[0]).await.unwrap_or_default();
     names.iter().filter(|name| name.to_string_lossy().starts_with(PREFIX)).count() as u64
 }
 
-/// Before recovery. The tables stay until the master's replace them, so access control has no gap.
+/// If the marker file exists, moves the log aside and deletes the files built from it. Runs before recovery. The
+/// metadata stays until the master's replaces it, so access control has no gap.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
     let (root, order) = (&config.store_root, table_file::path(&config.store_root, ORDER));

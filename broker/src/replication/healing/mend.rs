@@ -5,7 +5,7 @@
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::record::{self, Found, Record, RecordError};
 
-/// Copies of the same part of one segment.
+/// The replicas' copies of one byte range of a commit log segment.
 pub(super) struct Window {
     /// The log offset of the first byte.
     pub from: u64,
@@ -13,7 +13,7 @@ pub(super) struct Window {
     /// No record of this segment ends after this offset.
     pub limit: u64,
     pub own: Vec<u8>,
-    /// These may be shorter.
+    /// The peers' copies, which may be shorter than `own`.
     pub others: Vec<Vec<u8>>,
 }
 
@@ -21,9 +21,9 @@ pub(super) struct Window {
 pub(super) struct Mended {
     /// The log offset of the first record that was not examined.
     pub next: u64,
-    /// The size of that record, if it exceeds the window.
+    /// The size in bytes of the record at `next` if it extends past the window; otherwise 0.
     pub wants: usize,
-    /// Log offsets of records.
+    /// The log offsets of the repaired records.
     pub repaired: Vec<u64>,
     pub unrepaired: Vec<u64>,
 }
@@ -36,7 +36,7 @@ impl Window {
         }
     }
 
-    /// The intact record at this log offset.
+    /// Returns the local copy's record at log offset `at`, if it is intact.
     pub fn own_record(&self, at: u64) -> Option<&[u8]> {
         let at = (at - self.from) as usize;
         self.record(&self.own, at).map(|found| &self.own[at..at + found.bytes])
@@ -47,14 +47,16 @@ impl Window {
         matches!(found, Ok(Found::Blank { bytes }) if self.from + (at + bytes) as u64 == self.segment_end)
     }
 
-    /// The size that a record states, if that is possible but beyond the window.
+    /// Returns the declared size of the record at `at`, if the size is plausible and the record extends past the
+    /// window.
     fn overhang(&self, copy: &[u8], at: usize) -> Option<usize> {
         let Err(RecordError::Short { wants, .. }) = record::parse(copy.get(at..)?, false) else { return None };
         let is_possible = wants <= LARGE_FRAME_BYTES_MAX && self.from + (at + wants) as u64 <= self.limit;
         (is_possible && at + wants > self.own.len()).then_some(wants)
     }
 
-    /// The own copy, with each byte replaced that more than half of the copies have otherwise. Also the ties.
+    /// Returns the local copy with each byte set to the majority value, and the positions where no value has a
+    /// majority.
     fn vote(&self) -> (Vec<u8>, Vec<usize>) {
         let (mut voted, mut ties) = (self.own.clone(), Vec::new());
         if self.others.iter().all(|other| self.own.starts_with(other)) {
@@ -70,14 +72,14 @@ impl Window {
         (voted, ties)
     }
 
-    /// Corrects the own copy from the record at the log offset `start` on.
+    /// Repairs the local copy, starting with the record at log offset `start`.
     pub fn mend(&mut self, start: u64) -> Mended {
         let ((voted, ties), mut mended) = (self.vote(), Mended::default());
         let (mut at, mut result) = ((start - self.from) as usize, self.own.clone());
         let copies = Vec::from_iter([&voted, &self.own].into_iter().chain(&self.others));
         while at < self.own.len() {
             let (offset, own) = (self.from + at as u64, self.record(&self.own, at));
-            // An intact record with another body would be another message, of a log that has diverged.
+            // Never replace an intact body: a different intact body would be another message, from a diverged log.
             let fits =
                 |found: &Record<'_>| own.as_ref().is_none_or(|own| own.bytes == found.bytes && own.body == found.body);
             let record = copies.iter().find_map(|copy| Some((*copy, self.record(copy, at).filter(fits)?.bytes)));
@@ -123,7 +125,7 @@ mod tests {
     const FLAG: usize = 19;
     const BODY: usize = 88;
 
-    /// Three records and a blank.
+    /// Builds a segment of three records and the end-of-segment filler.
     fn segment(body: &[u8; 4]) -> Vec<u8> {
         let (mut log, host) = (Vec::new(), "127.0.0.1:1".parse().unwrap());
         for at in [0, RECORD, 2 * RECORD] {

@@ -1,4 +1,5 @@
-//! Decides how long reads of damaged records fail, instead of skipping them, while a replica that may have them is away.
+//! Decides how long reads of damaged records fail, instead of skipping them, while a replica that may have them is
+//! away.
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use uringmq_proto::types::PhyOffset;
@@ -21,7 +22,8 @@ impl PeerWait {
         self.0.take();
     }
 
-    /// Notes a read that a missing replica has left without a result.
+    /// Records a read that could not be repaired because a replica is unreachable. Returns true once the wait has
+    /// expired and the record should be skipped.
     pub fn is_over(&self, record: PhyOffset, now: Instant) -> bool {
         let ongoing = self.0.get().filter(|outage| outage.last_record == record || now - outage.last_read < WAIT);
         let since = ongoing.map_or(now, |outage| outage.since);

@@ -17,7 +17,8 @@ use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;
 
 pub(super) const WINDOW_BYTES: usize = 256 * 1024;
-/// What a master repairs when it fails to feed a slave. That exceeds the bytes in flight between them.
+/// How much of its log a master checks when replication to a slave hits damage. This exceeds the bytes in flight
+/// between them.
 const FEED_BYTES: u64 = 16 << 20;
 
 pub(super) struct Outcome {
@@ -60,7 +61,7 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
             bytes = mended.wants;
             continue;
         }
-        // A last, partial block is the appender's, which writes it again from memory.
+        // Skip a partial last block: the writer owns it, and rewrites it from memory.
         let blocks = (from..).step_by(ALIGN).zip(window.own.chunks_exact(ALIGN)).zip(stored.chunks(ALIGN));
         let changed =
             Vec::from_iter(blocks.filter(|((at, new), old)| new != old || replaced.contains(at)).map(|(new, _)| new));
@@ -76,13 +77,15 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
     }
 }
 
-/// A replica that the NameServers do not list may only be restarting.
+/// The number of peers that should respond, at least 1. The NameServers' list is not enough, because an unlisted
+/// replica may only be restarting.
 fn expected_peers(shard: &Shard) -> usize {
     let members = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.members_max.load(Ordering::Relaxed));
     members.max(shard.config().total_replicas).max(2) - 1
 }
 
-/// Takes a whole block from a peer, because the records at its edges may be outside the window.
+/// Replaces an unreadable block with a peer's copy; false if no peer has it. Copies the whole block, because the
+/// records at its edges may extend outside the window.
 fn replace_block(window: &mut Window, block: u64) -> bool {
     let start = (block - window.from) as usize;
     let range = start..window.own.len().min(start + ALIGN);
@@ -106,7 +109,7 @@ fn report(shard: &Shard, mended: &Mended) {
     }
 }
 
-/// The record that a read has found damaged. `None` if it is to be skipped.
+/// Repairs and returns a record that a read found damaged. `None` means that the reader should skip it.
 pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
     let healing = Healing::of(shard);
     if !healing.is_running.get() || (!shard.has_state_log.get() && copies::peers(shard).await.is_empty()) {
@@ -125,7 +128,7 @@ pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Resu
     }
 }
 
-/// For a slave that cannot get past the record at `start`.
+/// Repairs up to `FEED_BYTES` of the master's log, when a slave cannot get past the record at offset `start`.
 pub(crate) async fn repair_from(shard: Rc<Shard>, start: u64) {
     let mut at = start;
     while at < start.saturating_add(FEED_BYTES).min(shard.settled_end().0) {
@@ -137,7 +140,7 @@ pub(crate) async fn repair_from(shard: Rc<Shard>, start: u64) {
     }
 }
 
-/// On a slave that was sent a damaged record.
+/// Asks the master to repair its log at `at`, after this slave received a damaged record.
 pub(crate) async fn ask_master(shard: Rc<Shard>, at: PhyOffset) {
     let (control, config) = (shard.get::<Control>(), shard.config());
     let Some(master) = control.registration.master() else { return };

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);
-/// How soon a change of the keys, or a new peer, is noticed.
+/// The longest sleep, which bounds how late a configuration change or a new peer is noticed.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Until shutdown begins.
+/// Scrubs the log periodically until shutdown begins.
 pub(crate) async fn run(shard: Rc<Shard>) {
     Healing::of(&shard).is_running.set(true);
     Healing::of(&shard).logs_set_aside.set(fresh_start::count(&shard).await);
@@ -27,7 +27,8 @@ pub(crate) async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// It begins at a random segment, so that restarts leave no part out. `None` if it was interrupted.
+/// Scrubs the whole log once; `None` if interrupted. Starts at a random segment, so that frequent restarts do not
+/// always leave out the same part.
 async fn pass(shard: &Rc<Shard>) -> Option<()> {
     let (healing, min, end) = (Healing::of(shard), shard.marks.min().0, shard.settled_end().0);
     let (chosen, before) = (fastrand::u64(min..=end.max(min)), (healing.repaired.get(), healing.unrepaired.get()));

@@ -19,10 +19,11 @@ use uringmq_proto::codes::request;
 use uringmq_proto::types::TopicId;
 use uringmq_remoting::connection::Conn;
 
-/// The state of one connection to a master.
+/// Tracks which topics and groups to keep or delete during one connection to a master.
 #[derive(Default)]
 pub(super) struct Deletions {
-    /// The names that this slave keeps although the master has never listed them. `None` before its first table.
+    /// The topics that this slave keeps although the master has never listed them. `None` until the master's first
+    /// topic table arrives.
     topics: Option<BTreeSet<Arc<str>>>,
     groups: Option<BTreeSet<Arc<str>>>,
     has_generations: bool,
@@ -60,7 +61,7 @@ impl Deletions {
         self.topics.iter().chain(&self.groups).flatten()
     }
 
-    /// Once for each connection.
+    /// Warns about the kept topics and groups, once per connection.
     pub(super) fn warn_of_kept(&mut self) {
         if !std::mem::replace(&mut self.has_warned, true) {
             outdated::warn_of_kept(self.kept());
@@ -76,7 +77,8 @@ impl Deletions {
         version: i64,
         timeout: Duration,
     ) -> Result<bool, CopyError> {
-        // Tables that were derived from an earlier release's files all have the same version.
+        // Fetch at least once per connection, because all generation tables derived from an earlier release's files
+        // have the same version.
         let is_known = self.has_generations && shard.generations.borrow().version() == version;
         if !is_known {
             let code = request::GET_ALL_CONSUMER_OFFSET;

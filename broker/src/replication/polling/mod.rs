@@ -1,8 +1,9 @@
 //! Only for masters without the state log: Apache's, earlier releases, and those with `replicateState=false`.
 //!
-//! Copies the master's tables to a slave, like Apache's `SlaveSynchronize`: topics with static topic mappings, groups, consumer offsets,
-//! delay offsets, timer progress and request modes. Runs on shard 0 and uses ordinary requests to the master's broker port. Tables arrive
-//! in pages, as Apache's brokers return them, or in a single response from older brokers.
+//! Copies the master's tables to a slave, like Apache's `SlaveSynchronize`: topics with static topic mappings, groups,
+//! consumer offsets, delay offsets, timer progress and request modes. Runs on shard 0 and uses ordinary requests to the
+//! master's broker port. Tables arrive in pages, as Apache's brokers return them, or in a single response from older
+//! brokers.
 mod deletions;
 mod users;
 
@@ -34,27 +35,27 @@ use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::timer_check::{CHECK_BYTES, TimerCheck};
 
-/// Entries of a page; Apache's splitMetadataSize.
+/// Entries per page, like Apache's `splitMetadataSize`.
 const PAGE: i32 = 2000;
-/// A table that changes while its pages are fetched is begun anew so often, then next time.
+/// Attempts per polling round to fetch a table that changes between pages.
 const PAGE_TRIES: usize = 3;
 
-/// What was copied last, so that the same is not copied again.
+/// The versions last copied from the master, so that unchanged tables are skipped.
 #[derive(Default)]
 pub(super) struct Polled {
     topics: Option<Versions>,
     groups: Option<Versions>,
-    /// Both came whole: this master knows no pages, so that it is not asked in between.
+    /// The master does not support paging, so its topics and groups are polled only with the full sync.
     unpaged: bool,
     users: users::Copied,
-    /// When everything was copied.
+    /// When all tables were last copied.
     all: Option<Instant>,
     patience: Patience,
     deletions: Deletions,
 }
 
-/// Doubles the time allowed for a table after each timeout on a connection. The master still works on a request that was given up, and
-/// the next one waits behind it, so with a fixed limit a table that takes longer would never arrive.
+/// Doubles the time allowed for a table after each timeout on a connection. The master still works on a request that
+/// was given up, and the next one waits behind it, so with a fixed limit a table that takes longer would never arrive.
 #[derive(Clone, Copy, Default)]
 struct Patience {
     doublings: u32,
@@ -74,7 +75,7 @@ impl Patience {
     }
 }
 
-/// Of a table and of what comes with it.
+/// The version of a table and, for topics, the version of the static topic mappings.
 type Versions = [DataVersion; 2];
 
 impl Polled {
@@ -91,11 +92,12 @@ impl Polled {
     }
 }
 
-/// Topics and groups, and the other tables when they are due. For a `ticket`, all are copied and saved.
+/// Copies topics and groups, and the other tables when they are due. A `ticket` means that this slave waits to join the
+/// SyncStateSet; all tables are then copied and saved.
 async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<u64>) -> Result<(), CopyError> {
     let period = Duration::from_millis(shard.config().slave_tables_period_ms);
     let due = ticket.is_some() || seen.all.is_none_or(|at| at.elapsed() >= period);
-    // Before the master answers: what it made or deleted afterwards is not in its answer.
+    // Read these before querying the master, whose response may not reflect later creations and deletions.
     let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire));
     let met = shard.get::<Control>().topics.borrow().next_id();
     seen.users.renew(shard, conn, due).await;
@@ -113,7 +115,7 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<
             copy_versioned(shard, conn, seen, stored).await?;
         }
         seen.deletions.warn_of_kept();
-        // A deletion after the offsets were read would have removed some of them.
+        // Fetch the offsets again if the generations have changed since, because a deletion removes offsets.
         let version = shard.generations.borrow().version().to_string();
         if header.get(generations::FIELD).is_some_and(|then| then != version) {
             (offsets, header) = calls::offsets(conn, timeout).await?;
@@ -128,7 +130,7 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<
     Ok(())
 }
 
-/// Waits for the tables that are otherwise saved in the background.
+/// Makes the copied tables durable, which otherwise happens in the background.
 async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
     shard.get::<Control>().tables_saved().await?;
     persist::save_offsets(shard).await?;
@@ -154,7 +156,7 @@ async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, store
     Ok(())
 }
 
-/// How far consumers, delays and timers are, and how groups are served.
+/// Copies the consumer offsets, delay offsets, timer progress and message request modes.
 async fn copy_progress(
     shard: &Rc<Shard>,
     conn: &Conn,
@@ -177,7 +179,8 @@ async fn copy_progress(
     Ok(())
 }
 
-/// How far the master's timers are, and what waits there; a master without timers refuses to say.
+/// Copies the master's timer checkpoint and its counts of pending timers. A master without timers refuses the request,
+/// which is not an error.
 async fn copy_timers(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
     let answer = match call(conn, request::GET_TIMER_CHECK_POINT, &[]).await {
         Err(SyncError::Refused { .. }) => return Ok(()),
@@ -192,7 +195,8 @@ async fn copy_timers(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
     copied.map_err(|e| SyncError::Body { code, why: format!("failed to save it: {e}") })
 }
 
-/// One page, of at most so many entries from one on, and how many there are in all; without that number it is the whole table.
+/// Fetches a page of up to `most` entries, from index `from` or after the name `after`. Also returns the table's total
+/// entry count; if that is `None`, the response holds the whole table.
 async fn page(
     conn: &Conn,
     code: i32,
@@ -210,10 +214,10 @@ async fn page(
     Ok((answer, total))
 }
 
-/// A table in pages.
+/// A metadata table that can be fetched in pages.
 trait Paged: Sized {
     const CODE: i32;
-    /// Header fields: first index, entries wanted, entries there are.
+    /// The names of the header fields for the first index, the page size and the total count.
     const NAMES: [&'static str; 3];
     fn parse(text: &[u8]) -> Result<Self, DecodeError>;
     fn versions(&self) -> Versions;
@@ -237,7 +241,7 @@ impl Paged for TopicConfigSerializeWrapper {
     fn last_name(&self) -> Option<&String> {
         self.topic_config_table.keys().next_back()
     }
-    /// The mappings are on every page, all of them.
+    /// Merges only the topics, because every page repeats all static topic mappings.
     fn add(&mut self, page: Self) {
         self.topic_config_table.extend(page.topic_config_table);
     }
@@ -264,7 +268,8 @@ impl Paged for SubscriptionGroupWrapper {
     }
 }
 
-/// The whole table, unless its versions are the known ones, which a page of one entry tells.
+/// Fetches the whole table, or returns `None` if its versions equal `known`. A one-entry page serves to check the
+/// versions.
 async fn fetch<T: Paged>(
     conn: &Conn,
     known: Option<Versions>,
@@ -280,7 +285,8 @@ async fn fetch<T: Paged>(
         if Some(table.versions()) == known {
             return Ok(None);
         }
-        // A UringMQ master continues behind a name, so its table may change meanwhile. The next round then sees a new version.
+        // A UringMQ master pages by name, so its table may safely change between pages. The next round then sees a new
+        // version.
         let (total, by_name) = (total.unwrap_or(0), answer.get(AFTER).is_some());
         while by_name || table.count() < total {
             let before = table.count();
@@ -302,12 +308,12 @@ async fn fetch<T: Paged>(
     Err(SyncError::Unsteady(T::CODE))
 }
 
-/// The groups of another broker.
+/// Fetches all subscription groups of another broker.
 pub(super) async fn groups(conn: &Conn) -> Result<SubscriptionGroupWrapper, SyncError> {
     Ok(fetch(conn, None, &mut false, TIMEOUT).await?.unwrap_or_default())
 }
 
-/// `stored`: the end of the log when the master was asked.
+/// Applies the master's topics and static topic mappings. `stored` is where this log ended when they were requested.
 async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, stored: PhyOffset) {
     let control = shard.get::<Control>();
     let mappings = table.mapping_data_version.zip(table.topic_queue_mapping_detail_map.take());
@@ -317,7 +323,8 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
         info!(changed = changed.len(), ?deleted, "synced topics from master");
     }
     if !deleted.is_empty() {
-        // The mapping of a topic that was kept at first goes without a new version of the master's mappings.
+        // Remove the mappings here: if this slave had kept the topic, no new version of the master's mappings will
+        // remove them.
         control.mappings.borrow_mut().remove(deleted.iter().map(|name| &**name), shard.now_ms());
         let change = control.topics_deleted(shard);
         if let Err(e) = making::bury(shard, deleting, &deleted, Some(change), |_| Some(stored)).await {
@@ -326,7 +333,7 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
     } else if !changed.is_empty() {
         let _ = control.topics_changed(shard, &changed);
     }
-    // A master without mappings, as one of 4.9, has no version of them either.
+    // A master without static topics, such as Apache 4.9, sends no mapping version.
     let Some((version, mappings)) = mappings else { return };
     if control.mappings.borrow_mut().copy(version, mappings)
         && let Err(e) = control.mappings_changed(shard).await
@@ -335,7 +342,8 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
     }
 }
 
-/// Ends the lite topics of parents that the log named and the master, asked afterwards, does not have: no change of its table tells of those.
+/// Deletes the lite topics whose parent appeared in the log but is missing from the master's table, fetched afterwards.
+/// No table change reveals such a deletion.
 async fn end_orphans(shard: &Rc<Shard>, met: TopicId, stored: PhyOffset) {
     let orphans = shard.get::<Control>().topics.borrow().orphans(met);
     if !orphans.is_empty() {
@@ -343,7 +351,7 @@ async fn end_orphans(shard: &Rc<Shard>, met: TopicId, stored: PhyOffset) {
     }
 }
 
-/// Every shard takes its part; what the master does not have stays.
+/// Copies the master's consumer offsets to the shards that own the queues. Offsets that the master lacks are kept.
 async fn copy_offsets(shard: &Rc<Shard>, table: ConsumerOffsetTable) {
     let table = Arc::new(table);
     let shared = table.clone();

@@ -6,13 +6,14 @@ use uringmq_remoting::connection::Conn;
 
 #[derive(Default)]
 pub(super) struct Copied {
-    /// Apache's broker names none, and is asked only when all tables are.
+    /// The version of the last copy. An Apache master reports none, so it is polled only with the full sync.
     version: Option<String>,
     is_failing: bool,
 }
 
 impl Copied {
-    /// A failure is logged once, and holds up no other table. `is_due` copies even an unchanged table, over this broker's own changes.
+    /// Copies the users and policies if they have changed. `is_due` forces a copy, which overwrites local changes. A
+    /// failure is logged once, and does not block the other tables.
     pub(super) async fn renew(&mut self, shard: &Rc<Shard>, conn: &Conn, is_due: bool) {
         if !shard.config.borrow().security.authentication || !(is_due || self.version.is_some()) {
             return;

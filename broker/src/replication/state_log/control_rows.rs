@@ -11,7 +11,8 @@ pub(super) fn track_all(control: &Control) {
     control.locks.borrow_mut().track_all();
 }
 
-/// Adds the changed rows. The deletion of a topic is an event of its own.
+/// Appends the changed topics, groups, request modes and locks to `lines`. Topic deletions are logged as separate
+/// events.
 pub(super) async fn collect(control: &Control, lines: &mut Lines) {
     let topics = control.topics.borrow_mut().unlogged.take().into_iter().filter_map(|name| {
         Some((control.topics.borrow().get(&name)?.config.clone(), control.mappings.borrow().get(&name).cloned()))
@@ -70,7 +71,7 @@ pub(super) fn apply_modes(shard: &Shard, rows: impl IntoIterator<Item = ModeRow>
 
 pub(super) fn apply_locks(shard: &Shard, rows: impl IntoIterator<Item = LockRow>) {
     let (mut locks, now_ms) = (shard.get::<Control>().locks.borrow_mut(), shard.now_ms());
-    // In strict mode a majority of slaves can grant a lock while their master is away.
+    // With `lockInStrictMode`, a majority of slaves can grant a lock while their master is down. Keep such a lock.
     let votes = shard.config().lock_in_strict_mode && !shard.config().controller_mode;
     for (key, holder) in rows {
         if !votes || locks.own_holder(&key, now_ms).is_none_or(|own| Some(own) == holder.as_ref()) {

@@ -18,7 +18,8 @@ use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 
-/// Runs a master's deletion of topics. Their files go before the record is written, so the intent is saved first.
+/// Runs a master's deletion of topics. Their files are removed before the state log record is written, so the intent is
+/// saved first.
 pub(crate) async fn with_intent<T>(shard: &Shard, topics: &[Arc<str>], deletion: impl Future<Output = T>) -> T {
     let listed = topics.iter().filter(|name| shard.logs_state() && shard.topic(name).is_some());
     let listed: Vec<_> = listed.filter(|name| names::lite_parts(name).is_none()).cloned().collect();
@@ -35,15 +36,15 @@ pub(crate) async fn with_intent<T>(shard: &Shard, topics: &[Arc<str>], deletion:
     outcome
 }
 
-/// Deletes topics whose next generation begins at `begins`.
+/// Applies a logged deletion of topics. Messages from log offset `begins` on belong to recreated topics, and are kept.
 pub(super) async fn apply(shard: &Rc<Shard>, topics: Vec<Arc<str>>, begins: u64) -> Result<(), StoreError> {
     unlist(shard, &topics).await;
     let topics: Arc<HashSet<_>> = Arc::new(topics.into_iter().collect());
     empty_queues(shard, move |topic| if topics.contains(topic) { begins } else { 0 }).await
 }
 
-/// Hides topics from clients, and removes the rows of their queues. They keep their ids, under which messages of their
-/// next generation may already be on their way to the queues.
+/// Hides topics from clients, and removes their consumer offsets and ordered pop state. The topics keep their ids,
+/// under which messages of their next generation may already be on their way to the queues.
 pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
     let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
     if control.mappings.borrow_mut().remove(topics.iter().map(|name| &**name), now_ms) {
@@ -71,7 +72,8 @@ pub(super) fn ids_of<'a>(shard: &Shard, topics: impl Iterator<Item = &'a str>) -
     Arc::new(topics.filter_map(|name| Some(shard.topics.borrow().stored(name)?.id)).collect())
 }
 
-/// As [`outdated::empty_queues`], and ends the emptied lite topics. Those get a new id with their next first message.
+/// Like [`outdated::empty_queues`], but also deletes the emptied lite topics. A lite topic gets a new id with its next
+/// message.
 pub(super) async fn empty_queues(
     shard: &Rc<Shard>,
     begins: impl Fn(&str) -> u64 + Clone + Send + 'static,

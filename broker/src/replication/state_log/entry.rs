@@ -22,38 +22,38 @@ use uringmq_proto::{fastjson, names};
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::dispatch::Dispatch;
 
-/// The prepared transaction offset of every record. A client of an Apache master could send to the topic, but cannot
-/// set this field.
+/// Marks a genuine state log record, as its prepared transaction offset. A client of an Apache master could send to the
+/// topic, but cannot set this field.
 const SEAL: i64 = i64::MIN;
 /// The flag of a record that continues a line.
 const CONTINUES: i32 = 1;
 /// The properties of a record that a slave stores only after it has fetched the users. Their secrets are not logged.
 const USERS_CHANGED: &str = "USERS_CHANGED\u{1}true\u{2}";
 const BODY_BYTES_MAX: usize = 48 << 10;
-/// Rows in an entry, which a shard handles without a pause.
+/// The most rows in one entry. A shard processes an entry without yielding.
 pub(super) const PAGE_ROWS: usize = 128;
-/// About the size of a row.
+/// The approximate size of an encoded row.
 const ROW_BYTES: usize = 200;
 
-/// A topic, a queue id, a group, and its value there. In every kind of row, `None` deletes.
+/// Topic, queue id, group, and the group's value for that queue. In every kind of row, `None` means deletion.
 pub(super) type QueueRow<V> = (Arc<str>, u32, Arc<str>, Option<V>);
 pub(super) type TopicRow = (TopicConfig, Option<TopicQueueMappingDetail>);
 /// A group, its configuration, and the topics that it may not read.
 pub(super) type GroupRow = (Arc<str>, Option<SubscriptionGroupConfig>, Vec<String>);
-/// By topic and group.
+/// A message request mode, keyed by topic and group.
 pub(super) type ModeRow = ((String, String), Option<SetMessageRequestMode>);
-/// By group and queue, the holder's client id.
+/// The client id that holds a queue lock, keyed by group and queue.
 pub(super) type LockRow = ((Arc<str>, MessageQueue), Option<String>);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Entry {
-    /// With the whole table of generations.
+    /// Starts a snapshot, and carries the generations of all topics and groups.
     SnapshotBegins(Generations),
     SnapshotEnds,
     /// The changed generations.
     Generations(Generations),
-    /// Also deletes their messages before a log offset, and the rows of their queues.
+    /// Deletes topics, their messages before the given log offset, and their consumer offsets and ordered pop state.
     TopicsDeleted(Vec<Arc<str>>, u64),
     Topics(Vec<TopicRow>),
     Groups(Vec<GroupRow>),
@@ -63,20 +63,20 @@ pub(super) enum Entry {
     OrderedPops(Vec<QueueRow<OrderInfo>>),
     Finished(Finished),
     Progress(Progress),
-    /// Changes nothing.
+    /// A no-op, written when a record is needed although no row has changed.
     Barrier,
 }
 
-/// How far the delivery services are.
+/// The delivery progress of delayed messages, timers and transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Progress {
     /// The next offset of each delay level.
     pub delays: Vec<(u32, u64)>,
     pub timers: Option<TimerProgress>,
-    /// What else was finished is in the [`Entry::Finished`] from this queue offset on.
+    /// The state log queue offset from which [`Entry::Finished`] entries list work completed beyond this progress.
     pub lists_from: u64,
-    /// Deliveries from this log offset on may be in no list.
+    /// Deliveries from this commit log offset on may be missing from the `Finished` entries.
     pub listed_to: u64,
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn names_users(record: &Dispatch<'_>) -> bool {
 #[derive(Default)]
 pub(super) struct Lines {
     lines: VecDeque<Vec<u8>>,
-    /// The part of the first line that is written.
+    /// How many bytes of the first line are already written.
     written: usize,
     pub names_users: bool,
 }
@@ -104,7 +104,7 @@ impl Lines {
         self.lines.push_back(line);
     }
 
-    /// Adds rows in pages, and lets the shard serve in between.
+    /// Adds rows as entries of up to `PAGE_ROWS` each, yielding to other tasks in between.
     pub async fn push_rows<R>(&mut self, mut rows: impl Iterator<Item = R>, entry: impl Fn(Vec<R>) -> Entry) {
         loop {
             let page: Vec<R> = rows.by_ref().take(PAGE_ROWS).collect();
@@ -156,7 +156,7 @@ impl Lines {
         }
     }
 
-    /// A body of this length is written.
+    /// Consumes `bytes` of the pending lines, after a record with a body of that length was stored.
     pub fn advance(&mut self, bytes: usize) {
         (self.written, self.names_users) = (self.written + bytes, false);
         while let Some(length) = self.lines.front().map(Vec::len).filter(|length| *length <= self.written) {
@@ -166,7 +166,7 @@ impl Lines {
     }
 }
 
-/// Puts the lines of consecutive records together.
+/// Reassembles entries from the bodies of consecutive records.
 #[derive(Default)]
 pub(super) struct Decoder {
     partial: Vec<u8>,
@@ -186,7 +186,8 @@ impl Decoder {
         aside(text.len() / ROW_BYTES, move || parse(&text)).await
     }
 
-    /// A line whose start or end is missing is dropped: its master stopped while writing it.
+    /// Returns the lines that `body` completes. A line whose start or end is missing is dropped: its master stopped
+    /// while writing it.
     fn whole_lines(&mut self, continues: bool, body: &[u8]) -> Vec<u8> {
         if !continues {
             self.partial.clear();

@@ -19,7 +19,8 @@ use uringmq_store::timer_check::TimerCheck;
 
 /// Request field: the slave needs a snapshot.
 const WANTS_SNAPSHOT: &str = "wantsSnapshot";
-/// Response fields: the queue offset of the newest snapshot, the queue's end, and the log offset behind that.
+/// Response fields: the queue offset of the latest snapshot, the end of the state log's queue, and a commit log offset
+/// that covers that end.
 const SNAPSHOT: &str = "snapshotOffset";
 const NEXT: &str = "nextOffset";
 const LOG_END: &str = "commitLogOffset";
@@ -28,7 +29,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// How long a slave waits for its master to confirm records that it already has.
 const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
-/// On the master. The first request turns the state log on.
+/// Handles `FOLLOW_STATE_LOG` on the master. The first request turns the state log on.
 pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Response, BrokerError> {
     let (state, queue) = (StateLog::of(shard), &shard.get::<Control>().log_queue);
     if !shard.config().replicate_state {
@@ -40,7 +41,7 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     while !state.has_services.get() && !shard.doors.is_closed() {
         shard.sleep(POLL).await;
     }
-    // The slave may have stored records while it could not fetch the users.
+    // Announce a change of users, because the slave may have stored records while it could not fetch them.
     queue.users_changed.update(|changed| changed || shard.config().security.authentication);
     let is_first = !queue.is_running.get();
     if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
@@ -48,7 +49,7 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     } else {
         queue.flush().await;
     }
-    // Once a slave relies on the log, a restart must continue it.
+    // Save the position first: once a slave relies on the state log, a restarted master must keep writing it.
     let is_saved = position::is_saved(shard) || position::save(shard).await.is_ok();
     let next = state.position.borrow().next.filter(|_| is_saved && queue.is_running.get() && !queue.is_failing.get());
     let next = next.ok_or(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into()))?;
@@ -58,15 +59,15 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
 /// A slave's state for one connection to its master's broker port.
 #[derive(Default)]
 pub(in crate::replication) struct Session {
-    /// When local changes were last looked for. `None` until the slave has joined.
+    /// When the slave last checked for local metadata changes. `None` until it follows the state log.
     checked: Option<Instant>,
-    /// The progress at which the waiting timers were last counted.
+    /// The timer checkpoint at which the counts of pending timers were last copied.
     counted: Option<TimerCheck>,
 }
 
 impl Session {
-    /// Gets a snapshot if the slave needs one. For a `ticket`, it also catches up and saves. Returns false if the master
-    /// has no state log.
+    /// Runs one sync round, which fetches a snapshot if the slave needs one. With a `ticket` (the slave waits to join
+    /// the SyncStateSet), also catches up and saves the metadata. Returns false if the state log is not in use.
     pub async fn round(&mut self, shard: &Rc<Shard>, conn: &Conn, ticket: Option<u64>) -> Result<bool, CopyError> {
         let (state, config) = (StateLog::of(shard), shard.config());
         let is_joining = self.checked.is_none() || ticket.is_some();
@@ -96,7 +97,8 @@ impl Session {
         Ok(true)
     }
 
-    /// These are only shown to operators, and a new master counts again, so they are not logged.
+    /// Polls the master's counts of pending timers. They are not in the state log, because only operators see them and
+    /// a new master recounts.
     async fn copy_timer_counts(&mut self, shard: &Shard, conn: &Conn) -> Result<(), CopyError> {
         let progress = shard.get::<Timers>().check();
         if progress != self.counted {
@@ -134,7 +136,8 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
         if !conn.is_open() || shard.doors.is_closed() {
             return Err(SyncError::Call(CallError::Closed(conn.peer())).into());
         }
-        // The master's confirm offset may be waiting for this replica to join.
+        // Stop waiting for confirmation, because the master's confirm offset may itself be waiting for this replica to
+        // join.
         if shard.marks.written.load(Ordering::Acquire) >= log_end
             && received.get_or_insert_with(Instant::now).elapsed() > CONFIRM_WAIT
         {
@@ -145,7 +148,8 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
     }
 }
 
-/// Gives the master the offsets that were committed at this slave. A snapshot then brings those that it has overruled.
+/// Forwards the offsets committed at this slave to the master. A snapshot then corrects the offsets that the master did
+/// not accept.
 async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
     if slave_commits::are_recorded(shard) && !slave_commits::gather(shard).await.is_empty() {
         StateLog::of(shard).note_local_change();
@@ -156,7 +160,7 @@ async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError
     Ok(())
 }
 
-/// From now on the tables are polled, and the records in the log are older than they are.
+/// Stops following the state log. The metadata is polled from here on, so the logged records become stale.
 async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
     let reader = &StateLog::of(shard).reader;
     reader::catch_up(shard).await?;

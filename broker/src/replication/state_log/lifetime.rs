@@ -19,8 +19,8 @@ use uringmq_store::open::Opened;
 /// How long a stopping master waits for its slaves to get the last changes.
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
-/// Brings the loaded tables up to the end of the log. If a master's predecessor, or its own last run, may have made
-/// changes without logging them, this returns the time of the last record.
+/// Replays the state log over the loaded metadata. On a master whose predecessor or previous run may have made unlogged
+/// changes, returns the store time (ms) of the last record.
 pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
     let (state, (stored, locks)) = (StateLog::of(shard), position::load(shard).await?);
     let end = match entry::queue(shard) {
@@ -54,7 +54,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     state.reader.seek(resumed.next);
     let replayed = reader::catch_up(shard).await;
     if shard.follows() {
-        return Ok(None); // its task retries after a failure
+        return Ok(None); // on a slave, the reader task retries a failed replay
     }
     replayed?;
     state.reader.seek(None);
@@ -62,7 +62,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     Ok((!was_master || !opened.clean).then(|| state.position.borrow().logged_ms))
 }
 
-/// A full disk does not stop the start. The next save makes up for it.
+/// Like `position::amend`, but ignores a full disk so that startup continues. The next save writes the change.
 async fn amend_unless_full(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
     position::amend(shard, edit).await.or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
 }
@@ -77,7 +77,7 @@ async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreErro
         deletion::apply(shard, topics.clone(), next.phy).await?;
         generations::change(shard, move |table| topics.into_iter().for_each(|name| table.end_topic(name, next))).await;
     }
-    // The queues of a topic that was unknown until now may be of the other type.
+    // The queues of a topic that was unknown until the replay may have the wrong type (plain or batch). Rebuild them.
     let reform = |owner: Rc<Shard>| async move {
         if owner.queues.drop_changed(&owner.topics.borrow()) {
             owner.dispatch_again();
@@ -93,12 +93,13 @@ async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreErro
     Ok(())
 }
 
-/// On a master, once the writer knows the queues' ends and before any client is served.
+/// Writes a master's startup snapshot. Call it once the writer knows the queues' end offsets, and before any client is
+/// served.
 pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if !shard.logs_state() {
         return Ok(());
     }
-    // Renewals are not logged, so every known holder starts with a whole term.
+    // Lock renewals are not logged, so every known lock gets a full expiry time.
     shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());
     logger::write_snapshot(shard).await;
     let lead = |position: &mut Position| {
@@ -108,7 +109,7 @@ pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
     amend_unless_full(shard, lead).await
 }
 
-/// Once the delivery services have started.
+/// Starts the periodic save and, on a slave, the reader. Call it once the delivery services have started.
 pub(crate) fn start(shard: &Rc<Shard>) {
     StateLog::of(shard).has_services.set(true);
     shard.get::<Control>().log_queue.wake();
@@ -128,7 +129,7 @@ async fn save_periodically(shard: Rc<Shard>) {
     }
 }
 
-/// Saves the tables with all records that are readable now, so that a start does not need those records.
+/// Applies all readable records and saves the metadata, so that the next startup does not need those records.
 pub(crate) async fn save(shard: &Rc<Shard>) {
     let saved = async {
         reader::catch_up(shard).await?;
@@ -139,14 +140,14 @@ pub(crate) async fn save(shard: &Rc<Shard>) {
     }
 }
 
-/// Before a stopping master disconnects its slaves.
+/// Waits briefly for the last changes to be replicated. Call it before a stopping master disconnects its slaves.
 pub(crate) async fn hand_over(shard: &Rc<Shard>) {
     if shard.marks.slaves.load(Ordering::Relaxed) > 0 {
         future::or(async { drop(confirm::confirm(shard).await) }, shard.sleep(HAND_OVER_MAX)).await;
     }
 }
 
-/// Before the writer stops.
+/// Flushes the pending changes and stops logging. Call it before the writer stops.
 pub(crate) async fn close(shard: &Shard) {
     let queue = &shard.get::<Control>().log_queue;
     queue.flush().await;

@@ -20,9 +20,9 @@ use uringmq_proto::names;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 
-/// How long commits for which nobody waits are coalesced.
+/// How long offset commits are coalesced when no response waits for their replication.
 const COALESCE: Duration = Duration::from_millis(80);
-/// How often the progress of deliveries is looked at.
+/// How often to check for new progress of delayed messages, timers and transactions.
 const TICK: Duration = Duration::from_millis(250);
 
 /// Writes a snapshot, and logs all changes from then on.
@@ -50,7 +50,7 @@ async fn watch_offsets(owner: Rc<Shard>) {
     }
 }
 
-/// What a round has collected.
+/// The entries collected in one iteration of the logger, until they are written.
 #[derive(Default)]
 struct Round {
     lines: Lines,
@@ -66,7 +66,7 @@ async fn run(shard: Rc<Shard>) {
     while queue.is_running.get() {
         let ticket = queue.wanted.get();
         let written = async {
-            // What failed before keeps its place in the order.
+            // First retry the entries left by a failed write, to preserve the order.
             write(&shard, &mut round).await?;
             round = collect(&shard, ticket > queue.served.at() || queue.is_failing.get(), &mut last_progress).await;
             write(&shard, &mut round).await
@@ -83,7 +83,8 @@ async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Events are taken first and topics last, so an offset follows both the deletion and the creation of its topic.
+/// Collects all unlogged changes. Events are read first and topics last, so an offset is logged after both the deletion
+/// and the creation of its topic.
 async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<Progress>) -> Round {
     let (control, mut lines) = (shard.get::<Control>(), Lines::default());
     let queue = &control.log_queue;
@@ -123,7 +124,7 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<
     Round { lines, progress, begins_snapshot: is_snapshot }
 }
 
-/// One record at a time, so that none is stored behind one that failed.
+/// Appends the round's entries one record at a time, so that no record is stored after a failed one.
 async fn write(shard: &Shard, round: &mut Round) -> Result<(), StoreError> {
     let (state, lines) = (StateLog::of(shard), &mut round.lines);
     while !lines.is_empty() {

@@ -1,8 +1,8 @@
 //! Replicates all state other than messages, as records of a system topic in the commit log. Runs on shard 0.
 //!
-//! A master changes its tables first, and then logs the new values of the changed rows. Values are absolute, so applying
-//! records again to newer tables ends in the same state. A snapshot is a run of records with every row. A master writes
-//! one at each start, which covers what it had saved but not logged, and one for each slave that asks.
+//! A master changes its tables first, and then logs the new values of the changed rows. Values are absolute, so
+//! applying records again to newer tables ends in the same state. A snapshot is a run of records with every row. A
+//! master writes one at each start, which covers what it had saved but not logged, and one for each slave that asks.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 mod entry;
@@ -40,13 +40,13 @@ pub(crate) struct StateLog {
     position: RefCell<position::Position>,
     file: position::PositionFile,
     reader: reader::Reader,
-    /// Where the commit log ended at the start.
+    /// The end offset of the commit log at startup.
     opened_end: Cell<u64>,
     /// The delivery services have started, so their progress is known.
     has_services: Cell<bool>,
     /// The queue offset of this master's newest snapshot.
     last_snapshot: Cell<u64>,
-    /// Held while a master turns the log on.
+    /// An async lock, held while a master turns the state log on.
     enabling: Turn,
     /// A request has changed this slave's tables.
     has_local_change: Cell<bool>,
@@ -58,7 +58,8 @@ impl StateLog {
         shard.private()
     }
 
-    /// The master's values replace the change within `slaveTablesPeriodMs`.
+    /// Records that a request changed this slave's metadata. The master's values replace the change within
+    /// `slaveTablesPeriodMs`.
     pub fn note_local_change(&self) {
         self.has_local_change.set(true);
     }

@@ -22,14 +22,15 @@ const FILE: &str = "stateLog.json";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Position {
-    /// The tables have all records before this queue offset. `None` if they do not follow the state log.
+    /// The metadata reflects all state log records before this queue offset. `None` if the state log is not in use.
     pub next: Option<u64>,
-    /// The store time of the last of those records.
+    /// The store time of the last record before `next`.
     pub logged_ms: i64,
     pub is_master: bool,
-    /// The tables may lack changes, or have too many.
+    /// The metadata may lack changes of the master, or have changes that the master lacks.
     pub needs_snapshot: bool,
-    /// They may have changes that are not in the log, because this broker was the master or its log was truncated.
+    /// The metadata may have changes that are not in the log, because this broker was the master or its log was
+    /// truncated.
     pub has_own_changes: bool,
     /// Topics whose queues this broker may have removed without a record in the log.
     pub deleting: BTreeSet<Arc<str>>,
@@ -50,7 +51,8 @@ pub(super) struct PositionFile {
     saving: Turn,
 }
 
-/// The file does not count once Apache's broker or an earlier release has changed the tables.
+/// Loads the saved position and queue locks. Ignores the file if Apache's broker or an earlier release has since
+/// changed the metadata.
 pub(super) async fn load(shard: &Shard) -> Result<(Position, Vec<LockRow>), StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
@@ -59,7 +61,8 @@ pub(super) async fn load(shard: &Shard) -> Result<(Position, Vec<LockRow>), Stor
     Ok(if counts { (stored.position, stored.locks.to_vec()) } else { Default::default() })
 }
 
-/// Saves all tables, and then the position that they had reached before.
+/// Saves all metadata tables, and then the position captured beforehand, so that the position is never ahead of the
+/// files.
 pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
     let (state, control) = (StateLog::of(shard), shard.get::<Control>());
     let _turn = state.file.saving.take().await;
@@ -105,7 +108,7 @@ async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
 pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
     if shard.has_state_log.get() != is_used {
         shard.run_on_all(move |each| async move { each.has_state_log.set(is_used) }).await;
-        shard.offsets.mark_dirty(); // their file says so
+        shard.offsets.mark_dirty(); // the consumer offset file stores this flag
     }
 }
 

@@ -12,10 +12,12 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// A new master scans the log behind the last progress, so that is renewed whenever the log has grown by this much.
+/// Progress is logged again whenever the commit log has grown by this much, because a new master scans the log after
+/// the last progress entry.
 const SCAN_BYTES: u64 = 4 << 20;
 
-/// Adds what was finished, and returns the progress that it has added. It adds none that says no more than `last`.
+/// Appends the finished deliveries and the current progress to `lines`, and returns that progress. Returns `None` and
+/// appends nothing if there is no news since `last`.
 pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut Lines) -> Option<Progress> {
     let (Finished { records, halves }, listed_to) = Delivered::of(shard).take_unlogged(shard);
     let (delays, timers) = (shard.get::<Delay>().progress(), timers::current(shard));
@@ -34,7 +36,8 @@ pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut 
     Some(progress)
 }
 
-/// Before a master's services start.
+/// Restores the logged progress of timers and transactions, and the finished deliveries. Call it before a master's
+/// delivery services start.
 pub(super) async fn inherit(shard: &Rc<Shard>, progress: &Progress, is_promoted: bool) -> Result<(), StoreError> {
     if let Some(of_timers) = progress.timers {
         timers::inherit(shard, of_timers, is_promoted).await?;
@@ -65,14 +68,15 @@ async fn inherit_lists(shard: &Rc<Shard>, mut from: u64) -> Result<(), StoreErro
     }
 }
 
-/// The sources of the copies and commits at the end of the log.
+/// Scans the commit log from `from` for deliveries and transaction commits. Returns the timer, delayed and half
+/// messages that they came from.
 async fn find_unlisted(shard: &Shard, from: PhyOffset) -> Result<Finished, StoreError> {
     let (mut finished, mut committed) = (Finished::default(), Vec::new());
     let scan = shard.scan_log(from, |record| {
         let is_commit = record.sys_flag & sys_flag::TRANSACTION_MASK == sys_flag::TRANSACTION_COMMIT;
         match delivered::source_of(record) {
             Some(source) => finished.records.push(source),
-            // Other copies of a committed message keep its flag, and have 0 here.
+            // Later copies of a committed message keep the commit flag, but their prepared transaction offset is 0.
             None if is_commit && record.prepared_transaction_offset > 0 => {
                 committed.push(PhyOffset(record.prepared_transaction_offset as u64));
             }

@@ -64,8 +64,8 @@ pub(super) async fn apply<V: Send + 'static>(
     join_all(jobs).await;
 }
 
-/// Removes the ordered pops that a snapshot did not name, and those of such offsets that `is_gone` selects by topic and
-/// group.
+/// After a snapshot, removes the rows that it omitted: all such ordered pops, and the consumer offsets for which
+/// `is_gone(topic, group)` is true.
 pub(super) async fn remove_unlogged(owner: &Shard, is_gone: impl Fn(&str, &str) -> bool) {
     for (index, (key, group)) in owner.offsets.finish_tracking().enumerate() {
         pace(index, PAGE_ROWS).await;

@@ -17,14 +17,15 @@ use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
-/// The pause between two reads. A promotion reads the rest, so this delays only what a slave shows.
+/// The pause between two reads. It delays only the metadata that a slave serves, because a promoted slave first reads
+/// the rest.
 const PAUSE: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Reader {
     pub turn: Turn,
-    /// The next queue offset. The position follows it, but never into a snapshot or a line.
+    /// The next queue offset to read. `Position::next` follows it, but never points inside a snapshot or a split line.
     pub next: Cell<Option<u64>>,
     decoder: Cell<Decoder>,
     /// The log offset of the snapshot that is being read.
@@ -39,7 +40,7 @@ impl Reader {
     }
 }
 
-/// A slave's task, until shutdown begins.
+/// Applies new state log records on a slave until shutdown begins.
 pub(super) async fn follow(shard: Rc<Shard>) {
     let failures = Quiet::default();
     while !shard.doors.is_closed() {
@@ -141,7 +142,8 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
     Ok(())
 }
 
-/// For operators, for a slave that acts as master, and for Apache's files.
+/// Copies the master's delay and timer progress into this slave's services. Operators, a slave acting as master and the
+/// Apache-compatible files need it.
 async fn show_progress(shard: &Shard, progress: &Progress) -> Result<(), StoreError> {
     shard.get::<Delay>().copy_levels(&progress.delays);
     match progress.timers {

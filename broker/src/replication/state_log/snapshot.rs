@@ -1,7 +1,8 @@
-//! Decides what becomes of the rows that a snapshot does not name.
+//! Decides whether to keep the local rows that a snapshot omits.
 //!
-//! A master may have lost its tables, so absence alone deletes nothing that lasts. A row goes if the generations record
-//! the deletion of its owner, or if this broker may have made it without a record. Messages never go for that reason.
+//! A master may have lost its metadata, so absence alone deletes no permanent state. A row is removed if the
+//! generations record the deletion of its topic or group, or if this broker may have created it without logging it. The
+//! second reason never deletes messages.
 use super::{StateLog, control_rows, deletion, position, queue_rows};
 use crate::base::aside::aside;
 use crate::control::{Control, generations};
@@ -28,7 +29,8 @@ pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), S
     Ok(())
 }
 
-/// `is_current`: the snapshot arrived after this broker's start, and so is newer than all its own changes.
+/// Finishes applying a snapshot. `is_current` means that it arrived after this broker's startup, and so is newer than
+/// all the broker's unlogged changes.
 pub(super) async fn end(shard: &Rc<Shard>, is_current: bool) -> Result<(), StoreError> {
     let position = &StateLog::of(shard).position;
     let undoes = is_current && position.borrow().has_own_changes;

@@ -9,16 +9,17 @@ use tracing::{info, warn};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::controller::{ElectMaster, RESIGN_IF_ALIVE};
 
-/// After a pause of the whole process the disk seems stalled, until the writer has run again.
+/// How long a disk stall must stay visible before it counts. After a pause of the whole process, the disk seems stalled
+/// until the writer runs again.
 const SECOND_LOOK: Duration = Duration::from_millis(200);
 
 pub(super) struct Resignation {
-    /// Each request is dropped when it has been tried.
+    /// Requests to resign. The agent drops each inner sender after its attempt, which wakes the requester.
     pub requests: (flume::Sender<flume::Sender<()>>, flume::Receiver<flume::Sender<()>>),
     pub disk: Arc<DiskWatch>,
     stall_limit_ms: u64,
     stall_seen: Option<Instant>,
-    /// A successor could not serve with fewer live replicas.
+    /// `minInSyncReplicas`: a new master could not serve with fewer live replicas.
     pub replicas_min: Arc<AtomicU32>,
 }
 
@@ -57,7 +58,7 @@ impl Agent {
 
     fn resign(&mut self, own: i64) -> Result<(), AskError> {
         let mut outcome = self.ask_election(own, false);
-        // Apache's controller ignores the resignation, but elects a member that is named.
+        // Apache's controller ignores the resignation, but accepts an election that designates another member.
         if matches!(outcome, Err(AskError::Refused { answered: response::CONTROLLER_MASTER_STILL_EXIST, .. })) {
             self.ask_view()?;
             let others = Vec::from_iter(self.view.set.iter().copied().filter(|id| *id != own));

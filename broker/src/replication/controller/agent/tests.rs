@@ -8,10 +8,11 @@ use uringmq_proto::command::{Command, Response, write_response};
 use uringmq_proto::frame::{self, Split};
 use uringmq_proto::in_sync::Stamp;
 
-/// What the group is at the controller of a test; `None` ends the connection without an answer.
+/// Scripts the mock controller's response to a request. `None` closes the connection without a response.
 type Answer = Box<dyn FnMut(&OwnedCommand) -> Option<Response> + Send>;
 
-/// Serves one connection after the other in a thread that ends with the test's process. Who leads it says itself.
+/// Starts a mock controller that reports itself as the leader. It serves one connection at a time until the test
+/// process exits.
 fn controller(mut answer: Answer) -> HostPort {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let at = listener.local_addr().unwrap();
@@ -50,7 +51,7 @@ fn next(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Option<OwnedCommand> {
     }
 }
 
-/// Broker 1, whose controller is at `at`.
+/// Creates an agent for the registered broker 1, with its controller at `at`.
 fn agent(at: &impl std::fmt::Display) -> Agent {
     let machine = Machine {
         host_name: "h".to_owned(),
@@ -71,7 +72,7 @@ fn agent(at: &impl std::fmt::Display) -> Agent {
     agent
 }
 
-/// The group as broker 1, its master, asks for it.
+/// Builds a controller response that names broker 1 as master, with the given SyncStateSet and epochs.
 fn told(epoch: i32, set: &[i64], set_epoch: i32) -> Response {
     let set = SyncStateSet { sync_state_set: set.iter().copied().collect(), sync_state_set_epoch: set_epoch };
     let response = Response::ok().with("masterBrokerId", 1).with("masterAddress", "127.0.0.1:1".to_owned());
@@ -101,7 +102,7 @@ fn a_change_is_sent_with_the_epochs_of_the_set_that_it_was_made_from() {
     assert_eq!((now.set, now.set_epoch), ([1, 3].into(), 9), "as the controller has it");
 }
 
-/// The first change gets no answer and is made only when the second one comes, whose answer is lost too.
+/// The first change gets no response and is applied only when the second arrives, whose response is lost too.
 #[test]
 fn a_change_without_an_answer_is_open_until_a_newer_set_is_seen() {
     let (mut changes, mut made) = (0, false);
@@ -122,7 +123,7 @@ fn a_change_without_an_answer_is_open_until_a_newer_set_is_seen() {
     assert_eq!((now.set, now.set_epoch), ([1, 2].into(), 10));
 }
 
-/// A second try that is refused says nothing of the first one.
+/// A refused retry does not reveal the outcome of the first attempt.
 #[test]
 fn a_refusal_answers_only_the_change_that_it_answers() {
     let mut answers = [
@@ -163,7 +164,8 @@ fn a_change_that_was_not_sent_is_not_made() {
     assert!(matches!(agent.alter_or_look(change(&[1, 2], 7, 10)), Err(AlterError::NotMade(_))));
 }
 
-/// It is named master of epoch 7, which it led before; then the group loses its master, and the broker is elected anew.
+/// The controller first lists the restarted broker as master of its old epoch 7. The group then loses its master, and
+/// the broker is elected in a new epoch.
 #[test]
 fn who_has_just_started_gives_no_sign_before_another_epoch_than_its_own_has_begun() {
     let (signs, codes) = flume::unbounded();
@@ -195,7 +197,7 @@ fn who_has_just_started_gives_no_sign_before_another_epoch_than_its_own_has_begu
     assert_eq!(asked, [1004, 1004, 1004, 1003, 1002]);
 }
 
-/// The agent's own thread does nothing here, as when it waits for a controller that takes connections and says nothing.
+/// The agent thread does not run in this test, as if it were blocked on an unresponsive controller.
 #[test]
 fn heartbeats_go_on_without_the_agent_and_their_sockets_are_handed_on() {
     let [silent, hearing] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
