@@ -1,9 +1,10 @@
 //! Appends 1 KiB records to a log on a real disk in groups of several sizes, then reads the log back.
 //!
-//! Run with `cargo bench -p uringmq-store --bench append -- [--quick] [--drain] [--dir DIR] [--cpu N]`. The directory (default: `tmp` in
-//! the target directory) must be on the disk to be measured. Each output line shows records/s, MB/s, the executor thread's CPU time per
-//! record in ns, and percentiles of one group's write time in us. CPU time is given in total and for placing records alone; other load on
-//! the machine does not distort it. `cargo test --benches` runs a small version.
+//! Run with `cargo bench -p uringmq-store --bench append -- [--quick] [--drain] [--dir DIR] [--cpu N]`. The directory
+//! (default: `tmp` in the target directory) must be on the disk to be measured. Each output line shows records/s, MB/s,
+//! the executor thread's CPU time per record in ns, and percentiles of one group's write time in us. CPU time is given
+//! in total and for placing records alone; other load on the machine does not distort it. `cargo test --benches` runs a
+//! small version.
 use glommio::{LocalExecutorBuilder, Placement};
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,7 @@ fn options() -> Options {
             "--cpu" => {
                 placement = Placement::Fixed(args.next().and_then(|n| n.parse().ok()).expect("--cpu takes a number"))
             }
-            _ => {} // what cargo adds
+            _ => {} // Ignore the arguments that cargo adds.
         }
     }
     Options { quick, drain_only, dir: dir.join(format!("append-bench-{}", std::process::id())), placement }
@@ -117,7 +118,7 @@ fn one_record() -> Vec<u8> {
     record
 }
 
-/// One step after another, as the writer's background task.
+/// Spawns a task that runs log maintenance steps until `stop` is set, like the writer's background task.
 fn keep(keeper: Keeper<GlommioIo>, stop: Rc<Cell<bool>>) -> glommio::task::JoinHandle<()> {
     glommio::spawn_local(async move {
         while !stop.get() {
@@ -129,7 +130,7 @@ fn keep(keeper: Keeper<GlommioIo>, stop: Rc<Cell<bool>>) -> glommio::task::JoinH
     .detach()
 }
 
-/// Of this thread.
+/// Returns the CPU time used by the calling thread.
 fn cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is valid through the call.
@@ -143,7 +144,8 @@ async fn append(options: &Options, group: usize, warm: bool, durable: bool) {
     let stop = Rc::new(Cell::new(false));
     let keeper = keep(log.keeper(), stop.clone());
     if warm && !options.quick {
-        glommio::timer::sleep(Duration::from_millis(500)).await; // the first stretch is written, as on a broker that waits
+        // Give the keeper time to write zeros ahead of the tail, as on an idle broker.
+        glommio::timer::sleep(Duration::from_millis(500)).await;
     }
     let mut record = one_record();
     let lens = [record.len() as u32];
@@ -185,7 +187,7 @@ async fn append(options: &Options, group: usize, warm: bool, durable: bool) {
     );
 }
 
-/// A cold drain in pulls of 32 records, with read-ahead as the broker's task does it.
+/// Measures reading a log with a cold cache in pulls of 32 records, without and with read-ahead.
 async fn drain(options: &Options) {
     let mut log = open(options, true).await;
     let mut record = one_record();

@@ -1,5 +1,6 @@
-//! Measures consume queue lookups: the 32 entries of a pull at random offsets, from memory and from files, and lookup by timestamp. Run
-//! with `cargo bench -p uringmq-store --bench lookup`. Under `cargo test` it runs only a few rounds, to check that it still works.
+//! Measures consume queue lookups: the 32 entries of a pull at random offsets, from memory and from files, and lookup
+//! by timestamp. Run with `cargo bench -p uringmq-store --bench lookup`. Under `cargo test` it runs only a few rounds,
+//! to check that it still works.
 use glommio::LocalExecutorBuilder;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -10,9 +11,9 @@ use uringmq_store::io::glommio::GlommioIo;
 const ENTRIES: u64 = 300_000;
 const RECORD_BYTES: u64 = 1200;
 const PULL: usize = 32;
-/// Of a file; so that the queue has several.
+/// Size of a consume queue file, small enough that the queue spans several files.
 const FILE_BYTES: u64 = 100_000 * 20;
-/// Unflushed entries of a busy queue.
+/// Number of entries left unflushed in memory, as in a busy queue.
 const PENDING: u64 = 1000;
 
 fn entry(n: u64) -> Entry {
@@ -44,7 +45,7 @@ async fn measure(dir: PathBuf, full: bool) {
     look(&queue, "from the files", 0, ENTRIES - PULL as u64, rounds / 10).await;
 }
 
-/// Reads pulls at offsets in `from..from + among`.
+/// Times `rounds` reads of `PULL` entries each, at pseudo-random queue offsets in `from..from + among`.
 async fn look(queue: &ConsumeQueue<GlommioIo>, name: &str, from: u64, among: u64, rounds: u64) {
     let mut found = Vec::with_capacity(PULL);
     let begun = Instant::now();

@@ -1,8 +1,10 @@
-//! Measures opening a store on a real disk, after an unclean and after a clean shutdown, with many records and with many queues.
+//! Measures opening a store on a real disk, after an unclean and after a clean shutdown, with many records and with
+//! many queues.
 //!
-//! Run with `cargo bench -p uringmq-store --bench open -- [--quick] [--gib N | --mib N] [--queues N] [--cold] [--dir DIR]`. The directory
-//! (default: `tmp` in the target directory) must be on the disk to be measured. `--cold` drops the page cache before each open (requires
-//! root). Each output line shows the wall time of the open and how much of the log it read. `cargo test --benches` runs a small version.
+//! Run with `cargo bench -p uringmq-store --bench open -- [--quick] [--gib N | --mib N] [--queues N] [--cold] [--dir
+//! DIR]`. The directory (default: `tmp` in the target directory) must be on the disk to be measured. `--cold` drops the
+//! page cache before each open (requires root). Each output line shows the wall time of the open and how much of the
+//! log it read. `cargo test --benches` runs a small version.
 use glommio::{LocalExecutorBuilder, Placement};
 use std::path::PathBuf;
 use std::time::Instant;
@@ -15,9 +17,9 @@ use uringmq_store::index::Index;
 use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::{StoreConfig, dispatch, open};
 
-/// Records of one write.
+/// Records per write.
 const GROUP: u32 = 64;
-/// Most log bytes between two checkpoints.
+/// Maximum number of commit log bytes between two checkpoints.
 const CHECKPOINT_EVERY_BYTES: u64 = 256 << 20;
 const BODY_BYTES: usize = 1024;
 
@@ -41,7 +43,7 @@ fn options() -> Options {
             "--queues" => options.queues = number(args.next()).max(1),
             "--cold" => options.cold = true,
             "--dir" => options.dir = args.next().expect("--dir takes a directory").into(),
-            _ => {} // what cargo adds
+            _ => {} // Ignore the arguments that cargo adds.
         }
     }
     options.dir = options.dir.join(format!("open-bench-{}", std::process::id()));
@@ -111,7 +113,8 @@ async fn measure(options: &Options) {
     std::fs::remove_dir_all(&options.dir).expect("removable");
 }
 
-/// Ends 3/4 of the way between two checkpoints, so that an unclean start has something to walk.
+/// Builds a store whose log extends past the last checkpoint, so that recovery from an unclean shutdown has records to
+/// scan.
 async fn build(options: &Options, config: &StoreConfig) {
     let io = GlommioIo::starting();
     let opened = open::open(io.clone(), config, |_| {}).await.expect("opens");

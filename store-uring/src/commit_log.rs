@@ -1,12 +1,13 @@
-//! The commit log: its sequence of segments, the single [`Appender`] (which tracks each queue's next offset), and the placed, written and
-//! durable watermarks. Only the writer role uses it; readers use [`crate::commit_log::log_reader::LogReader`].
+//! The commit log: its sequence of segments, the single [`Appender`] (which tracks each queue's next offset), and the
+//! placed, written and durable watermarks. Only the writer role uses it; readers use
+//! [`crate::commit_log::log_reader::LogReader`].
 //!
 //! These invariants let recovery, in UringMQ or the Apache broker, find the end of the log:
-//! - Only zeros follow the last record of the active segment. A new segment is all zeros, and opening the log zeroes everything after its
-//!   end. Bytes left by a failed batch are zeroed and synced before the failure is reported, or at the latest before the next batch is
-//!   written.
-//! - Warming (writing zeros ahead of the tail) never overwrites appended bytes. It starts after everything submitted to the disk, and a
-//!   write that would overlap a range being warmed waits for it.
+//! - Only zeros follow the last record of the active segment. A new segment is all zeros, and opening the log zeroes
+//!   everything after its end. Bytes left by a failed batch are zeroed and synced before the failure is reported, or at
+//!   the latest before the next batch is written.
+//! - Warming (writing zeros ahead of the tail) never overwrites appended bytes. It starts after everything submitted to
+//!   the disk, and a write that would overlap a range being warmed waits for it.
 //! - At most one closed segment is unsynced (two during a roll). Opening the log syncs that far back.
 pub mod batch;
 pub mod dirs;
@@ -40,45 +41,47 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::record::{BLANK_BYTES_MIN, patch};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 
-/// The mean length of the log's writes is one of about so many.
+/// Approximate window, in writes, of the moving average of the write size.
 const MEAN_OF_WRITES: u64 = 64;
-/// Segments before the active one that opening syncs.
+/// Number of segments before the active one that may be unsynced. Opening the log syncs them.
 const UNSYNCED_SEGMENTS_MAX: u64 = 2;
 
-/// Where a run of records went.
+/// The offsets and store time assigned to a run of consecutive records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placed {
     pub phy: PhyOffset,
-    /// Of the first record; the others follow by one. 0 for unnumbered records.
+    /// Queue offset of the first record; later records are numbered consecutively. 0 for records that take no queue
+    /// offset.
     pub queue_offset: QueueOffset,
     pub store_timestamp_ms: i64,
 }
 
-/// What one write covered.
+/// The commit log range covered by one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
     pub from: PhyOffset,
     pub to: PhyOffset,
-    /// True when everything up to `to` is on stable storage too.
+    /// Whether the whole log up to `to` is also on stable storage.
     pub durable: bool,
 }
 
-/// The end of the log. One exists; the writer core owns it.
+/// Appends records to the commit log. A store has one appender, owned by the writer shard.
 pub struct Appender<I: Io> {
     shared: Rc<Shared<I>>,
-    /// Missing before the first record.
+    /// The batch being filled. `None` before the first record.
     filling: Option<Filling<I::File>>,
     next: HashMap<QueueKey, u64>,
-    /// Offsets to restore when what is placed or in flight fails, in the order of change.
+    /// Undo log of queue offset assignments, oldest first. Applied if a buffered or in-flight batch fails.
     undo: VecDeque<Undo>,
     air: flight::Air,
     store_timestamp_ms: i64,
-    /// What failed batches may have left behind the end: `from` (aligned) and `to`, in log order.
+    /// Ranges `(from, to)` that failed batches may have written past the end of the log, in log order. `from` is
+    /// block-aligned.
     soiled: Vec<(u64, u64)>,
     ring: Option<ring::Ring>,
 }
 
-/// A queue's next offset before the run at `at` took some.
+/// A queue's next offset as it was before the records at commit log offset `at` advanced it.
 struct Undo {
     at: u64,
     key: QueueKey,
@@ -87,15 +90,15 @@ struct Undo {
 
 struct Filling<F: File> {
     batch: Batch<F>,
-    /// Whose file lends the buffers; the active one when the batch began.
+    /// The segment that was active when the batch began. Write buffers are allocated through its file.
     segment: Rc<Segment<F>>,
 }
 
-/// What the appender shares with [`Keeper`], its helper on the same core.
+/// State shared between the appender and its [`Keeper`], which runs on the same core.
 struct Shared<I: Io> {
     io: I,
     places: Places,
-    /// What a directory must have to get its turn at a new segment.
+    /// The free space that a directory needs to take part in the round-robin for new segments.
     room: Cell<Room>,
     segment_bytes: u64,
     record_bytes_max: usize,
@@ -105,22 +108,25 @@ struct Shared<I: Io> {
     written: Cell<u64>,
     durable: Cell<u64>,
     poisoned: Cell<Option<(&'static str, PhyOffset)>>,
-    /// What is before the end in its block, from when the segment is ready to be written to until the first batch takes it.
+    /// The bytes of the log's last partial block. Set when the active segment is ready for writes, and taken by the
+    /// first batch.
     tail: RefCell<Option<Vec<u8>>>,
     ready: Cell<bool>,
-    /// Oldest first: closed and not yet synced, the active one, the next.
+    /// Open segments, oldest first: full segments that are not yet synced, the active segment, and the preallocated
+    /// next one.
     open: RefCell<VecDeque<Rc<Segment<I::File>>>>,
     making: Cell<bool>,
     made: Progress,
-    /// One sync at a time: the system reports a failed one once.
+    /// Async lock that serializes syncs, because the kernel reports a writeback failure to only one of them.
     syncing: Turn,
-    /// End of all bytes handed to the disk.
+    /// End offset of all log writes submitted to the disk.
     busy_to: Cell<u64>,
-    /// Blocks below are written or will be by the log itself.
+    /// Offset at which warming (writing zeros ahead of the tail) resumes. Earlier blocks are already written or are
+    /// left to appends.
     warm_at: Cell<u64>,
-    /// A refill of the warm stretch is going on.
+    /// Whether the zeroed range ahead of the tail is being extended to `warm_ahead_bytes`.
     warm_refill: Cell<bool>,
-    /// Nothing was appended since [`Keeper::note_lull`].
+    /// Whether the log is idle: nothing has been appended since [`Keeper::note_lull`].
     lull: Cell<bool>,
     /// Moving average of the lengths of the log's writes.
     write_bytes_mean: Cell<u64>,
@@ -129,7 +135,7 @@ struct Shared<I: Io> {
     zeros: RefCell<Option<<I::File as File>::Buf>>,
 }
 
-/// The next `count` offsets of a queue, for the run at `at`: the first of them.
+/// Reserves the next `count` offsets of a queue for the records at commit log offset `at`, and returns the first.
 fn take_offsets(
     next: &mut HashMap<QueueKey, u64>,
     undo: &mut VecDeque<Undo>,
@@ -144,9 +150,11 @@ fn take_offsets(
 }
 
 impl<I: Io> Appender<I> {
-    /// Opens the log for appending at `end` (as recovery found it; bytes behind it count as garbage and are overwritten).
-    /// Succeeds on a full disk; then the first writes answer `NoSpace`.
-    /// Errors: `Refused` (a segment of another length, a missing one), `Io`.
+    /// Opens the log for appending at `end`, as determined by recovery. Any bytes after `end` are zeroed. Succeeds on a
+    /// full disk, in which case the first appends fail with `NoSpace`.
+    ///
+    /// # Errors
+    /// `Refused` if a segment is missing or has the wrong size; `Io` on a disk error.
     pub async fn open(io: I, config: &StoreConfig, min: PhyOffset, end: PhyOffset) -> Result<Self, StoreError> {
         let dirs = config.log_dirs();
         let places = Places::make(&io, &dirs).await?;
@@ -156,7 +164,7 @@ impl<I: Io> Appender<I> {
         shared.take_out_behind(end.0).await?;
         shared.sync_closed(end.0).await?;
         match shared.make_ready().await {
-            Err(StoreError::NoSpace(_)) => {} // the keeper tries again
+            Err(StoreError::NoSpace(_)) => {} // The keeper retries later.
             done => done?,
         }
         Ok(Appender {
@@ -171,28 +179,29 @@ impl<I: Io> Appender<I> {
         })
     }
 
-    /// The keeper of this log: makes the next segment, warms it, syncs, deletes. Its methods run beside `write`, as tasks of the
-    /// writer core.
+    /// Returns the maintenance handle, which creates, warms, syncs and deletes segments. Its methods run as tasks on
+    /// the writer shard, concurrently with `write`.
     pub fn keeper(&self) -> Keeper<I> {
         Keeper { shared: self.shared.clone() }
     }
 
-    /// Sets the next offset of a queue (start, topic made again).
+    /// Sets the next offset of a queue, at startup or when its topic is recreated.
     pub fn set_next(&mut self, key: QueueKey, next: QueueOffset) {
         self.next.insert(key, next.0);
     }
 
-    /// The offset that the next numbered record of the queue gets; 0 for a queue never seen.
+    /// Returns the queue offset that the queue's next record will get, or 0 for an unknown queue.
     pub fn next(&self, key: QueueKey) -> QueueOffset {
         QueueOffset(self.next.get(&key).copied().unwrap_or(0))
     }
 
-    /// No record gets a store time below this (the last one of the log, when the clock stepped back over a restart).
+    /// Raises the lower bound for store timestamps, which keeps them monotonic if the clock steps back, for example
+    /// across a restart.
     pub fn set_store_timestamp_min(&mut self, ms: i64) {
         self.store_timestamp_ms = self.store_timestamp_ms.max(ms);
     }
 
-    /// Whether a run of `bytes` still fits the batch being filled (always true for an empty batch).
+    /// Whether `bytes` more record bytes fit in the current batch. Always true for an empty batch.
     pub fn fits(&self, bytes: usize) -> bool {
         let placed = self.placed();
         placed == 0 || placed + bytes <= self.shared.batch_bytes_max
@@ -202,10 +211,14 @@ impl<I: Io> Appender<I> {
         self.filling.as_ref().map_or(0, |filling| filling.batch.placed())
     }
 
-    /// Places an indivisible run of encoded records (lengths in `lens`, summing to `records.len()`): assigns offsets and the store
-    /// time, patches them into `records`, copies the run into the batch. Rolls to the next segment first when the run and its
-    /// 8 bytes do not fit the rest. `numbered` is false for prepared and rollback records, which get queue offset 0.
-    /// Errors: `TooLarge`, `NoSpace` (no segment at all could be had yet), `Poisoned`; nothing was placed then.
+    /// Adds a run of encoded records to the current batch, after patching their offsets and store time into `records`.
+    /// `lens` holds the record lengths, which must sum to `records.len()`.
+    ///
+    /// A run is never split: the log first rolls to the next segment if the run and an 8-byte end-of-segment marker do
+    /// not fit. `numbered` is false for prepared and rollback records, which get queue offset 0.
+    ///
+    /// # Errors
+    /// `TooLarge`, `NoSpace` (no segment could be prepared yet) or `Poisoned`. The batch is then unchanged.
     pub fn place(
         &mut self,
         key: QueueKey,
@@ -216,7 +229,8 @@ impl<I: Io> Appender<I> {
         self.place_counted((key, if numbered { lens.len() as u64 } else { 0 }), records, lens)
     }
 
-    /// As `place`, of records that take `count` offsets of their queue: 0 for those that are not numbered, more than `lens` of an inner batch.
+    /// Like `place`, but the records take `count` queue offsets. `count` is 0 for prepared and rollback records, and
+    /// can exceed `lens.len()` for an inner batch.
     pub fn place_counted(
         &mut self,
         (key, count): (QueueKey, u64),
@@ -227,7 +241,8 @@ impl<I: Io> Appender<I> {
         self.place_stamped((key, count), records, lens)
     }
 
-    /// As `place_counted` without reading the clock: the store time is the one that [`Appender::set_store_timestamp_min`] left.
+    /// Like `place_counted`, but does not read the clock. The store time is the bound set by
+    /// [`Appender::set_store_timestamp_min`].
     pub fn place_stamped(
         &mut self,
         (key, count): (QueueKey, u64),
@@ -258,15 +273,18 @@ impl<I: Io> Appender<I> {
         })
     }
 
-    /// Gives the next `count` offsets of a queue to what was placed last; they are taken back if its batch is refused. The first of them.
+    /// Reserves the next `count` offsets of a queue for the most recently placed record, and returns the first. The
+    /// reservation is rolled back if that record's batch fails.
     pub fn take_offsets(&mut self, key: QueueKey, count: u64) -> u64 {
         let at = self.filling.as_ref().map_or(0, |filling| filling.batch.end() - 1);
         take_offsets(&mut self.next, &mut self.undo, at, (key, count))
     }
 
-    /// Takes `bytes` of another log (a slave its master's), which stand there at `at`, as they are: cut anywhere, blanks at the ends of
-    /// segments included. Both logs have segments of one length.
-    /// Errors: `OutOfRange` when `at` is not where this log goes on, `NoSpace`, `Poisoned`; nothing was placed then.
+    /// Adds raw `bytes` replicated from offset `at` of the master's log to the current batch. They may start or end
+    /// inside a record, and include end-of-segment padding. Both logs must use the same segment size.
+    ///
+    /// # Errors
+    /// `OutOfRange` if this log does not end at `at`; `NoSpace`; `Poisoned`. The batch is then unchanged.
     pub fn place_copy(&mut self, at: PhyOffset, bytes: &[u8]) -> Result<(), StoreError> {
         self.shared.check_poison()?;
         if self.filling.is_none() {
@@ -280,8 +298,11 @@ impl<I: Io> Appender<I> {
         Ok(())
     }
 
-    /// Begins an empty log anew at `start`, where a segment begins: what a master gives to a slave that has nothing is its last segment.
-    /// Errors: `Refused` (no beginning of a segment; the log is not empty), those of making a segment.
+    /// Moves the start of an empty log to the segment boundary `start`. An empty slave needs this when replication
+    /// begins at the master's last segment.
+    ///
+    /// # Errors
+    /// `Refused` if `start` is not a segment boundary or the log is not empty; any error from creating a segment.
     pub async fn start_at(&mut self, start: PhyOffset) -> Result<(), StoreError> {
         let shared = self.shared.clone();
         let refused = |what: String| Err(StoreError::Refused { path: shared.places.all[0].log.clone(), what });
@@ -293,7 +314,8 @@ impl<I: Io> Appender<I> {
         if shared.written.get() != 0 || self.pending() {
             return refused(format!("is not empty, so the log cannot restart at {start}"));
         }
-        // Out of the log before the new beginning is in it: a crash leaves an empty log, not one with a gap.
+        // Remove the old segments before creating the new one, so that a crash leaves an empty log rather than a log
+        // with a gap.
         let (mut out, mut taken) = (0, Vec::new());
         loop {
             while shared.making.get() {
@@ -329,7 +351,8 @@ impl<I: Io> Appender<I> {
         Ok(())
     }
 
-    /// Begins the first batch. `NoSpace` when the start was on a full disk and the keeper could not make up for it yet.
+    /// Creates the first batch. Fails with `NoSpace` if the log was opened on a full disk and the keeper has not yet
+    /// prepared the active segment.
     fn begin(&mut self) -> Result<(), StoreError> {
         let shared = &self.shared;
         let end = shared.written.get();
@@ -341,13 +364,16 @@ impl<I: Io> Appender<I> {
         Ok(())
     }
 
-    /// True when something was placed since the last write.
+    /// Whether the current batch holds bytes that have not been submitted to the disk.
     pub fn pending(&self) -> bool {
         self.placed() > 0
     }
 
-    /// Writes what was placed, and syncs after it when `durable`. On an error nothing of the batch counts: its queue offsets are
-    /// taken back, and `NoSpace` leaves the log usable (what it wrote in part is zeros again) while an I/O error poisons it. Not to be dropped before it ends.
+    /// Writes the current batch, then syncs if `durable`. The future must not be dropped before it completes.
+    ///
+    /// # Errors
+    /// On any error the whole batch is discarded and its queue offsets are rolled back. After `NoSpace`, partially
+    /// written bytes are zeroed and the log stays usable. An I/O error poisons the log.
     pub async fn write(&mut self, durable: bool) -> Result<Written, StoreError> {
         assert!(self.air.is_empty(), "a batch is written alone");
         if self.unwritten() > 0 {
@@ -365,12 +391,15 @@ impl<I: Io> Appender<I> {
             Err(e) => {
                 let Some(Filling { batch, segment }) = &mut self.filling else { return Err(e) };
                 if batch.kept_to() != from {
-                    self.give_up(&e).await; // it began with what an earlier one left to it
+                    // The batch began with the remainder of an earlier pipelined write, so rewinding its buffer is not
+                    // enough.
+                    self.give_up(&e).await;
                     return Err(e);
                 }
                 batch.rewind(&segment.file);
                 if matches!(e, StoreError::NoSpace(_)) {
-                    // Before anybody is told of the refusal: a crash must not make records of it. If it fails, the next batch does it.
+                    // Zero the partial write before reporting the failure, so that crash recovery cannot find the
+                    // rejected records. If zeroing fails, the next batch retries it.
                     let _ = self.shared.clean(&mut self.soiled, batch.tail()).await;
                 }
                 self.undo_offsets();
@@ -390,7 +419,7 @@ impl<I: Io> Appender<I> {
             }
             let rolls = filling.batch.parts().len() > 1 || shared.written.get().is_multiple_of(shared.segment_bytes);
             if rolls && shared.durable.get() < shared.start_of(shared.written.get()) {
-                shared.sync_to(shared.written.get()).await?; // at most one closed segment stays without
+                shared.sync_to(shared.written.get()).await?; // Keep at most one closed segment unsynced.
             }
             shared.clean(&mut self.soiled, filling.batch.tail()).await?;
             shared.write_parts(&mut filling.batch, &mut self.soiled).await?;
@@ -461,7 +490,8 @@ impl<I: Io> Shared<I> {
         }
     }
 
-    /// An error of the disk other than a full one stops all writes until a restart has looked at what is there.
+    /// Poisons the log if `e` is an I/O error other than a full disk, and returns `e`. A poisoned log rejects all
+    /// writes until a restart runs recovery.
     fn poison(&self, e: StoreError) -> StoreError {
         if let StoreError::Io { op, at, .. } = &e
             && self.poisoned.get().is_none()
@@ -477,7 +507,8 @@ impl<I: Io> Shared<I> {
         self.open.borrow().iter().find(|segment| segment.start == start).cloned()
     }
 
-    /// Removes what an earlier process was making or removing.
+    /// Empties the scratch directories, where an earlier process may have left partly created or partly deleted
+    /// segments.
     async fn clear_aside(&self) -> Result<(), StoreError> {
         let at = self.written.get();
         for place in &self.places.all {
@@ -487,7 +518,8 @@ impl<I: Io> Shared<I> {
         Ok(())
     }
 
-    /// Segments behind the end: made ahead and unused, or cut off by recovery.
+    /// Deletes the segments after the one containing `end`. They were preallocated and never used, or were discarded by
+    /// recovery.
     async fn take_out_behind(&self, end: u64) -> Result<(), StoreError> {
         let mut starts = Vec::new();
         for place in &self.places.all {
@@ -495,7 +527,7 @@ impl<I: Io> Shared<I> {
             starts.extend(names.iter().filter_map(|name| segment::parse_name(name)));
         }
         starts.sort();
-        // The last one first, so that a crash leaves no gap.
+        // Delete the newest segment first, so that a crash leaves no gap.
         for start in
             starts.into_iter().rev().filter(|&start| start > self.start_of(end) && !bug(Bug::SegmentsBehindKept))
         {
@@ -504,7 +536,7 @@ impl<I: Io> Shared<I> {
         Ok(())
     }
 
-    /// Syncs the segments before the active one as far back as they may not be.
+    /// Syncs the closed segments that the previous process may have left unsynced.
     async fn sync_closed(&self, end: u64) -> Result<(), StoreError> {
         let active = self.start_of(end);
         let oldest = active.saturating_sub(UNSYNCED_SEGMENTS_MAX * self.segment_bytes);
@@ -516,7 +548,8 @@ impl<I: Io> Shared<I> {
         Ok(())
     }
 
-    /// Opens the segment that holds the end, or makes it when the log ends where it begins, and prepares it for the first batch.
+    /// Opens the segment containing the end of the log and prepares it for the first batch. A missing segment is
+    /// created if the log ends on a segment boundary.
     async fn make_ready(&self) -> Result<(), StoreError> {
         let end = self.written.get();
         let start = self.start_of(end);
@@ -537,7 +570,7 @@ impl<I: Io> Shared<I> {
         Ok(())
     }
 
-    /// Makes everything behind the end zeros and durable, with the bytes before it in the same block, which it returns.
+    /// Zeroes the segment from `end` onward and syncs it. Returns the bytes of the last partial block, up to `end`.
     async fn zero_behind(&self, segment: &Segment<I::File>, end: u64) -> Result<Vec<u8>, StoreError> {
         let file = &segment.file;
         let fail = |op| move |e| store_error(op, end, e);
@@ -567,7 +600,8 @@ impl<I: Io> Shared<I> {
         Ok(tail)
     }
 
-    /// The segment that begins at `start`, made when it is not there; waits for one being made.
+    /// Returns the segment that begins at `start`, creating it if needed. Waits if another task is already creating a
+    /// segment.
     async fn segment_or_make(&self, start: u64) -> Result<Rc<Segment<I::File>>, StoreError> {
         loop {
             if let Some(segment) = self.segment(start) {
@@ -582,7 +616,8 @@ impl<I: Io> Shared<I> {
         let made = segment::make(&self.io, &self.places, (start, self.segment_bytes), self.room.get()).await;
         self.making.set(false);
         let made = made.map(Rc::new).map_err(|e| match e {
-            StoreError::Io { op: "open" | "remove", .. } => e, // nothing was begun: too many open files, say
+            // Nothing was written yet (too many open files, for example), so the log stays usable.
+            StoreError::Io { op: "open" | "remove", .. } => e,
             other => self.poison(other),
         });
         if let Ok(segment) = &made {
@@ -592,7 +627,8 @@ impl<I: Io> Shared<I> {
         made
     }
 
-    /// Zeroes what failed batches left, durably: the next batch may be shorter, and what it does not cover must not become records.
+    /// Zeroes and syncs the ranges written by failed batches. The next batch may be shorter, and recovery must not read
+    /// the leftover bytes as records.
     async fn clean(&self, soiled: &mut Vec<(u64, u64)>, tail: &[u8]) -> Result<(), StoreError> {
         if soiled.is_empty() || bug(Bug::RefusedBatchLeft) {
             soiled.clear();
@@ -644,13 +680,14 @@ impl<I: Io> Shared<I> {
         wrote.map_err(|e| self.poison(store_error("write", from, e)))
     }
 
-    /// Syncs every segment with bytes between the durable mark and `to`.
+    /// Syncs every segment with bytes between the durable watermark and `to`.
     async fn sync_to(&self, to: u64) -> Result<(), StoreError> {
         let _turn = self.syncing.take().await;
         self.check_poison()?;
         if self.durable.get() < to {
             self.sync_segments(to).await?;
-            self.durable.set(self.durable.get().max(to)); // a synced flight may have got further meanwhile
+            // A pipelined synchronous write may have advanced the watermark past `to` in the meantime.
+            self.durable.set(self.durable.get().max(to));
             self.close_synced();
         }
         Ok(())
@@ -668,13 +705,13 @@ impl<I: Io> Shared<I> {
         Ok(())
     }
 
-    /// Every failure poisons the log, a full disk too: what was lost is not known.
+    /// Syncs one segment. Any failure poisons the log, even a full disk, because it is unknown which writes were lost.
     async fn sync_segment(&self, segment: &Segment<I::File>) -> Result<(), StoreError> {
         let failed = |source| self.poison(StoreError::Io { op: "sync", at: PhyOffset(segment.start), source });
         segment.file.datasync().await.map_err(failed)
     }
 
-    /// Lets go of segments that are both closed and synced.
+    /// Drops the handles of segments that are full and synced.
     fn close_synced(&self) {
         let done = self.start_of(self.durable.get().min(self.written.get()));
         let mut open = self.open.borrow_mut();

@@ -1,4 +1,5 @@
-//! Re-exports that give other crates short module paths. Code inside this crate uses the real paths; `./test.sh tree` checks that.
+//! Re-exports that give other crates short module paths. Code inside this crate uses the real paths; `./test.sh tree`
+//! checks that.
 pub use crate::commit_log::{batch, late_writes, log_reader, retention, segment};
 pub use crate::derived::{consume_queue, dispatch, index, index_file};
 #[cfg(feature = "seeded-bugs")]

@@ -1,11 +1,12 @@
-//! The order in which derived files (consume queues and key index) become durable and the checkpoint advances. Used by the shards'
-//! background tasks, clean shutdown, recovery, and tests that crash between the steps.
+//! The order in which derived files (consume queues and key index) become durable and the checkpoint advances. Used by
+//! the shards' background tasks, clean shutdown, recovery, and tests that crash between the steps.
 //!
-//! 1. Each shard calls [`sync_queues`]. The shard that owns the index also calls `Index::prepare`, which persists everything but the
-//!    headers.
+//! 1. Each shard calls [`sync_queues`]. The shard that owns the index also calls `Index::prepare`, which persists
+//!    everything but the headers.
 //! 2. The commit log is synced.
-//! 3. [`advance`] raises the checkpoint's `index_ms`, and only then writes the index headers, because the Apache broker deletes index files
-//!    newer than that time. Finally it advances the checkpoint to the last record that all shards and the log have synced.
+//! 3. [`advance`] raises the checkpoint's `index_ms`, and only then writes the index headers, because the Apache broker
+//!    deletes index files newer than that time. Finally it advances the checkpoint to the last record that all shards
+//!    and the log have synced.
 pub mod compaction;
 pub mod consume_queue;
 pub mod dispatch;
@@ -22,20 +23,22 @@ use std::cell::Cell;
 use std::path::Path;
 use uringmq_proto::types::PhyOffset;
 
-/// Flushed entries that the queues of a shard keep in memory for hot pulls, all together: 14 MiB.
+/// Maximum number of flushed entries that a shard's queues cache in total for pulls near the tail (14 MiB).
 const RECENT_ENTRIES_MAX: usize = 256 * 1024;
-/// Queues that are flushed and synced at a time. Each has a page at least to write.
+/// Number of queues flushed and synced per round, chosen to limit unsynced data. Each queue dirties at least one page.
 const PORTION_QUEUES: usize = crate::UNSYNCED_BYTES_MAX as usize / crate::io::ALIGN;
 
-/// How far one shard's queues are synced: all entries of its queues up to and with the record at `last`. 0: it dispatched nothing yet.
+/// A shard's sync progress: its consume queue entries are durable up to and including the record at `last`. `last` is 0
+/// if the shard has dispatched nothing yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Synced {
     pub last: PhyOffset,
     pub last_ms: i64,
 }
 
-/// Flushes those queues that have at least `entries` for it, several at once, and lets `files_max` of all keep their files open until the next
-/// time: opening one costs more than what is written to it. The first error, once all were tried.
+/// Concurrently flushes the queues that have at least `entries` unflushed entries. Up to `files_max` queues keep their
+/// files open afterwards, because opening a file costs more than the write. Tries every queue, then returns the first
+/// error.
 pub async fn flush_queues<I: Io>(
     queues: &[&ConsumeQueue<I>],
     entries: u64,
@@ -49,7 +52,7 @@ pub async fn flush_queues<I: Io>(
     flushed
 }
 
-/// How many queues hold files, once those beyond `files_max` have closed theirs.
+/// Closes the files of all but `files_max` queues, and returns the number of queues that still have open files.
 fn files_held<I: Io>(queues: &[&ConsumeQueue<I>], files_max: usize) -> Cell<usize> {
     let holders = || queues.iter().filter(|queue| queue.holds_files());
     holders().skip(files_max).for_each(|queue| queue.close_idle());
@@ -68,7 +71,8 @@ async fn flush_one<I: Io>(queue: &ConsumeQueue<I>, held: &Cell<usize>, files_max
     flushed
 }
 
-/// Flushes and syncs queues of one store, whose root is `root`; `files_max` as for [`flush_queues`]. What is appended meanwhile may be left out.
+/// Flushes and syncs `queues`, which belong to the store at `root`. Entries appended during the call may not be
+/// covered. See [`flush_queues`] for `files_max`.
 pub async fn sync_queues<I: Io>(
     io: &I,
     root: &Path,
@@ -87,8 +91,9 @@ pub async fn sync_queues<I: Io>(
     Ok(())
 }
 
-/// Writes the headers of an index whose `prepare` gave `index_ms`, and first a checkpoint that covers them. `now` is the checkpoint as it was
-/// read. It is written even if it already covers them, because a kill or a failed sync may have left it in the page cache only.
+/// Writes a checkpoint that covers `index_ms` (the result of `Index::prepare`), then the index headers. `now` is the
+/// current checkpoint. It is rewritten even if it already covers the headers, because a kill or a failed sync may have
+/// left it only in the page cache.
 pub(crate) async fn commit_index<I: Io>(
     io: &I,
     root: &Path,
@@ -103,8 +108,10 @@ pub(crate) async fn commit_index<I: Io>(
     index.commit().await
 }
 
-/// Writes the checkpoint that `all` shards and the log, synced up to `durable`, allow; nothing when they allow none yet. `index`: with what
-/// `prepare` gave for it after the records of `all` were put. Returns the record that the checkpoint on the disk covers now.
+/// Advances the checkpoint to the last record that `all` shards have synced, provided that record is below the log's
+/// `durable` watermark. Returns the offset of the last record covered by the checkpoint on disk.
+///
+/// `index` is the key index with the result of its `prepare`, which must have run after those records were indexed.
 pub async fn advance<I: Io>(
     io: &I,
     root: &Path,

@@ -1,5 +1,5 @@
-//! The I/O abstraction. Everything that can differ between two runs goes through it, including the clock. It has two implementations:
-//! `GlommioIo` (production) and `SimIo` (the simulated disk, feature `sim`).
+//! The I/O abstraction. Everything that can differ between two runs goes through it, including the clock. It has two
+//! implementations: `GlommioIo` (production) and `SimIo` (the simulated disk, feature `sim`).
 pub mod blocks;
 mod cached_reads;
 pub mod glommio;
@@ -16,7 +16,7 @@ pub mod turn;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Direct reads and writes are whole multiples of this, at multiples of it.
+/// The offset and length of a direct read or write must be multiples of this many bytes.
 pub const ALIGN: usize = 4096;
 const WRITE_TRIES: usize = 8;
 const ZERO_PIECE_BYTES: u64 = 512 * 1024;
@@ -25,13 +25,14 @@ const ZERO_PIECE_BYTES: u64 = 512 * 1024;
 pub enum Access {
     Read,
     Write,
-    /// Made when missing; contents kept.
+    /// Creates the file if it is missing, and keeps any existing contents.
     Create,
-    /// Refused with `AlreadyExists` when there.
+    /// Creates the file; fails with `AlreadyExists` if it exists.
     CreateNew,
 }
 
-/// `direct`: O_DIRECT, buffers and offsets aligned to [`ALIGN`]; otherwise through the page cache, any alignment.
+/// Options for opening a file. `direct` selects `O_DIRECT`, which requires buffers and offsets aligned to [`ALIGN`].
+/// Otherwise I/O goes through the page cache and needs no alignment.
 #[derive(Clone, Copy, Debug)]
 pub struct Open {
     pub access: Access,
@@ -47,15 +48,16 @@ pub struct Metadata {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// What is used and what is free to this process: less than the size of the filesystem by what that keeps for root.
+    /// Used plus available bytes: the file system's size minus the blocks reserved for root.
     pub total_bytes: u64,
-    /// Free to this process.
+    /// Bytes available to an unprivileged process.
     pub free_bytes: u64,
 }
 
 impl Space {
-    /// From the fields of statvfs(3). Apache's broker and df(1) divide by the same sum (UtilAll.getDiskPartitionSpaceUsedPercent), so that
-    /// a ratio in broker.conf means one thing: blocks that are kept for root count as neither used nor free.
+    /// Computes the space from the fields of statvfs(3). Blocks reserved for root count as neither used nor free, as in
+    /// df(1) and Apache's `UtilAll.getDiskPartitionSpaceUsedPercent`, so the ratios in `broker.conf` mean the same for
+    /// both brokers.
     pub fn of_blocks(block_bytes: u64, blocks: u64, free: u64, available: u64) -> Self {
         let used = blocks.saturating_sub(free);
         Space {
@@ -65,8 +67,8 @@ impl Space {
     }
 }
 
-/// Whether the device (or a checksum of the filesystem) says that what is stored cannot be read. Recovery takes that for damage of these
-/// bytes; any other error of a read stops it.
+/// Whether `e` is a media error or a file system checksum failure. Recovery treats such an error as corruption of the
+/// affected bytes, and aborts on any other read error.
 pub fn is_unreadable(e: &io::Error) -> bool {
     matches!(
         e.raw_os_error(),
@@ -74,23 +76,23 @@ pub fn is_unreadable(e: &io::Error) -> bool {
     )
 }
 
-#[allow(async_fn_in_trait)] // futures stay on their core
+#[allow(async_fn_in_trait)] // The futures never leave their thread, so they need no `Send` bound.
 pub trait Io: Clone + 'static {
     type File: File;
     async fn open(&self, path: &Path, how: Open) -> io::Result<Self::File>;
     /// Names in a directory, sorted, directories included; `NotFound` when it is missing.
     async fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
     async fn metadata(&self, path: &Path) -> io::Result<Metadata>;
-    /// With parents; no error when there.
+    /// Creates a directory and any missing parents. Succeeds if it already exists.
     async fn create_dir(&self, path: &Path) -> io::Result<()>;
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     async fn remove(&self, path: &Path) -> io::Result<()>;
-    /// An empty directory.
+    /// Removes an empty directory.
     async fn remove_dir(&self, path: &Path) -> io::Result<()>;
-    /// Names in it are durable after this.
+    /// Makes the directory's entries durable.
     async fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// All that was written to any file of the filesystem that holds `dir`, and all names, are durable after this: one flush where
-    /// thousands of files would need one each. So are those of the directories in `dir` that are on other filesystems.
+    /// Makes all data and directory entries durable on the file system containing `dir`, and on those of its immediate
+    /// subdirectories. One call replaces thousands of individual file syncs.
     async fn sync_all(&self, dir: &Path) -> io::Result<()>;
     async fn space(&self, path: &Path) -> io::Result<Space>;
     /// False when a file cannot be renamed from one directory into the other, because they are on different mounts.
@@ -103,7 +105,7 @@ pub trait Io: Clone + 'static {
         let _ = (path, ms);
         Ok(())
     }
-    /// Whether a file may stay open for later use. False while the process holds its budget of them.
+    /// Whether a file may be kept open for later use. False while the process exceeds its budget of open files.
     fn may_keep_open(&self) -> bool {
         true
     }
@@ -111,35 +113,36 @@ pub trait Io: Clone + 'static {
     fn now_ms(&self) -> i64;
 }
 
-#[allow(async_fn_in_trait, clippy::len_without_is_empty)] // a length may fail to be had
+#[allow(async_fn_in_trait, clippy::len_without_is_empty)] // `len` is fallible I/O, not a collection's size.
 pub trait File: 'static {
     type Buf: AsRef<[u8]> + AsMut<[u8]> + 'static;
-    /// Zeroed, aligned.
+    /// Allocates a zeroed buffer, aligned as this file's I/O requires.
     fn buffer(&self, bytes: usize) -> Self::Buf;
-    /// Aligned, contents unspecified: for a caller that fills what it writes.
+    /// Like `buffer`, but with unspecified contents. The caller must fill every byte that it writes.
     fn buffer_unzeroed(&self, bytes: usize) -> Self::Buf {
         self.buffer(bytes)
     }
-    /// The first `bytes` of a buffer; what lies behind is given up. Production copies nothing.
+    /// Truncates a buffer to `bytes`. The production implementation avoids the copy.
     fn cut(&self, buf: Self::Buf, bytes: usize) -> Self::Buf {
         let mut kept = self.buffer_unzeroed(bytes);
         kept.as_mut().copy_from_slice(&buf.as_ref()[..bytes]);
         kept
     }
-    /// May be short. The buffer comes back in every case.
+    /// Writes `buf` at position `at` and returns the number of bytes written, which may be short. The buffer is
+    /// returned even on error.
     async fn write_at(&self, at: u64, buf: Self::Buf) -> (io::Result<usize>, Self::Buf);
-    /// As `write_at`, and what it wrote is on stable storage, with what of the metadata leads there (O_DSYNC); of other writes it says
-    /// nothing. After an error nothing is known of either.
+    /// Like `write_at`, but the written bytes and the metadata needed to read them are durable on return (`O_DSYNC`).
+    /// Other writes may still be unsynced. After an error, it is unknown what was written or synced.
     async fn write_synced_at(&self, at: u64, buf: Self::Buf) -> (io::Result<usize>, Self::Buf) {
         match self.write_at(at, buf).await {
             (Ok(bytes), buf) => (self.datasync().await.map(|()| bytes), buf),
             failed => failed,
         }
     }
-    /// May be short at the end of the file.
+    /// Reads `bytes` bytes at position `at`, or fewer at the end of the file.
     async fn read_at(&self, at: u64, bytes: usize) -> io::Result<Self::Buf>;
-    /// Appends to `out` the first of these ranges, each an offset and a size, that the page cache has. It never waits for
-    /// the disk.
+    /// Appends the `(offset, size)` ranges to `out`, stopping at the first that is not in the page cache. Never waits
+    /// for the disk.
     fn read_cached(&self, ranges: &[(u64, usize)], out: &mut Vec<u8>) {
         let _ = (ranges, out);
     }
@@ -152,13 +155,13 @@ pub trait File: 'static {
     async fn zero_range(&self, from: u64, to: u64) -> io::Result<()> {
         write_zeros(self, from, to).await
     }
-    /// As `zero_range` for any range, giving the blocks back; for files through the page cache.
+    /// Like `zero_range`, but frees the blocks and needs no alignment. For buffered files.
     async fn punch_hole(&self, from: u64, to: u64) -> io::Result<()> {
         write_zeros(self, from, to).await
     }
     async fn len(&self) -> io::Result<u64>;
     async fn datasync(&self) -> io::Result<()>;
-    /// fsync: length and all metadata too.
+    /// Syncs the file's data and all of its metadata, including its length (`fsync`).
     async fn sync(&self) -> io::Result<()>;
 }
 
@@ -180,12 +183,13 @@ pub async fn write_zeros<F: File + ?Sized>(file: &F, from: u64, to: u64) -> io::
     Ok(())
 }
 
-/// A short write is repeated whole: the range has one writer and the bytes are the same. The buffer comes back in every case.
+/// Writes all of `buf`, and returns the buffer even on error. A short write is retried from the start, which is safe
+/// because the range has a single writer and the bytes are the same.
 pub async fn write_all<F: File + ?Sized>(file: &F, at: u64, buf: F::Buf) -> (io::Result<()>, F::Buf) {
     write_whole(file, (at, false), buf).await
 }
 
-/// As [`write_all`]; `synced`: each try is a [`File::write_synced_at`].
+/// Like [`write_all`], but uses [`File::write_synced_at`] if `synced` is set.
 pub async fn write_whole<F: File + ?Sized>(
     file: &F,
     (at, synced): (u64, bool),

@@ -1,5 +1,5 @@
-//! The commit log and everything derived from it. This crate spawns nothing and uses no channels or sockets. File access goes through
-//! [`io::Io`].
+//! The commit log and everything derived from it. This crate spawns nothing and uses no channels or sockets. File
+//! access goes through [`io::Io`].
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
@@ -34,13 +34,13 @@ pub enum StoreError {
     TooLarge { bytes: usize, max: usize },
     #[error("no space for segment {0}")]
     NoSpace(PhyOffset),
-    /// Retention's word: it takes writes again when use has fallen.
+    /// Disk usage is over the configured limit. Writes resume when it falls.
     #[error("the disk is nearly full (diskSpaceWarningLevelRatio, diskFullFreeBytes)")]
     DiskFull,
-    /// It follows a master's log, which alone adds to it.
+    /// A slave's log accepts only data replicated from its master.
     #[error("the broker is a slave: it only stores data replicated from its master")]
     Slave,
-    /// Controller mode: too few copies would be there.
+    /// In controller mode, the write could not reach enough replicas.
     #[error("too few replicas are in sync (minInSyncReplicas, inSyncReplicas), or the master's lease has ended")]
     TooFewReplicas,
     #[error("writes stopped after a failed {op} at {at}")]
@@ -64,13 +64,13 @@ pub enum StoreError {
         #[source]
         source: std::io::Error,
     },
-    /// A file that recovery must not guess about; the text says what and the cure.
+    /// A problem with a file that needs an operator's decision. `what` describes the problem and its remedy.
     #[error("{path}: {what}")]
     Refused { path: PathBuf, what: String },
 }
 
 impl StoreError {
-    /// Whether it heals by itself when the disk (or the quota) has room again.
+    /// Whether the error is caused by a full disk or quota, and so clears once space is freed.
     pub fn is_no_space(&self) -> bool {
         use std::io::ErrorKind::{QuotaExceeded, StorageFull};
         match self {
@@ -87,30 +87,32 @@ fn file_failed(op: &'static str, path: &std::path::Path, source: std::io::Error)
     StoreError::File { op, path: path.to_owned(), source }
 }
 
-/// Bulk beside the log (zeros ahead of it, index, queues) is synced in portions of this size. A disk with a write cache holds up the log's
-/// writes while it flushes, for as long as all that it has cached takes.
+/// Bulk writes other than appends (zeros ahead of the tail, key index, consume queues) are synced after this many
+/// bytes. A disk with a write cache stalls commit log writes during a flush, for a time that grows with the amount
+/// cached.
 pub(crate) const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
-/// Of the queues' extensions, below the store's root.
+/// The directory of the consume queue extensions, relative to the store root.
 pub const EXTENSION_DIR: &str = "consumequeue_ext";
 
-/// Whether queues have extensions.
+/// How the store uses consume queue extensions (`consumequeue_ext`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extensions {
-    /// There are none, and so none is looked for.
+    /// The store has no extensions, so none are looked up.
     None,
-    /// Units that an earlier run wrote are read.
+    /// Existing extension units are read, but no new ones are written.
     Read,
-    /// New entries get units, too (`enableConsumeQueueExt`).
+    /// Extension units are read, and written for new entries (`enableConsumeQueueExt`).
     Write,
 }
 
-/// Where the store lies and how big its files are; the broker's configuration in the store's words.
+/// The store's paths, file sizes and limits, derived from the broker configuration.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
     /// `storePathRootDir`.
     pub root: PathBuf,
-    /// `storePathCommitLog`: one directory, or several that [`LogDirs::pack`] has joined. Read it with [`StoreConfig::log_dirs`].
+    /// `storePathCommitLog`: one directory, or several that [`LogDirs::pack`] has joined. Read it with
+    /// [`StoreConfig::log_dirs`].
     pub commit_log_dir: PathBuf,
     /// `mappedFileSizeCommitLog`; a multiple of 4096.
     pub segment_bytes: u64,
@@ -118,12 +120,13 @@ pub struct StoreConfig {
     pub queue_file_bytes: u64,
     /// `mapperFileSizeBatchConsumeQueue`, rounded up to a multiple of 46.
     pub batch_file_bytes: u64,
-    /// `mappedFileSizeConsumeQueueExt`; at least [`extension::EXTENSION_FILE_BYTES_MIN`] where units are written.
+    /// `mappedFileSizeConsumeQueueExt`. Must be at least [`extension::EXTENSION_FILE_BYTES_MIN`] if extensions are
+    /// written.
     pub extension_file_bytes: u64,
     pub extensions: Extensions,
-    /// The kinds of the queues of all topics that exist: recovery builds them so.
+    /// The queue type of every existing topic. Recovery rebuilds queues with this type.
     pub topic_forms: HashMap<String, Form>,
-    /// Records may be in light queues beside their own (`enableLmq` and `enableMultiDispatch`).
+    /// Whether records are also dispatched to light queues (`enableLmq` and `enableMultiDispatch`).
     pub light_queues: bool,
     /// `messageIndexEnable`.
     pub index_enabled: bool,
@@ -132,13 +135,13 @@ pub struct StoreConfig {
     pub index_items: u32,
     /// `messageDelayLevel` in ms, level 1 first.
     pub delay_levels_ms: Vec<u64>,
-    /// The largest record that is appended or read. A stored record above it counts as damaged, so it must not shrink between starts.
+    /// Maximum size of a record that can be appended.
     pub record_bytes_max: usize,
-    /// Most bytes of one write of the log.
+    /// Maximum record bytes batched into one commit log write. A single larger run of records is written alone.
     pub batch_bytes_max: usize,
     /// How far ahead of the tail a fresh segment is written with zeros; 0 switches it off.
     pub warm_ahead_bytes: u64,
-    /// Most bytes of a reader's block cache (cold reads), per shard.
+    /// Capacity of each shard's block cache for commit log reads.
     pub read_cache_bytes: usize,
 }
 
@@ -147,18 +150,19 @@ impl StoreConfig {
     pub fn log_dirs(&self) -> LogDirs {
         LogDirs::unpack(&self.commit_log_dir)
     }
-    /// Length of a queue's files.
+    /// Returns the consume queue file size for queue type `form`.
     pub fn file_bytes_of(&self, form: Form) -> u64 {
         match form {
             Form::Plain => self.queue_file_bytes,
             Form::Batch => self.batch_file_bytes,
         }
     }
-    /// Where a queue's files are.
+    /// Returns the directory of a consume queue's files.
     pub fn queue_dir(&self, form: Form, topic: &str, queue: u32) -> PathBuf {
         self.root.join(form.dir()).join(topic).join(queue.to_string())
     }
-    /// A queue as it stands, with its extension; `pending` as [`ConsumeQueue::with_pending`].
+    /// Constructs the consume queue with bounds `at`, attaching its extension if enabled. See
+    /// [`ConsumeQueue::with_pending`] for `pending`.
     pub fn queue<I: Io>(
         &self,
         io: I,

@@ -1,14 +1,15 @@
-//! Finds the end of the commit log and makes the consume queues, key index and checkpoint consistent with it. Recovery is bounded: it
-//! trusts what the checkpoint records as synced, and rebuilds the rest from the log.
+//! Finds the end of the commit log and makes the consume queues, key index and checkpoint consistent with it. Recovery
+//! is bounded: it trusts what the checkpoint records as synced, and rebuilds the rest from the log.
 //!
-//! 1. Choose the start. After an unclean shutdown this is the checkpoint's last synced record (L); otherwise it is the newest known record.
-//!    Queue entries for records below L are trusted; the others are truncated and rebuilt. A queue with damaged files, or an index that
-//!    lost a file, moves the start back to the end of its intact part.
-//! 2. Scan the log record by record; [`Recovery::take`] has the rules for each entry. If the scan meets a queue offset whose missing
-//!    predecessors lie before the start, it is repeated from that earlier position.
+//! 1. Choose the start. After an unclean shutdown this is the checkpoint's last synced record (L); otherwise it is the
+//!    newest known record. Queue entries for records below L are trusted; the others are truncated and rebuilt. A queue
+//!    with damaged files, or an index that lost a file, moves the start back to the end of its intact part.
+//! 2. Scan the log record by record; [`Recovery::take`] has the rules for each entry. If the scan meets a queue offset
+//!    whose missing predecessors lie before the start, it is repeated from that earlier position.
 //! 3. Undecodable bytes end the log. Below L they count as damage instead, and are skipped if intact records follow.
-//! 4. Flush and sync everything, then write the checkpoint. Before any change that the checkpoint on disk would not cover, recovery writes
-//!    a lower checkpoint and marks the store as running. A crash during recovery therefore only makes the next start repeat the work.
+//! 4. Flush and sync everything, then write the checkpoint. Before any change that the checkpoint on disk would not
+//!    cover, recovery writes a lower checkpoint and marks the store as running. A crash during recovery therefore only
+//!    makes the next start repeat the work.
 pub mod cut;
 mod finish;
 mod kept_ends;
@@ -34,12 +35,13 @@ use crate::{StoreConfig, StoreError};
 use hashbrown::HashMap;
 use uringmq_proto::types::PhyOffset;
 
-/// Log bytes between two flushes of what was rebuilt, and between two looks at the clock.
+/// Log bytes scanned between flushes of rebuilt entries. `LOOK_EVERY_BYTES` is the distance between checks for a due
+/// progress report.
 const FLUSH_EVERY_BYTES: u64 = 32 << 20;
 const LOOK_EVERY_BYTES: u64 = 1 << 20;
-/// Queues between two looks at it; also so many do not keep their files while more are written.
+/// Queues flushed between checks for a due progress report. Their files are closed before the next group is flushed.
 const LOOK_EVERY_QUEUES: usize = 500;
-/// How often a long recovery says how far it is.
+/// Interval between progress reports during a long recovery.
 const TELL_EVERY_MS: i64 = 1000;
 
 pub(crate) struct Recovery<'a, I: Io> {
@@ -49,52 +51,53 @@ pub(crate) struct Recovery<'a, I: Io> {
     clean: bool,
     report: RepairReport,
     queues: Vec<Queue<I>>,
-    /// Position in `queues`.
+    /// Maps a topic and queue id to an index into `queues`.
     by_name: HashMap<String, HashMap<u32, usize>>,
     index: Option<Index<I>>,
-    /// Keys of records below are in the index; and so they were before the walk.
+    /// Records below this offset are already in the key index. `keys_from` is its value before the scan.
     index_from: u64,
     keys_from: u64,
     /// The checkpoint as it is on the disk.
     checkpoint: Checkpoint,
     deleted: Deleted,
-    /// Where the present walk began.
+    /// Commit log offset at which the current scan started.
     walk_from: u64,
-    /// Where the next one has to begin, when this one found predecessors missing.
+    /// The earlier offset to rescan from, if the current scan found gaps in a queue.
     deeper: Option<u64>,
     last_record: Option<(u64, i64)>,
     told_ms: i64,
-    /// The disk is full: entries wait in memory, for whoever takes the queues over.
+    /// Whether the disk is full. Rebuilt entries then stay in memory and are handed to the shards that own the queues.
     full: bool,
     has_kept_ends: bool,
-    /// What a killed process left unsynced in the log is durable.
+    /// Whether recovery has synced the log, which a killed process may have left unsynced.
     log_synced: bool,
 }
 
 struct Queue<I: Io> {
     found: QueueFound,
-    /// Made when it is first changed.
+    /// The consume queue, opened when recovery first modifies it.
     open: Option<ConsumeQueue<I>>,
     bounds: Bounds,
-    /// Behind its last message.
+    /// The queue offset just after the last message.
     max: u64,
     last_phy: Option<u64>,
-    /// Its predecessors are missing: the next walk brings them.
+    /// Whether the queue has a gap, so its records are skipped until a rescan from an earlier offset.
     waiting: bool,
-    /// Records of a numbering that began anew, until a second one proves it.
+    /// Entries whose queue offsets went backwards, held until a second record confirms that the topic was recreated.
     renumbered: Vec<(u64, Entry)>,
     /// Entries for which there was no room on the disk.
     pending: Vec<Entry>,
 }
 
 impl<I: Io> Queue<I> {
-    /// Whether the log has no record of it any more, and only bad files tell how far it counted.
+    /// Whether all of the queue's records have expired, so its end offset is known only from its damaged files.
     fn has_only_its_end(&self) -> bool {
         self.max < self.found.gone_to && self.open.is_none()
     }
 }
 
-/// Where the walk starts, which entries are trusted, below what a bad record is damage (0: nowhere).
+/// Commit log offsets that guide recovery. The scan starts at `at`. Queue entries for records below `trust_below` are
+/// trusted. An invalid record below `mark` (0 if unknown) is corruption of synced data rather than the end of the log.
 #[derive(Clone, Copy, Debug)]
 struct Start {
     at: u64,
@@ -159,7 +162,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         self.finish(end).await
     }
 
-    /// Nothing in the log: then there must be nothing else either.
+    /// Finishes recovery of a store without log segments. Fails if any consume queue has entries.
     fn without_log(self) -> Result<Opened, StoreError> {
         if let Some(queue) = self.queues.iter().find(|q| q.last_phy.is_some()) {
             let what = format!(
@@ -172,7 +175,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(self.opened(0))
     }
 
-    /// With an order to cut, the checkpoint must not name what is cut.
+    /// If a truncation is pending, lowers the checkpoint so that it does not point into the removed range.
     async fn lower_to_cut(&mut self) -> Result<(), StoreError> {
         let Some(cut) = &self.report.ordered_cut else { return Ok(()) };
         let (last, before) = (PhyOffset(cut.last), self.checkpoint);
@@ -206,15 +209,17 @@ impl<'a, I: Io> Recovery<'a, I> {
             self.report.note(format!("no record at checkpoint offset {known}; scanning its segment from the start"));
         }
         if self.clean && known == 0 {
-            return Ok(Start { at: min, trust_below: u64::MAX, mark: 0 }); // refined by the queues
+            // `refine_start` raises this start using the consume queues.
+            return Ok(Start { at: min, trust_below: u64::MAX, mark: 0 });
         }
         let at = self.segment_to_start_at(&mut cursor, known).await?;
         let mark = if known > 0 { known + 1 } else { 0 };
         Ok(Start { at, trust_below: if self.clean { u64::MAX } else { at }, mark })
     }
 
-    /// The start of the newest segment whose first record is below what is known to be synced: by position if there is one, by time
-    /// otherwise (of two records of one millisecond the later one may not be synced); the oldest segment if there is none.
+    /// Returns the start of the newest segment whose first record is known to be synced, or else of the oldest segment.
+    /// Uses the checkpoint offset `known`, or the checkpoint time if that is 0. The time comparison is strict, because
+    /// a record in the same millisecond may be unsynced.
     async fn segment_to_start_at(&self, cursor: &mut Cursor<'_, I>, known: u64) -> Result<u64, StoreError> {
         let last = self.report.ordered_cut.as_ref().map_or(u64::MAX, |cut| cut.last);
         for start in self.segments.starts().iter().rev().filter(|start| **start <= last) {
@@ -255,14 +260,15 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(())
     }
 
-    /// Whether a deletion that was cut off left these files. Without a good entry their names tell only how far the topic counted before,
-    /// as long as the log has every record of its next life.
+    /// Whether these queue files are left over from an interrupted topic deletion. Files without a valid entry count as
+    /// left over only if the log still has every record since the deletion, so that a recreated topic's offsets can be
+    /// rebuilt without their names.
     fn is_left_by_deletion(&self, found: &QueueFound) -> bool {
         let before = |below: &u64| found.last_phy.map_or(*below > self.segments.min(), |last| last < *below);
         self.deleted.get(&found.topic).is_some_and(before)
     }
 
-    /// Which kind of queues a topic has: what is configured, else (a topic that is no more) what is found of it.
+    /// Returns a topic's configured queue type. For a topic that no longer exists, returns the type found on disk.
     fn form_of(&self, topic: &str, found_batch: bool) -> Form {
         match self.config.topic_forms.get(topic) {
             Some(form) => *form,
@@ -271,7 +277,8 @@ impl<'a, I: Io> Recovery<'a, I> {
         }
     }
 
-    /// Files of the other kind than the topic's queues are: of an earlier topic of that name. The queue is built from the log.
+    /// Deletes queue files whose type differs from the topic's `queue.type`, and schedules a rebuild from the log. They
+    /// belong to an earlier topic with the same name.
     async fn drop_foreign(&mut self, found: QueueFound) -> Result<(), StoreError> {
         self.report
             .note(format!("{}: does not match the topic's queue.type; rebuilding it with that type", found.name()));
@@ -304,7 +311,8 @@ impl<'a, I: Io> Recovery<'a, I> {
         at
     }
 
-    /// After a clean stop, the newest record that any queue knows is a better start and mark than an old checkpoint.
+    /// After a clean shutdown, treats the newest record in any consume queue as synced. Also starts the scan there if
+    /// the checkpoint has no offset.
     async fn refine_start(&mut self, start: Start) -> Result<Start, StoreError> {
         if !self.clean {
             return Ok(start);
@@ -344,7 +352,7 @@ impl<'a, I: Io> Recovery<'a, I> {
 
     async fn cut_index(&mut self) -> Result<(), StoreError> {
         match &self.index {
-            // Not again in a second walk: it would put the same records once more.
+            // Truncate only before the first scan. A rescan would just index the same records again.
             Some(index) if self.report.records == 0 => {
                 self.keys_from = self.index_from;
                 index.cut(PhyOffset(self.index_from)).await
@@ -353,7 +361,8 @@ impl<'a, I: Io> Recovery<'a, I> {
         }
     }
 
-    /// A crash from here on must start at `from` or before, and know that what is below `mark` was synced.
+    /// Lowers the checkpoint if needed, so that after a crash the next recovery scans from `from` or earlier and still
+    /// knows that the log was synced below `mark`.
     async fn cover(&mut self, from: u64, mark: u64) -> Result<(), StoreError> {
         let root = &self.config.root;
         let lower =
@@ -371,17 +380,19 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(())
     }
 
-    /// Whether a recovery has lowered the checkpoint and not finished. It may have crashed before it marked the store as running.
+    /// Whether a recovery has lowered the checkpoint and not finished. It may have crashed before it marked the store
+    /// as running.
     fn was_interrupted(&self) -> bool {
         self.checkpoint.logics_phy < self.checkpoint.lowered_from
     }
 
-    /// Whether a start chosen by time could lie above `from`.
+    /// Whether a scan start derived from the checkpoint's timestamp could be after `from`.
     fn deeper_than_times(&self, from: u64) -> bool {
         self.checkpoint.logics_ms > 0 && from < self.segments.limit()
     }
 
-    /// Returns where the log ends.
+    /// Scans the log from `from`, dispatching each record, and returns the log's end offset. Corruption below the
+    /// synced offset `mark` is skipped.
     async fn walk(&mut self, from: u64, mark: u64, progress: &mut impl FnMut(Progress)) -> Result<u64, StoreError> {
         let segments = self.segments;
         let mut cursor = Cursor::new(self.io.clone(), segments, from);
@@ -455,13 +466,14 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(cursor.at())
     }
 
-    /// Whether a bad stretch lies below what was synced, and whole records follow, at the first of which the cursor is then.
+    /// Whether the invalid bytes at `bad` are corruption to skip: they were synced, and an intact record follows. If
+    /// so, the cursor is left at that record.
     async fn is_damage(&self, bad: u64, mark: u64, cursor: &mut Cursor<'_, I>) -> Result<bool, StoreError> {
         let synced = bad < mark || bad <= self.checkpoint.lowered_from.0 && self.checkpoint.lowered_from.0 > 0;
         Ok(synced && !bug(Bug::DamageEndsLog) && cursor.find_next().await?)
     }
 
-    /// How long ago the last word was, ms, when it is time for the next.
+    /// If a progress report is due, returns the ms since the previous report and restarts the interval.
     fn time_to_tell(&mut self) -> Option<u64> {
         let now_ms = self.io.now_ms();
         let passed_ms = now_ms - self.told_ms;

@@ -11,10 +11,11 @@ use crate::{StoreError, file_failed};
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 
-/// A start leaves so many slots of the oldest second of the wheel alone.
+/// Margin, in slots, between the oldest time that the wheel covers and the earliest time from which startup resumes
+/// reading.
 const SLOTS_SPARED: i64 = 60;
 
-/// Where the files lie and how they are laid out.
+/// The location and layout of the timer's files.
 #[derive(Clone, Debug)]
 pub struct TimerFiles {
     /// `storePathRootDir`.
@@ -28,20 +29,21 @@ pub struct TimerFiles {
 pub struct TimerStore<I: Io> {
     pub log: TimerLog<I>,
     pub wheel: Wheel<I>,
-    /// The newest unit that was found, with its position.
+    /// The position and contents of the newest timer log unit.
     pub last: Option<(u64, Unit)>,
-    /// All slots before it are done.
+    /// The time, in ms, before which all wheel slots have been processed.
     pub read_ms: i64,
-    /// Units that the start read: those behind what the saved progress covers.
+    /// Number of timer log units scanned during recovery, normally only those after the timer checkpoint.
     pub walked: u64,
 }
 
-/// A time down to a multiple of the precision.
+/// Rounds a time down to a multiple of `precision_ms`.
 pub fn floor_ms(ms: i64, precision_ms: i64) -> i64 {
     ms - ms.rem_euclid(precision_ms)
 }
 
-/// Opens the files and brings them into agreement: the wheel with the timer log, both with the commit log, which ends at `log_end`.
+/// Opens the timer log and wheel, and makes them consistent with each other and with the commit log, which ends at
+/// `log_end`.
 pub async fn open<I: Io>(
     io: I,
     files: &TimerFiles,
@@ -50,16 +52,17 @@ pub async fn open<I: Io>(
 ) -> Result<TimerStore<I>, StoreError> {
     let now_ms = floor_ms(io.now_ms(), files.precision_ms);
     let oldest_ms = now_ms - (SLOTS_TOTAL - SLOTS_SPARED) * files.precision_ms;
-    // A time that is still to come was noted under another clock: what hangs before it would never be looked at. A clean stop notes the
-    // end of its own slot.
+    // A read time in the future means that the clock was set back. Clamp it, or timers due before it would never fire.
+    // Allow one slot ahead, because a clean shutdown saves the end of the current slot.
     let read_ms = floor_ms(check.read_ms, files.precision_ms).clamp(oldest_ms, now_ms + files.precision_ms);
     let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
     let wheel = Wheel::open(io, files.root.join("timerwheel"), files.precision_ms, read_ms).await?;
     let flushed = u64::try_from(check.log_at).unwrap_or(0);
-    // Its record was lost with the end of the log, and another may stand there soon.
+    // A unit is invalid if its record was lost from the end of the commit log, since a new record will reuse that
+    // offset.
     let lost = |unit: &Unit| unit.phy.0.saturating_add(unit.bytes.into()) > log_end.0;
-    // What was enqueued before the progress was saved hangs on the saved wheel, and later units are of later records: where the last of them
-    // has its record, all have.
+    // Units before the checkpoint are already in the saved wheel. Units are in commit log order, so if the last of
+    // these still has its record, they all do and need no scan.
     let covered = match wheel.is_missing() {
         true => None,
         false => log.found_before(flushed).await?.filter(|(_, unit)| !lost(unit)),
@@ -85,8 +88,9 @@ pub async fn open<I: Io>(
     Ok(TimerStore { log, wheel, last, read_ms, walked })
 }
 
-/// The layout to open the files with, so that a changed setting hides no timer. An existing timer log keeps its file size. The wheel
-/// keeps its precision unless the last stop was `clean` and no timer is pending; then it is removed, to be made with the new one.
+/// Returns the layout to open the files with, so that a changed setting cannot hide existing timers. An existing timer
+/// log keeps its file size. The wheel keeps its precision unless the last shutdown was `clean` and no timer is pending;
+/// it is then deleted, to be recreated with the new precision.
 pub async fn stored_layout<I: Io>(
     io: &I,
     wanted: &TimerFiles,
@@ -95,7 +99,7 @@ pub async fn stored_layout<I: Io>(
 ) -> Result<TimerFiles, StoreError> {
     let mut files = wanted.clone();
     let (dir, wheel) = (files.root.join("timerlog"), files.root.join("timerwheel"));
-    // Whatever makes the directory unreadable is reported when the log is opened.
+    // Ignore errors here; `TimerLog::open` reports them.
     let names = io.list(&dir).await.unwrap_or_default();
     if let Some(first) = names.iter().find(|name| crate::commit_log::segment::parse_name(name).is_some())
         && let Ok(found) = io.metadata(&dir.join(first)).await
@@ -131,8 +135,9 @@ pub async fn stored_layout<I: Io>(
     Ok(files)
 }
 
-/// The commit log was cut at `log_end`, and the queue of the timer topic at `queue_end`: takes off what was enqueued of the messages behind,
-/// durably, so that it leads to none that come to stand there. The wheel is made anew from the timer log. Nothing where no timers ran.
+/// Durably removes the timers of truncated messages, so that none points to a new record at the same offset. The commit
+/// log now ends at `log_end`, and the timer topic's queue at `queue_end`. The wheel is rebuilt from the timer log. Does
+/// nothing if the store never ran timers.
 pub async fn cut<I: Io>(
     io: &I,
     files: &TimerFiles,
@@ -209,7 +214,7 @@ mod tests {
     fn start(io: &SimIo, check: TimerCheck, log_end: PhyOffset) -> TimerStore<SimIo> {
         block_on(open(io.clone(), &files(), &check, log_end)).unwrap()
     }
-    /// Hangs message `n` on the slot `in_s` seconds ahead.
+    /// Adds a timer for message `n`, due in `in_s` seconds.
     fn add(store: &TimerStore<SimIo>, n: u64, in_s: i64) {
         let write_ms = floor_ms(NOW, 1000);
         let prev = store.wheel.get(write_ms + in_s * 1000).map(|slot| slot.last);
@@ -219,7 +224,7 @@ mod tests {
         block_on(store.log.write()).unwrap();
         store.wheel.add(unit.slot_ms(), at, 1);
     }
-    /// All that hangs on a store, newest first in each slot.
+    /// Returns the pending timers: each slot's delay in seconds and its message numbers, newest first.
     fn hanging(store: &TimerStore<SimIo>) -> Vec<(i64, Vec<u64>)> {
         let (mut all, mut from) = (Vec::new(), 0);
         while let Some((time, slot)) = store.wheel.next_from(from) {
@@ -256,7 +261,7 @@ mod tests {
         let again = start(&later, TimerCheck::default(), EVERYTHING);
         assert_eq!(hanging(&again), want);
         assert_eq!(again.last.map(|(_, unit)| unit.phy.0), Some(9900));
-        // The flushed wheel and what the log has behind the file before `log_at` suffice.
+        // With a flushed wheel, recovery from the checkpoint's `log_at` finds all timers.
         let check = TimerCheck { log_at: again.log.end() as i64, ..TimerCheck::default() };
         block_on(again.wheel.flush()).unwrap();
         assert_eq!(hanging(&start(&later.after_kill(), check, EVERYTHING)), want);
@@ -276,7 +281,7 @@ mod tests {
         assert_eq!(hanging(&start(&io.after_kill(), TimerCheck::default(), EVERYTHING)).len(), 3);
     }
 
-    /// However much waits, a start reads what is behind the saved progress, and all that waits is there.
+    /// Startup scans only the units after the timer checkpoint, however many timers are pending, and loses none.
     #[test]
     fn a_start_reads_only_what_the_saved_progress_does_not_cover() {
         let io = disk(4);
@@ -292,16 +297,16 @@ mod tests {
         let again = start(&io.after_kill(), check, EVERYTHING);
         assert_eq!((again.walked, hanging(&again)), (7, hanging(&store)));
         assert_eq!(again.last.map(|(_, unit)| unit.phy.0), Some(50_600));
-        // The commit log lost the records of covered units, too: then they are looked through.
+        // If the commit log also lost the records of checkpointed units, those units are scanned too.
         let cut = start(&io.after_kill(), check, PhyOffset(49_850));
         assert_eq!(cut.last.map(|(_, unit)| unit.phy.0), Some(49_700));
         assert!(hanging(&cut).iter().all(|(_, chain)| chain.iter().all(|n| *n <= 497)));
-        // Without the wheel all of the log is walked.
+        // Without the wheel file, the whole timer log is scanned.
         let bare = io.after_kill();
         block_on(bare.remove(Path::new("/s/timerwheel"))).unwrap();
         let again = start(&bare, check, EVERYTHING);
         assert_eq!((again.walked, hanging(&again)), (507, hanging(&store)));
-        // A place that is none is not trusted.
+        // A checkpoint position that is not on a unit boundary is not trusted.
         let odd = TimerCheck { log_at: check.log_at - 7, ..check };
         assert_eq!(hanging(&start(&io.after_kill(), odd, EVERYTHING)), hanging(&store));
     }
@@ -322,7 +327,8 @@ mod tests {
         }
     }
 
-    /// A power cut at each operation: what was synced is there, and every chain is whole.
+    /// After a power failure at any operation, the wheel's chains are intact and cover every unit left in the timer
+    /// log.
     #[test]
     fn a_crash_anywhere_leaves_whole_chains() {
         let work = |io: &SimIo| -> Result<u64, StoreError> {
@@ -364,7 +370,8 @@ mod tests {
     fn a_cut_takes_off_what_hangs_of_the_messages_behind_it() {
         let io = disk(9);
         let path = Path::new("/s/timercheck");
-        block_on(cut(&io, &files(), path, PhyOffset(0), 0)).unwrap(); // where no timers ran
+        // Truncation also succeeds on a store that never ran timers.
+        block_on(cut(&io, &files(), path, PhyOffset(0), 0)).unwrap();
         let store = start(&io, TimerCheck::default(), EVERYTHING);
         (0..60).for_each(|n| add(&store, n, 5 + n as i64 % 7));
         let (want, kept_to) = (hanging(&store), store.log.end() as i64);
@@ -378,7 +385,7 @@ mod tests {
         }
         let check = block_on(timer_check::read(&io, path)).unwrap().unwrap();
         assert_eq!((check.queue_offset, check.master_queue_offset, check.log_at), (60, 60, kept_to));
-        // Others come to stand where the cut ones stood.
+        // The removed timers stay gone even after new records reuse their commit log offsets.
         let store = start(&io.after_crash(), check, EVERYTHING);
         assert_eq!(hanging(&store), want);
         assert_eq!(store.last.map(|(_, unit)| unit.phy.0), Some(5900));

@@ -1,8 +1,9 @@
-//! The aligned write buffer, and the tail block carried over to the next batch. Used by the appender; deals in offsets, not file names.
+//! The aligned write buffer, and the tail block carried over to the next batch. Used by the appender; deals in offsets,
+//! not file names.
 //!
-//! Direct writes cover whole 4 KiB blocks, but the log can end inside a block. That partial block stays in memory, and the next batch
-//! rewrites it with the same leading bytes, so a torn sector cannot lose acknowledged data. The rest of the last block is zeros, which
-//! recovery in both UringMQ and the Apache broker treats as the end of the log.
+//! Direct writes cover whole 4 KiB blocks, but the log can end inside a block. That partial block stays in memory, and
+//! the next batch rewrites it with the same leading bytes, so a torn sector cannot lose acknowledged data. The rest of
+//! the last block is zeros, which recovery in both UringMQ and the Apache broker treats as the end of the log.
 use crate::io::seeded::{Bug, bug};
 use crate::io::{ALIGN, File};
 use std::ops::Range;
@@ -18,13 +19,13 @@ pub(crate) fn align_up(at: u64) -> u64 {
     align_down(at + BLOCK - 1)
 }
 
-/// What a batch puts into one segment: `buf[..fill]` belongs at `from` in the log. Always one write.
+/// The part of a batch that falls in one segment. A single write stores `buf[..fill]` at commit log offset `from`.
 pub(crate) struct Part<F: File> {
     /// Aligned offset in the log of the buffer's first byte.
     pub(crate) from: u64,
-    /// Where the segment ends.
+    /// Commit log offset of the end of the segment.
     pub(crate) segment_end: u64,
-    /// Only missing while it is being written.
+    /// `None` only while the buffer is being written.
     buf: Option<F::Buf>,
     fill: usize,
 }
@@ -36,12 +37,12 @@ impl<F: File> Part<F> {
         Part { from, segment_end, buf: Some(buf), fill: tail.len() }
     }
 
-    /// Where the next byte goes.
+    /// Returns the commit log offset of the next byte to be added.
     pub(crate) fn at(&self) -> u64 {
         self.from + self.fill as u64
     }
 
-    /// Where its write ends.
+    /// Returns the commit log offset at which this part's write ends, including block padding.
     pub(crate) fn written_to(&self) -> u64 {
         align_up(self.at())
     }
@@ -54,7 +55,7 @@ impl<F: File> Part<F> {
     fn push(&mut self, file: &F, bytes: &[u8]) {
         let buf = self.buf.as_mut().expect("only missing during a write");
         let end = self.fill + bytes.len();
-        // A block to spare, so that padding never grows it.
+        // Keep one spare block, so that padding never has to grow the buffer.
         if end + ALIGN > buf.as_ref().len() {
             let capacity = (end + ALIGN).max(buf.as_ref().len() * 2).next_multiple_of(ALIGN);
             let mut larger = file.buffer_unzeroed(capacity);
@@ -80,14 +81,15 @@ impl<F: File> Part<F> {
     }
 }
 
-/// Records waiting for the next write, in as many parts as segments they touch (more than one only at a roll).
+/// Records waiting for the next write, with one part per segment. There are several parts only when the log rolls.
 pub(crate) struct Batch<F: File> {
     parts: Vec<Part<F>>,
-    /// Bytes of the first part that are in the log already.
+    /// Number of leading bytes of the first part that an earlier write already covers.
     kept: usize,
-    /// Bytes of records placed.
+    /// Number of record bytes added to this batch.
     placed: usize,
-    /// Of a new buffer: what the last batch makes expect. Full batches are rare, and registered memory is scarce.
+    /// Size in bytes of the next buffer, estimated from the previous batch. Full batches are rare, and memory
+    /// registered with io_uring is scarce.
     capacity: usize,
     capacity_max: usize,
     segment_bytes: u64,
@@ -96,9 +98,9 @@ pub(crate) struct Batch<F: File> {
 const CAPACITY_MIN: usize = 64 * 1024;
 
 impl<F: File> Batch<F> {
-    /// `end` is the log's end and `tail` the bytes from its block's start up to it.
+    /// Creates an empty batch for a log that ends at `end`. `tail` holds the bytes of the log's last partial block.
     pub(crate) fn new(file: &F, end: u64, tail: &[u8], segment_bytes: u64, batch_bytes_max: usize) -> Self {
-        // The tail block in front, a block of padding and the blank record behind.
+        // Three extra blocks: for the carried-over tail, the padding and the end-of-segment blank record.
         let capacity_max = (batch_bytes_max + 3 * ALIGN).next_multiple_of(ALIGN);
         let capacity = CAPACITY_MIN.min(capacity_max);
         let segment_end = end - end % segment_bytes + segment_bytes;
@@ -118,7 +120,7 @@ impl<F: File> Batch<F> {
         &self.parts
     }
 
-    /// Where the log will end once the batch is written.
+    /// Returns the end offset that the log will have once the batch is written.
     pub(crate) fn end(&self) -> u64 {
         self.last().at()
     }
@@ -127,8 +129,9 @@ impl<F: File> Batch<F> {
         self.parts.last().expect("there is always one")
     }
 
-    /// Where a run of `bytes` goes: here when it leaves 8 bytes of the segment, otherwise the segment is closed by a blank record and
-    /// the next one begun. The caller has checked that it fits an empty segment.
+    /// Returns the commit log offset for a run of `bytes`. If the run would leave fewer than 8 bytes in the segment,
+    /// first closes the segment with a blank record and starts the next. The caller has checked that the run fits an
+    /// empty segment.
     pub(crate) fn make_room(&mut self, file: &F, bytes: usize) -> u64 {
         let last = self.parts.last_mut().expect("there is always one");
         let rest = last.segment_end - last.at();
@@ -137,7 +140,7 @@ impl<F: File> Batch<F> {
             let mut blank = [0; BLANK_BYTES_MIN];
             blank[..4].copy_from_slice(&(rest as u32).to_be_bytes());
             blank[4..].copy_from_slice(&MAGIC_BLANK.to_be_bytes());
-            last.push(file, &blank); // its filler is on the disk already: zeros
+            last.push(file, &blank); // Only the header is needed: the rest of the segment is already zeroed.
             let from = last.segment_end;
             self.parts.push(Part::new(file, self.capacity, from, from + self.segment_bytes, &[]));
         }
@@ -149,7 +152,7 @@ impl<F: File> Batch<F> {
         self.placed += records.len();
     }
 
-    /// Takes bytes as they stand in another log behind this one's end; where a segment is full it goes on in the next.
+    /// Appends raw bytes replicated from another log, continuing in the next segment whenever one fills up.
     pub(crate) fn push_copy(&mut self, file: &F, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let last = self.parts.last_mut().expect("there is always one");
@@ -166,18 +169,19 @@ impl<F: File> Batch<F> {
         }
     }
 
-    /// Where the bytes end that are in the log already.
+    /// Returns the commit log offset up to which earlier writes already cover this batch's buffer.
     pub(crate) fn kept_to(&self) -> u64 {
         self.parts[0].from + self.kept as u64
     }
 
-    /// The next buffer is for a batch like this one.
+    /// Sizes the next buffer on the assumption that the next batch is about as large as this one.
     fn expect_alike(&mut self) {
         self.capacity = (2 * self.placed).next_power_of_two().max(CAPACITY_MIN).min(self.capacity_max);
     }
 
-    /// Takes the only part out to be written beside what comes next: up to its last whole block, whose rest stays placed, or all of it;
-    /// then its last block is begun anew with the same bytes.
+    /// Detaches the batch's only part for a pipelined write, and starts a new buffer with a copy of the last partial
+    /// block. With `whole_blocks`, the detached part excludes that block, whose bytes remain pending. Otherwise it
+    /// includes them.
     pub(crate) fn take_off(&mut self, file: &F, whole_blocks: bool) -> Part<F> {
         let mut part = self.parts.pop().expect("there is always one");
         assert!(self.parts.is_empty(), "a batch that rolls is written alone");
@@ -192,7 +196,7 @@ impl<F: File> Batch<F> {
         part
     }
 
-    /// The batch is in the log: begins the next one with the unfinished block.
+    /// Starts the next batch after a successful write, carrying over the last partial block.
     pub(crate) fn advance(&mut self, file: &F) {
         let last = self.last();
         let from = align_down(last.at());
@@ -202,31 +206,32 @@ impl<F: File> Batch<F> {
         self.begin_again(file, self.parts.len() - 1, begin..begin + kept as usize);
     }
 
-    /// The batch is not in the log: back to what the log had before.
+    /// Discards the batch's records after a failed write, keeping only the bytes that were already in the log.
     pub(crate) fn rewind(&mut self, file: &F) {
         self.begin_again(file, 0, 0..self.kept);
     }
 
-    /// Goes on behind `tail`, a range of the part's bytes within one block.
+    /// Resets the batch to hold only `tail`, a byte range of `parts[part]` that lies within one block.
     fn begin_again(&mut self, file: &F, part: usize, tail: Range<usize>) {
         let old = &self.parts[part];
         let from = old.from + tail.start as u64;
-        let segment_end = from - from % self.segment_bytes + self.segment_bytes; // the next one's, after a copy that filled its own
+        // Recomputed because `from` is in the next segment if replicated bytes exactly filled the old one.
+        let segment_end = from - from % self.segment_bytes + self.segment_bytes;
         let mut block = [0; ALIGN];
         self.kept = tail.len();
         block[..tail.len()].copy_from_slice(&old.bytes()[tail]);
         self.placed = 0;
-        self.parts.clear(); // first, so that the new buffer can have the same memory
+        self.parts.clear(); // Free the old buffers first, so that the new buffer can reuse their memory.
         self.parts.push(Part::new(file, self.capacity, from, segment_end, &block[..self.kept]));
     }
 
-    /// The bytes from the log offset `at` on, of a batch that does not roll.
+    /// Returns the buffered bytes from commit log offset `at` onward. The batch must not span segments.
     pub(crate) fn bytes_from(&self, at: u64) -> &[u8] {
         assert!(self.parts.len() == 1, "a batch that rolls has no bytes in one piece");
         &self.parts[0].bytes()[(at - self.parts[0].from) as usize..]
     }
 
-    /// The unfinished block as it is in the log.
+    /// Returns the log's last partial block, without this batch's records.
     pub(crate) fn tail(&self) -> &[u8] {
         &self.parts[0].bytes()[..self.kept]
     }

@@ -4,10 +4,11 @@ use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Separates the directories of a [packed](LogDirs::pack) list. No path contains it, so a plain path always means one directory.
+/// Separates the directories of a [packed](LogDirs::pack) list. No path contains it, so a plain path always means one
+/// directory.
 const SEPARATOR: u8 = 0;
 
-/// Each directory once, the writable ones first.
+/// The commit log directories, without duplicates and with the writable ones first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirs {
     all: Vec<PathBuf>,
@@ -27,7 +28,7 @@ impl LogDirs {
         LogDirs { writable: all.iter().filter(|dir| !read_only.contains(dir)).count(), all }
     }
 
-    /// From the values of `storePathCommitLog` and `readOnlyCommitLogStorePaths`, which are lists with commas.
+    /// Parses the comma-separated values of `storePathCommitLog` and `readOnlyCommitLogStorePaths`.
     pub fn parse(writable: &Path, read_only: &Path) -> LogDirs {
         LogDirs::new(split(bytes_of(writable), b','), split(bytes_of(read_only), b','))
     }
@@ -62,7 +63,8 @@ impl LogDirs {
         &self.all[..self.writable]
     }
 
-    /// Their segments are read and expire. The log's last segment is still appended to if it is in one of them.
+    /// The directories that get no new segments. Their existing segments are still read and expired, and the active
+    /// segment is still appended to if it is in one of them.
     pub fn read_only(&self) -> &[PathBuf] {
         &self.all[self.writable..]
     }
@@ -75,7 +77,8 @@ impl LogDirs {
         self.all.len() > 1
     }
 
-    /// A directory that is within the scratch directory of another, and that other one. A start empties the scratch directories.
+    /// Finds a log directory inside another's scratch directory, which startup would empty. Returns the nested
+    /// directory and the scratch directory's owner.
     pub fn clash(&self) -> Option<(&Path, &Path)> {
         self.all.iter().find_map(|owner| {
             let asides = asides(owner);
@@ -91,7 +94,8 @@ impl fmt::Display for LogDirs {
     }
 }
 
-/// The two possible scratch directories of a log directory: beside it, and in it.
+/// Returns the two candidate scratch directories of a log directory: the sibling `<log>-next` and the child
+/// `<log>/next`.
 pub(crate) fn asides(log: &Path) -> [PathBuf; 2] {
     let mut beside = log.file_name().unwrap_or_default().to_owned();
     beside.push("-next");

@@ -1,10 +1,11 @@
-//! Pipelined writes: a batch is submitted while the previous one is still in flight. The writer role uses this under load.
-//! [`Appender::write`] writes one batch at a time and handles the rare cases (a segment roll, cleanup after a failed batch).
+//! Pipelined writes: a batch is submitted while the previous one is still in flight. The writer role uses this under
+//! load. [`Appender::write`] writes one batch at a time and handles the rare cases (a segment roll, cleanup after a
+//! failed batch).
 //!
-//! Two concurrent writes must not share a block, because the older bytes could reach the disk last. So a batch that another will follow
-//! ends at its last whole block, and the remainder goes with the next batch. If a batch includes its partial last block, no other write
-//! starts until it completes. Writes complete in submission order: one that the disk finishes early counts only once all earlier ones have
-//! finished.
+//! Two concurrent writes must not share a block, because the older bytes could reach the disk last. So a batch that
+//! another will follow ends at its last whole block, and the remainder goes with the next batch. If a batch includes
+//! its partial last block, no other write starts until it completes. Writes complete in submission order: one that the
+//! disk finishes early counts only once all earlier ones have finished.
 use super::{Appender, Filling, Shared, Written};
 use crate::StoreError;
 use crate::commit_log::batch::{Batch, Part, align_down};
@@ -14,7 +15,7 @@ use crate::io::{ALIGN, File as _, Io};
 use std::rc::Rc;
 use uringmq_proto::types::PhyOffset;
 
-/// A batch on its way to the disk.
+/// A pipelined write of one batch.
 pub struct Flight<I: Io> {
     shared: Rc<Shared<I>>,
     segment: Rc<Segment<I::File>>,
@@ -23,7 +24,7 @@ pub struct Flight<I: Io> {
     synced: bool,
 }
 
-/// What became of a flight; for [`Appender::land`].
+/// The result of a pipelined write, to be passed to [`Appender::land`].
 #[derive(Debug)]
 pub struct Landed {
     to: u64,
@@ -31,11 +32,11 @@ pub struct Landed {
     wrote: Result<(), StoreError>,
 }
 
-/// Of flights started and not landed.
+/// Tracks the pipelined writes that are in flight.
 #[derive(Debug, Default)]
 pub(super) struct Air {
     flights: usize,
-    /// The last one has the log's unfinished block.
+    /// Whether the latest write includes the log's last partial block. If so, no other write may start.
     holds_tail: bool,
 }
 
@@ -46,7 +47,7 @@ impl Air {
 }
 
 impl<I: Io> Flight<I> {
-    /// Writes it. To be polled to its end: what is dropped may still be under way.
+    /// Performs the write. The future must be polled to completion, because dropping it does not stop the I/O.
     pub async fn run(mut self) -> Landed {
         let wrote = self.shared.write_part(&self.segment, &mut self.part, self.synced).await;
         Landed { to: self.to, synced: self.synced, wrote }
@@ -54,13 +55,14 @@ impl<I: Io> Flight<I> {
 }
 
 impl<I: Io> Appender<I> {
-    /// Flights that have not landed.
+    /// Returns the number of pipelined writes that were started and not yet passed to `land`.
     pub fn in_flight(&self) -> usize {
         self.air.flights
     }
 
-    /// Whether what is placed can be started beside what is in flight; otherwise it waits until all has landed, and if it still
-    /// cannot, it is [`Appender::write`]'s: there is a roll, or something of a refused batch to be cleaned.
+    /// Whether the current batch can start as a pipelined write. If not, the caller waits for all writes in flight. If
+    /// it is still false then, the batch needs [`Appender::write`], which handles segment rolls and cleanup after a
+    /// failed batch.
     pub fn may_start(&self) -> bool {
         let Some(Filling { batch, .. }) = self.filling.as_ref().filter(|filling| filling.batch.placed() > 0) else {
             return false;
@@ -70,15 +72,19 @@ impl<I: Io> Appender<I> {
         one_segment && free && self.soiled.is_empty() && self.shared.poisoned.get().is_none()
     }
 
-    /// Where the last whole block of what is placed ends.
+    /// Returns the end offset of the current batch, rounded down to a block boundary.
     pub fn whole_blocks_to(&self) -> PhyOffset {
         PhyOffset(self.filling.as_ref().map_or(0, |filling| align_down(filling.batch.end())))
     }
 
-    /// Hands over what is placed. With `whole_to`, where a run ends and not above [`Appender::whole_blocks_to`], whole blocks go; the runs
-    /// behind it count as placed for the next batch. Without it all goes, and nothing more may start before it has landed. `synced`: it is
-    /// on stable storage when it lands, and counts so where all before it is.
-    /// Only when it [may start](Appender::may_start).
+    /// Detaches the current batch as a pipelined write. Requires [`Appender::may_start`].
+    ///
+    /// With `whole_to`, only whole blocks are written, and the records after that offset belong to the next batch. It
+    /// must be the end of a run of records, and at most [`Appender::whole_blocks_to`]. With `None`, everything is
+    /// written, and no other write may start until this one completes.
+    ///
+    /// With `synced`, the write is on stable storage when it completes. It advances the durable watermark only if all
+    /// earlier bytes are durable too.
     pub fn start(&mut self, whole_to: Option<PhyOffset>, synced: bool) -> Flight<I> {
         assert!(self.may_start(), "asked for before");
         let shared = self.shared.clone();
@@ -96,15 +102,15 @@ impl<I: Io> Appender<I> {
         Flight { shared, segment, part, to, synced }
     }
 
-    /// Takes a flight's end, in the order of the starts. On an error nothing of it and of what came after counts: wait for the flights
-    /// behind it, then [`Appender::give_up`].
+    /// Applies the result of a pipelined write to the watermarks. Results must be passed in submission order. An error
+    /// voids this write and all later ones: wait for those to finish, then call [`Appender::give_up`].
     pub fn land(&mut self, landed: Landed) -> Result<Written, StoreError> {
         self.air.flights -= 1;
         self.land_in_ring(landed.to, landed.wrote.is_err() || self.shared.poisoned.get().is_some());
         landed.wrote?;
         self.shared.check_poison()?;
         let from = self.shared.written.replace(landed.to);
-        // A device may have made its own bytes durable and no earlier ones.
+        // A synchronous write guarantees durability only for its own bytes, not for earlier writes.
         if landed.synced && (self.shared.durable.get() >= from || bug(Bug::SyncedWriteVouchesForAll)) {
             self.shared.durable.set(self.shared.durable.get().max(landed.to));
         }
@@ -118,8 +124,9 @@ impl<I: Io> Appender<I> {
         Ok(Written { from: PhyOffset(from), to: PhyOffset(landed.to), durable })
     }
 
-    /// After a flight failed by `e` and all behind it have ended: takes back what was placed since the last one that landed, and its queue
-    /// offsets. After `NoSpace` the log stays usable, with zeros where the flights were.
+    /// Discards all records since the last successful write and rolls back their queue offsets. Call it once a
+    /// pipelined write has failed with `e` and all later writes have finished. After `NoSpace`, the discarded range is
+    /// zeroed and the log stays usable.
     pub async fn give_up(&mut self, e: &StoreError) {
         self.air = Air::default();
         self.undo_offsets();
@@ -132,16 +139,17 @@ impl<I: Io> Appender<I> {
             Ok(tail) => {
                 let batch = Batch::new(&segment.file, written, &tail, shared.segment_bytes, shared.batch_bytes_max);
                 if matches!(e, StoreError::NoSpace(_)) {
-                    // Before anybody is told of the refusal, as in `write`.
+                    // Zero the discarded records before the failure is reported, so that crash recovery cannot find
+                    // them.
                     let _ = shared.clean(&mut self.soiled, batch.tail()).await;
                 }
                 self.filling = Some(Filling { batch, segment });
             }
-            Err(e) => drop(shared.poison(e)), // nothing is placed any more
+            Err(e) => drop(shared.poison(e)), // Without the tail block, no further record can be appended.
         }
     }
 
-    /// What a batch placed is not in the log: its queues go on where they were.
+    /// Restores each queue's next offset to its value before the records that failed to be written.
     pub(super) fn undo_offsets(&mut self) {
         for undo in self.undo.drain(..).rev() {
             if !bug(Bug::OffsetKeptAfterRefusal) {
@@ -152,7 +160,7 @@ impl<I: Io> Appender<I> {
 }
 
 impl<I: Io> Shared<I> {
-    /// The bytes before `at` in its block, as the disk has them.
+    /// Reads from the disk the bytes between the start of the block containing `at` and `at`.
     async fn tail_on_disk(&self, segment: &Segment<I::File>, at: u64) -> Result<Vec<u8>, StoreError> {
         let block = align_down(at);
         let kept = (at - block) as usize;

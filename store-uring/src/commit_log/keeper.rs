@@ -1,5 +1,5 @@
-//! Commit log maintenance alongside appends: preparing the next segment, zeroing ahead of the tail, syncing and removing segments. Used by
-//! the writer core's background tasks.
+//! Commit log maintenance alongside appends: preparing the next segment, zeroing ahead of the tail, syncing and
+//! removing segments. Used by the writer core's background tasks.
 use super::Shared;
 use crate::commit_log::batch::{align_down, align_up};
 use crate::commit_log::retention::Room;
@@ -10,19 +10,21 @@ use crate::{StoreError, UNSYNCED_BYTES_MAX};
 use std::rc::Rc;
 use uringmq_proto::types::PhyOffset;
 
-/// One warming write: long enough for the device, short enough that a write of the log hardly waits behind it.
+/// Size of one warming write (zeros ahead of the tail): large enough to be efficient, and small enough to barely delay
+/// an append.
 const WARM_PIECE_BYTES: u64 = 256 * 1024;
-/// While the log's writes are so long on average nothing is warmed: they need the disk's bandwidth, and convert their blocks at little cost.
+/// Average append size at which warming pauses. Such appends need the disk's bandwidth, and converting unwritten
+/// extents adds little to their cost.
 const STREAMING_BYTES: u64 = 64 * 1024;
 
-/// The appender's background half. All methods may run while a `write` is in flight.
+/// Performs background maintenance of the commit log. All methods may run while a `write` is in flight.
 pub struct Keeper<I: Io> {
     pub(super) shared: Rc<Shared<I>>,
 }
 
 impl<I: Io> Keeper<I> {
-    /// One paced step of what is due: make the next segment when the tail passed half of the current one, warm up to
-    /// `warm_ahead_bytes` in pieces. True when there is more to do at once.
+    /// Performs one small maintenance step: creates the next segment once the current one is half full, or writes one
+    /// chunk of zeros within `warm_ahead_bytes` of the tail. Returns true if it should be called again immediately.
     pub async fn step(&self) -> Result<bool, StoreError> {
         let shared = &self.shared;
         if shared.poisoned.get().is_some() {
@@ -36,7 +38,7 @@ impl<I: Io> Keeper<I> {
         let active = shared.start_of(written);
         let next = active + shared.segment_bytes;
         if shared.segment(active).is_none() {
-            shared.segment_or_make(active).await?; // a copy filled the one before to its last byte
+            shared.segment_or_make(active).await?; // Replicated bytes exactly filled the previous segment.
             return Ok(true);
         }
         let near = written - active >= shared.segment_bytes / 2 || written + shared.warm_ahead_bytes > next;
@@ -47,23 +49,26 @@ impl<I: Io> Keeper<I> {
         self.warm().await
     }
 
-    /// Of several directories, those without this much room get a new segment only if no other has room.
+    /// Sets the free space threshold for log directories. A directory below it gets a new segment only if no other
+    /// directory has enough space.
     pub fn set_room(&self, room: Room) {
         self.shared.room.set(room);
     }
 
-    /// Says that nothing was appended for a while. Until the next append, steps make the warm stretch whole: nobody waits behind them now.
+    /// Marks the log as idle. Until the next append, `step` finishes zeroing ahead of the tail, because doing so delays
+    /// no appends.
     pub fn note_lull(&self) {
         self.shared.lull.set(true);
     }
 
-    /// Whether a lull was noted since the last append.
+    /// Whether the log has been marked idle since the last append.
     pub fn in_lull(&self) -> bool {
         self.shared.lull.get()
     }
 
-    /// Writes one piece of zeros ahead of the tail. A refill begins when half of the stretch is used up and goes on until it is
-    /// whole, so that between refills no sync of the log finds the journal busy with blocks that warming touched.
+    /// Writes one chunk of zeros ahead of the tail if needed, and returns whether it did. A refill starts when half of
+    /// the zeroed range is used up and continues until the range is complete. Between refills, log syncs therefore do
+    /// not wait for file system journal updates caused by warming.
     async fn warm(&self) -> Result<bool, StoreError> {
         let shared = &self.shared;
         let written = shared.written.get();
@@ -73,7 +78,7 @@ impl<I: Io> Keeper<I> {
         let to = align_down(written + shared.warm_ahead_bytes).min(last);
         let busy_to = shared.busy_to.get();
         if shared.warm_at.get() < busy_to {
-            // Overtaken: leave room for the next batches, so that none waits for a piece of this.
+            // Appends have overtaken warming. Skip two batches ahead, so that they do not wait for a warming write.
             shared.warm_at.set(busy_to + align_up(2 * shared.batch_bytes_max as u64));
         }
         let from = shared.warm_at.get();
@@ -110,11 +115,11 @@ impl<I: Io> Keeper<I> {
         shared.warming.set(None);
         shared.warmed.increment();
         shared.zeros.replace(Some(zeros));
-        // A short or failed piece leaves blocks as they were, which is slower and not wrong.
+        // A short or failed warming write only makes later appends slower, so it does not poison the log.
         wrote.map(|_| ()).map_err(|e| store_error("warm", from, e))
     }
 
-    /// Syncs the log up to what was written when called; returns the durable mark. Used with ASYNC_FLUSH.
+    /// Syncs everything written before the call, and returns the durable watermark. Used with `ASYNC_FLUSH`.
     pub async fn sync(&self) -> Result<PhyOffset, StoreError> {
         self.shared.sync_to(self.shared.written.get()).await?;
         Ok(self.durable())
@@ -133,12 +138,12 @@ impl<I: Io> Keeper<I> {
         PhyOffset(self.shared.durable.get())
     }
 
-    /// Why writes are refused, if they are.
+    /// Returns the failed operation and its offset if an I/O error has disabled writes.
     pub fn poisoned(&self) -> Option<(&'static str, PhyOffset)> {
         self.shared.poisoned.get()
     }
 
-    /// Closed segments, oldest first: start and last modification (ms). The active one is not in it.
+    /// Returns the start offset and modification time (ms) of each segment before the active one, oldest first.
     pub async fn closed_segments(&self) -> Result<Vec<(PhyOffset, i64)>, StoreError> {
         let shared = &self.shared;
         let mut closed = Vec::new();
@@ -157,10 +162,15 @@ impl<I: Io> Keeper<I> {
         Ok(closed)
     }
 
-    /// Removes the oldest closed segment (renamed out, truncated in steps, unlinked); returns the new minimum. Without a closed one
-    /// nothing happens, nor when it reaches above `synced` (the record that the checkpoint names, whose queue entries are durable with those
-    /// of all before it): after a crash, a queue whose last entries and records are both gone would be numbered from 0 again. Readers are
-    /// to be told the new minimum; one that reads there meanwhile gets an error, not other bytes.
+    /// Deletes the oldest closed segment, if any, and returns the log's new minimum offset. The file is renamed out of
+    /// the log, truncated in steps and unlinked.
+    ///
+    /// `synced` is the checkpoint's offset, up to which consume queue entries are durable. A segment that extends past
+    /// it is kept: otherwise a crash could lose both a queue's last entries and their records, and the queue would
+    /// restart at offset 0.
+    ///
+    /// The caller must pass the new minimum to readers. Until then, a read of the deleted range may fail, but never
+    /// returns wrong bytes.
     pub async fn remove_oldest(&self, synced: PhyOffset) -> Result<PhyOffset, StoreError> {
         let shared = &self.shared;
         let start = shared.start_of(shared.min.get());

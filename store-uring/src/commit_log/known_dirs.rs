@@ -1,8 +1,9 @@
 //! Records the directories of a log that has several, so that a start notices when one is missing.
 //!
-//! The segments cannot show that: without its oldest or its newest ones, a log looks like a shorter log. So each directory gets a marker,
-//! an empty subdirectory with a unique name, which the Apache broker skips and which moves with the directory. [`RECORD`] lists the
-//! markers. It is written before a new directory gets a segment. A log in one directory has neither.
+//! The segments cannot show that: without its oldest or its newest ones, a log looks like a shorter log. So each
+//! directory gets a marker, an empty subdirectory with a unique name, which the Apache broker skips and which moves
+//! with the directory. [`RECORD`] lists the markers. It is written before a new directory gets a segment. A log in one
+//! directory has neither.
 use crate::commit_log::dirs::LogDirs;
 use crate::commit_log::segment::parse_name;
 use crate::io::Io;
@@ -14,11 +15,13 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Below the store's root.
+/// The file that lists the log directories and their markers, relative to the store root.
 pub const RECORD: &str = "config/commitLogDirs.json";
-/// Below the store's root. The operator creates it to start without segments that are lost, and that start removes it.
+/// A flag file, relative to the store root. The operator creates it to start the broker despite lost segments, and that
+/// startup removes it.
 pub const ACCEPT_LOSS: &str = "config/acceptMissingSegments";
-/// Sorts before every segment, because the Apache broker removes an empty segment only if it is the last name of all directories.
+/// Sorts before every segment, because the Apache broker removes an empty segment only if it is the last name of all
+/// directories.
 const MARKER_PREFIX: &str = "0-uringmq-dir-";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,13 +30,13 @@ struct Known {
     marker: String,
 }
 
-/// The names in each directory that exists.
+/// Maps each existing directory to the names of its entries.
 type Listings = HashMap<PathBuf, Vec<PathBuf>>;
 
-/// What a check of the directories found.
+/// The result of checking for missing commit log directories.
 #[derive(Debug, Default)]
 pub(crate) struct Verified {
-    /// Whether the store has a record.
+    /// Whether `commitLogDirs.json` lists any directories.
     pub(crate) recorded: bool,
     /// Whether [`ACCEPT_LOSS`] exists.
     pub(crate) accepts_loss: bool,
@@ -41,7 +44,7 @@ pub(crate) struct Verified {
 }
 
 impl Verified {
-    /// Refuses the start because of segments that are missing, or notes them if the operator has accepted that.
+    /// Handles missing segments: fails startup, or only records a warning if the operator has accepted the loss.
     pub(crate) fn lacks(&mut self, root: &Path, path: &Path, what: String) -> Result<(), StoreError> {
         if self.accepts_loss {
             self.notes.push(format!("{}: {what}; continuing because {ACCEPT_LOSS} exists", path.display()));
@@ -84,7 +87,8 @@ impl Verified {
         for dir in dirs.read_only().iter().filter(|dir| !listings.contains_key(*dir)) {
             self.lacks(root, dir, "this directory of readOnlyCommitLogStorePaths is missing".to_owned())?;
         }
-        // Nothing tells a new directory from the mount point of a disk that the store has not seen yet.
+        // A new directory is indistinguishable from the mount point of an unmounted disk that was never recorded, so
+        // only warn.
         let first = present.iter().filter_map(|name| parse_name(name)).min().unwrap_or(0);
         for dir in dirs.all().iter().filter(|_| first > 0) {
             let is_used = |name: &PathBuf| parse_name(name).is_some() || is_marker(name);
@@ -110,7 +114,7 @@ fn parse(root: &Path, text: Option<Vec<u8>>) -> Result<Vec<Known>, StoreError> {
     })
 }
 
-/// The configured directories and the recorded ones.
+/// Returns the configured directories, followed by those in `commitLogDirs.json`.
 fn to_list(dirs: &LogDirs, known: &[Known]) -> Vec<PathBuf> {
     dirs.all().iter().cloned().chain(known.iter().map(|known| PathBuf::from(&known.path))).collect()
 }
@@ -130,7 +134,8 @@ fn add(
     Ok(())
 }
 
-/// Checks that no directory of the log is missing. Changes nothing. `None` for a log that is in one directory and was so before.
+/// Checks that no log directory is missing, without modifying anything. Returns `None` if one directory is configured
+/// and none are recorded.
 pub(crate) async fn verify<I: Io>(io: &I, root: &Path, dirs: &LogDirs) -> Result<Option<Verified>, StoreError> {
     let known = parse(root, json_table::read(io, &root.join(RECORD)).await?)?;
     if known.is_empty() && !dirs.are_several() {
@@ -147,10 +152,11 @@ pub(crate) async fn verify<I: Io>(io: &I, root: &Path, dirs: &LogDirs) -> Result
     Ok(Some(verified))
 }
 
-/// Checks with blocking calls that no directory of the log is missing or listed under two names. Changes nothing, and returns warnings.
+/// Checks, using blocking I/O, that no log directory is missing or listed under two names. Modifies nothing, and
+/// returns warnings.
 ///
 /// # Errors
-/// `Refused`, with the directory and the remedy; `File` if a directory or the record cannot be read.
+/// `Refused`, naming the directory and the remedy; `File` if a directory or `commitLogDirs.json` cannot be read.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn verify_blocking(root: &Path, dirs: &LogDirs) -> Result<Vec<String>, StoreError> {
     let path = root.join(RECORD);
@@ -179,8 +185,8 @@ pub fn verify_blocking(root: &Path, dirs: &LogDirs) -> Result<Vec<String>, Store
     Ok(verified.notes)
 }
 
-/// Makes the record list exactly `dirs`, which exist. Call it after recovery. A full disk does not stop the start, because adding a
-/// directory is the remedy for one.
+/// Updates `commitLogDirs.json` to list exactly `dirs`, which must exist. Call it after recovery. A full disk does not
+/// fail startup, because adding a directory is how an operator fixes a full disk.
 pub(crate) async fn record<I: Io>(io: &I, root: &Path, dirs: &LogDirs) -> Result<(), StoreError> {
     let known = parse(root, json_table::read(io, &root.join(RECORD)).await?)?;
     if known.is_empty() && !dirs.are_several() {
@@ -220,11 +226,11 @@ async fn replace<I: Io>(io: &I, root: &Path, dirs: &LogDirs, known: &[Known]) ->
     } else if next != known {
         json_table::save_alone(io, &root.join(RECORD), &serde_json::to_vec_pretty(&next).expect("strings")).await?;
     }
-    // A process that was killed may have left the record's rename unsynced.
+    // A killed process may have renamed `commitLogDirs.json` into place without syncing the directory.
     let config = root.join("config");
     io.sync_dir(&config).await.map_err(|e| failed("sync", &config, e))?;
     for marker in stale {
-        let _ = io.remove_dir(&marker).await; // one that stays means nothing
+        let _ = io.remove_dir(&marker).await; // A leftover marker is harmless.
     }
     Ok(())
 }

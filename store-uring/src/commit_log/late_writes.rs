@@ -1,8 +1,9 @@
 //! Waits for direct writes that outlive the process that submitted them.
 //!
-//! The kernel does not wait for a killed process's io_uring writes. They can still be in flight after the process has exited, its locks are
-//! released and its exit status is available. On a slow disk they land seconds later and overwrite whatever the next process has written
-//! there. Measured: `fio`, killed while its writes were throttled, kept changing its file for seven seconds.
+//! The kernel does not wait for a killed process's io_uring writes. They can still be in flight after the process has
+//! exited, its locks are released and its exit status is available. On a slow disk they land seconds later and
+//! overwrite whatever the next process has written there. Measured: `fio`, killed while its writes were throttled, kept
+//! changing its file for seven seconds.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 use crate::StoreError;
 use crate::commit_log::dirs::asides;
@@ -13,17 +14,18 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// A process writes into its newest segment, and zeros into the one or two behind; so many of the newest are asked.
+/// Number of newest segments to wait on. A process appends to the active segment and writes zeros to the next one or
+/// two.
 const WRITTEN_MAX: usize = 4;
-/// From here on the wait is told.
+/// A wait of at least this long is logged.
 const TELL_FROM: Duration = Duration::from_millis(100);
 
-/// Returns when no write of an earlier process into the segments of this log is under way any more. Blocking; for the holder of the
-/// store's lock, before it reads the log. Leaves contents, lengths and times of the files as they are.
+/// Blocks until no write by an earlier process to this log's segments is in flight. Call it after taking the store lock
+/// and before reading the log. File contents, sizes and modification times are unchanged.
 ///
 /// # Errors
-/// `File` when a directory cannot be listed. A file that cannot be asked (read-only, a filesystem without fallocate) is passed over:
-/// whoever needs it says more of it.
+/// `File` if a directory cannot be listed. A file that cannot be waited on (read-only, or no `fallocate` support) is
+/// skipped; the code that later uses the file reports any problem.
 pub fn wait(commit_log_dir: &Path) -> Result<(), StoreError> {
     let begun = Instant::now();
     let mut files = segments_of(commit_log_dir)?;
@@ -43,7 +45,7 @@ pub fn wait(commit_log_dir: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Segments in a directory, oldest first; none if it is not there.
+/// Lists the segments in a directory, oldest first. A missing directory gives an empty list.
 fn segments_of(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let listed = std::fs::read_dir(dir).and_then(|names| names.map(|name| Ok(name?.path())).collect());
     let mut files: Vec<PathBuf> = match listed {
@@ -56,12 +58,13 @@ fn segments_of(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     Ok(files)
 }
 
-/// Allocating waits for all direct I/O on the file before it looks at what there is to allocate (ext4, XFS); here there is nothing: the
-/// first byte of a segment has its block. It counts as a change of the file, by whose time retention goes, so that is set back.
+/// Waits for all direct I/O on the file by calling `fallocate`, which on ext4 and XFS drains direct I/O first. Nothing
+/// is allocated, because a segment's first block already exists. The call updates the modification time, which
+/// retention relies on, so the old time is restored.
 fn wait_for(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let before = file.metadata()?;
-    // SAFETY: the file is open for the whole call, which touches no memory of ours.
+    // SAFETY: the descriptor is open for the whole call, which takes no pointers.
     if unsafe { libc::fallocate(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, 0, 1) } != 0 {
         return Err(io::Error::last_os_error());
     }

@@ -1,9 +1,10 @@
-//! A shard's commit log reader: direct reads through a small block cache with read-ahead, shared by all pulls on the shard.
+//! A shard's commit log reader: direct reads through a small block cache with read-ahead, shared by all pulls on the
+//! shard.
 //!
-//! Blocks are 512 KiB and aligned to the start of their segment. A first read at a position fetches only part of its block. A read that
-//! continues from there fetches the rest, and one that continues from the previous block fetches the whole block. Only bytes below the
-//! caller's limit are cached, because they never change. If their segment is removed, a read either succeeds through the open descriptor or
-//! returns an error.
+//! Blocks are 512 KiB and aligned to the start of their segment. A first read at a position fetches only part of its
+//! block. A read that continues from there fetches the rest, and one that continues from the previous block fetches the
+//! whole block. Only bytes below the caller's limit are cached, because they never change. If their segment is removed,
+//! a read either succeeds through the open descriptor or returns an error.
 //!
 //! The cache keeps the buffers of the reads themselves, and [`LogReader::cached_records`] lends slices of them.
 //!
@@ -29,27 +30,29 @@ use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::record::{self, Found, RECORD_BYTES_MIN, RecordError};
 use uringmq_proto::types::PhyOffset;
 
-/// Largest read; more has put processes to uninterruptible sleep on older kernels, and gains nothing.
+/// Size of a cache block, and of the largest read. Larger reads gain nothing, and can leave the process in
+/// uninterruptible sleep on older kernels.
 const BLOCK_BYTES: u64 = blocks::BLOCK_BYTES as u64;
-/// What a first, perhaps only, read at a place fetches.
+/// Minimum bytes fetched by the first read in a block, when access is not yet known to be sequential.
 const PIECE_BYTES: u64 = 64 * 1024;
 /// Open segments kept per shard.
 const FILES_MAX: usize = 64;
-/// Blocks that are read ahead of a sequential reader, if the cache holds four times as many.
+/// Maximum number of blocks to read ahead of a sequential reader. Read-ahead is also limited to a quarter of the cache.
 const AHEAD_BLOCKS: usize = 8;
-/// Blocks noted for read-ahead; a note that is never taken up is pushed out.
+/// Capacity of the read-ahead queue, in blocks. When it is full, the oldest request is dropped.
 const AHEAD_MAX: usize = 2 * AHEAD_BLOCKS;
-/// Ahead of the record that is checked.
+/// Bytes to prefetch into the CPU cache beyond the record being validated.
 const PREFETCH_BYTES: usize = 4096;
 
-/// Cheap to keep one per shard. All methods take `&self`; nothing is borrowed across an await.
+/// Reads the commit log through a block cache; each shard has one. All methods take `&self`, and no `RefCell` is
+/// borrowed across an await.
 pub struct LogReader<I: Io> {
     io: I,
     places: Places,
     segment_bytes: u64,
     cache_bytes_max: usize,
     min: Cell<u64>,
-    /// Counts uses, for least recently used.
+    /// Access counter that serves as the clock for LRU eviction.
     uses: Cell<u64>,
     files: RefCell<Vec<Opened<I::File>>>,
     slots: RefCell<HashMap<u64, Slot<I>>>,
@@ -58,7 +61,7 @@ pub struct LogReader<I: Io> {
     density: RefCell<density::Density>,
 }
 
-/// Bytes of the log in the buffer of their read, which lives as long as any stretch of it.
+/// A slice of the log that shares ownership of its read buffer, to avoid a copy.
 pub struct Stretch<I: Io> {
     buf: Rc<<I::File as File>::Buf>,
     range: Range<usize>,
@@ -77,18 +80,18 @@ struct Opened<F> {
     file: Rc<F>,
 }
 
-/// What is known of one block of the grid.
+/// The cache entry for one block of the log.
 struct Slot<I: Io> {
     used: u64,
-    /// A reader (not only read-ahead) was here.
+    /// Whether a reader has accessed the block. Read-ahead does not count.
     touched: bool,
-    /// In log order, without gaps between them.
+    /// The cached byte ranges, in log order and without gaps.
     pieces: Vec<Piece<I>>,
-    /// A read of it is in flight.
+    /// Set while a read of this block is in flight; notifies waiters when it ends.
     loading: Option<Rc<Progress>>,
 }
 
-/// The result of one read: bytes of the log from `from` to `to`, inside one block of the grid.
+/// The result of one read: the log range `from..to`, within one cache block.
 struct Piece<I: Io> {
     from: u64,
     to: u64,
@@ -96,7 +99,7 @@ struct Piece<I: Io> {
 }
 
 impl<I: Io> Slot<I> {
-    /// Where the cached bytes end.
+    /// Returns the log offset at which the block's cached bytes end.
     fn to(&self) -> Option<u64> {
         self.pieces.last().map(|piece| piece.to)
     }
@@ -106,7 +109,7 @@ impl<I: Io> Slot<I> {
     }
 }
 
-/// How to get at bytes that are not here.
+/// How to serve a cache miss: wait for a read in flight, or start a new one.
 enum Plan {
     Wait(Rc<Progress>),
     Read { from: u64, to: u64 },
@@ -118,7 +121,7 @@ struct Ahead {
     limit: u64,
 }
 
-/// Takes the mark of a read in flight away however the read ends, also when its task is dropped.
+/// Guard that clears a block's `loading` state and wakes its waiters, even if the read fails or is cancelled.
 struct Loading<'a, I: Io> {
     reader: &'a LogReader<I>,
     key: u64,
@@ -156,8 +159,11 @@ impl<I: Io> LogReader<I> {
         }
     }
 
-    /// Appends the stored bytes of one record to `out`, checked (size, magic, CRC); `bytes` 0 = size unknown (by offset alone).
-    /// `limit` is the mark up to which the log may be read. Errors: `OutOfRange`, `Corrupt`, `Io`; `out` is unchanged then.
+    /// Appends the record at `at` to `out`, validating its size, magic code and CRC. Pass 0 for `bytes` if the size is
+    /// unknown. `limit` is the offset up to which the log is readable.
+    ///
+    /// # Errors
+    /// `OutOfRange`, `Corrupt` or `Io`. `out` is then unchanged.
     pub async fn read_record(
         &self,
         at: PhyOffset,
@@ -173,8 +179,9 @@ impl<I: Io> LogReader<I> {
         done
     }
 
-    /// As [`LogReader::read_record`] without a copy or a read, for records of these sizes that lie back to back from `at` on. Returns the first
-    /// of them that are cached in one piece and intact, and their number. For the next one, `read_record` gets it or says why not.
+    /// Cache-only, zero-copy variant of [`LogReader::read_record`], for adjacent records with the given `sizes`
+    /// starting at `at`. Returns the leading records that are valid and cached in a single buffer, and their count. Use
+    /// `read_record` to load the next record or get its error.
     pub fn cached_records(
         &self,
         at: PhyOffset,
@@ -200,8 +207,8 @@ impl<I: Io> LogReader<I> {
         (count > 0).then_some((stretch, count))
     }
 
-    /// Drops all cached blocks if nothing was read since the call that returned `uses`. They may hold the executor's registered memory,
-    /// which the writer can use better.
+    /// Drops all cached blocks if nothing was read since the previous call, whose return value is passed as `uses`.
+    /// Idle blocks may hold the executor's registered memory, which is more useful to the writer.
     pub fn rest(&self, uses: u64) -> u64 {
         if self.uses.get() == uses {
             self.clear();
@@ -209,7 +216,7 @@ impl<I: Io> LogReader<I> {
         self.uses.get()
     }
 
-    /// Drops the cached blocks, as after a repair of the log.
+    /// Drops the cached blocks, for example after the log was repaired.
     pub fn clear(&self) {
         self.drop_blocks(|_| true);
     }
@@ -224,7 +231,8 @@ impl<I: Io> LogReader<I> {
             if limit - at < RECORD_BYTES_MIN as u64 {
                 return Err(StoreError::OutOfRange(PhyOffset(at)));
             }
-            // The offset may be a client's: any four bytes would pass for a size, and have hundreds of MiB read.
+            // The offset may come from a client, so check the magic code too. Otherwise any four bytes would be taken
+            // as a size and could trigger a read of hundreds of MiB.
             self.copy(at, record::BLANK_BYTES_MIN as u64, limit, out).await?;
             let size = record::stated_bytes(&out[start..]);
             out.truncate(start);
@@ -240,8 +248,11 @@ impl<I: Io> LogReader<I> {
         check(&out[start..], at, bytes)
     }
 
-    /// Raw bytes of a range (a dispatcher that is behind, recovery), up to `bytes`, cut at the segment's end and at `limit`.
-    /// Errors: `OutOfRange`, `Corrupt` (the file ends early), `Io`.
+    /// Reads up to `bytes` unvalidated bytes from `at`, stopping at the end of the segment or at `limit`. Used by
+    /// recovery and by a lagging dispatcher.
+    ///
+    /// # Errors
+    /// `OutOfRange`, `Corrupt` (the file is too short) or `Io`.
     pub async fn read_range(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> Result<Vec<u8>, StoreError> {
         if at.0 < self.min.get() || at >= limit {
             return Err(StoreError::OutOfRange(at));
@@ -252,7 +263,8 @@ impl<I: Io> LogReader<I> {
         Ok(out)
     }
 
-    /// As [`LogReader::read_range`] from the start of a record, and with all of that record where it is longer than `bytes`.
+    /// Like [`LogReader::read_range`], but `at` is the start of a record, and that record is read in full even if it is
+    /// longer than `bytes`.
     pub async fn read_records(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> Result<Vec<u8>, StoreError> {
         let read = self.read_range(at, bytes, limit).await?;
         let first = read.first_chunk().map_or(0, |size| u32::from_be_bytes(*size)) as usize;
@@ -262,13 +274,17 @@ impl<I: Io> LogReader<I> {
         }
     }
 
-    /// How far one read of `bytes` (whole blocks) gets that is to have `at`: not beyond the segment's end or `limit`.
+    /// Returns the end offset of an aligned read of `bytes` (a multiple of 4 KiB) that includes `at`, capped at the end
+    /// of the segment and at `limit`.
     pub fn stretch_end(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> PhyOffset {
         PhyOffset((align_down(at.0) + bytes as u64).min(self.segment_end(at.0)).min(limit.0))
     }
 
-    /// Raw bytes from `at` to a [`LogReader::stretch_end`] by one read, beside the cache: for who wants each byte once.
-    /// Errors: `OutOfRange`, `Corrupt` (the file ends early), `Io`.
+    /// Reads `at..to` with one direct read that bypasses the cache, for callers that need each byte only once. `to`
+    /// comes from [`LogReader::stretch_end`].
+    ///
+    /// # Errors
+    /// `OutOfRange`, `Corrupt` (the file is too short) or `Io`.
     pub async fn read_stretch(&self, at: PhyOffset, to: PhyOffset) -> Result<Stretch<I>, StoreError> {
         if at.0 < self.min.get() || at >= to {
             return Err(StoreError::OutOfRange(at));
@@ -284,7 +300,8 @@ impl<I: Io> LogReader<I> {
         }
     }
 
-    /// Why a read was short: a segment being removed shrinks while it is open.
+    /// Returns the error for a short read. It is not corruption if the segment has expired, because deletion truncates
+    /// a file that may still be open.
     fn ends_before(&self, at: u64) -> StoreError {
         match self.min.get() > at {
             true => StoreError::OutOfRange(PhyOffset(at)),
@@ -292,14 +309,14 @@ impl<I: Io> LogReader<I> {
         }
     }
 
-    /// Forgets everything below `min` (segments were removed). To be called before or right after the removal.
+    /// Drops the cached blocks and open files below `min`. Call it before or immediately after deleting segments.
     pub fn trim(&self, min: PhyOffset) {
         self.min.set(self.min.get().max(min.0));
         self.files.borrow_mut().retain(|opened| opened.start + self.segment_bytes > min.0);
         self.drop_blocks(|to| to <= min.0);
     }
 
-    /// Drops the blocks that `ends_in` selects by their end, unless they are being read.
+    /// Drops the cached blocks whose end offset satisfies `ends_in`, except those with a read in flight.
     fn drop_blocks(&self, ends_in: impl Fn(u64) -> bool) {
         self.slots.borrow_mut().retain(|_, slot| {
             let goes = slot.loading.is_none() && slot.to().is_some_and(&ends_in);
@@ -310,12 +327,14 @@ impl<I: Io> LogReader<I> {
         });
     }
 
-    /// The next block that a sequential reader will want and that is not here yet; have a task run [`LogReader::read_ahead`] then.
+    /// Returns the offset of the next block queued for read-ahead. If there is one, the caller should spawn
+    /// [`LogReader::read_ahead`].
     pub fn wants_ahead(&self) -> Option<PhyOffset> {
         self.ahead.borrow().front().map(|ahead| PhyOffset(ahead.at))
     }
 
-    /// Fetches the block noted first. An error is left for the reader who comes there.
+    /// Loads the oldest block in the read-ahead queue. Errors are ignored, since a reader that needs the block will
+    /// retry and report them.
     pub async fn read_ahead(&self) {
         let Some(Ahead { at, limit }) = self.ahead.borrow_mut().pop_front() else { return };
         if !self.slots.borrow().contains_key(&self.key(at)) {
@@ -331,7 +350,7 @@ impl<I: Io> LogReader<I> {
         self.segment_start(at) + self.segment_bytes
     }
 
-    /// Start of the block of the grid in which `at` lies.
+    /// Returns the start offset of the cache block containing `at`.
     fn key(&self, at: u64) -> u64 {
         let inside = at % self.segment_bytes;
         at - inside % BLOCK_BYTES
@@ -341,7 +360,7 @@ impl<I: Io> LogReader<I> {
         (key + BLOCK_BYTES).min(self.segment_end(key))
     }
 
-    /// Appends `at..at+bytes`, all below `limit` and in one segment.
+    /// Appends the log range `at..at + bytes` to `out`. The range must be below `limit` and within one segment.
     async fn copy(&self, at: u64, bytes: u64, limit: u64, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let end = at + bytes;
         let mut at = at;
@@ -357,7 +376,7 @@ impl<I: Io> LogReader<I> {
         Ok(())
     }
 
-    /// What the piece with `at` has of `at..end`.
+    /// Returns as much of `at..end` as the cached buffer containing `at` holds, or `None` on a cache miss.
     fn cached(&self, at: u64, end: u64, limit: u64) -> Option<Stretch<I>> {
         let key = self.key(at);
         let mut slots = self.slots.borrow_mut();
@@ -374,14 +393,15 @@ impl<I: Io> LogReader<I> {
         Some(stretch)
     }
 
-    /// A reader who comes from the block before will go on to the next ones.
+    /// Queues the blocks after `key` for read-ahead if access looks sequential.
     fn note_ahead(&self, slots: &HashMap<u64, Slot<I>>, key: u64, limit: u64) {
         if !self.follows(slots, key) {
             return;
         }
         let blocks = (self.cache_bytes_max / BLOCK_BYTES as usize / 4).clamp(1, AHEAD_BLOCKS);
         let next = std::iter::successors(Some(self.block_end(key)), |key| Some(self.block_end(*key)));
-        // Several reads at a time, which the kernel hands to the device together.
+        // Wait until about half of the read-ahead window is consumed, so that the kernel can submit several reads to
+        // the device together.
         if next.clone().take(blocks / 2 + 1).all(|at| slots.contains_key(&at)) {
             return;
         }
@@ -401,13 +421,14 @@ impl<I: Io> LogReader<I> {
         key > 0 && slots.get(&self.key(key - 1)).and_then(Slot::to) == Some(key)
     }
 
-    /// Makes the block hold `at` (if the read succeeds, and it is not evicted at once); shares a read in flight.
+    /// Loads the bytes at `at` into the cache, or waits for a read of the same block that is already in flight. The
+    /// caller must check the cache again, since the bytes may still be missing.
     async fn load(&self, at: u64, want: u64, limit: u64) -> Result<(), StoreError> {
         let key = self.key(at);
         let (mut from, mut to) = match self.plan(key, at, want, limit) {
             Plan::Wait(loading) => {
                 loading.changed().await;
-                return Ok(()); // the caller looks again
+                return Ok(()); // The caller checks the cache again.
             }
             Plan::Read { from, to } => (from, to),
         };
@@ -417,7 +438,7 @@ impl<I: Io> LogReader<I> {
         let bytes = |from, to| (align_up(to).min(segment + self.segment_bytes) - from) as usize;
         let mut read = file.read_at(from - segment, bytes(from, to)).await;
         if read.as_ref().is_err_and(is_unreadable) {
-            // Somewhere in there: what was asked for may be all right.
+            // The bad sector may be outside the requested bytes, so retry with only those.
             (from, to) = (align_down(at), (at + want).min(self.block_end(key)).min(limit));
             read = file.read_at(from - segment, bytes(from, to)).await;
         }
@@ -435,8 +456,8 @@ impl<I: Io> LogReader<I> {
         Ok(())
     }
 
-    /// Whether the disk reads a block of this segment outside of `from..to`: then what it does not read there is damaged, and the disk is not
-    /// gone, which would make damage of all.
+    /// Whether the segment's first or last block, outside `from..to`, is readable. This distinguishes a bad sector from
+    /// a failed disk, on which every record would otherwise be reported as corrupt.
     async fn reads_elsewhere(&self, file: &I::File, from: u64, to: u64) -> bool {
         let block = ALIGN as u64;
         for at in [0, self.segment_bytes - block] {
@@ -447,7 +468,8 @@ impl<I: Io> LogReader<I> {
         false
     }
 
-    /// What to read so that the block holds `at`, unless somebody does already; marks the read as in flight.
+    /// Chooses the range to read for a cache miss at `at`, and marks the block as loading. Returns `Plan::Wait` if it
+    /// is already loading.
     fn plan(&self, key: u64, at: u64, want: u64, limit: u64) -> Plan {
         let mut slots = self.slots.borrow_mut();
         let follows = self.follows(&slots, key);
@@ -460,7 +482,7 @@ impl<I: Io> LogReader<I> {
         slot.used = self.uses.get();
         let end = self.block_end(key).min(limit);
         match slot.to() {
-            // What is here grows to the end of its block.
+            // Extend the cached range to the end of the block.
             Some(old) if at >= old => Plan::Read { from: align_down(old), to: end },
             Some(_) => Plan::Read { from: key, to: end },
             None if follows => Plan::Read { from: key, to: end },
@@ -468,7 +490,7 @@ impl<I: Io> LogReader<I> {
         }
     }
 
-    /// Adds what was read to the block: behind the pieces that are here when it goes on from them, instead of them otherwise.
+    /// Caches the result of a read. The block's earlier pieces are kept only if the new piece continues them.
     fn keep(&self, key: u64, piece: Piece<I>) {
         let mut slots = self.slots.borrow_mut();
         let Some(slot) = slots.get_mut(&key) else { return };
@@ -479,7 +501,7 @@ impl<I: Io> LogReader<I> {
         self.cached_bytes.set(self.cached_bytes.get() + slot.bytes() - before);
     }
 
-    /// Drops the least recently used blocks over the limit; never the one just read.
+    /// Evicts least recently used blocks until the cache is within its limit. The block `just_read` is never evicted.
     fn evict(&self, just_read: u64) {
         let mut slots = self.slots.borrow_mut();
         while self.cached_bytes.get() > self.cache_bytes_max {
@@ -498,7 +520,8 @@ impl<I: Io> LogReader<I> {
         Some(opened.file.clone())
     }
 
-    /// The open segment that starts at `start`. `OutOfRange` when its file is gone.
+    /// Returns the segment file that starts at `start`, opening it if needed. Fails with `OutOfRange` if it was
+    /// deleted.
     async fn file(&self, start: u64, at: u64, direct: bool) -> Result<Rc<I::File>, StoreError> {
         if let Some(file) = self.open_file(start, direct) {
             return Ok(file);
@@ -510,7 +533,7 @@ impl<I: Io> LogReader<I> {
             Err(e) => return Err(store_error("open", start, e)),
         };
         if let Some(file) = self.open_file(start, direct) {
-            return Ok(file); // another task was faster
+            return Ok(file); // Another task opened the file during the await.
         }
         file.advise_random();
         let mut files = self.files.borrow_mut();
@@ -524,7 +547,8 @@ impl<I: Io> LogReader<I> {
     }
 }
 
-/// A device's write leaves nothing in the processor's cache, whose own prefetcher stops at every page.
+/// Prefetches `bytes` into the CPU cache. Data that arrived by DMA is not cached, and the hardware prefetcher stops at
+/// page boundaries.
 fn prefetch(bytes: &[u8]) {
     #[cfg(target_arch = "x86_64")]
     for line in bytes.chunks(64) {
@@ -536,7 +560,7 @@ fn prefetch(bytes: &[u8]) {
     let _ = bytes;
 }
 
-/// Whether `stored` is the intact record of `bytes` that belongs at `at`.
+/// Verifies that `stored` is an intact record with size `bytes` and commit log offset `at`.
 fn check(stored: &[u8], at: u64, bytes: u64) -> Result<(), StoreError> {
     let corrupt = |what| StoreError::Corrupt { at: PhyOffset(at), what };
     match record::parse(stored, true) {

@@ -6,7 +6,7 @@ use crate::io::{ALIGN, Access, File, Io, Open, blocks, is_unreadable, write_all}
 use crate::{StoreConfig, StoreError};
 use std::ops::Range;
 
-/// Stands for each byte of a block that the device cannot read. It is neither a record nor the end of the log.
+/// Fill byte for blocks that the device cannot read. It parses neither as a record nor as the end of the log.
 pub(crate) const UNREADABLE: u8 = 0xFF;
 
 pub struct Patcher<I: Io> {
@@ -47,7 +47,8 @@ impl<I: Io> Patcher<I> {
         Ok((bytes, unreadable))
     }
 
-    /// Durably overwrites whole blocks of one segment, which the appender has passed. The segment keeps its age.
+    /// Overwrites whole blocks of one segment and syncs them. The blocks must lie before the append position. The
+    /// segment's modification time is preserved for retention.
     pub async fn write(&self, blocks: &[(u64, &[u8])]) -> Result<(), StoreError> {
         let Some(&(first, _)) = blocks.first() else { return Ok(()) };
         let segment = first - first % self.segment_bytes;

@@ -1,4 +1,5 @@
-//! Finds segments in the log's directories, and chooses the directory of a new one. With a single directory neither needs any I/O.
+//! Finds segments in the log's directories, and chooses the directory of a new one. With a single directory neither
+//! needs any I/O.
 use crate::commit_log::dirs::{LogDirs, asides};
 use crate::commit_log::retention::Room;
 use crate::io::{Io, Metadata, Open, Space};
@@ -10,24 +11,25 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
     pub(crate) log: PathBuf,
-    /// Segments being made and being removed; on the log's filesystem, for the renames: beside the log's directory, or in it
-    /// (Apache skips directories there) when the log's directory is a mount point.
+    /// Scratch directory for segments being created or deleted. Renames require it to be on the log's file system, so
+    /// it is a sibling of the log directory, or a child if that is a mount point (the Apache broker skips
+    /// subdirectories).
     pub(crate) aside: PathBuf,
 }
 
 impl Place {
-    /// As a reader needs it: where the aside is has not been looked up.
+    /// Describes a directory for reading only. No I/O is done, so `aside` may not be the real scratch directory.
     fn of(log: &Path) -> Place {
         let [beside, _] = asides(log);
         Place { aside: beside, log: log.to_owned() }
     }
 
-    /// Makes the directories, durably, and finds out which aside can be used.
+    /// Creates and syncs the log directory, and selects a scratch directory on the same file system.
     pub(crate) async fn make<I: Io>(io: &I, log: &Path) -> io::Result<Place> {
         let [beside, inside] = asides(log).map(|aside| Place { aside, log: log.to_owned() });
         io.create_dir(&beside.log).await?;
         for known in [&inside, &beside] {
-            // The log may have been moved to another disk since the aside was made.
+            // The log may have been moved to another disk since the scratch directory was created.
             if io.metadata(&known.aside).await.is_ok_and(|found| found.is_dir)
                 && io.same_mount(&known.aside, &known.log).await
             {
@@ -46,7 +48,7 @@ impl Place {
                 if !matches!(e.kind(), CrossesDevices | PermissionDenied | ReadOnlyFilesystem) {
                     return Err(e);
                 }
-                let _ = io.remove_dir(&beside.aside).await; // only made to try
+                let _ = io.remove_dir(&beside.aside).await; // It was created only to test the rename.
                 io.create_dir(&inside.aside).await?;
                 inside
             }
@@ -54,7 +56,8 @@ impl Place {
         let parents = place.log.ancestors().filter(|dir| !dir.as_os_str().is_empty());
         for parent in parents {
             match io.sync_dir(parent).await {
-                Err(e) if e.kind() == io::ErrorKind::PermissionDenied => break, // so it is not one made just now
+                // An inaccessible ancestor was not created by this call, so it needs no sync.
+                Err(e) if e.kind() == io::ErrorKind::PermissionDenied => break,
                 done => done?,
             }
         }
@@ -66,7 +69,8 @@ impl Place {
     }
 }
 
-/// The space of each directory of an open log, in the order of [`LogDirs::all`]; an error for one that is unavailable.
+/// Returns the disk space of each directory of an open log, in the order of [`LogDirs::all`]. An unavailable directory
+/// gives an error.
 pub async fn spaces<I: Io>(io: &I, dirs: &LogDirs) -> Vec<io::Result<Space>> {
     let mut spaces = Vec::new();
     for dir in dirs.all() {
@@ -75,7 +79,8 @@ pub async fn spaces<I: Io>(io: &I, dirs: &LogDirs) -> Vec<io::Result<Space>> {
     spaces
 }
 
-/// `NotFound` also if the disk was unmounted, which leaves a directory without an aside.
+/// Returns the disk space of a log directory. Fails with `NotFound` if the directory is missing, or if its scratch
+/// directory is, which indicates an unmounted disk.
 async fn space_of<I: Io>(io: &I, dir: &Path) -> io::Result<Space> {
     io.metadata(dir).await?;
     let [beside, inside] = asides(dir);
@@ -93,13 +98,13 @@ pub(crate) struct Places {
 }
 
 impl Places {
-    /// For reading.
+    /// Lists the configured directories for reading only, without creating them.
     pub(crate) fn of(config: &StoreConfig) -> Places {
         let dirs = config.log_dirs();
         Places { all: dirs.all().iter().map(|dir| Place::of(dir)).collect(), writable: dirs.writable().len() }
     }
 
-    /// For writing: [`Place::make`] for each directory.
+    /// Prepares every directory for writing with [`Place::make`].
     pub(crate) async fn make<I: Io>(io: &I, dirs: &LogDirs) -> Result<Places, StoreError> {
         if dirs.writable().is_empty() {
             let what = "no commit log directory is writable".to_owned();
@@ -109,7 +114,8 @@ impl Places {
         for dir in dirs.all() {
             all.push(Place::make(io, dir).await.map_err(|e| file_failed("create directories for", dir, e))?);
             if dirs.are_several() {
-                // A killed process may have left a rename unsynced. A later one in another directory must not outlast it.
+                // A killed process may have left a rename unsynced. It must become durable before any later rename in
+                // another directory.
                 io.sync_dir(dir).await.map_err(|e| file_failed("sync", dir, e))?;
             }
         }
@@ -129,7 +135,8 @@ impl Places {
         self.search(io, start, async |path| io.metadata(path).await).await
     }
 
-    /// The first directory in which `attempt` succeeds on the segment. `NotFound` means that every directory is there and none has it.
+    /// Runs `attempt` on the segment's path in each directory, and returns the first success. `NotFound` means that all
+    /// directories are available and none holds the segment.
     async fn search<I: Io, T>(
         &self,
         io: &I,
@@ -158,13 +165,14 @@ impl Places {
         Err(ErrorKind::NotFound.into())
     }
 
-    /// The directories to try for the segment at `start`, in order; at least one. Those that have room take turns, and the others follow,
-    /// the emptiest first.
+    /// Returns the directories to try for the new segment at `start`, in order; never empty. Directories with enough
+    /// free space come first, round-robin. The others follow, emptiest first.
     pub(crate) async fn choose<I: Io>(&self, io: &I, start: u64, bytes: u64, room: Room) -> io::Result<Vec<&Place>> {
         if let Some(place) = self.only() {
             return Ok(vec![place]);
         }
-        // An attempt that failed after its rename left this file. A second copy elsewhere could hide behind it.
+        // An attempt that failed after its rename may have left the segment here. Reuse the directory, or the leftover
+        // file could shadow a new copy elsewhere.
         if let Ok((place, _)) = self.find(io, start).await {
             return Ok(vec![place]);
         }
@@ -178,7 +186,7 @@ impl Places {
         }
         let turns = [roomy.len(), short.len()].map(|dirs| (start / bytes) as usize % dirs.max(1));
         roomy.rotate_left(turns[0]);
-        short.rotate_left(turns[1]); // the sort is stable, so equally full ones take turns too
+        short.rotate_left(turns[1]); // The sort is stable, so equally full directories are also used round-robin.
         short.sort_by_key(|(used, _)| *used);
         roomy.extend(short.into_iter().map(|(_, place)| place));
         match failed {
@@ -192,7 +200,7 @@ fn unavailable(dir: &Path, e: &io::Error) -> io::Error {
     io::Error::other(format!("commit log directory {} is unavailable: {e}", dir.display()))
 }
 
-/// 20 digits: the offset of the file's first byte.
+/// Returns a segment's file name: its start offset, padded to 20 digits.
 pub(crate) fn name(start: u64) -> String {
     format!("{start:020}")
 }

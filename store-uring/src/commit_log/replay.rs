@@ -1,5 +1,5 @@
-//! Writes the acknowledged bytes that a killed process left in its [ring](super::ring) to the commit log. It runs before recovery, under the
-//! store's lock, and can be repeated after a crash.
+//! Writes the acknowledged bytes that a killed process left in its [ring](super::ring) to the commit log. It runs
+//! before recovery, under the store's lock, and can be repeated after a crash.
 use super::batch::{align_down, align_up};
 use super::known_dirs;
 use super::places::Places;
@@ -12,18 +12,18 @@ use crate::state::{checkpoint, json_table};
 use crate::{StoreConfig, StoreError};
 use std::path::PathBuf;
 
-/// Bytes of one read.
+/// Maximum size of one read.
 const READ_BYTES: u64 = 512 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replay {
-    /// The last run had no ring, or stopped in order.
+    /// The previous process used no shared-memory ring, or shut down cleanly.
     NoRing,
-    /// The log now has everything that was acknowledged. So many bytes were missing, wholly or in part.
+    /// All acknowledged records are in the log. `bytes` is the size of the replayed range, or 0 if nothing was missing.
     Done { bytes: u64 },
-    /// The ring did not survive, as after a machine crash.
+    /// The ring file no longer exists, for example after a machine crash.
     Gone(PathBuf),
-    /// The ring does not fit this log. It was left where it is.
+    /// The ring is invalid or does not match this log, for the given reason. Its file was kept.
     Refused(PathBuf, String),
 }
 
@@ -50,11 +50,12 @@ impl Replay {
     }
 }
 
-/// After an error, the ring and its marker remain for the next attempt.
+/// Replays the store's shared-memory ring, if any, into the commit log. After an error, the ring and its marker file
+/// remain for the next attempt.
 pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Result<Replay, StoreError> {
     let root = &config.root;
     let Some(text) = json_table::read(io, &marker_path(root)).await? else { return Ok(Replay::NoRing) };
-    // The ring would not fit a log that lacks a directory, and would be given up.
+    // Check the directories first: with one missing, the ring would not match the log and would be abandoned.
     known_dirs::verify(io, root, &config.log_dirs()).await?;
     let Marker { path } = serde_json::from_slice(&text).map_err(|e| StoreError::Refused {
         path: marker_path(root),
@@ -76,7 +77,8 @@ pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Resul
     Ok(outcome)
 }
 
-/// The number of bytes replayed; `None` if this is not the log that the ring was ahead of.
+/// Writes the ring's unwritten bytes to the log and returns their count, or `None` if the log's contents do not match
+/// the ring.
 async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Result<Option<u64>, StoreError> {
     if !ring.has_unwritten() {
         return Ok(Some(0));
@@ -86,7 +88,8 @@ async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Resu
         return Ok(None);
     };
     let failed = |op| move |e| store_error(op, ring.written, e);
-    // Beyond the end, so that a record behind it is seen. No record touches the last 8 bytes of a segment.
+    // Read 8 bytes past the ring's end to detect a later record. This stays within the segment, whose last 8 bytes hold
+    // no record.
     let (from, to) = (align_down(ring.kept_from()), align_up(ring.end + 8));
     let mut blocks = segment.file.buffer((to - from) as usize);
     for (at, piece) in (from..).step_by(READ_BYTES as usize).zip(blocks.as_mut().chunks_mut(READ_BYTES as usize)) {
@@ -113,7 +116,8 @@ async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Resu
     Ok(Some(ring.end - ring.written))
 }
 
-/// Whether `found` is what interrupted writes of `wanted` leave: its first `known` bytes, and behind them either its bytes or zeros.
+/// Whether `found` could result from interrupted writes of `wanted`: the first `known` bytes match, and each later byte
+/// matches or is zero.
 fn is_unfinished(found: &[u8], wanted: &[u8], known: usize) -> bool {
     found[..known] == wanted[..known] && found.iter().zip(wanted).all(|(found, wanted)| found == wanted || *found == 0)
 }

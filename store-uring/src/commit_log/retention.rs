@@ -1,5 +1,6 @@
-//! Retention policy. Decides which closed segments may be deleted (by age at the configured hours, by log size, by disk usage or by force)
-//! and when writes must be rejected, and estimates when the disk will be full. The limits given in bytes are UringMQ additions.
+//! Retention policy. Decides which closed segments may be deleted (by age at the configured hours, by log size, by disk
+//! usage or by force) and when writes must be rejected, and estimates when the disk will be full. The limits given in
+//! bytes are UringMQ additions.
 use crate::io::Space;
 use std::collections::VecDeque;
 use uringmq_proto::types::PhyOffset;
@@ -14,19 +15,20 @@ pub struct Policy {
     pub max_used_percent: u8,
     pub force_percent: u8,
     pub full_percent: u8,
-    /// `diskRefuseEarlyRatio`, in per cent.
+    /// `diskRefuseEarlyRatio`: the disk usage, in percent, above which writes to `diskRefuseEarlyTopics` are rejected.
     pub early_percent: u8,
-    /// `diskCleanForciblyFreeBytes`, `diskFullFreeBytes`: with less free than this; 0 = never.
+    /// `diskCleanForciblyFreeBytes` and `diskFullFreeBytes`: the free space below which segments are force-deleted and
+    /// writes are rejected, respectively. 0 disables a threshold.
     pub force_free_bytes: u64,
     pub full_free_bytes: u64,
-    /// `commitLogBytesMax`: older segments go when the log is larger; 0 = no limit.
+    /// `commitLogBytesMax`: the log size above which the oldest segments are deleted. 0 means no limit.
     pub log_bytes_max: u64,
     pub force_enabled: bool,
-    /// `deleteFileBatchMax`.
+    /// `deleteFileBatchMax`: the maximum number of segments deleted in one pass.
     pub files_max: usize,
 }
 
-/// What there is to decide on.
+/// The inputs to a retention decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
     /// Start and mtime (ms) of closed segments, oldest first.
@@ -34,11 +36,12 @@ pub struct Situation<'a> {
     pub segment_bytes: u64,
     pub now_ms: i64,
     pub local_hour: u8,
-    /// Of the log's disk; of several, the [roomiest](Policy::roomiest).
+    /// Space on the log's disk. With several disks, the one chosen by [`Policy::roomiest`].
     pub space: Space,
-    /// A segment could not be made for lack of space: the oldest one makes room.
+    /// Whether creating a segment failed for lack of space. With forced deletion enabled, the oldest segment is then
+    /// deleted.
     pub no_space: bool,
-    /// Asked for by code 329.
+    /// Whether an operator requested deletion with `DELETE_EXPIRED_COMMITLOG`.
     pub manual: bool,
 }
 
@@ -46,15 +49,16 @@ pub struct Situation<'a> {
 pub struct Decision {
     /// How many of the oldest closed segments to remove now.
     pub remove: usize,
-    /// They go by force: space is short, and more may have to go at once.
+    /// Whether the deletion is forced by low disk space, in which case another pass may be needed immediately.
     pub forced: bool,
-    /// The disk is full: writes are to be refused until use falls, unless segments went by force, which may have helped.
+    /// Whether the disk is full. Writes must be rejected until usage falls, unless `forced` is set, since that deletion
+    /// may free enough space.
     pub over: bool,
-    /// Topics that are to be refused early are.
+    /// Whether to reject writes to the topics in `diskRefuseEarlyTopics`.
     pub early: bool,
 }
 
-/// What a disk must have left to count as having room.
+/// The thresholds that a disk must meet to count as having enough free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
     pub used_percent_max: u8,
@@ -70,7 +74,7 @@ impl Room {
 }
 
 impl Policy {
-    /// A disk with this room causes neither removal by force nor refusal of writes.
+    /// Returns the thresholds within which a disk triggers neither forced deletion nor rejection of writes.
     pub fn room(&self) -> Room {
         Room {
             used_percent_max: self.force_percent.min(self.full_percent),
@@ -82,12 +86,13 @@ impl Policy {
         space.used_percent() > self.full_percent || space.free_bytes < self.full_free_bytes
     }
 
-    /// The one of the log's writable disks that decides: a limit is reached only when all of them have reached it.
+    /// Returns the least full of the log's writable disks. Retention uses it, so a limit applies only once all disks
+    /// have reached it.
     pub fn roomiest(&self, disks: impl IntoIterator<Item = Space>) -> Option<Space> {
         disks.into_iter().min_by_key(|space| (self.is_full(*space), !self.room().is_in(*space), space.used_percent()))
     }
 
-    /// Bytes used at which writes are refused.
+    /// Returns the disk usage, in bytes, above which writes are rejected.
     pub fn full_at(&self, space: Space) -> u64 {
         let by_ratio = (space.total_bytes as u128 * self.full_percent as u128 / 100) as u64;
         by_ratio.min(space.total_bytes.saturating_sub(self.full_free_bytes))
@@ -95,16 +100,18 @@ impl Policy {
 }
 
 impl Space {
-    /// Rounded up.
+    /// Returns the disk usage as a percentage, rounded up.
     pub fn used_percent(&self) -> u8 {
         let used = self.total_bytes.saturating_sub(self.free_bytes);
         (used as u128 * 100).div_ceil(self.total_bytes.max(1) as u128).min(100) as u8
     }
 }
 
-/// Expired segments go when the hour is right, the disk is over `max_used_percent`, or somebody asked. When the disk is over
-/// `force_percent`, full, or out of space, unexpired ones go too; so do those by which the log is too large. Always the oldest, never
-/// behind one that stays.
+/// Decides how many segments to delete and whether to reject writes.
+///
+/// Expired segments are deleted at the configured hours, when usage exceeds `max_used_percent`, or on request. With
+/// `force_enabled`, unexpired segments are deleted too when the disk is over `force_percent`, full or out of space.
+/// Segments in excess of `log_bytes_max` are always deleted. Deletion goes oldest first and never skips a segment.
 pub fn decide(policy: &Policy, now: &Situation<'_>) -> Decision {
     let (used, free) = (now.space.used_percent(), now.space.free_bytes);
     let full = policy.is_full(now.space);
@@ -113,7 +120,7 @@ pub fn decide(policy: &Policy, now: &Situation<'_>) -> Decision {
     let due = force || now.manual || used > policy.max_used_percent || policy.hours.contains(&now.local_hour);
     let expired = |modified_ms: i64| now.now_ms >= modified_ms.saturating_add(policy.reserved_ms);
     let by_age = now.closed.iter().take_while(|(_, modified_ms)| due && (force || expired(*modified_ms))).count();
-    // When a segment could not be made, one makes room for it.
+    // If a segment could not be created although no threshold is exceeded, deleting one segment is enough.
     let lacks_one = now.no_space && used <= policy.force_percent && free >= policy.force_free_bytes && !full;
     let by_age = if lacks_one { by_age.min(1) } else { by_age };
     let remove = by_age.max(beyond_size(policy, now)).min(policy.files_max);
@@ -121,7 +128,8 @@ pub fn decide(policy: &Policy, now: &Situation<'_>) -> Decision {
     Decision { remove, forced, over: full, early: full || used > policy.early_percent }
 }
 
-/// How many closed segments are too many; the one being written counts.
+/// Returns how many closed segments must be deleted to meet `log_bytes_max`. The active segment counts toward the
+/// limit.
 fn beyond_size(policy: &Policy, now: &Situation<'_>) -> usize {
     if policy.log_bytes_max == 0 {
         return 0;
@@ -130,16 +138,16 @@ fn beyond_size(policy: &Policy, now: &Situation<'_>) -> usize {
     now.closed.len().saturating_sub(usize::try_from(stay).unwrap_or(usize::MAX))
 }
 
-/// How fast the disk fills, from what was used within the last hour.
+/// Estimates how fast the disk is filling, from usage samples of the last hour.
 #[derive(Debug, Default)]
 pub struct FillRate {
-    /// When (ms) and how many bytes were used; rising times.
+    /// Pairs of timestamp (ms) and used bytes, oldest first.
     samples: VecDeque<(i64, u64)>,
 }
 
-/// Samples of this span count.
+/// Samples older than this are discarded.
 const WINDOW_MS: i64 = 3_600_000;
-/// Nothing is said of less than this.
+/// No estimate is given until the samples span at least this long.
 const SPAN_MIN_MS: i64 = 300_000;
 const SAMPLES_MAX: usize = 512;
 
@@ -151,7 +159,7 @@ impl FillRate {
         let apart = WINDOW_MS / SAMPLES_MAX as i64;
         match self.samples.len().checked_sub(2).map(|before| self.samples[before].0) {
             Some(before) if now_ms - before < apart => {
-                self.samples.pop_back(); // the newest one is replaced
+                self.samples.pop_back(); // Replace the newest sample, to bound the number of samples.
             }
             _ => {}
         }
@@ -161,7 +169,8 @@ impl FillRate {
         }
     }
 
-    /// Hours until `limit_bytes` are used if it goes on like this; `None` when it does not fill, or is not known yet.
+    /// Returns the hours until usage reaches `limit_bytes` at the current rate, or `None` if usage is not growing or
+    /// the samples span too little time.
     pub fn hours_to(&self, limit_bytes: u64) -> Option<f64> {
         let ((from_ms, from), (to_ms, to)) = (*self.samples.front()?, *self.samples.back()?);
         let (span_ms, grown) = (to_ms - from_ms, to.checked_sub(from)?);
@@ -258,7 +267,7 @@ mod tests {
         assert_eq!(removed(&policy(), &[], 5, 91, false), (0, true), "nothing left to clean");
         let gentle = Policy { force_enabled: false, ..policy() };
         assert_eq!(removed(&gentle, &[100, 2, 1], 5, 91, false), (1, true));
-        // A force ratio below the other one still forces.
+        // Forced deletion also applies when `force_percent` is below `max_used_percent`.
         let eager = Policy { max_used_percent: 95, force_percent: 30, ..policy() };
         assert_eq!(removed(&eager, &[3, 2], 5, 31, false), (2, false));
     }

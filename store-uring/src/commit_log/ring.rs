@@ -1,5 +1,5 @@
-//! The ring: a copy of the log's newest bytes in shared memory, so that records can be acknowledged before they are written. After a kill,
-//! [`super::replay`] writes what the log lacks.
+//! The ring: a copy of the log's newest bytes in shared memory, so that records can be acknowledged before they are
+//! written. After a kill, [`super::replay`] writes what the log lacks.
 //!
 //! Format 1. All numbers are little-endian and have 8 bytes.
 //!
@@ -13,8 +13,8 @@
 //! | 40   | `end`: the end of the last acknowledged record                          |
 //! | 4096 | data: the byte at log offset n is at n modulo the length of this field  |
 //!
-//! `base..end` lies in one segment. The ring also keeps up to one block before `written`, by which a replay recognises its log. The file
-//! `config/ring.json` names the ring while it exists.
+//! `base..end` lies in one segment. The ring also keeps up to one block before `written`, by which a replay recognises
+//! its log. The file `config/ring.json` names the ring while it exists.
 use super::batch::BLOCK;
 use super::{Appender, Filling, Written};
 use crate::io::Io;
@@ -42,7 +42,8 @@ pub(super) struct Marker {
     pub(super) path: PathBuf,
 }
 
-/// The file that names the ring of the store at `root`. It exists from the start with a ring to the orderly stop or the replay.
+/// Returns the path of the marker file that records where the store's ring is. The file exists from the ring's creation
+/// until a clean shutdown or a replay.
 pub fn marker_path(root: &Path) -> PathBuf {
     root.join("config").join("ring.json")
 }
@@ -57,7 +58,8 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Creates an empty ring of `bytes` in `dir`, and names it in the store durably. An earlier ring must have been replayed.
+    /// Creates an empty ring with a capacity of `bytes` in `dir`, and durably records its path in the marker file. Any
+    /// earlier ring must have been replayed.
     pub async fn create<I: Io + SharedMemory>(
         io: &I,
         config: &StoreConfig,
@@ -71,13 +73,13 @@ impl Ring {
         }
         let marker = serde_json::to_vec(&Marker { path: path.clone() }).expect("the directory is given as text");
         if let Err(e) = json_table::save_alone(io, &marker_path(&config.root), &marker).await {
-            let _ = io.remove_region(&path); // the first error matters
+            let _ = io.remove_region(&path); // Best-effort cleanup; report the original error.
             return Err(e);
         }
         Ok(Ring { region, path, segment_bytes: config.segment_bytes, base: 0, written: 0, end: 0 })
     }
 
-    /// The ring that an earlier process left in `region`, or what is wrong with it.
+    /// Parses and validates the ring that an earlier process left in `region`. The error describes why it is invalid.
     pub(super) fn found(region: Box<dyn Region>, path: PathBuf) -> Result<Ring, String> {
         if region.bytes() <= DATA_AT {
             return Err(format!("has only {} bytes", region.bytes()));
@@ -116,12 +118,14 @@ impl Ring {
         self.written < self.end
     }
 
-    /// Where the bytes begin that must not be overwritten.
+    /// Returns the lowest log offset that the ring must retain: up to one block before `written`, which replay uses to
+    /// identify the log.
     pub(super) fn kept_from(&self) -> u64 {
         self.base.max(self.written.saturating_sub(BLOCK))
     }
 
-    /// The two places in the region of `bytes` from the log offset `at`; the second is empty unless they wrap around.
+    /// Maps `bytes` bytes at log offset `at` to two ranges of the shared memory. The second range is empty unless the
+    /// bytes wrap around.
     fn places(&self, at: u64, bytes: usize) -> [Range<usize>; 2] {
         let from = DATA_AT + (at % self.capacity()) as usize;
         let first = bytes.min(self.region.bytes() - from);
@@ -147,13 +151,14 @@ impl Ring {
         self.region.publish(END_AT, self.end);
     }
 
-    /// The log has everything before `to`.
+    /// Records that the log is written up to `to`, so that the ring space can be reused.
     pub(super) fn release(&mut self, to: u64) {
         self.written = to;
         self.region.publish(WRITTEN_AT, to);
     }
 
-    /// Goes on behind `tail`, which the log has at `base`. The ring has nothing unwritten at any step.
+    /// Restarts the ring at log offset `base` with `tail`, which is already in the log. The steps are ordered so that a
+    /// kill between them leaves nothing to replay.
     fn begin_at(&mut self, base: u64, tail: &[u8]) {
         self.release(base + tail.len() as u64);
         (self.base, self.end) = (base, base);
@@ -168,15 +173,16 @@ pub(super) async fn remove_marker<I: Io>(io: &I, root: &Path) -> Result<(), Stor
     io.sync_dir(&dir).await.map_err(|e| file_failed("sync", &dir, e))
 }
 
-/// With a ring, a run that [`Appender::ring_takes`] is placed and then [kept](Appender::keep_in_ring), and a flight writes it later. Any other
-/// run is placed only when nothing is [unwritten](Appender::unwritten), and goes through [`Appender::write`]. So no roll, which can fail for
-/// lack of space, holds an acknowledged record.
+/// Appending through the ring. If [`Appender::ring_takes`] accepts a run of records, it is placed, copied with
+/// [`Appender::keep_in_ring`], and written later by a pipelined write. Any other run waits until
+/// [`Appender::unwritten`] is 0 and goes through [`Appender::write`]. So acknowledged records never depend on a segment
+/// roll, which can fail for lack of space.
 impl<I: Io> Appender<I> {
     pub fn attach_ring(&mut self, ring: Ring) {
         self.ring = Some(ring);
     }
 
-    /// The ring, if the log has all of its bytes durably.
+    /// Detaches and returns the ring, but only if all of its bytes are durable in the log.
     pub fn detach_ring(&mut self) -> Option<Ring> {
         let durable = self.shared.durable.get();
         self.ring.take_if(|ring| ring.end <= durable)
@@ -192,7 +198,8 @@ impl<I: Io> Appender<I> {
         in_segment && in_ring && self.soiled.is_empty() && self.shared.poisoned.get().is_none()
     }
 
-    /// Copies what was placed since the last call into the ring; it now survives a kill. `None` when there is nothing.
+    /// Copies the records placed since the last call into the ring, where they survive a process kill. Returns their
+    /// range, or `None` if there are none.
     pub fn keep_in_ring(&mut self) -> Option<Written> {
         let (ring, Filling { batch, .. }) = (self.ring.as_mut()?, self.filling.as_ref()?);
         if batch.placed() == 0 || batch.end() == ring.end {
@@ -206,13 +213,14 @@ impl<I: Io> Appender<I> {
         Some(Written { from, to: PhyOffset(ring.end), durable: false })
     }
 
-    /// Acknowledged bytes that only the ring has, including those in flight.
+    /// Returns the number of acknowledged bytes that are in the ring but not yet written to the log, including writes
+    /// in flight.
     pub fn unwritten(&self) -> u64 {
         self.ring.as_ref().map_or(0, |ring| ring.end.saturating_sub(self.shared.written.get()))
     }
 
-    /// A flight to `to` has ended. Acknowledged records cannot be refused any more, so even a full disk stops all writes, and the next start
-    /// replays them.
+    /// Updates the ring after a pipelined write up to `to` has finished. Its records are already acknowledged and
+    /// cannot be rejected, so any failure, even a full disk, poisons the log. The next startup replays them.
     pub(super) fn land_in_ring(&mut self, to: u64, failed: bool) {
         let Some(ring) = self.ring.as_mut().filter(|ring| to <= ring.end) else { return };
         if !failed || bug(Bug::RingDroppedAtFailedWrite) {

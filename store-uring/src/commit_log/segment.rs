@@ -1,7 +1,8 @@
 //! One fixed-length commit log file: naming, preallocation and removal. Used by the appender and its keeper.
 //!
-//! The Apache broker rejects a `commitlog/` that contains a file of any length other than the configured one. So a segment is created in a
-//! sibling directory and renamed into place at full length, and an expired segment is renamed out before it is truncated.
+//! The Apache broker rejects a `commitlog/` that contains a file of any length other than the configured one. So a
+//! segment is created in a sibling directory and renamed into place at full length, and an expired segment is renamed
+//! out before it is truncated.
 pub(crate) use crate::commit_log::places::name;
 use crate::commit_log::places::{Place, Places};
 use crate::commit_log::retention::Room;
@@ -13,7 +14,8 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::record::{BLANK_BYTES_MIN, MAGIC_BLANK};
 use uringmq_proto::types::PhyOffset;
 
-/// How much of an expired segment one truncation frees: a few ms of the filesystem's journal, where a whole GiB takes a hundred.
+/// Bytes freed per truncation when deleting a segment. A step occupies the file system journal for a few ms, whereas a
+/// whole GiB takes about 100 ms.
 const TRUNCATE_STEP_BYTES: u64 = 64 << 20;
 
 const DIRECT: Open = Open { access: Access::Write, direct: true };
@@ -24,18 +26,20 @@ pub(crate) struct Segment<F> {
     pub(crate) file: F,
 }
 
-/// What a copy of a segment holds, in ascending order of worth.
+/// Classifies the contents of a segment file, to choose between duplicates. Ordered from least to most valuable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contents {
-    /// Preallocated and never used. The Apache broker leaves one behind when a disk fills up before it needs the segment.
+    /// Preallocated and never used. The Apache broker leaves one behind when a disk fills up before it needs the
+    /// segment.
     Zeros,
-    /// It filled a gap.
+    /// A single blank record, written in place of a missing segment.
     Blank,
     Records,
 }
 
 impl Contents {
-    /// Of the bytes from `at` on in a segment. The whole segment holds the maximum of its pieces.
+    /// Classifies `piece`, read at position `at` in a segment. The class of the whole segment is the maximum over its
+    /// pieces.
     pub fn of_piece(at: u64, piece: &[u8]) -> Contents {
         let is_blank = at == 0 && piece.get(4..BLANK_BYTES_MIN) == Some(&MAGIC_BLANK.to_be_bytes());
         let (least, rest) =
@@ -50,7 +54,7 @@ pub(crate) fn parse_name(path: &Path) -> Option<u64> {
     (name.len() == 20 && name.bytes().all(|b| b.is_ascii_digit())).then(|| name.parse().ok())?
 }
 
-/// `NoSpace` for a full disk or quota (the log stays usable), `Io` for everything else.
+/// Converts an I/O error: to `NoSpace` for a full disk or quota (the log stays usable), otherwise to `Io`.
 pub(crate) fn store_error(op: &'static str, at: u64, source: io::Error) -> StoreError {
     match source.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace(PhyOffset(at)),
@@ -58,7 +62,8 @@ pub(crate) fn store_error(op: &'static str, at: u64, source: io::Error) -> Store
     }
 }
 
-/// Makes the segment at `start`: full length, all zeros, its name durable. If a directory cannot take it, the next one is tried.
+/// Durably creates the segment at `start`, at full size and zero-filled. If allocation fails in one directory, the next
+/// is tried.
 pub(crate) async fn make<I: Io>(
     io: &I,
     places: &Places,
@@ -71,7 +76,7 @@ pub(crate) async fn make<I: Io>(
         let file = match allocate(io, &aside, bytes).await {
             Ok(file) => file,
             Err((op, e)) => {
-                // What an allocation got before it failed is space that others need; the next start removes what stays.
+                // Free the partly allocated space. If removal fails, the next startup deletes the file.
                 let _ = io.remove(&aside).await;
                 failures.push((place, store_error(op, start, e)));
                 continue;
@@ -94,7 +99,7 @@ pub(crate) async fn make<I: Io>(
     Err(failures.into_iter().map(|(_, e)| e).max_by_key(StoreError::is_no_space).expect("a directory was tried"))
 }
 
-/// A new file of zeros with a durable length. An error comes with the operation that failed.
+/// Creates a zero-filled file of `bytes` and syncs its size. An error includes the name of the failed operation.
 async fn allocate<I: Io>(io: &I, path: &Path, bytes: u64) -> Result<I::File, (&'static str, io::Error)> {
     match io.remove(path).await {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(("remove", e)),
@@ -102,12 +107,12 @@ async fn allocate<I: Io>(io: &I, path: &Path, bytes: u64) -> Result<I::File, (&'
     }
     let file = io.open(path, Open { access: Access::CreateNew, direct: true }).await.map_err(|e| ("open", e))?;
     file.allocate(bytes).await.map_err(|e| ("allocate", e))?;
-    file.sync().await.map_err(|e| ("sync", e))?; // its length; a rename is worth nothing without
+    file.sync().await.map_err(|e| ("sync", e))?; // The size must be durable before the file is renamed into the log.
     Ok(file)
 }
 
-/// Puts a segment in the place of a missing one: a sparse file that holds one blank record, which every reader skips. It gets the
-/// age of the segment before it, which is in `place`, or retention would stop at it.
+/// Replaces a missing segment with a sparse file holding one blank record, which all readers skip. The file gets the
+/// modification time of the previous segment, which must be in `place`, so that it does not hold up retention.
 pub(crate) async fn make_blank<I: Io>(io: &I, place: &Place, start: u64, bytes: u64) -> io::Result<()> {
     let aside = place.aside.join(name(start));
     let file = io.open(&aside, Open { access: Access::Create, direct: true }).await?;
@@ -142,13 +147,13 @@ pub(crate) async fn open<I: Io>(
     Ok(Some(Segment { start, file }))
 }
 
-/// Takes a segment out of the log: its name is gone from there, durably, when this returns. Returns the paths to [`free`].
+/// Durably moves a segment from the log into the scratch directory. Returns the paths to pass to [`free`].
 pub(crate) async fn take_out<I: Io>(io: &I, places: &Places, start: u64) -> Result<Vec<PathBuf>, StoreError> {
     let holders = match places.only() {
         Some(place) => std::slice::from_ref(place),
         None => match places.find(io, start).await {
             Ok((place, _)) => std::slice::from_ref(place),
-            // An earlier attempt may have renamed it in any directory, and failed to sync.
+            // An earlier attempt may have renamed the segment in any of the directories and then failed to sync.
             Err(e) if e.kind() == io::ErrorKind::NotFound => &places.all[..],
             Err(e) => return Err(store_error("stat", start, e)),
         },
@@ -168,7 +173,7 @@ pub(crate) async fn take_out<I: Io>(io: &I, places: &Places, start: u64) -> Resu
     Ok(taken)
 }
 
-/// Frees files that were taken out.
+/// Deletes files that `take_out` moved to a scratch directory, truncating each in steps.
 pub(crate) async fn free<I: Io>(io: &I, paths: Vec<PathBuf>) -> Result<(), StoreError> {
     for path in paths {
         free_in_steps(io, &path).await.map_err(|e| file_failed("remove", &path, e))?;

@@ -1,8 +1,10 @@
-//! The messages of a compaction topic's queue that outlive the commit log. They are copied here before their segment is deleted, and keep
-//! their offsets. Compaction then removes each message whose key has a newer message here.
+//! Stores the messages of a compaction topic's queue beyond the commit log's retention. They are copied here before
+//! their segment is deleted, and keep their queue offsets. Compaction then removes each message whose key has a newer
+//! message here.
 //!
-//! `<root>/compacted/<topic>/<queue>/` holds runs: immutable files for disjoint ranges of offsets. A run appears by a rename, once it is
-//! synced, and only then are the runs that it replaces removed. A start removes what a crash left of those.
+//! `<root>/compacted/<topic>/<queue>/` holds runs: immutable files that cover disjoint ranges of queue offsets. A new
+//! run is synced and renamed into place before the runs that it replaces are deleted. Startup deletes any replaced runs
+//! left by a crash.
 mod apache;
 mod pass;
 mod run;
@@ -22,27 +24,27 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Below the store's root.
+/// The directory of compacted messages, relative to the store root.
 pub const DIR: &str = "compacted";
-/// A larger block holds a large message, and is not cached.
+/// Size limit for the cached block. Only a block that contains a large message exceeds it.
 const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
 
 pub struct Kept<I: Io> {
     io: I,
     dir: PathBuf,
     form: Form,
-    /// In the order of their offsets.
+    /// The queue's run files, sorted by queue offset.
     runs: RefCell<Vec<Rc<Run>>>,
-    /// Held to read a run and to change the list, since a run may replace another under the same name.
+    /// Async lock held while reading a run or changing `runs`, because a new run may replace a file of the same name.
     turn: Turn,
     cached: RefCell<Option<Cached>>,
     destroyed: Cell<bool>,
 }
 
-/// The block that was read last, after its run and its index there.
+/// The most recently read block, as `(run, block index, block)`.
 type Cached = (Rc<Run>, usize, Rc<Block>);
 
-/// The queues that have a directory in the store at `root`.
+/// Lists the topic and queue id of every queue that has a directory of compacted messages in the store at `root`.
 pub async fn stored_queues<I: Io>(io: &I, root: &Path) -> Result<Vec<(String, u32)>, StoreError> {
     queues_in(io, &root.join(DIR)).await
 }
@@ -61,7 +63,7 @@ async fn queues_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<(String, u32)>, Stor
     Ok(queues)
 }
 
-/// None if `dir` is missing or is a file.
+/// Lists the entry names in `dir`. The list is empty if `dir` is missing or is not a directory.
 async fn names_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<String>, StoreError> {
     match io.list(dir).await {
         Ok(paths) => Ok(paths.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()),
@@ -71,7 +73,7 @@ async fn names_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<String>, StoreError> 
 }
 
 impl<I: Io> Kept<I> {
-    /// Without messages; [`Kept::load`] finds those on the disk.
+    /// Creates an empty instance. Call [`Kept::load`] to pick up the runs on disk.
     pub fn new(io: I, root: &Path, topic: &str, queue: u32, form: Form) -> Self {
         Kept {
             io,
@@ -84,7 +86,8 @@ impl<I: Io> Kept<I> {
         }
     }
 
-    /// Reads the list of runs, and removes unfinished and replaced ones. Nothing else may be under way.
+    /// Loads the list of runs, and deletes unfinished and replaced files. Must not run concurrently with any other
+    /// method.
     pub async fn load(&self) -> Result<(), StoreError> {
         let names = names_in(&self.io, &self.dir).await?;
         if names.is_empty() {
@@ -108,12 +111,12 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// The first offset that a run covers.
+    /// Returns the lowest queue offset covered by any run.
     pub fn start(&self) -> Option<u64> {
         self.runs.borrow().first().map(|run| run.span.from)
     }
 
-    /// Behind the last offset that a run covers.
+    /// Returns the exclusive end of the queue offsets covered by runs, or 0 if there are no runs.
     pub fn end(&self) -> u64 {
         self.runs.borrow().last().map_or(0, |run| run.span.to)
     }
@@ -131,8 +134,8 @@ impl<I: Io> Kept<I> {
         (!gap.is_empty()).then_some(gap)
     }
 
-    /// Appends up to `count` entries to `out`, from the first one that holds `from` or a later offset. Their `phy` is where the record
-    /// stood in the commit log.
+    /// Appends up to `count` entries to `out`, starting with the first that contains queue offset `from` or a later
+    /// one. Each entry's `phy` is the record's original commit log offset.
     pub async fn entries(&self, mut from: u64, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
         let wanted = out.len() + count;
         while out.len() < wanted
@@ -173,12 +176,12 @@ impl<I: Io> Kept<I> {
         Ok(Some(block))
     }
 
-    /// Gives back the cached block.
+    /// Frees the cached block.
     pub fn rest(&self) {
         self.cached.take();
     }
 
-    /// Begins a run at the offset `from`, which no run covers.
+    /// Starts writing a new run at queue offset `from`.
     pub async fn draft(&self, from: u64) -> Result<Draft<I>, StoreError> {
         if self.runs.borrow().is_empty() {
             self.io.create_dir(&self.dir).await.map_err(|e| file_failed("create", &self.dir, e))?;
@@ -189,7 +192,8 @@ impl<I: Io> Kept<I> {
         Draft::create(&self.io, &self.dir, self.form, from).await
     }
 
-    /// Makes a draft the durable run for its offsets up to `to`. Offsets without a message in it have none.
+    /// Durably publishes `draft` as the run covering its offsets up to `to`. Offsets in that range that are absent from
+    /// the draft are treated as having no message.
     pub async fn add(&self, draft: Draft<I>, to: u64) -> Result<(), StoreError> {
         let (unfinished, run) = draft.finish(to, true).await?;
         let _turn = self.turn.take().await;
@@ -203,7 +207,7 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// Puts the file `name` in the place of the runs that `run` covers.
+    /// Installs the file `name` as `run`, then deletes the runs that it supersedes.
     async fn replace(&self, name: &str, run: Run) -> Result<(), StoreError> {
         let new_name = run.span.name();
         let replaced = {
@@ -218,7 +222,7 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// Returns the runs that it covers.
+    /// Inserts `run` into the in-memory list, and returns the runs that it supersedes.
     fn list(&self, run: Run) -> Vec<Rc<Run>> {
         let mut runs = self.runs.borrow_mut();
         let covered = runs.partition_point(|old| old.span.from < run.span.from)
@@ -264,12 +268,14 @@ impl<I: Io> Kept<I> {
             self.sync_dir().await?;
         }
         for dir in self.dir.ancestors().take(2) {
-            let _ = self.io.remove_dir(dir).await; // the topic's stays while it has other queues
+            // Fails harmlessly for a topic directory that still has other queues.
+            let _ = self.io.remove_dir(dir).await;
         }
         Ok(())
     }
 
-    /// Renames the directory so that it is no longer read, and returns its new path. Nothing else may be under way.
+    /// Renames the directory so that it is no longer read, and returns its new path. Must not run concurrently with any
+    /// other method.
     pub async fn set_aside(&self) -> Result<PathBuf, StoreError> {
         let aside = self.dir.with_extension(format!("stale-{}", self.io.now_ms()));
         self.io.rename(&self.dir, &aside).await.map_err(|e| file_failed("rename", &self.dir, e))?;

@@ -1,11 +1,12 @@
-//! A consume queue: one queue's index of 20-byte entries. Entries are buffered in memory until `flush`, and the newest stay cached for
-//! pulls near the tail. Used by the shard that owns the queue, and by recovery.
+//! A consume queue: one queue's index of 20-byte entries. Entries are buffered in memory until `flush`, and the newest
+//! stay cached for pulls near the tail. Used by the shard that owns the queue, and by recovery.
 //!
-//! Entry n is at byte 20n of the queue's file sequence. Each file is named after the position of its first byte, and is created sparse at
-//! full length. In the first file, the slots before the first entry are holes. See [`entry`] for the byte layout.
+//! Entry n is at byte 20n of the queue's file sequence. Each file is named after the position of its first byte, and is
+//! created sparse at full length. In the first file, the slots before the first entry are holes. See [`entry`] for the
+//! byte layout.
 //!
-//! In a batch queue ([`Form::Batch`]), entries are contiguous regardless of their queue offsets: *slots* count entries, while offsets count
-//! messages. In other queues, slot and offset are equal.
+//! In a batch queue ([`Form::Batch`]), entries are contiguous regardless of their queue offsets: *slots* count entries,
+//! while offsets count messages. In other queues, slot and offset are equal.
 mod entry;
 pub mod extension;
 mod units;
@@ -24,71 +25,73 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
-/// Entries kept in memory after they are in a file.
+/// Maximum number of entries that a queue keeps in memory after a flush.
 const RECENT_MAX: usize = 1024;
-/// Entries of one read of a file: 64 KiB, so that sequential pulls of 32 read once in a hundred.
+/// Entries per file read (64 KiB), so that only one in a hundred sequential pulls of 32 needs a read.
 const CHUNK_ENTRIES: u64 = 3276;
-/// Chunks kept, so that two groups far apart do not push each other out.
+/// Number of cached read chunks, so that two consumer groups at distant offsets do not evict each other's chunk.
 const CHUNKS: usize = 2;
-/// With more files to sync than this, syncing the filesystem is faster: a sync of one is a commit of its journal, milliseconds.
+/// With more unsynced queues than this, syncing the whole file system is faster, because each file sync is a journal
+/// commit that takes milliseconds.
 const SYNC_ONE_BY_ONE_MAX: usize = 16;
-/// Entries of one write: 512 KiB.
+/// Maximum entries per write (512 KiB in a plain queue).
 const WRITE_ENTRIES: u64 = 26_214;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
     Done,
-    /// Below the queue's end: it is there already.
+    /// The offset is below the queue's end, so the entry already exists.
     Known,
-    /// Above the queue's end; nothing was added.
+    /// The offset is past the queue's end; nothing was added.
     Gap {
         expected: QueueOffset,
     },
 }
 
-/// All methods take `&self` and borrow nothing across an await, so a shard keeps it in an `Rc`.
+/// One queue's index into the commit log. All methods take `&self` and hold no borrow across an await, so a shard's
+/// tasks can share it through an `Rc`.
 pub struct ConsumeQueue<I: Io> {
     io: I,
     form: Form,
     dir: PathBuf,
     file_bytes: u64,
-    /// `None` where nobody said where it is: no unit is read or written then.
+    /// The queue's `consumequeue_ext` files. If `None`, extension units are neither read nor written.
     extension: Option<Extension<I>>,
-    /// Of whoever changes files.
+    /// Async lock held while modifying the queue's files.
     turn: Turn,
     state: RefCell<State<I::File>>,
 }
 
 struct State<F: File> {
     form: Form,
-    /// Slots of the first entry and behind the last; and the offsets that belong to them.
+    /// The entries occupy slots `min..max` and cover queue offsets `min_offset..max_offset`.
     min: u64,
     max: u64,
     min_offset: u64,
     max_offset: u64,
-    /// The entries up to slot `max`, at least those that are in no file yet.
+    /// The newest entries, ending at slot `max`. Includes all unflushed entries.
     recent: VecDeque<Entry>,
-    /// Units of entries in `recent`, with their slots.
+    /// The extension units of entries in `recent`, each with its entry's slot.
     units: VecDeque<(u64, Unit)>,
-    /// Entries of slots below are in the files.
+    /// All entries below this slot have been written to the files.
     written: u64,
-    /// Starts of files written since they were synced.
+    /// Start positions (which are also the names) of the files written since their last sync.
     unsynced: Vec<u64>,
     names_unsynced: bool,
     dir_made: bool,
-    /// A sync failed: what the files hold is unknown, and no later sync may claim it.
+    /// Whether a sync has failed. The files' contents are then unknown, so no later sync may report success.
     failed: bool,
     destroyed: bool,
-    /// Appended to or read since [`ConsumeQueue::rest`].
+    /// Whether the queue was appended to or read since the last [`ConsumeQueue::rest`].
     used: bool,
     writer: Option<(u64, Rc<F>)>,
     reader: Option<(u64, Rc<F>)>,
     chunks: VecDeque<Chunk<F>>,
 }
 
-/// Entries as they were read.
+/// Consecutive encoded entries, cached from one file read.
 struct Chunk<F: File> {
-    /// Slot of the first.
+    /// Slot of the chunk's first entry.
     from: u64,
     count: u64,
     bytes: F::Buf,
@@ -104,7 +107,8 @@ impl<F: File> State<F> {
         self.recent.drain(..drop);
         self.trim_units();
     }
-    /// From memory; false when the first one is not there.
+    /// Appends up to `count` cached entries, starting at slot `from`, to `out`. Returns false if that slot is not in
+    /// memory.
     fn read_memory(&self, from: u64, count: u64, out: &mut Vec<Entry>) -> bool {
         if from >= self.recent_from() {
             let first = (from - self.recent_from()) as usize;
@@ -124,7 +128,7 @@ impl<F: File> State<F> {
         );
         true
     }
-    /// The slot of the entry that holds the message at `offset`, when memory can tell.
+    /// Returns the slot of the entry containing the message at `offset`, or `None` if finding it requires a file read.
     fn slot_in_memory(&self, offset: u64) -> Option<u64> {
         if self.form == Form::Plain {
             return Some(offset);
@@ -162,12 +166,12 @@ impl<F: File> State<F> {
     }
 }
 
-/// 20 digits of the offset of the file's first byte.
+/// Returns a queue file's name: the position of its first byte, padded to 20 digits.
 pub(crate) fn file_name(start: u64) -> String {
     format!("{start:020}")
 }
 
-/// The offset that a name of 20 digits says.
+/// Parses a 20-digit file name into the file's start position.
 pub(crate) fn file_start(name: &Path) -> Option<u64> {
     let name = name.to_str()?;
     (name.len() == 20 && name.bytes().all(|b| b.is_ascii_digit())).then(|| name.parse().ok()).flatten()
@@ -178,11 +182,12 @@ const WRITE: Open = Open { access: Access::Write, direct: false };
 const CREATE: Open = Open { access: Access::Create, direct: false };
 
 impl<I: Io> ConsumeQueue<I> {
-    /// `dir` is `consumequeue/<topic>/<queue>`, made when the first flush writes. `min`..`max` as recovery found them.
+    /// Creates a plain queue with the offsets `min..max` found by recovery. `dir` is `consumequeue/<topic>/<queue>`,
+    /// which the first flush creates if needed.
     pub fn new(io: I, dir: PathBuf, file_bytes: u64, min: QueueOffset, max: QueueOffset) -> Self {
         ConsumeQueue::of_form(Form::Plain, io, dir, file_bytes, Bounds::plain(min, max))
     }
-    /// As `new`; of a batch queue `dir` is `batchconsumequeue/<topic>/<queue>`.
+    /// Like `new`, for either queue type. For a batch queue, `dir` is `batchconsumequeue/<topic>/<queue>`.
     pub fn of_form(form: Form, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds) -> Self {
         assert!(file_bytes > 0 && file_bytes.is_multiple_of(form.entry_bytes() as u64), "a file holds whole entries");
         assert!(bounds.min <= bounds.max && bounds.first <= bounds.end, "queue {bounds:?}");
@@ -207,7 +212,8 @@ impl<I: Io> ConsumeQueue<I> {
         };
         ConsumeQueue { io, form, dir, file_bytes, extension: None, turn: Turn::default(), state: RefCell::new(state) }
     }
-    /// With entries that recovery could not write, the last ones up to `max`: the next flush tries again.
+    /// Like `of_form`, where `pending` holds the queue's last entries, which recovery failed to write. The next flush
+    /// retries them.
     pub fn with_pending(form: Form, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds, pending: &[Entry]) -> Self {
         let queue = ConsumeQueue::of_form(form, io, dir, file_bytes, bounds);
         {
@@ -223,7 +229,7 @@ impl<I: Io> ConsumeQueue<I> {
     pub fn bounds(&self) -> Bounds {
         self.state.borrow().bounds()
     }
-    /// The entries that are in no file yet.
+    /// Returns the unflushed entries.
     pub(crate) fn pending(&self) -> Vec<Entry> {
         let s = self.state.borrow();
         let written = s.written.saturating_sub(s.recent_from()) as usize;
@@ -236,7 +242,8 @@ impl<I: Io> ConsumeQueue<I> {
     pub fn max(&self) -> QueueOffset {
         QueueOffset(self.state.borrow().max_offset)
     }
-    /// Has a queue that never had an entry begin at `at`: the first record that this store has of it. False when it had one.
+    /// Starts a new queue at offset `at`, that of its first record in this store. Returns false and does nothing if the
+    /// queue's end is already above 0.
     pub fn begin_at(&self, at: QueueOffset) -> bool {
         let mut s = self.state.borrow_mut();
         let fresh = s.max_offset == 0;
@@ -247,7 +254,8 @@ impl<I: Io> ConsumeQueue<I> {
         }
         fresh
     }
-    /// Has the processor fetch what [`ConsumeQueue::append`] touches. Done for many queues in a row, their cache misses overlap.
+    /// Loads the fields that [`ConsumeQueue::append`] uses into the CPU cache. Calling it for many queues in a row
+    /// overlaps their cache misses.
     pub fn prefetch(&self) {
         let s = self.state.borrow();
         std::hint::black_box((self.form, self.makes_units(), s.used, s.max_offset, s.recent.back().map(|e| e.count)));
@@ -269,8 +277,9 @@ impl<I: Io> ConsumeQueue<I> {
             }
         }
     }
-    /// Appends up to `count` entries, from the one that holds the message at `from` on, to `out` when all of them are in memory; false (and
-    /// nothing added) when the files must be read. Nothing, and true, when `from` lies outside `min..max`.
+    /// Appends up to `count` entries to `out` without I/O, starting with the entry that contains queue offset `from`.
+    /// Returns false and adds nothing if any of them needs a file read. Returns true and adds nothing if `from` is
+    /// outside `min..max`.
     pub fn read_hot(&self, from: QueueOffset, count: usize, out: &mut Vec<Entry>) -> bool {
         let before = out.len();
         let all = {
@@ -289,8 +298,8 @@ impl<I: Io> ConsumeQueue<I> {
         }
         all
     }
-    /// As `read_hot`, from memory or the files. May give fewer at a file's end, never none while `from` lies in `min..max`. A slot that
-    /// should hold an entry and does not is given as a hole.
+    /// Like `read_hot`, but reads the files if needed. May return fewer than `count` entries, for example at the end of
+    /// a file, but at least one if `from` is in `min..max`. A missing entry is returned as a hole.
     pub async fn read(&self, from: QueueOffset, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
         let before = out.len();
         loop {
@@ -302,10 +311,10 @@ impl<I: Io> ConsumeQueue<I> {
             if read.is_ok() || self.state.borrow().min == min {
                 return read;
             }
-            out.truncate(before); // a trim may have removed the file
+            out.truncate(before); // Retry, because a concurrent `trim` may have deleted the file.
         }
     }
-    /// As they stand in the files.
+    /// Like `read`, but does not resolve extension addresses to tag codes.
     async fn read_entries(&self, from: QueueOffset, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
         let known = {
             let mut s = self.state.borrow_mut();
@@ -323,7 +332,7 @@ impl<I: Io> ConsumeQueue<I> {
         let (at, start, wanted) = {
             let s = self.state.borrow();
             if !(s.min..s.max).contains(&from) {
-                return Ok(()); // trimmed or destroyed meanwhile
+                return Ok(()); // The queue was trimmed or destroyed during the await.
             }
             if s.read_memory(from, (count as u64).min(s.max - from), out) {
                 return Ok(());
@@ -342,19 +351,21 @@ impl<I: Io> ConsumeQueue<I> {
         }
         let mut s = self.state.borrow_mut();
         if !(s.min..s.max).contains(&from) {
-            return Ok(()); // trimmed or destroyed meanwhile
+            return Ok(()); // The queue was trimmed or destroyed during the read.
         }
         if s.chunks.len() == CHUNKS {
             s.chunks.pop_front();
         }
         s.chunks.push_back(Chunk { from, count: got, bytes });
         let found = s.chunks.len() - 1;
-        s.chunks.swap(0, found); // `read_memory` takes the first that has it: the newest
+        // `read_memory` uses the first matching chunk, so move the new one to the front temporarily.
+        s.chunks.swap(0, found);
         s.read_memory(from, count as u64, out);
         s.chunks.swap(0, found);
         Ok(())
     }
-    /// The entry that holds the message at `offset` (or the next one): its first offset and its slot.
+    /// Returns the base queue offset and the slot of the entry containing the message at `offset`, or of the next entry
+    /// if none contains it.
     pub(crate) async fn place_of(&self, offset: QueueOffset) -> Result<(QueueOffset, u64), StoreError> {
         let slot = self.slot_of(offset.0).await?;
         let bounds = self.bounds();
@@ -385,12 +396,12 @@ impl<I: Io> ConsumeQueue<I> {
     pub fn dirty(&self) -> bool {
         self.unflushed() > 0
     }
-    /// Entries that are in memory only.
+    /// Returns the number of entries not yet written to the files.
     pub fn unflushed(&self) -> u64 {
         let s = self.state.borrow();
         s.max - s.written
     }
-    /// Written entries that no sync has covered, or names.
+    /// Whether any file write or directory change has not been synced successfully.
     pub fn unsynced(&self) -> bool {
         let s = self.state.borrow();
         let extension = self.extension.as_ref().is_some_and(Extension::unsynced);
@@ -431,8 +442,8 @@ impl<I: Io> ConsumeQueue<I> {
             s.trim_recent(RECENT_MAX);
         }
     }
-    /// Syncs the files written since the last sync (and their directory when a file was made). After a failed sync every later one
-    /// is `Poisoned`: what the failed one covered may be lost, and is rebuilt at the next start.
+    /// Syncs the files written since the last sync, and their directory if it changed. After a failed file sync, every
+    /// later call returns `Poisoned`: entries may have been lost, and the next startup rebuilds them.
     pub async fn sync(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         if self.state.borrow().failed {
@@ -466,7 +477,8 @@ impl<I: Io> ConsumeQueue<I> {
             (s.names_unsynced, s.dir_made)
         };
         if names {
-            // Up to the store's root: what is made for the first batch queue has a name there.
+            // For a new directory, sync all ancestors up to the store root, where the first batch queue creates
+            // `batchconsumequeue`.
             let dirs = self.dir.ancestors().take(if made { 4 } else { 1 });
             for dir in dirs {
                 match self.io.sync_dir(dir).await {
@@ -481,8 +493,8 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
-    /// Syncs many queues of one store, whose root or a directory below it is `dir`: those that need it one by one when they are few, else
-    /// the whole filesystem at once. Errors as `sync`.
+    /// Syncs several queues of one store: individually if few need it, otherwise with one sync of the whole file
+    /// system. `dir` is the store root or a directory under it. Fails like `sync`.
     pub async fn sync_many(io: &I, dir: &Path, queues: &[&ConsumeQueue<I>]) -> Result<(), StoreError> {
         let unsynced: Vec<_> = queues.iter().filter(|q| q.unsynced()).collect();
         if unsynced.len() <= SYNC_ONE_BY_ONE_MAX || unsynced.iter().any(|q| q.state.borrow().failed) {
@@ -491,7 +503,7 @@ impl<I: Io> ConsumeQueue<I> {
             }
             return Ok(());
         }
-        // What is written from here on counts as unsynced again.
+        // Clear the unsynced flags before the sync, so that concurrent writes set them again.
         let mut taken = Vec::with_capacity(unsynced.len());
         for q in &unsynced {
             let _turn = q.turn.take().await;
@@ -515,7 +527,8 @@ impl<I: Io> ConsumeQueue<I> {
         }
         synced.map_err(|source| StoreError::File { op: "sync", path: dir.to_owned(), source })
     }
-    /// The log now starts at `log_min`: removes files wholly below, raises `min` to the first entry at or above it.
+    /// Drops the entries that point below `log_min`, the commit log's new start: raises the queue's minimum offset and
+    /// deletes the files that hold only such entries.
     pub async fn trim(&self, log_min: PhyOffset) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         let starts = self.file_starts().await?;
@@ -533,7 +546,8 @@ impl<I: Io> ConsumeQueue<I> {
             let s = self.state.borrow();
             (s.min.max(first_kept), s.max)
         };
-        // Entries stand in the order of the log: below `low` all lead below it, from `high` on none does.
+        // Binary search, as entries are in commit log order. Those before `low` point below `log_min`; those from
+        // `high` on do not.
         let mut probe = low;
         while low < high {
             let entry = self.entry(probe).await?;
@@ -545,7 +559,7 @@ impl<I: Io> ConsumeQueue<I> {
             probe = low + (high - low) / 2;
         }
         let first = if low < self.state.borrow().max { self.entry(low).await? } else { None };
-        // The start moves before the files go, so that no new read looks for them.
+        // Raise the minimum before deleting files, so that no new read tries to open them.
         {
             let mut s = self.state.borrow_mut();
             s.min = s.min.max(low).min(s.max);
@@ -563,8 +577,9 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
-    /// The queue ends at `max` now, in memory and in its files, where zeros follow. For recovery: nothing else may be under way. The next
-    /// `sync` covers the names too, since a process that was killed may have made them without.
+    /// Truncates the queue to end at `max`, in memory and on disk, and zeroes the rest of the last file. For recovery
+    /// only: no other operation may be in progress. The next `sync` also covers the directories, which a killed process
+    /// may have left unsynced.
     pub async fn cut(&self, max: QueueOffset) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         let end = match self.state.borrow().bounds() {
@@ -604,7 +619,8 @@ impl<I: Io> ConsumeQueue<I> {
             }
             if start + self.file_bytes > at && !bug(Bug::QueueTailKept) {
                 let file = self.io.open(&self.path(start), WRITE).await.map_err(|e| self.failed("open", start, e))?;
-                // Never shorter in between: after a crash, a file of another length is damage and is built again whole.
+                // Punch a hole instead of truncating and extending. After a crash, a file of the wrong size is treated
+                // as corrupt and fully rebuilt.
                 file.punch_hole(at - start, self.file_bytes).await.map_err(|e| self.failed("zero", start, e))?;
                 self.state.borrow_mut().touched(start);
             }
@@ -612,13 +628,14 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
-    /// Destroys the queue that had this directory before; from the first poll on this one's flushes wait for that. After an error its syncs
-    /// are `Poisoned`, since its files may hold entries of the other.
+    /// Destroys `former`, the queue that previously used this directory. Once the future is first polled, this queue's
+    /// flushes wait for it. If it fails, later syncs return `Poisoned`, because the files may still hold entries of
+    /// `former`.
     pub async fn succeed(&self, former: &Self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         former.destroy().await.inspect_err(|_| self.state.borrow_mut().failed = true)
     }
-    /// Removes all files (topic deleted). What is appended afterwards is never written.
+    /// Deletes all of the queue's files, when its topic is deleted. Entries appended afterwards are never written.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.state.borrow_mut().destroyed = true;
         let _turn = self.turn.take().await;
@@ -662,7 +679,7 @@ impl<I: Io> ConsumeQueue<I> {
         let chunks: usize = s.chunks.iter().map(|c| c.count as usize * self.form.entry_bytes()).sum();
         s.recent.capacity() * size_of::<Entry>() + chunks + size_of::<Self>()
     }
-    /// Gives back files and memory if nobody appended or read since the last call.
+    /// Closes files and frees caches if the queue was neither appended to nor read since the last call.
     pub fn rest(&self) {
         if !std::mem::replace(&mut self.state.borrow_mut().used, false) {
             self.shrink();
@@ -673,7 +690,7 @@ impl<I: Io> ConsumeQueue<I> {
         let s = self.state.borrow();
         s.writer.is_some() || s.reader.is_some() || self.extension.as_ref().is_some_and(Extension::holds_files)
     }
-    /// Gives back the memory of a queue that nobody uses: all but what is in no file yet.
+    /// Frees an idle queue's cached entries. Unflushed entries are kept.
     pub fn shrink(&self) {
         let mut s = self.state.borrow_mut();
         s.trim_recent(0);
@@ -685,11 +702,11 @@ impl<I: Io> ConsumeQueue<I> {
     pub(crate) fn has_recent(&self) -> bool {
         !self.state.borrow().recent.is_empty()
     }
-    /// Keeps no more than `entries` in memory, beside those that are in no file yet.
+    /// Limits the recent entries held in memory to `entries`, but never drops unflushed ones.
     pub(crate) fn keep_recent(&self, entries: usize) {
         self.state.borrow_mut().trim_recent(entries);
     }
-    /// Closes the files of a queue that nobody uses; they are opened again when needed.
+    /// Closes the queue's files. They are reopened on demand.
     pub fn close_idle(&self) {
         let mut s = self.state.borrow_mut();
         s.writer = None;
@@ -703,7 +720,7 @@ impl<I: Io> ConsumeQueue<I> {
     fn failed(&self, op: &'static str, start: u64, source: std::io::Error) -> StoreError {
         StoreError::File { op, path: self.path(start), source }
     }
-    /// Sorted; none when there is no directory yet.
+    /// Returns the sorted start positions of the queue's files, or an empty list if the directory does not exist.
     async fn file_starts(&self) -> Result<Vec<u64>, StoreError> {
         match self.io.list(&self.dir).await {
             Ok(names) => Ok(names.iter().filter_map(|name| file_start(name)).collect()),
@@ -737,7 +754,8 @@ impl<I: Io> ConsumeQueue<I> {
         self.state.borrow_mut().reader = self.io.may_keep_open().then(|| (start, file.clone()));
         Ok(file)
     }
-    /// The file that `from` is to be written to, made at full length when it is missing, with holes before `from` when nothing is.
+    /// Opens the file at `start` for writing slot `from`, creating it at full size if needed. In a plain queue, fills
+    /// the earlier slots with hole entries if they were never written.
     async fn writer(&self, start: u64, from: u64) -> Result<Rc<I::File>, StoreError> {
         if let Some((held, file)) = &self.state.borrow().writer
             && *held == start
@@ -785,7 +803,7 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
-    /// The entry of any slot up to the end; `None` where none was written.
+    /// Returns the entry in slot `at`, from memory or the files, or `None` if the slot is empty.
     async fn entry(&self, at: u64) -> Result<Option<Entry>, StoreError> {
         {
             let s = self.state.borrow();

@@ -1,4 +1,5 @@
-//! Converts a range of records into [`Dispatch`] entries. Used by recovery and catch-up; the live write path must produce the same entries.
+//! Converts a range of records into [`Dispatch`] entries. Used by recovery and catch-up; the live write path must
+//! produce the same entries.
 use crate::StoreError;
 use crate::derived::consume_queue::{BATCH_COUNT_MAX, Entry, Form};
 use uringmq_proto::message::{self, prop, sys_flag};
@@ -9,7 +10,7 @@ use uringmq_proto::types::PhyOffset;
 /// The delay used for any level when the table of delay levels is empty.
 const UNKNOWN_LEVEL_DELAY_MS: i64 = 1000;
 
-/// What the derived files need of one record. Borrowed from the record's bytes.
+/// The fields of a record that the consume queues and key index need, borrowed from the record's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dispatch<'a> {
     pub phy: PhyOffset,
@@ -24,16 +25,17 @@ pub struct Dispatch<'a> {
     pub properties: &'a str,
     /// Messages in an inner batch; `None` for every other record, which is one message.
     pub count: Option<u16>,
-    /// False for prepared and rollback records (and for a queue id or offset that no broker writes): no consume-queue entry.
+    /// False for prepared and rollback records (and for a queue id or offset that no broker writes): no consume-queue
+    /// entry.
     pub queued: bool,
 }
 
 impl Dispatch<'_> {
-    /// Messages in the record.
+    /// Returns the number of messages in the record.
     pub fn messages(&self) -> u16 {
         self.count.unwrap_or(1)
     }
-    /// Its entry in a queue of this kind.
+    /// Returns the record's entry for a consume queue of type `form`.
     pub fn entry(&self, form: Form) -> Entry {
         let plain = Entry::new(self.phy, self.bytes, self.tags_code);
         match form {
@@ -43,8 +45,8 @@ impl Dispatch<'_> {
     }
 }
 
-/// Calls `each` for every light queue (LMQ) that a record belongs to in addition to its own queue. The name and offset come from the
-/// record's properties; the queue id is always 0.
+/// Calls `each` for every light queue (LMQ) that a record belongs to in addition to its own queue. The name and offset
+/// come from the record's properties; the queue id is always 0.
 pub fn light_places<'a>(d: &Dispatch<'a>, mut each: impl FnMut(Dispatch<'a>)) {
     if !d.queued || !names::may_dispatch(d.topic) || !d.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET) {
         return;
@@ -70,7 +72,7 @@ pub fn inner_count(flags: i32, properties: &str) -> Option<u16> {
     count.filter(|count| (1..=BATCH_COUNT_MAX).contains(count))
 }
 
-/// What one parsed record means for the derived files.
+/// Extracts the dispatch data from the record at commit log offset `at`.
 pub fn of_record<'a>(r: &Record<'a>, at: PhyOffset, delay_levels_ms: &[u64]) -> Dispatch<'a> {
     let transaction = r.sys_flag & sys_flag::TRANSACTION_MASK;
     let numbered = matches!(transaction, sys_flag::TRANSACTION_NONE | sys_flag::TRANSACTION_COMMIT);
@@ -89,8 +91,8 @@ pub fn of_record<'a>(r: &Record<'a>, at: PhyOffset, delay_levels_ms: &[u64]) -> 
     }
 }
 
-/// tagsCode of a record of `topic` with these properties, stored at `store_ms`. The live path, before it knows the store time, asks
-/// [`delay_ms`] first.
+/// Returns a record's tag code: the delivery time for a delayed message, otherwise the hash of its tags. The send path
+/// does not know the store time yet, so it calls [`delay_ms`] first.
 pub fn tags_code(topic: &str, properties: &str, store_ms: i64, delay_levels_ms: &[u64]) -> i64 {
     match delay_ms(topic, properties, delay_levels_ms) {
         Some(delay_ms) => store_ms.saturating_add(delay_ms),
@@ -98,8 +100,8 @@ pub fn tags_code(topic: &str, properties: &str, store_ms: i64, delay_levels_ms: 
     }
 }
 
-/// For a delayed record of the schedule topic, how long after its store time it is due: its tagsCode is their sum. `None` for all
-/// others, whose tagsCode does not depend on the store time.
+/// Returns the delay of a delayed record in the schedule topic; its tag code is its store time plus this delay. Returns
+/// `None` for all other records, whose tag code does not depend on the store time.
 pub fn delay_ms(topic: &str, properties: &str, delay_levels_ms: &[u64]) -> Option<i64> {
     if topic != SCHEDULE_TOPIC {
         return None;
@@ -108,15 +110,18 @@ pub fn delay_ms(topic: &str, properties: &str, delay_levels_ms: &[u64]) -> Optio
     Some(level_delay_ms(level, delay_levels_ms))
 }
 
-/// The delay of a level (1 is the first); a level above the table is its last.
+/// Returns the delay in ms of a 1-based delay level. Levels beyond the table are clamped to the highest.
 pub fn level_delay_ms(level: i32, delay_levels_ms: &[u64]) -> i64 {
     let index = (level as usize).min(delay_levels_ms.len()).checked_sub(1);
     index.map_or(UNKNOWN_LEVEL_DELAY_MS, |i| i64::try_from(delay_levels_ms[i]).unwrap_or(i64::MAX))
 }
 
-/// Walks `bytes`, which stand in the log at `base`: calls `each` per record, and returns the offset behind the last whole one (a blank
-/// counts to the end of its segment). Stops without error at a record cut by the end of `bytes`.
-/// Error: `Corrupt` at a record that is none, or that says it belongs elsewhere; those before it were given to `each`.
+/// Calls `each` for every complete record in `bytes`, which start at commit log offset `base`, and returns the offset
+/// after the last one. A blank record extends to the end of its segment. An incomplete final record is not an error.
+///
+/// # Errors
+/// `Corrupt` if a record is invalid or its stored offset differs from its position. Earlier records have already been
+/// passed to `each`.
 pub fn walk(
     bytes: &[u8],
     base: PhyOffset,

@@ -1,7 +1,8 @@
 //! The key index: hash slots and chained items, buffered in memory until `flush`. Used by shard 0.
 //!
-//! Items, slots and the header are written in that order, with a sync after each. So a header never counts a missing item, and a slot that
-//! points beyond the header's count still points to an item from which its chain can be followed back.
+//! Items, slots and the header are written in that order, with a sync after each. So a header never counts a missing
+//! item, and a slot that points beyond the header's count still points to an item from which its chain can be followed
+//! back.
 use crate::derived::index_file::{
     HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, PAGE_BYTES, PAGE_SLOTS, SLOT_BYTES, Table,
 };
@@ -17,13 +18,14 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use uringmq_proto::types::PhyOffset;
 
-/// Bytes of one write, and of one read at the start.
+/// Maximum size of one write, and of one read while loading the index.
 const PIECE_BYTES: usize = 512 * 1024;
-/// A chain whose items lie close is read by blocks of this size, another one by small ones.
+/// Read size for a hash chain whose items are close together. Other chains use `SMALL_BLOCK_BYTES`.
 const BLOCK_BYTES: u64 = 64 * 1024;
 const SMALL_BLOCK_BYTES: u64 = 4096;
 
-/// All methods take `&self` and borrow nothing across an await.
+/// The index from message key hashes to commit log offsets. All methods take `&self` and hold no borrow across an
+/// await.
 pub struct Index<I: Io> {
     io: I,
     dir: PathBuf,
@@ -31,22 +33,22 @@ pub struct Index<I: Io> {
     enabled: bool,
     turn: Turn,
     state: RefCell<State>,
-    /// File of the newest table, as it was last used.
+    /// The name and open handle of the index file most recently loaded or written.
     file: RefCell<Option<(u64, Rc<I::File>)>>,
     names_unsynced: Cell<bool>,
-    /// Written since the last sync.
+    /// Bytes written since the last sync.
     unsynced_bytes: Cell<u64>,
     failed: Cell<bool>,
     synced_ms: Cell<i64>,
-    /// Files that cannot be right, and those newer than one.
+    /// Names of the first corrupt index file and all newer files. `cut` deletes them.
     bad: RefCell<Vec<u64>>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Oldest first; they are not written any more.
+    /// Names and headers of the files that are full and synced, oldest first.
     closed: Vec<(u64, Header)>,
-    /// Full, and not yet wholly in their files; oldest first.
+    /// Tables that are full but not yet completely synced, oldest first.
     full: VecDeque<Table>,
     newest: Option<Table>,
 }
@@ -55,7 +57,7 @@ impl State {
     fn table(&mut self, name: u64) -> Option<&mut Table> {
         self.newest.iter_mut().chain(&mut self.full).find(|t| t.name == name)
     }
-    /// Of the newest file.
+    /// Returns the header of the newest index file.
     fn header(&self) -> Option<Header> {
         let newest = self.newest.as_ref().or(self.full.back()).map(|t| t.header);
         newest.or_else(|| self.closed.last().map(|(_, h)| *h))
@@ -66,7 +68,7 @@ impl State {
     }
 }
 
-/// What [`Index::open`] found wrong: keys of the records from `replay_from` on are missing.
+/// Damage found by [`Index::open`]: the records from `replay_from` onward must be indexed again.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lost {
     pub replay_from: Option<PhyOffset>,
@@ -78,7 +80,8 @@ impl<I: Io> Index<I> {
     pub async fn open(io: I, config: &StoreConfig) -> Result<Self, StoreError> {
         Ok(Self::open_checked(io, config).await?.0)
     }
-    /// As `open`; a file that cannot be right is left out with all newer ones, and `cut` removes them.
+    /// Like `open`, but also reports damage. A corrupt file and all newer files are ignored, and `cut` later deletes
+    /// them.
     pub(crate) async fn open_checked(io: I, config: &StoreConfig) -> Result<(Self, Lost), StoreError> {
         let index = Index {
             io,
@@ -88,7 +91,8 @@ impl<I: Io> Index<I> {
             turn: Turn::default(),
             state: RefCell::default(),
             file: RefCell::default(),
-            names_unsynced: Cell::new(true), // the last process may have been killed before it synced them
+            // The previous process may have been killed before it synced the directory.
+            names_unsynced: Cell::new(true),
             unsynced_bytes: Cell::new(0),
             failed: Cell::new(false),
             synced_ms: Cell::new(0),
@@ -100,8 +104,8 @@ impl<I: Io> Index<I> {
         }
         Ok((index, lost))
     }
-    /// Adds one key of one record. Records come in log order; all keys of a record one after the other. A record below the end
-    /// of the index (already indexed) is skipped.
+    /// Indexes one key of a record. Calls must be in commit log order, with all keys of a record together. Records
+    /// before the last indexed one are skipped.
     pub fn put(&self, hash: u32, phy: PhyOffset, store_timestamp_ms: i64) {
         if !self.enabled {
             return;
@@ -115,7 +119,7 @@ impl<I: Io> Index<I> {
             table.put(hash, phy.0, store_timestamp_ms);
         }
     }
-    /// Has the processor fetch the slots of hashes that are about to be put, all at once and not one after the other.
+    /// Loads the slots for `hashes` into the CPU cache ahead of `put`, so that their cache misses overlap.
     pub fn prefetch(&self, hashes: &[u32]) {
         if let Some(table) = self.state.borrow().newest.as_ref().filter(|_| self.enabled) {
             let slots = hashes.iter().map(|hash| table.slots[table.layout.slot_of(*hash) as usize]);
@@ -128,8 +132,9 @@ impl<I: Io> Index<I> {
         s.full.extend(s.newest.take());
         s.newest = Some(Table::new(name, self.layout, header, None));
     }
-    /// Offsets whose key hash is `hash` and whose item time lies in `begin_ms..=end_ms`, newest first, at most `max`, each record
-    /// once. The caller compares keys.
+    /// Returns the commit log offsets of up to `max` records with key hash `hash` and an indexed time in
+    /// `begin_ms..=end_ms`, newest first and without duplicates. Hashes can collide, so the caller must compare the
+    /// keys.
     pub async fn query(&self, hash: u32, max: usize, begin_ms: i64, end_ms: i64) -> Result<Vec<PhyOffset>, StoreError> {
         let mut out = Vec::new();
         let files: Vec<(u64, Header)> = {
@@ -166,10 +171,10 @@ impl<I: Io> Index<I> {
             Some(number) => number,
             None => match items.slot(slot).await? {
                 Some(number) => number,
-                None => return Ok(()), // removed meanwhile
+                None => return Ok(()), // The file was deleted concurrently.
             },
         };
-        // Healthy chains lead to ever smaller numbers; any other one ends.
+        // Item numbers strictly decrease along a valid chain. Stop otherwise, so that a corrupt chain cannot loop.
         let mut above = header.count;
         while (1..above).contains(&number) && out.len() < max {
             let Some(item) = items.item(number).await? else { return Ok(()) };
@@ -185,15 +190,16 @@ impl<I: Io> Index<I> {
         }
         Ok(())
     }
-    /// End time and end offset of the newest item.
+    /// Returns the store time (ms) and commit log offset of the last indexed record.
     pub fn last(&self) -> (i64, PhyOffset) {
         self.state.borrow().header().map_or((0, PhyOffset(0)), |h| (h.end_ms, PhyOffset(h.end_phy)))
     }
-    /// Whether the newest file has a header on the disk. A start takes a file without one for damaged, and builds it again.
+    /// Whether the newest file's header has been synced. Startup treats a file without a header as corrupt and rebuilds
+    /// it.
     pub fn has_header(&self) -> bool {
         self.state.borrow().newest.as_ref().is_some_and(|table| table.synced.is_some())
     }
-    /// Writes new items, not durably; they leave the memory.
+    /// Writes the buffered items and drops them from memory. Does not guarantee durability.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         for name in self.names_where(|t| t.items_from() < t.header.count) {
@@ -201,14 +207,15 @@ impl<I: Io> Index<I> {
         }
         Ok(())
     }
-    /// Makes durable all that was put before the call; files that are full are closed. After a failed sync every later one is
-    /// `Poisoned`; the next start builds the index again from the log.
+    /// Makes all keys added before the call durable, and closes full files. After a failed sync, later calls return
+    /// `Poisoned`, and the next startup reindexes the missing keys from the log.
     pub async fn sync(&self) -> Result<(), StoreError> {
         self.prepare().await?;
         self.commit().await
     }
-    /// The first half of `sync`: all but the headers. Returns the end time that they will say, to be written as the checkpoint's
-    /// `index_ms` before `commit`: Apache's broker drops index files that are newer than that.
+    /// First phase of `sync`: persists items and slots, but not headers. Returns the end time that the headers will
+    /// have. It must be saved as the checkpoint's `index_ms` before `commit`, because the Apache broker deletes index
+    /// files newer than that.
     pub async fn prepare(&self) -> Result<i64, StoreError> {
         let _turn = self.turn.take().await;
         let mut end_ms = self.synced_ms.get();
@@ -224,7 +231,7 @@ impl<I: Io> Index<I> {
     pub(crate) fn has_prepared(&self) -> bool {
         !self.names_where(|t| t.prepared.is_some()).is_empty()
     }
-    /// The second half of `sync`: the headers of what `prepare` made durable.
+    /// Second phase of `sync`: writes and syncs the headers for the items that `prepare` persisted.
     pub async fn commit(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         for name in self.names_where(|t| t.prepared.is_some()) {
@@ -256,11 +263,12 @@ impl<I: Io> Index<I> {
             }
         }
     }
-    /// `indexMsgTimestamp` for the checkpoint: end time of what is synced.
+    /// Returns the store time up to which the index is synced, for the checkpoint's `indexMsgTimestamp`.
     pub fn synced_ms(&self) -> i64 {
         self.synced_ms.get()
     }
-    /// Removes bad files, and takes out every item of a record at or above `phy`, durably. For recovery, before anything is put.
+    /// Deletes corrupt files and durably removes the items of all records at or after `phy`. Only for recovery, before
+    /// any `put`.
     pub(crate) async fn cut(&self, phy: PhyOffset) -> Result<(), StoreError> {
         let turn = self.turn.take().await;
         let bad = self.bad.take();
@@ -302,7 +310,8 @@ impl<I: Io> Index<I> {
         drop(turn);
         self.sync().await
     }
-    /// Says that the log is indexed up to the record at `phy`, when the index has no item that says so: makes a file if there is none.
+    /// Records in the header of an empty newest file that the log is indexed up to the record at `phy`. Creates a file
+    /// if there is none.
     pub(crate) fn mark_indexed(&self, phy: PhyOffset, store_timestamp_ms: i64) {
         let mut s = self.state.borrow_mut();
         if !self.enabled || !s.full.is_empty() {
@@ -329,7 +338,7 @@ impl<I: Io> Index<I> {
         }
         Ok(())
     }
-    /// Writes items or slots, and syncs when a portion is full.
+    /// Writes items or slots, and syncs whenever `UNSYNCED_BYTES_MAX` bytes have accumulated.
     async fn write(&self, name: u64, file: &I::File, at: u64, buf: <I::File as File>::Buf) -> Result<(), StoreError> {
         self.unsynced_bytes.set(self.unsynced_bytes.get() + buf.as_ref().len() as u64);
         write_all(file, at, buf).await.0.map_err(|e| self.failed("write", name, e))?;
@@ -345,7 +354,7 @@ impl<I: Io> Index<I> {
             self.failed("sync", name, e)
         })
     }
-    /// The file of a table, made sparse and of full length when it is missing.
+    /// Opens the index file `name` for writing, creating it sparse and at full size if needed.
     async fn file(&self, name: u64) -> Result<Rc<I::File>, StoreError> {
         if let Some((held, file)) = &*self.file.borrow()
             && *held == name
@@ -373,16 +382,17 @@ impl<I: Io> Index<I> {
         self.file.borrow_mut().take_if(|(held, _)| *held == name);
         Ok(())
     }
-    /// Of the tables that are to be written, oldest first.
+    /// Returns the file names of the in-memory tables that satisfy `wanted`, oldest first.
     fn names_where(&self, wanted: impl Fn(&Table) -> bool) -> Vec<u64> {
         let s = self.state.borrow();
         s.full.iter().chain(&s.newest).filter(|t| wanted(t)).map(|t| t.name).collect()
     }
-    /// Lets `f` at a table. Only the holder of the turn takes tables away, and it names one that is there.
+    /// Runs `f` on the in-memory table `name`. The caller must hold the `turn` lock, which keeps the table from being
+    /// removed.
     fn with<T>(&self, name: u64, f: impl FnOnce(&mut Table) -> T) -> T {
         f(self.state.borrow_mut().table(name).expect("tables leave only by this turn"))
     }
-    /// Writes the items that the table has now.
+    /// Writes the items that were buffered in table `name` when the call began.
     async fn write_items(&self, name: u64) -> Result<(), StoreError> {
         let end = self.with(name, |t| t.header.count);
         loop {
@@ -398,7 +408,7 @@ impl<I: Io> Index<I> {
             self.with(name, |t| t.drop_items(from + count));
         }
     }
-    /// Returns the header that covers what is durable now.
+    /// Syncs a table's items, then its slots. Returns the header that describes the synced state.
     async fn sync_items_and_slots(&self, name: u64) -> Result<Header, StoreError> {
         self.check_failed()?;
         let header = self.with(name, |t| t.header);
@@ -450,7 +460,7 @@ impl<I: Io> Index<I> {
     }
 }
 
-/// Loading and cutting: only before anything is put.
+/// Loading and truncation, which must happen before the first `put`.
 impl<I: Io> Index<I> {
     async fn load(&self, lost: &mut Lost) -> Result<(), StoreError> {
         let names = match self.io.list(&self.dir).await {
@@ -499,7 +509,7 @@ impl<I: Io> Index<I> {
         self.state.borrow_mut().closed = good;
         Ok(())
     }
-    /// The header of a file that can be right, else why it is not.
+    /// Validates an index file. The inner result is its header, or the reason that the file is invalid.
     async fn check(&self, name: u64) -> Result<Result<Header, &'static str>, StoreError> {
         let how = Open { access: Access::Read, direct: false };
         let file = match self.io.open(&self.path(name), how).await {
@@ -522,7 +532,7 @@ impl<I: Io> Index<I> {
             _ => Err("last item does not match the header"),
         })
     }
-    /// Makes a file the newest table.
+    /// Loads a file's slots into memory and makes it the table that receives new keys.
     async fn load_table(&self, name: u64, header: Header) -> Result<(), StoreError> {
         let mut table = Table::new(name, self.layout, header, Some(header));
         let file = self.file(name).await?;
@@ -539,7 +549,7 @@ impl<I: Io> Index<I> {
             for (i, number) in read.as_ref().chunks_exact(SLOT_BYTES).enumerate() {
                 let number = u32::from_be_bytes(number.try_into().expect("4 bytes"));
                 if number == 0 {
-                    continue; // an unused page of the table stays without memory
+                    continue; // Do not store zeros, so that untouched pages of the slot table take no physical memory.
                 }
                 table.slots[slot as usize + i] = number;
                 slots_used += 1;
@@ -563,12 +573,12 @@ impl<I: Io> Index<I> {
             slots_used -= (number == 0) as u32;
             table.mark_dirty(slot as usize);
         }
-        // A crash between the writes of slots and header leaves another number in the header.
+        // Use the recount, because a crash between writing the slots and the header leaves `slots_used` stale.
         table.header.slots_used = slots_used;
         self.state.borrow_mut().newest = Some(table);
         Ok(())
     }
-    /// Takes the items at or above `phy` out of the newest table, newest first.
+    /// Removes the items with a commit log offset of `phy` or higher from the newest table, newest first.
     async fn unput_from(&self, phy: PhyOffset) -> Result<(), StoreError> {
         let (name, count) = {
             let s = self.state.borrow();
@@ -588,18 +598,19 @@ impl<I: Io> Index<I> {
     }
 }
 
-/// Reads items of one file, from memory or by blocks that end at the item asked for: chains lead backwards.
+/// Reads the items of one index file, from memory or disk. Each disk read ends at the requested item, because hash
+/// chains run backwards.
 struct Items<'a, I: Io> {
     index: &'a Index<I>,
     name: u64,
     file: Option<Rc<I::File>>,
     block: Option<(u64, <I::File as File>::Buf)>,
-    /// The number asked for last.
+    /// Number of the item that triggered the previous disk read; used to choose the next read size.
     last: u32,
 }
 
 impl<I: Io> Items<'_, I> {
-    /// `None` when the file is gone.
+    /// Opens the index file on first use. Returns `None` if it was deleted.
     async fn open(&mut self) -> Result<Option<Rc<I::File>>, StoreError> {
         if self.file.is_none() {
             let held = self.index.file.borrow().clone().filter(|(held, _)| *held == self.name);
@@ -617,14 +628,14 @@ impl<I: Io> Items<'_, I> {
         }
         Ok(self.file.clone())
     }
-    /// `None` when the file is gone, or does not reach that far.
+    /// Reads the item number stored in a hash slot. Returns `None` if the file was deleted or is too short.
     async fn slot(&mut self, slot: u32) -> Result<Option<u32>, StoreError> {
         let Some(file) = self.open().await? else { return Ok(None) };
         let read = file.read_at(self.index.layout.slot_at(slot), SLOT_BYTES).await;
         let read = read.map_err(|e| self.index.failed("read", self.name, e))?;
         Ok(read.as_ref().first_chunk().map(|number| u32::from_be_bytes(*number)))
     }
-    /// `None` when the file is gone, or does not reach that far.
+    /// Reads an item. Returns `None` if the file was deleted or is too short.
     async fn item(&mut self, number: u32) -> Result<Option<Item>, StoreError> {
         if let Some(item) = self.index.state.borrow_mut().table(self.name).and_then(|t| t.item(number)) {
             return Ok(Some(item));
@@ -650,7 +661,7 @@ impl<I: Io> Items<'_, I> {
     }
 }
 
-/// A file that the device cannot read is one that cannot be right.
+/// Converts a media error into a validation failure, so that an unreadable file is rebuilt.
 fn readable<T>(checked: Result<Result<T, &'static str>, StoreError>) -> Result<Result<T, &'static str>, StoreError> {
     match checked {
         Err(StoreError::File { source, .. }) if is_unreadable(&source) => Ok(Err("cannot be read")),
@@ -658,13 +669,14 @@ fn readable<T>(checked: Result<Result<T, &'static str>, StoreError>) -> Result<R
     }
 }
 
-/// The number that a name of 17 digits says.
+/// Parses a 17-digit index file name.
 fn file_name(name: &Path) -> Option<u64> {
     let name = name.to_str()?;
     (name.len() == 17 && name.bytes().all(|b| b.is_ascii_digit())).then(|| name.parse().ok()).flatten()
 }
 
-/// yyyyMMddHHmmssSSS of local time, and above `last`: a millisecond later as often as needed, or (the clock was set back) just one more.
+/// Returns a new file name: the local time as `yyyyMMddHHmmssSSS`, advanced by up to a second so that it exceeds
+/// `last`. If the clock was set back further than that, returns `last + 1`.
 fn name_at(now_ms: i64, last: u64) -> u64 {
     let names = (0..1000).map(|later| local_name(now_ms.saturating_add(later)));
     names.into_iter().find(|name| *name > last).unwrap_or(last + 1)

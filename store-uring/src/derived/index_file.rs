@@ -9,10 +9,10 @@ use std::collections::VecDeque;
 pub const HEADER_BYTES: usize = 40;
 pub const SLOT_BYTES: usize = 4;
 pub const ITEM_BYTES: usize = 20;
-/// Slots are written back by pages of this many bytes, counted from slot 0.
+/// Slots are tracked as dirty and written back in pages of this size, starting at slot 0.
 pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const PAGE_SLOTS: usize = PAGE_BYTES / SLOT_BYTES;
-/// Item memory above this is given back after a burst.
+/// An item buffer that grew beyond this capacity during a burst is shrunk afterwards.
 const SPARE_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// Of a file that follows one which ended there.
+    /// Returns the header of an empty file whose predecessor ended at `end_ms` and `end_phy`.
     pub fn after(end_ms: i64, end_phy: u64) -> Self {
         Header { begin_ms: end_ms, end_ms, begin_phy: end_phy, end_phy, slots_used: 0, count: 1 }
     }
@@ -71,7 +71,8 @@ impl Header {
         out[36..].copy_from_slice(&self.count.to_be_bytes());
         out
     }
-    /// `None` when the count cannot be of a file of this layout. (`slots_used` is counted anew when the file is loaded.)
+    /// Decodes a header. Returns `None` if it is incomplete, has a negative offset, or counts more items than `layout`
+    /// allows. `slots_used` is not validated, because loading recomputes it.
     pub fn decode(bytes: &[u8], layout: &Layout) -> Option<Self> {
         let i64_at = |at: usize| Some(i64::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
         let u32_at = |at: usize| Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
@@ -88,7 +89,7 @@ impl Header {
     pub fn overlaps(&self, begin_ms: i64, end_ms: i64) -> bool {
         self.count > 1 && begin_ms <= self.end_ms && end_ms >= self.begin_ms
     }
-    /// Time of an item, to the second.
+    /// Returns an item's store time in ms, with a resolution of one second.
     pub fn time_ms(&self, item: &Item) -> i64 {
         self.begin_ms.saturating_add(item.after_s as i64 * 1000)
     }
@@ -127,20 +128,21 @@ impl Item {
     }
 }
 
-/// The newest file: its slots, and the items that are in no file yet.
+/// The in-memory state of an index file that is being written: all of its slots, and its unwritten items.
 pub(crate) struct Table {
-    /// Of the file: 17 digits of local time.
+    /// The file name: a 17-digit local timestamp.
     pub name: u64,
     pub layout: Layout,
     pub header: Header,
-    /// Fresh pages cost no memory until a slot of theirs is used.
+    /// The newest item number of each hash chain. A zeroed page takes no physical memory until one of its slots is set.
     pub slots: Vec<u32>,
-    /// A bit per page of slots that the file does not have.
+    /// Bitmap of the slot pages that have changes not yet written to the file.
     dirty: Vec<u64>,
     items: VecDeque<[u8; ITEM_BYTES]>,
-    /// Number of the first of `items`.
+    /// The item number of the first element of `items`.
     items_from: u32,
-    /// `header` as it was last made durable, and as it stood when items and slots were.
+    /// `synced` is the last header made durable. `prepared` is a header that is not yet written, but whose items and
+    /// slots are durable.
     pub synced: Option<Header>,
     pub prepared: Option<Header>,
 }
@@ -162,7 +164,7 @@ impl Table {
     pub fn is_full(&self) -> bool {
         self.header.count >= self.layout.items
     }
-    /// Not when it is full.
+    /// Adds an item at the head of its hash chain. The table must not be full.
     pub fn put(&mut self, hash: u32, phy: u64, store_ms: i64) {
         let h = &mut self.header;
         let number = h.count;
@@ -187,7 +189,7 @@ impl Table {
         let page = slot / PAGE_SLOTS;
         self.dirty[page / 64] |= 1 << (page % 64);
     }
-    /// Takes the dirty pages, ascending.
+    /// Returns the dirty page numbers in ascending order, and marks the pages clean.
     pub fn take_dirty(&mut self) -> Vec<u32> {
         let mut pages = Vec::new();
         for (i, word) in self.dirty.iter_mut().enumerate() {
@@ -204,17 +206,17 @@ impl Table {
         let index = number.checked_sub(self.items_from)?;
         self.items.get(index as usize).map(Item::decode)
     }
-    /// Copies the oldest items that are in no file into `out`.
+    /// Fills `out` with the oldest unwritten items.
     pub fn copy_items(&self, out: &mut [u8]) {
         for (place, item) in out.chunks_exact_mut(ITEM_BYTES).zip(&self.items) {
             place.copy_from_slice(item);
         }
     }
-    /// Number of the oldest of them.
+    /// Returns the number of the oldest unwritten item.
     pub fn items_from(&self) -> u32 {
         self.items_from
     }
-    /// Items below `number` are in the file now.
+    /// Frees the buffered items below `number`, which have been written to the file.
     pub fn drop_items(&mut self, number: u32) {
         self.items.drain(..(number - self.items_from) as usize);
         self.items_from = number;
@@ -222,8 +224,8 @@ impl Table {
             self.items.shrink_to(SPARE_BYTES_MAX / ITEM_BYTES / 2);
         }
     }
-    /// A page of slots as the file may have it when the items below `count` are durable and the others are not: a slot that leads
-    /// to a later item gets the one before it in its chain, and its page stays dirty.
+    /// Encodes a page of slots into `out` so that it references only items below `count`, which are durable. A slot
+    /// that points to a later item is written as the newest durable item of its chain, and the page stays dirty.
     pub fn page(&mut self, page: u32, count: u32, out: &mut [u8]) {
         let first = page as usize * PAGE_SLOTS;
         let last = (first + PAGE_SLOTS).min(self.slots.len());
@@ -240,7 +242,7 @@ impl Table {
             self.mark_dirty(first);
         }
     }
-    /// Takes the newest item out again; `before` is the one that is the newest then.
+    /// Removes `item`, which must be the newest. `before` is the preceding item, if any.
     pub fn unput(&mut self, item: &Item, before: Option<&Item>) {
         let number = self.header.count - 1;
         assert!(self.items.is_empty() && number > 0, "only what is in the file is taken out");

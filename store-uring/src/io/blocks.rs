@@ -1,8 +1,9 @@
-//! Puts the buffers of the block cache in huge pages, which saves a drain a fifth of its processor time: the kernel pins and maps one page
-//! for a read instead of 128, and the reader takes no TLB misses. The rest of the process has small pages, because zeroing a huge one stalls.
+//! Allocates the block cache's buffers from huge pages, which cuts the CPU time of reading a backlog by a fifth: the
+//! kernel pins and maps one page per read instead of 128, and the reader takes no TLB misses. The rest of the process
+//! uses small pages, because zeroing a huge page stalls the thread.
 //!
-//! glommio allocates read buffers itself, so [`WithBlocks`] wraps the global allocator and knows them by their layout. A helper thread
-//! makes the pages. Until there is a free block, buffers come from the inner allocator.
+//! glommio allocates read buffers itself, so [`WithBlocks`] wraps the global allocator and recognizes them by their
+//! layout. A helper thread faults the pages in. While no block is free, buffers come from the inner allocator.
 use super::ALIGN;
 use memmap2::{Advice, MmapMut};
 use std::alloc::{GlobalAlloc, Layout};
@@ -14,7 +15,7 @@ use std::thread::Thread;
 pub(crate) const BLOCK_BYTES: usize = 512 * 1024;
 const PAGE_BYTES: usize = 2 << 20;
 const PAGE_BLOCKS: usize = PAGE_BYTES / BLOCK_BYTES;
-/// Blocks of one word of [`Arena::free`].
+/// Number of blocks tracked by one word of [`Arena::free`].
 const WORD_BLOCKS: usize = u64::BITS as usize;
 const ARENA_BYTES_MAX: usize = 1 << 30;
 
@@ -24,15 +25,15 @@ struct Arena {
     /// The address of the first block. The mapping lasts as long as the process.
     start: usize,
     pages: usize,
-    /// A bit for each block that has its page and is not in use.
+    /// Bitmap of the blocks that are faulted in and not in use.
     free: Box<[AtomicU64]>,
     maker: Thread,
 }
 
-/// Lets [`WithBlocks`] have up to `bytes` in huge pages, which are taken when they are first needed and then kept. For a process that has
-/// switched huge pages off (`PR_SET_THP_DISABLE`). Only the first call counts.
+/// Lets [`WithBlocks`] use up to `bytes` of huge pages, which are faulted in on demand and never released. Meant for a
+/// process that has disabled transparent huge pages (`PR_SET_THP_DISABLE`). Calls after the first do nothing.
 pub fn reserve(bytes: usize) -> io::Result<()> {
-    // A second helper would hand out the same blocks again.
+    // A second helper thread would hand out the same blocks again.
     static CALLED: AtomicBool = AtomicBool::new(false);
     if CALLED.swap(true, Ordering::Relaxed) {
         return Ok(());
@@ -48,12 +49,13 @@ pub fn reserve(bytes: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Adds a page each time that a block was wanted in vain.
+/// The helper thread's loop: faults in one more huge page whenever an allocation finds no free block.
 fn make_pages() {
     let arena = ARENA.wait();
     for page in 0..arena.pages {
         std::thread::park();
-        // SAFETY: the byte lies in the arena's mapping, in a page of which no block has been handed out. prctl takes numbers only.
+        // SAFETY: the byte lies in the arena's mapping, in a page whose blocks have not been handed out yet. These
+        // `prctl` calls take no pointers.
         unsafe {
             libc::prctl(libc::PR_SET_THP_DISABLE, 0, 0, 0, 0);
             arena.block(page * PAGE_BLOCKS).write_volatile(0);
@@ -94,11 +96,11 @@ fn is_block(layout: Layout) -> bool {
     layout.align() == ALIGN && layout.size() == BLOCK_BYTES
 }
 
-/// The allocator `A`, with blocks from the arena.
+/// A global allocator that serves block cache buffers from the huge page arena, and everything else from `A`.
 pub struct WithBlocks<A>(pub A);
 
-// SAFETY: a block is aligned to its size, is as large as its layout, and has one owner from `take` to `give`, which its bit decides. Everything
-// else goes to the inner allocator, which never sees a block's address.
+// SAFETY: an arena block is aligned to its size and is as large as its layout. Its bit in `free` gives it a single
+// owner from `take` to `give`. All other requests go to the inner allocator, which never sees an arena address.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for WithBlocks<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -109,7 +111,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for WithBlocks<A> {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as in `alloc`.
+        // SAFETY: the caller's guarantees about `layout` are passed on to the inner allocator.
         unsafe { self.0.alloc_zeroed(layout) }
     }
 
@@ -121,14 +123,15 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for WithBlocks<A> {
         {
             return arena.give(block);
         }
-        // SAFETY: it is no block, so it came from the inner allocator with this layout.
+        // SAFETY: `at` is not an arena block, so it came from the inner allocator with this layout.
         unsafe { self.0.dealloc(at, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        // SAFETY: the caller promises that `at` has `layout`, and that `bytes` makes a valid layout with its alignment. A possible block is
-        // copied into memory that does not overlap it, and freed only if that succeeded.
+        // SAFETY: the caller guarantees that `at` was allocated with `layout`, and that `bytes` forms a valid layout
+        // with the same alignment. An allocation that may be an arena block is copied into fresh, non-overlapping
+        // memory, and is freed only if that allocation succeeded.
         unsafe {
             if !is_block(layout) {
                 return self.0.realloc(at, layout, bytes);

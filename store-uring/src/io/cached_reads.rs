@@ -1,7 +1,7 @@
 //! Copies ranges of a file from the page cache, without waiting for the disk.
 //!
-//! A system call costs about as much as the copy of a small record, so several ranges are submitted together. They use a
-//! small ring of the thread's own, because glommio cannot read into the caller's buffer or pass `RWF_NOWAIT`.
+//! A system call costs about as much as the copy of a small record, so several ranges are submitted together. They use
+//! a small ring of the thread's own, because glommio cannot read into the caller's buffer or pass `RWF_NOWAIT`.
 use io_uring::{IoUring, opcode, types};
 use std::cell::RefCell;
 use std::mem::MaybeUninit;
@@ -10,7 +10,8 @@ use std::os::fd::RawFd;
 const BATCH: usize = 32;
 
 thread_local! {
-    /// `None` if the kernel refuses it, as for lack of locked memory. Each range then takes a system call.
+    /// This thread's io_uring, or `None` if it is unavailable, for example for lack of locked memory. Each range then
+    /// takes one system call.
     static RING: RefCell<Option<IoUring>> = RefCell::new(IoUring::new(BATCH as u32).ok());
 }
 
@@ -31,7 +32,7 @@ pub(super) fn append(file: RawFd, ranges: &[(u64, usize)], out: &mut Vec<u8>) {
     }
 }
 
-/// Returns how many of the first ranges were read whole.
+/// Reads `ranges` into `to` with one `preadv2` each. Returns the number of leading ranges that were read completely.
 fn read_each(file: RawFd, ranges: &[(u64, usize)], mut to: &mut [MaybeUninit<u8>]) -> usize {
     let read = |&&(at, bytes): &&(u64, usize)| {
         let part = to.split_off_mut(..bytes).expect("room for all ranges");
@@ -42,7 +43,8 @@ fn read_each(file: RawFd, ranges: &[(u64, usize)], mut to: &mut [MaybeUninit<u8>
     ranges.iter().take_while(read).count()
 }
 
-/// As [`read_each`]; `None` without a working ring. With `RWF_NOWAIT`, a read completes or fails during its submission.
+/// Like [`read_each`], but with a single io_uring submission. Returns `None` if there is no ring. With `RWF_NOWAIT`,
+/// each read completes or fails during submission.
 fn read_together(
     slot: &mut Option<IoUring>,
     file: RawFd,

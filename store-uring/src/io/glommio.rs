@@ -1,12 +1,13 @@
-//! Production I/O: glommio files, with O_DIRECT for the commit log. Used by every role; everything it creates stays on its core.
+//! Production I/O: glommio files, with O_DIRECT for the commit log. Used by every role; everything it creates stays on
+//! its core.
 //!
 //! Workarounds for glommio 0.9.0, based on reading its 2024 sources:
-//! - Opening a `DmaFile` unwraps a `statfs` by path, so a concurrently removed file would abort the process. It also unwraps reads of the
-//!   sysfs files of device `major:0`, which are missing if that device is a partition. And it uses a single read to decide whether the
-//!   device is polled, which gives the wrong result on an unwritten file. So glommio is never used to open a real file for direct I/O; see
-//!   [`as_direct`].
-//! - `statx` also works by path, which is stale after a rename or the workaround above. Lengths come from `fstat` on the descriptor
-//!   instead.
+//! - Opening a `DmaFile` unwraps a `statfs` by path, so a concurrently removed file would abort the process. It also
+//!   unwraps reads of the sysfs files of device `major:0`, which are missing if that device is a partition. And it uses
+//!   a single read to decide whether the device is polled, which gives the wrong result on an unwritten file. So
+//!   glommio is never used to open a real file for direct I/O; see [`as_direct`].
+//! - `statx` also works by path, which is stale after a rename or the workaround above. Lengths come from `fstat` on
+//!   the descriptor instead.
 //! - `write_at` does not return the buffer on an error, so writes go through an `Rc`.
 //! - Its errors wrap the OS error. This module extracts the error number, so callers need not.
 //!
@@ -28,12 +29,12 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// One recorded operation of a file, in the order in which this core saw it.
+/// A recorded file operation. `seq` gives the order in which this shard observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
     pub seq: u64,
     pub kind: OpKind,
-    /// As it was opened; a later rename does not change it.
+    /// The path at which the file was opened; not updated by a rename.
     pub file: Rc<Path>,
     pub at: u64,
     pub bytes: u64,
@@ -42,22 +43,23 @@ pub struct Op {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpKind {
     WriteStart,
-    /// Completed without error; `bytes` as the system answered.
+    /// A write succeeded. `bytes` is the length that the kernel reported.
     WriteEnd,
     SyncStart,
-    /// Completed without error.
+    /// A sync succeeded.
     SyncEnd,
-    /// Noted by the owner of the io: the record at `at` of the log, of `bytes`, is acknowledged now, on its write alone.
+    /// The record of size `bytes` at commit log offset `at` was acknowledged, with no promise of durability. Recorded
+    /// by the caller, not the I/O layer.
     Acked,
-    /// The same, for one whose sender was promised stable storage.
+    /// Like `Acked`, but the producer was promised that the record is on stable storage.
     AckedDurable,
 }
 
-/// Operations kept; what comes later is not recorded.
+/// Maximum number of recorded operations. Later operations are dropped.
 const OPS_MAX: usize = 1_000_000;
 
-/// What the files of one core did, for the test that an acknowledgement follows the write (and sync) that covers it. Writes of
-/// nothing but zeros cover no record and are left out.
+/// A trace of one shard's file operations, used to test that each acknowledgement follows the write (and sync) that
+/// covers it. All-zero writes contain no record and are omitted.
 #[derive(Clone, Default, Debug)]
 pub struct OpLog(Rc<RefCell<Vec<Op>>>);
 
@@ -70,7 +72,7 @@ impl OpLog {
         }
     }
 
-    /// One line an operation, in order: kind, name of the file (`-` for none), position, bytes.
+    /// Formats the trace with one line per operation: kind, file name (`-` if none), position and length.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for op in self.0.borrow().iter() {
@@ -85,16 +87,16 @@ impl OpLog {
     }
 }
 
-/// The open files of the whole process, and how many of them may be kept for later use.
+/// The number of store files open in this process. Above `KEPT_FILES_MAX`, handles are no longer cached.
 static FILES: AtomicUsize = AtomicUsize::new(0);
 static KEPT_FILES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 
-/// From now on a file is closed after its use while so many are open.
+/// Sets the open file budget: while more than `most` files are open, files are closed after each use.
 pub fn limit_kept_files(most: usize) {
     KEPT_FILES_MAX.store(most, Ordering::Relaxed);
 }
 
-/// Cheap to clone. `Default` is the one for shards.
+/// The production I/O back end. Cheap to clone. The default value never blocks, so shards can use it.
 #[derive(Clone, Default, Debug)]
 pub struct GlommioIo {
     log: Option<OpLog>,
@@ -102,18 +104,18 @@ pub struct GlommioIo {
 }
 
 impl GlommioIo {
-    /// For the shards: nothing blocks.
+    /// Creates a non-blocking instance, for use on shards.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// For the start, before any shard runs: directory operations are made on the calling thread, which is faster by the hop to
-    /// the blocking thread (some 50 us for each of thousands of queue directories).
+    /// Creates a blocking instance for startup, before any shard runs. Directory operations run on the calling thread,
+    /// which saves the hand-off to the blocking thread (about 50 us for each of thousands of queue directories).
     pub fn starting() -> Self {
         GlommioIo { log: None, blocking: true }
     }
 
-    /// Records the operations of all files opened through it.
+    /// Creates an instance that records its files' writes and syncs in `log`.
     pub fn recording(log: OpLog) -> Self {
         GlommioIo { log: Some(log), blocking: false }
     }
@@ -123,7 +125,7 @@ impl GlommioIo {
         GlommioFile { kind, synced: OnceCell::new(), path, log: self.log.clone(), blocking: self.blocking }
     }
 
-    /// Runs a call that may sleep in the kernel away from the shard.
+    /// Runs a blocking call on the executor's blocking thread, or inline during startup.
     async fn away<R: Send + 'static>(&self, call: impl FnOnce() -> R + Send + 'static) -> R {
         if self.blocking { call() } else { glommio::executor().spawn_blocking(call).await }
     }
@@ -205,7 +207,7 @@ impl Io for GlommioIo {
             }
             filesystems.values().try_for_each(|dir| {
                 let dir = std::fs::File::open(dir)?;
-                // SAFETY: the directory is open for the whole call, which touches no memory of ours.
+                // SAFETY: the descriptor is open for the whole call, which takes no pointers.
                 if unsafe { libc::syncfs(dir.as_raw_fd()) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
             })
         })
@@ -218,7 +220,8 @@ impl Io for GlommioIo {
         self.away(move || std::fs::File::open(path)?.set_modified(time)).await
     }
 
-    /// The kernel compares the mounts before it looks for the file, so nothing has to be created.
+    /// Probes by renaming a nonexistent file. The kernel compares the mounts before it looks up the file, so nothing
+    /// has to be created.
     async fn same_mount(&self, one: &Path, other: &Path) -> bool {
         let renamed = self.rename(&one.join(".no-such-file"), &other.join(".no-such-file")).await;
         !renamed.is_err_and(|e| e.kind() == io::ErrorKind::CrossesDevices)
@@ -253,7 +256,8 @@ impl Io for GlommioIo {
 enum Kind {
     Direct(DmaFile),
     Buffered(BufferedFile),
-    /// At the start only: thousands of small reads of the page cache, each some ten times faster than by the ring.
+    /// Used only at startup, where thousands of small page cache reads are each about ten times faster than through
+    /// io_uring.
     Blocking(std::fs::File),
 }
 
@@ -268,11 +272,11 @@ fn open_blocking(path: &Path, access: Access) -> io::Result<std::fs::File> {
     options.open(path)
 }
 
-/// Closed by the reactor after the drop.
+/// An open file. After it is dropped, glommio's reactor closes the descriptor.
 #[derive(Debug)]
 pub struct GlommioFile {
     kind: Kind,
-    /// The same file opened with O_DSYNC, from the first synced write on.
+    /// A second handle with `O_DSYNC`, opened on the first synchronous write.
     synced: OnceCell<DmaFile>,
     path: Rc<Path>,
     log: Option<OpLog>,
@@ -292,8 +296,8 @@ impl GlommioFile {
         }
     }
 
-    /// For writes that are on stable storage when they complete. One request of the ring does what a write and an fdatasync would do in
-    /// two, of which a kernel worker does the second; a device that can (FUA) does both in one.
+    /// Returns the `O_DSYNC` handle, opening it on first use. With it, one io_uring request replaces a write plus an
+    /// `fdatasync`, which would run on a kernel worker. A device that supports FUA needs only one command.
     async fn opened_synced(&self, direct: &DmaFile) -> io::Result<&DmaFile> {
         if self.synced.get().is_none() {
             let mut options = OpenOptions::new();
@@ -301,7 +305,7 @@ impl GlommioFile {
             let opened = options.buffered_open(by_descriptor(direct.as_raw_fd())).await.map_err(os_error)?;
             let opened = as_direct(opened).await?;
             if let Err(second) = self.synced.set(opened) {
-                second.close().await.map_err(os_error)?; // two writes were the first
+                second.close().await.map_err(os_error)?; // A concurrent write opened the handle first.
             }
         }
         Ok(self.synced.get().expect("set above"))
@@ -315,12 +319,13 @@ impl GlommioFile {
         }
     }
 
-    /// `how`: which kind of zeros. Where it is not known, zeros are written.
+    /// Zeroes `from..to` using the `fallocate` mode `how`. Writes zeros instead if the file system does not support
+    /// that mode.
     async fn fallocate(&self, how: i32, from: u64, to: u64) -> io::Result<()> {
         let descriptor = self.descriptor();
         let mode = how | libc::FALLOC_FL_KEEP_SIZE;
         let call = move || {
-            // SAFETY: the caller holds the file open until the answer; fallocate touches no memory of ours.
+            // SAFETY: the caller keeps the file open until the call returns, and `fallocate` takes no pointers.
             if unsafe { libc::fallocate(descriptor, mode, from as i64, (to - from) as i64) } == 0 {
                 Ok(())
             } else {
@@ -378,7 +383,7 @@ impl File for GlommioFile {
                 let wrote = file.write_rc_at(dma.clone(), at).await;
                 (wrote, GlommioBuf(Memory::Dma(dma)))
             }
-            // The buffered write keeps the vector it is given, so it gets a copy.
+            // glommio's buffered write consumes its vector, so pass a copy.
             Kind::Buffered(file) => (file.write_at(buf.as_ref().to_vec(), at).await, buf),
             Kind::Blocking(file) => (file.write_at(buf.as_ref(), at).map_err(GlommioError::IoError), buf),
         };
@@ -432,7 +437,7 @@ impl File for GlommioFile {
     }
 
     fn advise_random(&self) {
-        // It only sets a flag, and reads are correct without it.
+        // The call only sets a flag, so it does not block. Reads are correct even if it fails.
         let _ = posix_fadvise(self.descriptor(), 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
     }
 
@@ -442,7 +447,7 @@ impl File for GlommioFile {
             Kind::Direct(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
             Kind::Buffered(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
             Kind::Blocking(file) => {
-                // SAFETY: the file is open for the whole call, which touches no memory of ours.
+                // SAFETY: the descriptor is open for the whole call, which takes no pointers.
                 let failed = unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, bytes as i64) } != 0;
                 if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
             }
@@ -462,7 +467,8 @@ impl File for GlommioFile {
         .map_err(os_error)
     }
 
-    /// ext4, XFS and btrfs turn the range into unwritten blocks at once; where that is not known, zeros are written.
+    /// ext4, XFS and btrfs just mark the range as unwritten extents. On file systems without that support, zeros are
+    /// written.
     async fn zero_range(&self, from: u64, to: u64) -> io::Result<()> {
         self.fallocate(libc::FALLOC_FL_ZERO_RANGE, from, to).await
     }
@@ -491,7 +497,7 @@ impl File for GlommioFile {
         self.note(OpKind::SyncStart, 0, 0);
         let descriptor = self.descriptor();
         let call = move || {
-            // SAFETY: the caller holds the file open until the answer; fsync touches no memory of ours.
+            // SAFETY: the caller keeps the file open until the call returns, and `fsync` takes no pointers.
             if unsafe { libc::fsync(descriptor) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
         };
         if self.blocking { call() } else { glommio::executor().spawn_blocking(call).await }?;
@@ -500,23 +506,24 @@ impl File for GlommioFile {
     }
 }
 
-/// Names an open file itself, whatever became of its path.
+/// Returns a path that refers to the open file even if it was renamed or deleted.
 fn by_descriptor(descriptor: i32) -> String {
     format!("/proc/self/fd/{descriptor}")
 }
 
-/// Turns an open file into a `DmaFile`. glommio opens the write end of a pipe, which has no block device and cannot be polled; then
-/// the file takes that descriptor's place. tmpfs has no direct I/O and stays buffered.
+/// Converts an open file to a `DmaFile` without letting glommio probe its device (see the module comment). glommio
+/// opens the write end of a pipe, which has no block device and is never polled, and `dup3` then swaps in the real
+/// file. A file on tmpfs stays buffered, since tmpfs has no direct I/O.
 async fn as_direct(file: BufferedFile) -> io::Result<DmaFile> {
     static PIPE: OnceLock<(io::PipeReader, io::PipeWriter)> = OnceLock::new();
     if PIPE.get().is_none() {
-        let _ = PIPE.set(io::pipe()?); // another thread was faster
+        let _ = PIPE.set(io::pipe()?); // Fails harmlessly if another thread set it first.
     }
     let pipe = by_descriptor(PIPE.get().expect("set above").1.as_raw_fd());
     let direct = OpenOptions::new().write(true).dma_open(pipe).await.map_err(os_error)?;
     let descriptor = file.as_raw_fd();
-    // SAFETY: both descriptors are owned by files that live through the calls; all-zero is a valid statfs, and the pointer to it too
-    // lives through its call. dup3 replaces what `direct` refers to, on which nothing is under way.
+    // SAFETY: both descriptors are owned by files that outlive the calls. All-zero is a valid `statfs`, and its pointer
+    // is valid during the call. `dup3` replaces the file that `direct` refers to, which has no I/O in flight.
     let failed = unsafe {
         let mut about: libc::statfs = std::mem::zeroed();
         libc::fstatfs(descriptor, &mut about) != 0
@@ -530,7 +537,7 @@ async fn as_direct(file: BufferedFile) -> io::Result<DmaFile> {
     Ok(direct)
 }
 
-/// In memory for an open file of a local filesystem, so it does not block the shard.
+/// Calls `fstat`. For an open file on a local file system the inode is in memory, so this does not block the shard.
 fn file_stat(descriptor: i32) -> io::Result<libc::stat> {
     // SAFETY: all-zero is a valid stat; the caller holds the descriptor open; the pointer lives through the call.
     let (failed, found) = unsafe {
@@ -540,7 +547,7 @@ fn file_stat(descriptor: i32) -> io::Result<libc::stat> {
     if failed == 0 { Ok(found) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Memory for one write, or what one read brought.
+/// A write buffer, or the result of a read.
 #[derive(Debug)]
 pub struct GlommioBuf(Memory);
 
@@ -552,7 +559,7 @@ enum Memory {
 }
 
 impl GlommioBuf {
-    /// The same memory, or an aligned copy of what did not come from this kind of file.
+    /// Converts to a DMA buffer, copying only if this is not one already.
     fn into_dma(self, file: &DmaFile) -> Rc<DmaBuffer> {
         match self.0 {
             Memory::Dma(dma) => dma,
@@ -578,7 +585,8 @@ impl AsRef<[u8]> for GlommioBuf {
 }
 
 impl AsMut<[u8]> for GlommioBuf {
-    /// A read result, and a buffer that a dropped write left with the kernel, are copied first.
+    /// Copies the bytes first if they are shared: a read result, or a buffer that the kernel still holds for a
+    /// cancelled write.
     fn as_mut(&mut self) -> &mut [u8] {
         let own = match &mut self.0 {
             Memory::Bytes(_) => true,
@@ -596,7 +604,7 @@ impl AsMut<[u8]> for GlommioBuf {
     }
 }
 
-/// The OS error inside glommio's, with its number.
+/// Converts a glommio error to an `io::Error`, preserving its `errno`.
 fn os_error(e: GlommioError<()>) -> io::Error {
     match e.raw_os_error() {
         Some(number) => io::Error::from_raw_os_error(number),
@@ -604,7 +612,7 @@ fn os_error(e: GlommioError<()>) -> io::Error {
     }
 }
 
-/// Negative before 1970.
+/// Converts `time` to ms since the Unix epoch; negative before 1970.
 fn ms_since_epoch(time: SystemTime) -> i64 {
     match time.duration_since(UNIX_EPOCH) {
         Ok(after) => after.as_millis() as i64,

@@ -1,7 +1,8 @@
-//! Deliberate bugs that a test enables, one at a time and per thread, to verify that the fault campaign detects them. They need the
-//! test-only feature `seeded-bugs`. Without it, [`bug`] is a constant and the code it guards is compiled out.
+//! Deliberate bugs that a test enables, one at a time and per thread, to verify that the fault campaign detects them.
+//! They need the test-only feature `seeded-bugs`. Without it, [`bug`] is a constant and the code it guards is compiled
+//! out.
 
-/// What goes wrong, where the store does right.
+/// A bug that a test can inject into the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A write that was to be durable is acknowledged without a sync.
@@ -10,49 +11,49 @@ pub enum Bug {
     RollSyncsNewSegmentOnly,
     /// The checkpoint claims queue entries that are only in the page cache.
     CheckpointBeforeQueueSync,
-    /// Units of queues' extensions are not synced with the entries that lead to them.
+    /// Extension units are not synced with the consume queue entries that reference them.
     UnitsNotSynced,
     /// The checkpoint claims keys that the index has only in memory.
     CheckpointBeforeIndexSync,
-    /// A new segment's name is not made durable.
+    /// The log directory is not synced after a segment is created.
     NoDirectorySync,
-    /// A segment leaves the log without its name's going being durable before it is cut to pieces.
+    /// An expired segment is truncated before its rename out of the log is durable.
     RemovalWithoutDirectorySync,
-    /// What stood behind the end is not zeroed when the log is opened.
+    /// Bytes past the end of the log are not zeroed when the log is opened.
     NoTailZeroing,
-    /// What a refused batch left behind the end is not zeroed.
+    /// Bytes that a failed batch wrote past the end of the log are not zeroed.
     RefusedBatchLeft,
-    /// Segments behind the end stay where they are.
+    /// Segments past the end of the log are not deleted when the log is opened.
     SegmentsBehindKept,
-    /// The last block of a write ends in whatever the buffer held.
+    /// The last block of a write is padded with stale buffer contents instead of zeros.
     PaddingNotCleared,
-    /// A refused batch keeps its queue offsets.
+    /// The queue offsets of a failed batch are not rolled back.
     OffsetKeptAfterRefusal,
-    /// A table's new file takes its place before it is synced.
+    /// A new metadata file is renamed into place before it is synced.
     TableRenamedBeforeSync,
-    /// The index counts items before they are synced.
+    /// The index header is written before the items that it counts are synced.
     IndexHeaderBeforeItems,
     /// Queue entries are trusted after a crash, whatever the checkpoint says.
     EntriesTrustedAfterCrash,
-    /// Recovery cuts a queue without making zeros of what follows.
+    /// Recovery truncates a consume queue without zeroing the removed entries.
     QueueTailKept,
-    /// Recovery puts no record into light queues.
+    /// Recovery does not dispatch records to light queues (LMQ).
     LightQueuesForgotten,
-    /// A record without its last sectors counts as whole.
+    /// Recovery accepts a torn record whose last sectors were never written.
     TornRecordKept,
-    /// What decayed below the synced mark ends the log.
+    /// Recovery treats corruption in the synced part of the log as the end of the log.
     DamageEndsLog,
-    /// Segments are removed although the queue entries that lead into them are not synced.
+    /// Segments are deleted before the consume queue entries that point into them are synced.
     RetentionBeforeCheckpoint,
-    /// Two writes are under way that have a block in common.
+    /// Two writes that share a block are in flight at once.
     BlockInTwoWrites,
-    /// A synced write makes durable what was written before it, too.
+    /// An `O_DSYNC` write is assumed to make all earlier writes durable too.
     SyncedWriteVouchesForAll,
-    /// The ring gives bytes up when their write starts.
+    /// The shared-memory ring releases bytes when their write starts, instead of when it completes.
     RingReleasedBeforeWrite,
-    /// The ring takes more than it has room for.
+    /// The shared-memory ring accepts more bytes than it can hold.
     RingOverrun,
-    /// The ring gives up the bytes of a failed write.
+    /// The shared-memory ring releases bytes whose write failed.
     RingDroppedAtFailedWrite,
     /// The ring is replayed over a log that another broker has written to.
     RingReplayedOverOtherLog,
@@ -99,7 +100,7 @@ mod on {
         static BUG: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
-    /// From now on this thread's stores have this bug, or none.
+    /// Enables `bug` for all stores on this thread; `None` disables injection.
     pub fn set(bug: Option<Bug>) {
         BUG.set(bug);
     }

@@ -1,5 +1,5 @@
-//! Memory that outlives the process but not the machine: in production a mapped file on tmpfs. The calls block, and are made only while the
-//! store is opened or closed.
+//! Memory that outlives the process but not the machine: in production a mapped file on tmpfs. The calls block, and are
+//! made only while the store is opened or closed.
 #![expect(clippy::disallowed_methods, reason = "runs only while the store opens or closes")]
 use crate::io::glommio::GlommioIo;
 use memmap2::{MmapMut, MmapOptions};
@@ -11,20 +11,21 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One piece of shared memory. A kill keeps every change that was made before it.
+/// A region of shared memory. Completed writes survive a kill of the process.
 pub trait Region {
     fn bytes(&self) -> usize;
     fn read(&self, at: usize, out: &mut [u8]);
     fn write(&mut self, at: usize, bytes: &[u8]);
-    /// Stores a little-endian number at a multiple of 8: all at once, and after all earlier writes.
+    /// Atomically stores a little-endian `value` at the 8-byte aligned position `at`, ordered after all earlier writes.
     fn publish(&mut self, at: usize, value: u64);
 }
 
 /// Regions are named by paths, and each belongs to one store.
 pub trait SharedMemory {
-    /// A new region of zeros in `dir`, which only this user can read.
+    /// Creates a zeroed region in `dir`, accessible only to the current user.
     fn create_region(&self, dir: &Path, store_root: &Path, bytes: usize) -> io::Result<(PathBuf, Box<dyn Region>)>;
-    /// `None` if it is gone, or belongs to the directory of which `store_root` is a copy.
+    /// Opens an existing region. Returns `None` if it no longer exists or belongs to another store, as when
+    /// `store_root` is a copy.
     fn open_region(&self, path: &Path, store_root: &Path) -> io::Result<Option<Box<dyn Region>>>;
     fn remove_region(&self, path: &Path) -> io::Result<()>;
 }
@@ -33,8 +34,8 @@ struct Mapped(MmapMut);
 
 impl Mapped {
     fn of(file: &File) -> io::Result<Box<dyn Region>> {
-        // SAFETY: only the store's owner can open the file, and only the holder of the store's lock does. So nobody else changes or
-        // truncates it while it is mapped.
+        // SAFETY: only the store's owner can open the file, and only the holder of the store's lock does. So nobody
+        // else changes or truncates it while it is mapped.
         Ok(Box::new(Mapped(unsafe { MmapOptions::new().populate().map_mut(file) }?)))
     }
 }
@@ -83,8 +84,9 @@ impl StoreIdentity {
         format!("{}{}-{}-{}-{:016x}", Self::PREFIX, self.device, self.inode, self.path_crc, fastrand::u64(..))
     }
 
-    /// A remount can change the device number, and a rename changes the path, so one of the two must match. The names
-    /// of release 42f71ec have their random part in place of the path's checksum.
+    /// Whether `region` was created for this store. The inode must match, and so must either the device or the path: a
+    /// remount can change the device number, and a rename changes the path. Names created by release 42f71ec have a
+    /// random value where the path checksum is.
     fn owns(&self, region: &Path) -> bool {
         let name = region.file_name().and_then(|name| name.to_str()?.strip_prefix(Self::PREFIX)).unwrap_or_default();
         let [device, inode, path_crc, ..] = Vec::from_iter(name.split('-'))[..] else { return false };
@@ -105,7 +107,7 @@ impl SharedMemory for GlommioIo {
         match allocated.map_err(io::Error::from).and_then(|()| Mapped::of(&file)) {
             Ok(region) => Ok((path, region)),
             Err(e) => {
-                let _ = std::fs::remove_file(&path); // the first error matters
+                let _ = std::fs::remove_file(&path); // Best-effort cleanup; report the original error.
                 Err(e)
             }
         }
@@ -119,7 +121,7 @@ impl SharedMemory for GlommioIo {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
-        // After a reboot, anybody can create a file of this name.
+        // Check the owner and mode, because after a reboot any user could have created a file with this name.
         let found = file.metadata()?;
         let owners = [nix::unistd::geteuid().as_raw(), std::fs::metadata(store_root)?.uid()];
         if !found.is_file() || found.mode() & 0o077 != 0 || !owners.contains(&found.uid()) {

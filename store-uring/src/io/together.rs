@@ -1,12 +1,14 @@
-//! Runs several operations concurrently in one task. With thousands of small files, each step costs a round trip to the kernel or the
-//! blocking thread, and this overlaps them. All operations run to completion, because a storage operation must not be cancelled midway.
+//! Runs several operations concurrently in one task. With thousands of small files, each step costs a round trip to the
+//! kernel or the blocking thread, and this overlaps them. All operations run to completion, because a storage operation
+//! must not be cancelled midway.
 use crate::StoreError;
 use futures_util::stream::{self, StreamExt};
 
-/// So many files are worked at a time.
+/// Maximum number of concurrent operations.
 pub(crate) const WIDTH: usize = 32;
 
-/// Runs them, at most [`WIDTH`] at a time, begun in their order. The first error, once all are done.
+/// Runs `operations`, starting them in order and at most [`WIDTH`] at a time. Waits for all of them, then returns the
+/// first error.
 pub(crate) async fn all<F>(operations: impl IntoIterator<Item = F>) -> Result<(), StoreError>
 where
     F: Future<Output = Result<(), StoreError>>,

@@ -8,7 +8,7 @@ pub struct Turn {
     freed: Progress,
 }
 
-/// The turn is free again when this is dropped.
+/// A lock guard. Dropping it releases the lock.
 pub struct Taken<'a>(&'a Turn);
 
 impl Turn {

@@ -1,11 +1,13 @@
-//! A request to truncate the commit log (a *cut order*), recorded while the broker runs and carried out at the next start. Everything after
-//! the truncation point is removed from the log, queues, index and checkpoint as if it had never been stored.
+//! A request to truncate the commit log (a *cut order*), recorded while the broker runs and carried out at the next
+//! start. Everything after the truncation point is removed from the log, queues, index and checkpoint as if it had
+//! never been stored.
 //!
-//! When a start finds the order, recovery ends the log at that point ([`crate::recovery::open`]), [`crate::commit_log::Appender::open`]
-//! zeroes the rest, and [`done`] removes the order. Until it is removed, every start repeats these steps, so a crash at any point is safe.
+//! When a start finds the order, recovery ends the log at that point ([`crate::recovery::open`]),
+//! [`crate::commit_log::Appender::open`] zeroes the rest, and [`done`] removes the order. Until it is removed, every
+//! start repeats these steps, so a crash at any point is safe.
 //!
-//! The order is stored in `<root>/config/cutOrder.json`. It has no backup, because a backup could restore an order that was already carried
-//! out.
+//! The order is stored in `<root>/config/cutOrder.json`. It has no backup, because a backup could restore an order that
+//! was already carried out.
 use crate::commit_log::log_reader::LogReader;
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::recovery::log_scan::{At, Cursor, Segments};
@@ -16,24 +18,25 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 
-/// Read of the log at a time.
+/// Bytes of the log copied per read.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// What is to be cut, in bytes of the log.
+/// A persisted request to truncate the commit log. All positions are commit log offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CutOrder {
-    /// Where the last record that stays begins, and where it ends: the log's new end.
+    /// Offset of the last record to keep. That record ends at `at`, the log's new end.
     pub last: u64,
     pub at: u64,
-    /// Where the log ended when the order was given; so many whole records are cut.
+    /// The log's end when the request was made. `records` is the number of intact records to be removed.
     pub end: u64,
     pub records: u64,
-    /// CRC-32 of the first whole record that is cut, if there is one. Another record there says that the log went on since.
+    /// CRC-32 of the first intact record to be removed, if any. A different record at that position means that the
+    /// request is stale.
     pub first_crc: Option<u32>,
-    /// Why; for the log and the report.
+    /// The reason for the truncation, for the broker's log output and the repair report.
     pub why: String,
-    /// Where the cut bytes are kept.
+    /// Path of the file that preserves the removed bytes.
     pub kept: Option<String>,
 }
 
@@ -41,17 +44,17 @@ fn path(root: &Path) -> PathBuf {
     root.join("config").join("cutOrder.json")
 }
 
-/// Durable when it returns: the next start cuts.
+/// Durably saves a truncation request, which the next startup carries out.
 pub async fn order<I: Io>(io: &I, root: &Path, order: &CutOrder) -> Result<(), StoreError> {
     json_table::save_alone(io, &path(root), &serde_json::to_vec_pretty(order).expect("numbers and strings")).await
 }
 
-/// The CRC of a stored record, as an order names it.
+/// Returns the CRC-32 of a whole encoded record, as stored in `CutOrder::first_crc`.
 pub fn crc_of(record: &[u8]) -> u32 {
     crc32fast::hash(record)
 }
 
-/// Copies `at..end` of the log to `<root>/cut/<at>-<end>`, as it stands; durable when it returns. Its path.
+/// Durably copies the log range `at..end` to `<root>/cut/<at>-<end>`, and returns that path.
 pub async fn keep<I: Io>(io: &I, root: &Path, reader: &LogReader<I>, at: u64, end: u64) -> Result<PathBuf, StoreError> {
     let dir = root.join("cut");
     io.create_dir(&dir).await.map_err(|e| failed("create", &dir, e))?;
@@ -73,7 +76,8 @@ pub async fn keep<I: Io>(io: &I, root: &Path, reader: &LogReader<I>, at: u64, en
     Ok(path)
 }
 
-/// The order that is not carried out yet. One that cannot be read is `Refused`: half of it may be done.
+/// Returns the pending truncation request, if any. An unparsable request fails with `Refused`, because the truncation
+/// may be half done.
 pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Option<CutOrder>, StoreError> {
     let path = path(root);
     let file = match io.open(&path, Open { access: Access::Read, direct: false }).await {
@@ -93,7 +97,7 @@ pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Option<CutOrder>, StoreE
     }
 }
 
-/// The order is carried out, or not wanted any more. No error when there is none.
+/// Deletes the truncation request once it is completed or abandoned. Succeeds if there is none.
 pub async fn done<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
     let (path, dir) = (path(root), root.join("config"));
     match io.remove(&path).await {
@@ -103,8 +107,8 @@ pub async fn done<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
     io.sync_dir(&dir).await.map_err(|e| failed("sync", &dir, e))
 }
 
-/// Whether the order is about the log as it is: the record before the place is there, and behind it stands what was to be cut, or less.
-/// Why not, otherwise.
+/// Checks that the request still matches the log: a record ends at the truncation point, and the record after it, if
+/// any, is the one meant to be removed. The inner error describes a mismatch.
 pub(crate) async fn fits<I: Io>(
     io: &I,
     segments: &Segments,

@@ -1,4 +1,5 @@
-//! The last step of recovery: cuts the queues at the log's end, syncs what was rebuilt and writes the checkpoint.
+//! The last step of recovery: truncates the queues at the log's end, syncs the rebuilt entries and writes the
+//! checkpoint.
 use super::Recovery;
 use crate::StoreError;
 use crate::derived;
@@ -64,7 +65,8 @@ impl<I: Io> Recovery<'_, I> {
         }
     }
 
-    /// A queue that had to be built again, and of which the log has no record any more, goes on with the number it had.
+    /// Preserves the end offset of a rebuilt queue whose records have all expired, by writing a hole entry just before
+    /// that offset.
     async fn keep_number(&mut self, i: usize) -> Result<(), StoreError> {
         let q = &self.queues[i];
         let gone_to = q.found.gone_to;
@@ -78,7 +80,8 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
-    /// Trusted entries may lead beyond the end when the log lost synced bytes.
+    /// Drops the entries of queue `i` that point to `end` or beyond. Even trusted entries can do so if the log lost
+    /// synced bytes.
     async fn cut_at_log_end(&mut self, i: usize, end: u64) -> Result<(), StoreError> {
         let q = &self.queues[i];
         if q.last_phy.is_none_or(|last| last < end) {

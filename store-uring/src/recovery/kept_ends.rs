@@ -1,5 +1,5 @@
-//! Keeps the end offset of a queue whose records have all expired while its files are replaced. Only those files know the offset, so a crash
-//! between their removal and the sync of the new one would start the queue at 0 again.
+//! Keeps the end offset of a queue whose records have all expired while its files are replaced. Only those files know
+//! the offset, so a crash between their removal and the sync of the new one would start the queue at 0 again.
 //!
 //! `config/keptQueueEnds.json` has these offsets by topic and queue, and exists only during that step of a recovery.
 use super::Recovery;
@@ -15,7 +15,8 @@ impl<I: Io> Recovery<'_, I> {
         self.config.root.join("config").join("keptQueueEnds.json")
     }
 
-    /// Takes over the offsets that an interrupted recovery kept, for queues that have no entry of a record.
+    /// Loads the end offsets saved by an interrupted recovery, and applies them to queues that have no entry pointing
+    /// to a record.
     pub(super) async fn recall_ends(&mut self) -> Result<(), StoreError> {
         let Some(text) = json_table::read(&self.io, &self.kept_ends_path()).await? else { return Ok(()) };
         self.has_kept_ends = true;
@@ -34,7 +35,8 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
-    /// Before any such queue loses its files. A full disk does not stop the start.
+    /// Saves the end offsets of queues whose records have all expired. Must run before their files are replaced. A full
+    /// disk does not fail startup.
     pub(super) async fn keep_ends(&mut self) -> Result<(), StoreError> {
         let mut ends = Ends::new();
         for q in self.queues.iter().filter(|q| q.has_only_its_end()) {
@@ -50,7 +52,8 @@ impl<I: Io> Recovery<'_, I> {
         }
     }
 
-    /// Once the new files are written. They may be those of a recovery that was killed before it synced them.
+    /// Deletes the saved end offsets once the new queue files are written. Syncs the file system first, because an
+    /// earlier recovery may have written those files and been killed before syncing them.
     pub(super) async fn forget_ends(&self) -> Result<(), StoreError> {
         if !self.has_kept_ends {
             return Ok(());

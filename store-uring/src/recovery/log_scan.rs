@@ -1,5 +1,5 @@
-//! Scans the commit log forwards at startup: lists its segments, steps from record to record, and finds the next intact record after
-//! damage. Used by recovery only.
+//! Scans the commit log forwards at startup: lists its segments, steps from record to record, and finds the next intact
+//! record after damage. Used by recovery only.
 use crate::commit_log::dirs::LogDirs;
 use crate::commit_log::patch::UNREADABLE;
 use crate::commit_log::places::Place;
@@ -14,21 +14,21 @@ use std::rc::Rc;
 use uringmq_proto::record::{self, Found, MAGIC_V1, MAGIC_V2, Record, RecordError};
 use uringmq_proto::types::PhyOffset;
 
-/// One read; larger ones have hung older kernels.
+/// Maximum size of one read. Larger reads can hang on older kernels.
 pub(super) const READ_BYTES: u64 = 512 * 1024;
-/// Reads in flight at once when the walk goes on and on: one alone leaves the device idle half of the time.
+/// Concurrent reads during a long sequential scan. A single read would leave the device idle half of the time.
 const READS_MAX: u64 = 4;
-/// The first read somewhere; each following one fetches twice as much.
+/// Size of the first read after a seek. Each further sequential read doubles it.
 const FIRST_BYTES: u64 = 64 * 1024;
-/// A size above this is taken for damage, whatever the configuration says today.
+/// A record size above this is treated as corruption, regardless of the configured maximum message size.
 const RECORD_BYTES_MAX: usize = uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
-/// Most missing segments in a row that are replaced by blank ones.
+/// The longest gap, in segments, that is filled with blank segments.
 const GAP_SEGMENTS_MAX: u64 = 65_536;
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
-/// A read that fails may succeed at once when it is tried again.
+/// Attempts to read a block before it is treated as unreadable, since a read error may be transient.
 const READ_TRIES: usize = 3;
-/// Passed bytes are dropped from the buffer in steps of this.
+/// Scanned bytes are dropped from the buffer once this many have accumulated.
 const DROP_BYTES: usize = 1 << 20;
 
 /// The segments that make up the log: contiguous, each of the configured length.
@@ -40,10 +40,11 @@ pub(crate) struct Segments {
     starts: Vec<u64>,
 }
 
-/// Start, path and length.
+/// A segment file's start offset, path and size in bytes.
 pub(super) type SegmentFile = (u64, PathBuf, u64);
 
-/// The segment files of all directories, by their starts. Other names are noted.
+/// Lists the segment files of all log directories, sorted by start offset. Files with invalid names are reported in
+/// `notes`.
 pub(super) async fn segment_files<I: Io>(
     io: &I,
     dirs: &LogDirs,
@@ -71,9 +72,12 @@ fn dir_of(segment: &Path) -> &Path {
 }
 
 impl Segments {
-    /// Lists them. An empty last file is removed; names that are none are noted; a missing file is replaced by a blank one. After an
-    /// unclean stop, a file that lost its end is filled up, when nothing is stored behind it.
-    /// Error: `Refused` for a file of another length.
+    /// Lists the log's segments and makes simple repairs, which it reports in `notes`. An empty last file is deleted,
+    /// and a missing segment is replaced by a blank one. After an unclean shutdown, a truncated file is padded with
+    /// zeros if no later segment has data.
+    ///
+    /// # Errors
+    /// `Refused` if a file has the wrong size.
     pub async fn list<I: Io>(
         io: &I,
         config: &StoreConfig,
@@ -120,7 +124,7 @@ impl Segments {
     pub fn min(&self) -> u64 {
         self.starts.first().copied().unwrap_or(0)
     }
-    /// Where the last file ends.
+    /// Returns the commit log offset at which the last segment file ends.
     pub fn limit(&self) -> u64 {
         self.starts.last().map_or(0, |start| start + self.bytes)
     }
@@ -137,9 +141,9 @@ impl Segments {
     }
 }
 
-/// The contiguous segments of a log in which some may be missing. A gap is filled with blank segments, so that the records on both sides
-/// are served. The log starts behind it if the segment before was never written, if the gap is too long to be one of this log, or
-/// while the disk is full.
+/// Returns the start offsets of a contiguous log. Gaps are filled with blank segments, so that the records on both
+/// sides stay readable. The log starts after a gap instead if the segment before it was never written, the gap is
+/// implausibly long, or the disk is full.
 async fn bridge_gaps<I: Io>(
     io: &I,
     bytes: u64,
@@ -182,8 +186,9 @@ async fn bridge_gaps<I: Io>(
     Ok(starts)
 }
 
-/// A segment is made at its full length and synced before a record enters it; one that is shorter lost its end. It is told from a file
-/// of another configuration by the others, which are long enough, or by a length that none can have.
+/// Pads a truncated segment to full size if no later segment has data. Segments are synced at full size before use, so
+/// a short file was either truncated or created with another configured size. It counts as truncated if another file
+/// has the configured size, or if its own size is not block-aligned.
 async fn fill_up<I: Io>(
     io: &I,
     segment_bytes: u64,
@@ -215,7 +220,8 @@ async fn fill_up<I: Io>(
     Ok(())
 }
 
-/// False if the first block is unreadable: the segment may have records, so it must not be taken for an unused one.
+/// Whether the segment's first block is all zeros, meaning that it is unused. False if the block is unreadable, since
+/// the segment may hold records.
 pub(super) async fn begins_with_zeros<I: Io>(io: &I, path: &Path) -> Result<bool, StoreError> {
     let failed = |op| move |source| StoreError::File { op, path: path.to_owned(), source };
     let file = io.open(path, Open { access: Access::Read, direct: true }).await.map_err(failed("open"))?;
@@ -225,17 +231,17 @@ pub(super) async fn begins_with_zeros<I: Io>(io: &I, path: &Path) -> Result<bool
     }
 }
 
-/// What stands at the cursor.
+/// The contents of the log at the cursor's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum At {
-    /// A whole record of this many bytes.
+    /// An intact record of this many bytes.
     Record(usize),
     /// Zeros, or the last file's end: nothing was written here.
     End,
     Bad(&'static str),
 }
 
-/// A place in the log, and the bytes around it.
+/// A buffered read position in the commit log.
 pub(crate) struct Cursor<'a, I: Io> {
     io: I,
     segments: &'a Segments,
@@ -244,9 +250,9 @@ pub(crate) struct Cursor<'a, I: Io> {
     buf: Vec<u8>,
     /// Offset of the first byte of `buf`; it never spans two segments.
     buf_at: u64,
-    /// Bytes of the next read.
+    /// Size of the next read, in bytes.
     ahead: u64,
-    /// Blocks that the device cannot read, by their offset; [`UNREADABLE`] stands in their place.
+    /// Offsets of the blocks that the device cannot read. In `buf`, they are filled with [`UNREADABLE`].
     unreadable: BTreeSet<u64>,
 }
 
@@ -272,7 +278,7 @@ impl<'a, I: Io> Cursor<'a, I> {
         self.at = at;
         let inside = at >= self.buf_at && at <= self.buf_at + self.buf.len() as u64;
         if !inside || self.segments.start_of(at) != self.segments.start_of(self.buf_at) {
-            // Going on in the next segment is no jump.
+            // Reset the read size only after a real jump, not when continuing into the next segment.
             if at != self.buf_at + self.buf.len() as u64 {
                 self.ahead = FIRST_BYTES;
             }
@@ -280,11 +286,13 @@ impl<'a, I: Io> Cursor<'a, I> {
             self.buf_at = at - at % ALIGN as u64;
         }
     }
-    /// Steps over what `look` found.
+    /// Advances past the record of size `bytes` that `look` found.
     pub fn pass(&mut self, bytes: usize) {
         self.at += bytes as u64;
     }
-    /// What stands here; a blank is passed when another segment follows it. What touches an unreadable block is bad. A record's body CRC is right, and it says that it stands here.
+    /// Classifies the bytes at the cursor, first skipping end-of-segment padding if another segment follows. A record
+    /// is valid only if its body CRC matches, its stored offset equals its position, and it touches no unreadable
+    /// block.
     pub async fn look(&mut self) -> Result<At, StoreError> {
         let found = self.look_at_bytes().await?;
         let bytes = match found {
@@ -327,8 +335,9 @@ impl<'a, I: Io> Cursor<'a, I> {
             }
         }
     }
-    /// Whether the record that `look` found lacks sectors behind its body, which the CRC does not cover: its write was cut off, so nobody
-    /// was told of it. A sector that was not written reads as zeros, since the log's end lies in zeros.
+    /// Whether the record that `look` found has an unwritten sector in its topic or properties, which the CRC does not
+    /// cover. Such a write was interrupted, so it was never acknowledged as durable. Unwritten sectors read as zeros,
+    /// because the log is zeroed past its end.
     pub fn is_torn(&self) -> bool {
         let record = self.record();
         let base = self.buf[(self.at - self.buf_at) as usize..].as_ptr() as usize;
@@ -348,7 +357,7 @@ impl<'a, I: Io> Cursor<'a, I> {
         };
         lacks(topic, topic + record.topic.len()) || lacks(properties, record.bytes)
     }
-    /// Whether the end that `look` found is the blank that closes the last segment.
+    /// Whether the `At::End` that `look` returned is the blank record that closes the last segment.
     pub fn is_at_blank(&self) -> bool {
         let bytes = self.buf.get((self.at - self.buf_at) as usize..).unwrap_or_default();
         matches!(record::parse(bytes, false), Ok(Found::Blank { .. }))
@@ -360,11 +369,12 @@ impl<'a, I: Io> Cursor<'a, I> {
             other => panic!("no record at {}, where one was found: {other:?}", self.at),
         }
     }
-    /// Its stored bytes.
+    /// Returns the encoded bytes of the record that `look` found.
     pub fn bytes(&self) -> &[u8] {
         &self.buf[(self.at - self.buf_at) as usize..][..self.record().bytes]
     }
-    /// Moves to the next whole record behind here, in this segment or a later one; false (and anywhere) when there is none.
+    /// Moves to the next intact record after the current position, in this segment or a later one. Returns false, with
+    /// the position unspecified, if there is none.
     pub async fn find_next(&mut self) -> Result<bool, StoreError> {
         self.at += 1;
         while self.at < self.segments.limit() {
@@ -372,7 +382,7 @@ impl<'a, I: Io> Cursor<'a, I> {
             if self.at.is_multiple_of(self.segments.bytes) && matches!(self.look().await?, At::Record(_)) {
                 return Ok(true);
             }
-            // `look` may have passed a blank to the next segment; then that one's start is looked at next.
+            // `look` may have skipped a blank record and moved to the next segment. Continue from that segment's start.
             if self.at >= segment_end {
                 continue;
             }
@@ -387,14 +397,14 @@ impl<'a, I: Io> Cursor<'a, I> {
                     }
                     self.seek(here + 1);
                 }
-                // The last bytes may be a head that goes on in the next read.
+                // Within a segment, search the last 7 bytes again, since a record header may straddle two reads.
                 None if self.at + bytes.len() as u64 >= segment_end => self.seek(segment_end),
                 None => self.seek(self.at + (bytes.len() - 7) as u64),
             }
         }
         Ok(false)
     }
-    /// Has at least `need` bytes from here in the buffer, or all up to the segment's end.
+    /// Buffers at least `need` bytes from the cursor, or up to the end of the segment.
     async fn load(&mut self, need: usize) -> Result<(), StoreError> {
         let segment = self.segments.start_of(self.at);
         let segment_end = segment + self.segments.bytes;
@@ -433,13 +443,14 @@ impl<'a, I: Io> Cursor<'a, I> {
                     if whole == 0 {
                         return Err(failed(ErrorKind::UnexpectedEof.into()));
                     }
-                    break; // the rest is read again from here
+                    break; // After a short read, discard the later reads and resume from here.
                 }
             }
         }
         Ok(())
     }
-    /// Adds `bytes` from `from` on to the buffer: of what cannot be read as a whole, all but the blocks that cannot be read.
+    /// Fallback after a media error: appends `bytes` bytes at `from` to the buffer one block at a time, substituting
+    /// `UNREADABLE` for blocks that still fail.
     async fn read_by_blocks(&mut self, file: &I::File, segment: u64, from: u64, bytes: u64) -> Result<(), StoreError> {
         for at in (from..from + bytes).step_by(ALIGN) {
             let mut read = file.read_at(at - segment, ALIGN).await;
@@ -476,7 +487,7 @@ impl<'a, I: Io> Cursor<'a, I> {
     }
 }
 
-/// Where a record's head may begin: 4 bytes before a magic.
+/// Returns the first position at which a record could start: 4 bytes before a magic code.
 fn find_magic(bytes: &[u8]) -> Option<usize> {
     let (v1, v2) = (MAGIC_V1.to_be_bytes(), MAGIC_V2.to_be_bytes());
     bytes.get(4..)?.windows(4).position(|w| w[0] == v1[0] && (w == v1 || w == v2))
@@ -531,7 +542,8 @@ mod tests {
         record::patch(&mut out, 0, phy as u64, 5);
         out
     }
-    /// Two segments, the first ending in a blank; where the records start, and the end.
+    /// Builds a log of two segments, the first ending in a blank record. Returns the disk, the record offsets and the
+    /// log's end.
     fn log() -> (SimIo, Vec<usize>, usize) {
         let mut bytes = vec![0; 2 * SEGMENT_BYTES];
         let (mut at, mut starts) = (0, Vec::new());
@@ -560,7 +572,7 @@ mod tests {
     fn segments(io: &SimIo) -> Segments {
         block_on(Segments::list(io, &config(), true, &mut Vec::new())).unwrap()
     }
-    /// What is found from `at` on, stepping over damage.
+    /// Scans the log from `at`, skipping corruption. Returns the record offsets, the corrupt offsets and the log's end.
     fn walk(io: &SimIo, at: usize) -> (Vec<usize>, Vec<usize>, usize) {
         let segments = segments(io);
         let mut cursor = Cursor::new(io.clone(), &segments, at as u64);
@@ -623,10 +635,10 @@ mod tests {
             (&[SEGMENT_BYTES, 5000][..], true),
             (&[SEGMENT_BYTES, 8192], true),
             (&[5000], true),
-            (&[8192], false), // may be of another mappedFileSizeCommitLog
+            (&[8192], false), // Could have been created with another `mappedFileSizeCommitLog`.
             (&[8192, 8192], false),
             (&[SEGMENT_BYTES, 2 * SEGMENT_BYTES], false),
-            (&[8192, SEGMENT_BYTES], false), // records follow
+            (&[8192, SEGMENT_BYTES], false), // The next segment holds records.
         ] {
             let (io, starts, end) = log();
             for n in 0..2 {
@@ -648,7 +660,7 @@ mod tests {
                 assert_eq!(walk(&io, 0).0, whole, "{lengths:?}");
             }
         }
-        // A next segment, made ready and empty, may follow.
+        // A truncated segment is also repaired if only an empty, preallocated segment follows it.
         let (io, ..) = log();
         io.plant(&path(1), &[0; SEGMENT_BYTES]);
         io.plant(&path(0), &io.contents(&path(0)).unwrap()[..9000]);

@@ -1,5 +1,5 @@
-//! Detects consume queues that lost files, using the queue ends saved at a clean shutdown, the checkpoint and the start of the log.
-//! Determines where the log scan must begin in order to rebuild them.
+//! Detects consume queues that lost files, using the queue ends saved at a clean shutdown, the checkpoint and the start
+//! of the log. Determines where the log scan must begin in order to rebuild them.
 use super::{Queue, Recovery};
 use crate::StoreError;
 use crate::derived::consume_queue::{Bounds, Form};
@@ -11,7 +11,7 @@ use crate::state::queue_ends;
 use uringmq_proto::types::PhyOffset;
 
 impl<I: Io> Recovery<'_, I> {
-    /// After a clean stop that noted where the queues ended: what the files do not show any more is damage.
+    /// Marks a queue as damaged if its files end before the offset saved at the last clean shutdown.
     pub(super) async fn compare_queue_ends(&mut self) -> Result<(), StoreError> {
         let noted = match queue_ends::read(&self.io, &self.config.root, &self.checkpoint).await? {
             Some(noted) if self.clean => noted,
@@ -34,7 +34,7 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
-    /// Where the walk must begin for the sake of queues whose files are damaged; `at` without any.
+    /// Returns the log offset from which to scan in order to rebuild the damaged queues, at most `at`.
     pub(super) async fn damaged_queues(&mut self, at: u64) -> Result<u64, StoreError> {
         let min = self.segments.min();
         let mut from = at;
@@ -46,7 +46,8 @@ impl<I: Io> Recovery<'_, I> {
                 from = from.min(good_to);
             }
         }
-        // A queue whose entries all come again in the walk may lack what stood before them.
+        // A queue whose first file does not start at offset 0 may have lost older files. Search the log before its
+        // first trusted entry, or before `at` if it has none.
         let front_to = |q: &Queue<I>| if q.found.later_start { q.found.min_phy.unwrap_or(at) } else { 0 };
         let to = self.queues.iter().map(front_to).filter(|to| *to > min).max();
         if let Some(to) = to {
@@ -65,8 +66,8 @@ impl<I: Io> Recovery<'_, I> {
         Ok(from)
     }
 
-    /// The record that the checkpoint names is of a queue that was synced with it. Where that is gone, others that no later record would tell
-    /// of may be gone too.
+    /// Whether the consume queue of the checkpoint's record exists. That queue was synced, so if it is missing, others
+    /// may be missing too, and only a full scan would find those without recent records.
     pub(super) async fn has_queue_of_last_synced(&mut self) -> Result<bool, StoreError> {
         let known = self.checkpoint.logics_phy.0;
         if self.clean || known == 0 || known < self.segments.min() || known >= self.segments.limit() {
@@ -94,7 +95,8 @@ impl<I: Io> Recovery<'_, I> {
         Ok(false)
     }
 
-    /// Which queues have records in `from..to` that belong before their first entry, and lie below the position that `front_to` gives.
+    /// Scans the log range `from..to` and returns the indexes of the queues that lost their oldest entries. Such a
+    /// queue has a record before log offset `front_to(queue)` whose queue offset is below the queue's minimum.
     async fn lost_fronts(
         &self,
         from: u64,

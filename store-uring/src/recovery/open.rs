@@ -1,5 +1,6 @@
-//! Opens a store: finds the end of the commit log, repairs the derived files, and returns plain data from which any core can open its part.
-//! Runs once at startup, on one executor, before the shards start. [`crate::recovery`] does the work.
+//! Opens a store: finds the end of the commit log, repairs the derived files, and returns plain data from which any
+//! core can open its part. Runs once at startup, on one executor, before the shards start. [`crate::recovery`] does the
+//! work.
 use crate::commit_log::known_dirs;
 use crate::commit_log::replay::Replay;
 use crate::derived::consume_queue::{Bounds, Entry, Form};
@@ -27,45 +28,45 @@ pub struct QueueState {
     pub pending: Vec<Entry>,
 }
 
-/// A store ready to run; plain data.
+/// The result of recovery, as plain data from which each shard opens its part of the store.
 #[derive(Clone, Debug)]
 pub struct Opened {
     pub min: PhyOffset,
     pub end: PhyOffset,
-    /// The last stop was clean.
+    /// Whether the last shutdown was clean.
     pub clean: bool,
     pub queues: Vec<QueueState>,
     pub last_store_timestamp_ms: i64,
-    /// The record that the checkpoint on the disk covers.
+    /// Offset of the last record covered by the checkpoint on disk.
     pub covered: PhyOffset,
-    /// The disk was too full to write keys of records from here on to the index: [`index_again`].
+    /// If the disk was full, the offset from which records are missing from the key index. See [`index_again`].
     pub index_behind: Option<PhyOffset>,
     pub report: RepairReport,
 }
 
-/// What recovery did; logged, and when there is something to tell kept as JSON: `<root>/config/repairReport.json`.
+/// A summary of recovery. It is logged, and saved as `<root>/config/repairReport.json` if anything was repaired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct RepairReport {
     pub scanned_from: u64,
     pub scanned_bytes: u64,
     pub records: u64,
-    /// Where the log was cut, and why, when it did not end at a zero tail.
+    /// The offset at which the log was truncated, if it did not end normally in zeros. `cut_why` is the reason.
     pub cut_at: Option<u64>,
     pub cut_why: Option<String>,
-    /// Stretches below the synced mark that hold no whole record, stepped over.
+    /// Corrupt ranges `(from, to)` in the synced part of the log, which recovery skipped.
     pub damaged: Vec<(u64, u64)>,
     pub queue_entries_rebuilt: u64,
     pub queues_cut: u64,
-    /// An order to cut the log's end off that this start carries out.
+    /// The truncation request that this startup carries out, if any.
     pub ordered_cut: Option<CutOrder>,
     pub notes: Vec<String>,
 }
 
-/// More notes than this are counted only.
+/// Maximum number of notes kept in the report. Further notes are only logged.
 const NOTES_MAX: usize = 200;
 
 impl RepairReport {
-    /// Whether anything was lost, cut or built again.
+    /// Whether anything was lost, truncated or rebuilt.
     pub fn tells(&self) -> bool {
         self.cut_at.is_some()
             || !self.damaged.is_empty()
@@ -83,22 +84,28 @@ impl RepairReport {
     }
 }
 
-/// How far a long recovery is.
+/// A progress report from a long recovery.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     pub at: PhyOffset,
     pub from: PhyOffset,
     pub to: PhyOffset,
-    /// Since the last word, about a second ago.
+    /// Scan rate since the previous report, about a second earlier.
     pub bytes_per_s: u64,
 }
 
-/// Makes the directories of an empty store; otherwise recovers. All derived entries are flushed when it returns, but on a full disk:
-/// then they are handed out with the queues, the checkpoint stays where it was, and flushes write them when there is room. The log behind `end`
-/// is left as it is: [`crate::commit_log::Appender::open`] makes it zeros. With an order to cut the log's end off ([`cut`]) the log ends where
-/// that says; the caller takes the order away ([`cut::done`]) once the appender is open and what else leads behind the end is corrected.
+/// Creates the directories of an empty store, or recovers an existing one.
 ///
-/// Errors: `Refused` for what recovery must not guess about (a segment of another length, queues without a log, a missing directory), `Io` and `File`.
+/// On return, all rebuilt entries are flushed, unless the disk is full. In that case they are returned with their
+/// queues for a later flush, and the checkpoint does not advance. Bytes past the log's end are left for
+/// [`crate::commit_log::Appender::open`] to zero.
+///
+/// If a truncation request ([`cut`]) is pending, the log ends at the requested offset. The caller removes the request
+/// with [`cut::done`] once the appender is open and all other state that points past the new end is corrected.
+///
+/// # Errors
+/// `Refused` for problems that need an operator (a segment of the wrong size, queues without a log, a missing
+/// directory); `Io` or `File` on disk errors.
 pub async fn open<I: Io>(io: I, config: &StoreConfig, progress: impl FnMut(Progress)) -> Result<Opened, StoreError> {
     open_after(io, config, &Replay::NoRing, progress).await
 }
@@ -125,7 +132,7 @@ pub async fn open_after<I: Io>(
     }
     let stopped_clean = !checkpoint::is_marked_running(&io, &config.root).await?;
     let ordered = cut::read(&io, &config.root).await?;
-    // Nothing behind the place may be trusted, as after a kill.
+    // With a truncation pending, nothing past the truncation point can be trusted, so recover as after a kill.
     let clean = stopped_clean && ordered.is_none();
     let mut notes = Vec::new();
     let segments = Segments::list(&io, config, clean, &mut notes).await?;
@@ -165,7 +172,8 @@ pub async fn open_after<I: Io>(
     Ok(opened)
 }
 
-/// Puts the keys of `opened.index_behind` into an index that was opened since; in memory, as any keys before they are flushed.
+/// Adds the keys of the records from `opened.index_behind` onward to `index`, which was opened after recovery. They
+/// stay in memory until the next flush.
 pub async fn index_again<I: Io>(
     io: &I,
     config: &StoreConfig,
@@ -196,7 +204,7 @@ pub async fn index_again<I: Io>(
     Ok(())
 }
 
-/// A report that cannot be kept stops no start: all of it is in the log.
+/// Saves the repair report. A failure does not abort startup, because the same information has been logged.
 async fn keep_report<I: Io>(io: &I, config: &StoreConfig, opened: &Opened) {
     #[derive(serde::Serialize)]
     struct Kept<'a> {
@@ -221,7 +229,7 @@ async fn keep_report<I: Io>(io: &I, config: &StoreConfig, opened: &Opened) {
     }
 }
 
-/// Makes a directory with its parents, and their names durable.
+/// Creates a directory and its missing parents, and syncs the new directory entries.
 async fn make_dir<I: Io>(io: &I, dir: &Path) -> Result<(), StoreError> {
     let failed = |op, dir: &Path, source| StoreError::File { op, path: dir.to_owned(), source };
     let mut missing = Vec::new();

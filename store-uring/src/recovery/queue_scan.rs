@@ -1,5 +1,5 @@
-//! Finds where each consume queue begins and ends by reading only a few of its pages. The end of the newest file is found by galloping
-//! search, not by scanning. Read-only; used by recovery only.
+//! Finds where each consume queue begins and ends by reading only a few of its pages. The end of the newest file is
+//! found by galloping search, not by scanning. Read-only; used by recovery only.
 use crate::derived::consume_queue::{Bounds, Entry, Form, file_start};
 use crate::io::{Access, File, Io, Open, is_unreadable};
 use crate::{StoreError, file_failed as failed};
@@ -7,42 +7,43 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::QueueOffset;
 
-/// Entries of one read: a page of a plain queue's file, less what is no whole entry.
+/// Entries per read: the number of whole plain entries in a 4 KiB page.
 const PAGE_ENTRIES: u64 = 204;
 
-/// A queue as its files show it.
+/// The state of a consume queue as found in its files.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueueFound {
     pub form: Form,
     pub topic: String,
     pub queue: u32,
     pub bounds: Bounds,
-    /// Where the newest entry's record starts.
+    /// Commit log offset of the last trusted entry's record.
     pub last_phy: Option<u64>,
-    /// Where the record of the first entry starts.
+    /// Commit log offset of the first unexpired entry's record.
     pub min_phy: Option<u64>,
-    /// The first file does not begin with the queue's offset 0.
+    /// Whether the oldest file starts after slot 0.
     pub later_start: bool,
-    /// Something that is no trusted entry follows the end.
+    /// Whether untrusted data follows the last trusted entry and must be truncated.
     pub tail: bool,
-    /// Why entries behind the end are missing, if so; `bad_files` stand in the way then.
+    /// The reason that entries are missing, if any are. `bad_files` must then be deleted before the rebuild.
     pub damage: Option<&'static str>,
     pub bad_files: Vec<PathBuf>,
-    /// Behind the last entry, in the bad files, of a record that left with the log's older segments: the queue never counts lower.
+    /// The queue offset after the last entry in `bad_files` whose record has expired. The rebuilt queue must not end
+    /// below it.
     pub gone_to: u64,
 }
 
 impl QueueFound {
-    /// Its directory below the store, for notes.
+    /// Returns the queue's directory relative to the store root, for diagnostics.
     pub fn name(&self) -> String {
         format!("{}/{}/{}", self.form.dir(), self.topic, self.queue)
     }
 }
 
-/// What counts as an entry, and where the log begins.
+/// The commit log offsets that decide which consume queue entries are valid. Entries below `log_min` have expired.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trust {
-    /// Entries of records from here on are not trusted: they may not all have reached the disk.
+    /// Entries for records at or after this offset are not trusted, since some may not have reached the disk.
     pub below: u64,
     pub log_min: u64,
 }
@@ -51,7 +52,8 @@ impl Trust {
     fn accepts(&self, entry: &Option<Entry>) -> bool {
         entry.is_some_and(|e| e.phy.0 < self.below)
     }
-    /// A hole of the pre-fill says 0; it is before the first entry even when the log starts at 0.
+    /// Whether the entry points into the retained log. The hole entries that pad a queue's first file have offset 0,
+    /// and do not count even if the log starts at 0.
     fn stored(&self, entry: &Option<Entry>) -> bool {
         entry.is_some_and(|e| e.phy.0 >= self.log_min && !(e.is_hole() && e.phy.0 == 0))
     }
@@ -65,7 +67,7 @@ async fn names<I: Io>(io: &I, dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     }
 }
 
-/// Every queue of this kind below the store's `root`.
+/// Finds and inspects every consume queue of type `form` in the store at `root`.
 pub(crate) async fn scan<I: Io>(
     io: &I,
     root: &Path,
@@ -164,7 +166,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
     fn first(&self) -> u64 {
         self.starts.first().map_or(0, |start| start / self.entry_bytes())
     }
-    /// The entry of a slot, by way of the page that holds it; `None` where none was written.
+    /// Returns the entry in slot `at`, or `None` if the slot is empty. Reads and caches the page that contains it.
     async fn entry(&mut self, at: u64) -> Result<Option<Entry>, StoreError> {
         let (form, size) = (self.form, self.form.entry_bytes());
         if let Some((from, page)) = &self.page
@@ -189,14 +191,16 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         self.page = Some((from, page));
         Ok(entry)
     }
-    /// First offset in `low..high` whose entry is not accepted, when those accepted come first.
+    /// Galloping search for the first slot in `low..high` whose entry is not `accepted`. All accepted entries must
+    /// precede the others.
     async fn partition(
         &mut self,
         mut low: u64,
         mut high: u64,
         accepted: impl Fn(&Option<Entry>) -> bool,
     ) -> Result<u64, StoreError> {
-        let mut step = PAGE_ENTRIES - 1; // the last entry of the same page
+        // The second probe is the last entry of the same page, which needs no further read.
+        let mut step = PAGE_ENTRIES - 1;
         let mut probe = low;
         while low < high {
             if accepted(&self.entry(probe).await?) {
@@ -214,14 +218,15 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         }
         Ok(low)
     }
-    /// Where the entries below `phy` end, between `from` and `to`.
+    /// Returns the first slot in `from..to` whose entry does not point below `phy`, and the commit log offset of the
+    /// entry before it.
     pub async fn end_below(&mut self, from: u64, to: u64, phy: u64) -> Result<(u64, Option<u64>), StoreError> {
         let trust = Trust { below: phy, log_min: 0 };
         let end = self.partition(from, to, |e| trust.accepts(e)).await?;
         let last = if end > self.first() { self.entry(end - 1).await? } else { None };
         Ok((end, last.map(|e| e.phy.0)))
     }
-    /// As `find`; a file that the device cannot read counts as missing, with all later ones.
+    /// Like `find`, but treats a file with a media error, and all later files, as damaged.
     async fn find_readable(&mut self, topic: &str, queue: u32, trust: Trust) -> Result<QueueFound, StoreError> {
         loop {
             let fault = match self.find(topic, queue, trust).await {
@@ -268,13 +273,14 @@ impl<'a, I: Io> QueueFiles<'a, I> {
             found.tail = self.page_in_use(max);
         }
         if max == first {
-            // Its number is told by names alone, those of bad files included: a file that was cut to nothing came before the good ones.
-            // Of a batch queue names tell none.
+            // Without a trusted entry, only the file names give the queue offset. Include the bad files, since an empty
+            // file may precede the good ones. A batch queue's file names give slots, not offsets, so it starts at 0.
             let bad = self.bad_files.iter().filter_map(|path| file_start(Path::new(path.file_name()?)));
             let front = bad.map(|start| start / self.entry_bytes()).min().map_or(first, |bad| bad.min(first));
             let front = if self.form == Form::Plain { front } else { 0 };
             found.bounds = Bounds::plain(QueueOffset(front), QueueOffset(front));
-            // After an unclean stop this is a queue made just before it.
+            // Files without entries indicate damage only after a clean shutdown. Otherwise the queue may have been
+            // created just before the crash.
             if trust.below == u64::MAX && !self.starts.is_empty() && found.damage.is_none() && !found.tail {
                 found.damage = Some("no entry in its files");
             }
@@ -292,7 +298,8 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         found.bounds = self.bounds(min, max).await?;
         Ok(found)
     }
-    /// The bounds of a queue whose entries are in these slots; behind the first, at least, stands one.
+    /// Converts the slot range `first..end` to queue bounds. For a batch queue, this reads the offsets from the
+    /// entries.
     pub async fn bounds(&mut self, first: u64, end: u64) -> Result<Bounds, StoreError> {
         if self.form == Form::Plain {
             return Ok(Bounds::plain(QueueOffset(first), QueueOffset(end)));
@@ -304,7 +311,8 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         let min = if first < end { self.entry(first).await?.map_or(max, |e| e.base) } else { max };
         Ok(Bounds { min: QueueOffset(min.min(max)), max: QueueOffset(max), first, end })
     }
-    /// See [`QueueFound::gone_to`]. A bad file's name and the places of its entries count, whatever its length.
+    /// Computes [`QueueFound::gone_to`] from `bad_files`. Their names and entry positions are trusted even if their
+    /// sizes are wrong.
     async fn gone_to(&self, bad_files: &[PathBuf], trust: Trust) -> Result<u64, StoreError> {
         let mut to = 0;
         for path in bad_files {
@@ -338,7 +346,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         }
         Ok(to)
     }
-    /// Whether anything stands at or behind `at` in the page read last.
+    /// Whether the last page read has any non-zero byte in slot `at` or later.
     fn page_in_use(&self, at: u64) -> bool {
         let Some((from, page)) = &self.page else { return false };
         let behind = at.saturating_sub(*from) as usize * self.form.entry_bytes();

@@ -10,12 +10,13 @@ use std::path::PathBuf;
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
-/// A record that stands further ahead of its queue's end than this says so by damage.
+/// The largest gap in queue offsets that is filled with hole entries. A larger jump is treated as a corrupt offset.
 const HOLES_MAX: u64 = 1_000_000;
 
 impl<I: Io> Recovery<'_, I> {
-    /// One record of the walk. The log is the order: an entry is there already when its record starts at or below the queue's last
-    /// one; the next offset is appended; a lower one means that the topic was made anew; a higher one that entries are missing.
+    /// Adds one scanned record to the key index and its consume queue. A record at or before the queue's last commit
+    /// log offset already has its entry. Otherwise, a queue offset equal to the queue's end is appended, a lower one
+    /// suggests that the topic was recreated, and a higher one means that entries are missing.
     pub(super) async fn take(&mut self, d: Dispatch<'_>) -> Result<(), StoreError> {
         if let Some(index) = &self.index
             && d.phy.0 >= self.index_from
@@ -34,14 +35,16 @@ impl<I: Io> Recovery<'_, I> {
             return Ok(());
         }
         let entry = d.entry(q.found.form);
-        // The former life may have been just as long as the next one's first record.
+        // The second record of a recreated topic can have the very offset at which the old queue ended. It then
+        // continues the new numbering.
         let next_life = matches!(q.renumbered[..], [(0, first)] if first.count as u64 == d.queue_offset);
         if d.queue_offset == q.max && !next_life {
             self.drop_renumbered(i);
             return self.append(i, d.queue_offset, entry).await;
         }
         if d.queue_offset < q.max && q.last_phy.is_none() {
-            // Of a queue without a good entry only a file's name told the number, and files before it may be gone.
+            // Without a valid entry, the queue's end came only from a file name, and earlier files may be lost. Trust
+            // the record instead.
             return self.restart_with(i, d.queue_offset, entry).await;
         }
         if d.queue_offset < q.max {
@@ -89,7 +92,8 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
-    /// Entries between the queue's end and `at` are missing.
+    /// Handles a record whose queue offset `at` is past the queue's end: requests a rescan from earlier in the log,
+    /// restarts the queue at `at`, or fills the gap with holes.
     async fn gap(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
         let min = self.segments.min();
         let q = &mut self.queues[i];
@@ -103,7 +107,7 @@ impl<I: Io> Recovery<'_, I> {
             return Ok(());
         }
         if known_to.is_none() {
-            // All before it left with the log's older segments: the queue starts here.
+            // All earlier records of this queue have expired, so the queue starts here.
             return self.restart_with(i, at, entry).await;
         }
         let (max, missing) = (q.max, at - q.max);
@@ -125,8 +129,8 @@ impl<I: Io> Recovery<'_, I> {
         self.append(i, at, entry).await
     }
 
-    /// Starts a queue again with this entry. Once its old files are gone, only the entry's record tells how far the
-    /// queue has counted, so the log is synced first.
+    /// Recreates queue `i` with `entry` as its first entry. Syncs the log first, because once the old files are
+    /// deleted, only this record preserves the queue's offset.
     async fn restart_with(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
         if !std::mem::replace(&mut self.log_synced, true) {
             self.segments.sync(&self.io, self.walk_from, self.segments.limit()).await?;
@@ -135,7 +139,7 @@ impl<I: Io> Recovery<'_, I> {
         self.append(i, at, entry).await
     }
 
-    /// A queue without a usable entry begins at `at`.
+    /// Deletes the files of queue `i` and recreates it empty, with `at` as its next offset.
     pub(super) async fn restart(&mut self, i: usize, at: u64) -> Result<(), StoreError> {
         if let Some(open) = self.queues[i].open.take() {
             open.destroy().await?;
@@ -155,7 +159,7 @@ impl<I: Io> Recovery<'_, I> {
         self.config.queue_dir(found.form, &found.topic, found.queue)
     }
 
-    /// Opens a queue that is to be changed, its files freed of what follows the end.
+    /// Opens queue `i` for modification, after deleting its damaged files and truncating any data past its end.
     pub(super) async fn open_queue(&mut self, i: usize) -> Result<(), StoreError> {
         if self.queues[i].open.is_some() {
             return Ok(());
@@ -186,7 +190,7 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
-    /// All files of a queue, so that it can begin anywhere.
+    /// Deletes all files of queue `i`, so that it can restart at any offset.
     async fn remove_files(&mut self, i: usize) -> Result<(), StoreError> {
         self.remove_bad_files(i).await?;
         let (io, q) = (self.io.clone(), &self.queues[i]);

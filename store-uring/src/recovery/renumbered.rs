@@ -1,4 +1,5 @@
-//! Recovers queues whose offsets restarted because their topic was deleted and recreated, which only the records reveal.
+//! Recovers queues whose offsets restarted because their topic was deleted and recreated, which only the records
+//! reveal.
 use super::Recovery;
 use crate::StoreError;
 use crate::derived::consume_queue::Entry;
@@ -6,8 +7,9 @@ use crate::io::Io;
 use uringmq_proto::types::QueueOffset;
 
 impl<I: Io> Recovery<'_, I> {
-    /// A lower offset than the queue's end, though later in the log: when a second record goes on from it, or it is offset 0, the
-    /// topic was deleted and made again, and the later records are the queue.
+    /// Handles a later record whose queue offset is below the queue's end. If the next record continues from it, or it
+    /// has offset 0 and is the queue's last record, the topic was recreated, and the new records replace the old
+    /// entries.
     pub(super) async fn renumber(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
         let q = &mut self.queues[i];
         let goes_on = q.renumbered.last().is_some_and(|(last, entry)| last + entry.count as u64 == at);

@@ -1,7 +1,7 @@
 //! Checks, before recovery changes anything, that the segments of several directories form one whole log.
 //!
-//! With one directory, a missing segment is lost, and recovery continues without it. With several, it is more likely on a disk that is not
-//! mounted. So the start is refused until the operator has mounted the disk or accepted the loss.
+//! With one directory, a missing segment is lost, and recovery continues without it. With several, it is more likely on
+//! a disk that is not mounted. So the start is refused until the operator has mounted the disk or accepted the loss.
 use crate::commit_log::known_dirs::Verified;
 use crate::commit_log::segment::Contents;
 use crate::io::{Access, File, Io, Open};
@@ -10,7 +10,8 @@ use crate::state::checkpoint;
 use crate::{StoreConfig, StoreError, file_failed as failed};
 use std::path::Path;
 
-/// Refuses a log that has a gap, or two copies of a segment with records. Removes the copies that have none.
+/// Fails if the log has a gap, or if two copies of a segment both hold records. Deletes duplicate copies that hold no
+/// records.
 pub(super) async fn check_segments<I: Io>(
     io: &I,
     config: &StoreConfig,
@@ -76,7 +77,8 @@ pub(super) async fn check_end<I: Io>(
     let sign = if synced >= limit {
         format!("the checkpoint names a record at {synced}")
     } else if !verified.recorded && is_closed(io, segments, *last).await? {
-        // A crash can leave this too, so it counts only where no record vouches for the directories.
+        // A crash during a roll also leaves a full last segment, so this is evidence only if `commitLogDirs.json` does
+        // not list the directories.
         "the last segment is full".to_owned()
     } else {
         return Ok(());
@@ -98,7 +100,7 @@ fn names(config: &StoreConfig) -> std::path::PathBuf {
     config.log_dirs().to_string().into()
 }
 
-/// Names the directories that have no segment, for the end of a sentence.
+/// Returns a suffix for an error message that names the log directories without segments.
 fn unused_dirs(config: &StoreConfig, files: &[SegmentFile]) -> String {
     let dirs = config.log_dirs();
     let unused = dirs.all().iter().filter(|dir| files.iter().all(|(_, path, _)| path.parent() != Some(dir)));

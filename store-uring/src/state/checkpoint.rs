@@ -1,4 +1,5 @@
-//! The checkpoint, which records how far the derived files are synced, and the marker that distinguishes a clean shutdown from a crash.
+//! The checkpoint, which records how far the derived files are synced, and the marker that distinguishes a clean
+//! shutdown from a crash.
 //!
 //! | at | bytes | field of [`Checkpoint`] |
 //! | 0  | 8     | `physic_ms`      |
@@ -32,8 +33,8 @@ pub struct Checkpoint {
     pub confirm_phy: u64,
     /// Start of the last record whose queue entry (and those of all before it) is synced; 0 = none.
     pub logics_phy: PhyOffset,
-    /// What `logics_phy` was before a recovery that has not ended lowered it: records up to there are synced all the same. 0 = nothing of
-    /// the kind; it stands only while `logics_ms` is 0, as that recovery left it.
+    /// The value of `logics_phy` before an unfinished recovery lowered it, or 0. The log is still known to be synced up
+    /// to this record. Valid only while `logics_ms` is 0, as that recovery set it.
     pub lowered_from: PhyOffset,
 }
 
@@ -52,7 +53,7 @@ impl Checkpoint {
             place.copy_from_slice(&field.to_be_bytes());
         }
     }
-    /// Of the file's bytes, which may be short of it. Negative values, which no broker writes, count as 0.
+    /// Decodes the checkpoint file, padding short input with zeros. Negative values, which no broker writes, become 0.
     pub fn decode(bytes: &[u8]) -> Self {
         let mut fields = [0i64; FIELDS];
         for (field, place) in fields.iter_mut().zip(bytes.chunks(8)) {
@@ -73,8 +74,8 @@ impl Checkpoint {
     }
 }
 
-/// `<root>/checkpoint`; all zero when missing or empty, a shorter file is read as padded with zeros. For a running store, which writes back
-/// what it read: a read that fails is an error.
+/// Reads `<root>/checkpoint`. A missing, empty or short file reads as if padded with zeros. A read error is returned
+/// rather than ignored, because a running store writes back the values that it read.
 pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> {
     let path = root.join("checkpoint");
     let file = match io.open(&path, Open { access: Access::Read, direct: false }).await {
@@ -86,7 +87,7 @@ pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> 
     Ok(Checkpoint::decode(bytes.as_ref()))
 }
 
-/// As `read`, for recovery: all zero, which makes it walk more of the log, when the file cannot be read.
+/// Like `read`, but returns an all-zero checkpoint on a media error. Recovery then scans more of the log.
 pub async fn read_or_nothing<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> {
     match read(io, root).await {
         Err(StoreError::File { path, source, .. }) if is_unreadable(&source) => {
@@ -97,7 +98,7 @@ pub async fn read_or_nothing<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, S
     }
 }
 
-/// Writes the 4096 bytes in place (one sector) and syncs.
+/// Overwrites the 4096-byte checkpoint file and syncs it. The update is atomic, because all fields lie in one sector.
 pub async fn write<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Result<(), StoreError> {
     let path = root.join("checkpoint");
     let mut text = [0; FILE_BYTES];
@@ -105,7 +106,8 @@ pub async fn write<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Resul
     write_in_place(io, root, &path, &text).await
 }
 
-/// `abort`: written and synced (directory too) before the first append. On a full disk it is empty: its name is the mark.
+/// Durably creates the `abort` file, which must exist before the first append. On a full disk it may stay empty, since
+/// only its existence matters.
 pub async fn mark_running<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
     let path = root.join("abort");
     match write_in_place(io, root, &path, std::process::id().to_string().as_bytes()).await {
@@ -126,7 +128,7 @@ pub async fn is_marked_running<I: Io>(io: &I, root: &Path) -> Result<bool, Store
     }
 }
 
-/// Removed last at a clean stop.
+/// Deletes the `abort` file, as the last step of a clean shutdown.
 pub async fn mark_clean<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
     let path = root.join("abort");
     match io.remove(&path).await {
@@ -137,8 +139,8 @@ pub async fn mark_clean<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
     io.sync_dir(root).await.map_err(|e| failed("sync", root, e))
 }
 
-/// Writes over the start of a file in place, syncs it, and its name when it is new.
-/// `dir` holds it.
+/// Overwrites the start of a file with `text` and syncs it. If the file was new or empty, also syncs its parent
+/// directory `dir`.
 pub(crate) async fn write_in_place<I: Io>(io: &I, dir: &Path, path: &Path, text: &[u8]) -> Result<(), StoreError> {
     let file =
         io.open(path, Open { access: Access::Create, direct: false }).await.map_err(|e| failed("open", path, e))?;
@@ -206,7 +208,7 @@ mod tests {
         let lowered = Checkpoint { logics_ms: 0, lowered_from: PhyOffset(0x1234), ..SOME };
         block_on(write(&io, Path::new(ROOT), &lowered)).unwrap();
         assert_eq!(block_on(read(&io, Path::new(ROOT))).unwrap(), lowered);
-        // As Apache's broker does it: its own fields alone.
+        // Simulate an update by the Apache broker, which leaves `lowered_from` untouched.
         let mut bytes = io.contents(Path::new("/s/checkpoint")).unwrap();
         bytes[15] = 9;
         io.plant(Path::new("/s/checkpoint"), &bytes);

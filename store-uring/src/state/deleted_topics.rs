@@ -1,7 +1,8 @@
-//! Records the commit log offset at which each topic was deleted. The topic's records before that offset belong to the deleted topic, so
-//! recovery never rebuilds queues from them, even if the topic has since been recreated (known fault F05).
+//! Records the commit log offset at which each topic was deleted. The topic's records before that offset belong to the
+//! deleted topic, so recovery never rebuilds queues from them, even if the topic has since been recreated.
 //!
-//! `<root>/config/deletedTopics.json` maps each topic to its offset. An entry is dropped once the start of the log has passed it.
+//! `<root>/config/deletedTopics.json` maps each topic to its offset. An entry is dropped once the start of the log has
+//! passed it.
 use crate::StoreError;
 use crate::io::Io;
 use crate::state::json_table;
@@ -9,14 +10,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 
-/// Topic, and where in the log its next life may begin.
+/// Maps each deleted topic to the commit log offset at which it was deleted.
 pub(crate) type Deleted = BTreeMap<String, u64>;
 
 fn path(root: &Path) -> PathBuf {
     root.join("config").join("deletedTopics.json")
 }
 
-/// Without a readable table queues of deleted topics may come back, which is no reason to refuse a start.
+/// Loads the deletion offsets. A corrupt file is treated as empty: queues of deleted topics may then reappear, which is
+/// not worth failing startup for.
 pub(crate) async fn read<I: Io>(io: &I, root: &Path) -> Result<Deleted, StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Deleted>(text).map_err(|e| e.to_string());
     match json_table::load(io, &path(root), parse).await {
@@ -33,8 +35,8 @@ async fn write<I: Io>(io: &I, root: &Path, deleted: &Deleted) -> Result<(), Stor
     json_table::save(io, &path(root), &serde_json::to_vec(deleted).expect("strings and numbers")).await
 }
 
-/// The records of each topic before its position, which must be durable, are in no queue any more. The log begins at `log_min`. One call at a
-/// time.
+/// Persists the commit log offset at which each of `topics` was deleted, and drops entries that `log_min`, the log's
+/// start, has passed. The log must be durable up to those offsets. Calls must not overlap.
 pub async fn note<'a, I: Io>(
     io: &I,
     root: &Path,
@@ -47,7 +49,8 @@ pub async fn note<'a, I: Io>(
     write(io, root, &deleted).await
 }
 
-/// The log lost its end: what is stored there next is of a topic's next life.
+/// Clamps the deletion offsets to `end` after the log was truncated, so that new records are not attributed to a
+/// deleted topic.
 pub(crate) async fn lower<I: Io>(io: &I, root: &Path, deleted: &mut Deleted, end: u64) -> Result<(), StoreError> {
     if deleted.values().all(|at| *at <= end) {
         return Ok(());

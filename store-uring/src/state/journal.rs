@@ -1,10 +1,12 @@
-//! The journal of a large JSON table: the changes since `<name>` was saved whole, in `<name>.journal`. A change then costs one synced
-//! append. The broker folds the journal into the table within seconds and removes it, so a stopped store has none.
+//! The journal of a large JSON table. `<name>.journal` holds the changes since `<name>` was last saved in full, so a
+//! change costs one synced append. The broker merges the journal into the table within seconds and deletes it, so a
+//! cleanly stopped store has none.
 //!
-//! Format 1 is text. After the line `uringmq table journal 1`, each line is a CRC-32 in 8 hex digits, a blank, and a [`Patch`] as JSON. The
-//! first patch is empty and has the data version of the table that the journal continues. A line with a wrong CRC is skipped.
+//! Format 1 is text. After the line `uringmq table journal 1`, each line is a CRC-32 in 8 hex digits, a space, and a
+//! [`Patch`] as JSON. The first patch is empty and carries the data version of the table that the journal applies to. A
+//! line with a wrong CRC is skipped.
 //!
-//! A patch states the whole new value of its entries, so replaying it over a table that already has it changes nothing.
+//! A patch holds the complete new value of its entries, so replaying it is idempotent.
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::state::{beside, json_table};
 use crate::{StoreError, file_failed as failed};
@@ -17,16 +19,16 @@ use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::{body, fastjson};
 
 const HEAD: &[u8] = b"uringmq table journal 1\n";
-/// What the heads of all formats begin with.
+/// The header prefix common to all journal format versions.
 const HEAD_OF_ANY: &[u8] = b"uringmq table journal ";
 const CRC_CHARS: usize = 8;
 
 /// A table that may have a journal.
 pub trait Journaled: Default + Serialize + DeserializeOwned {
-    /// Its name in `config/`.
+    /// The table's file name in `config/`.
     const FILE: &'static str;
     fn version(&mut self) -> &mut DataVersion;
-    /// Replaces the entries of `names` by those that `part` has.
+    /// Removes the entries listed in `names`, then inserts the entries of `part`.
     fn replace(&mut self, names: &[String], part: Self);
 }
 
@@ -56,11 +58,11 @@ impl Journaled for SubscriptionGroupWrapper {
     }
 }
 
-/// The entries that changed. A name that `table` lacks was deleted.
+/// One change to a table. `names` lists the changed entries; those absent from `table` were deleted.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Patch<T> {
     pub names: Vec<String>,
-    /// With the data version after the change.
+    /// The new values of the changed entries, and the data version after the change.
     pub table: T,
 }
 
@@ -81,23 +83,23 @@ fn start_of<T: Journaled>(version: DataVersion) -> Vec<u8> {
     [HEAD, &line_of(&empty)].concat()
 }
 
-/// What a journal did to its table.
+/// The outcome of replaying a journal onto its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replayed {
     NoJournal,
-    /// `damaged` lines were skipped, not counting a last one that was cut short.
+    /// The journal was applied. `damaged` counts the corrupt lines that were skipped, excluding a torn tail.
     Applied {
         changes: usize,
         damaged: usize,
     },
-    /// The table was written later, for example by the Apache broker. It is unchanged.
+    /// The journal was ignored because the table is newer, for example after the Apache broker wrote it.
     Outdated,
 }
 
-/// Applies a journal's text.
+/// Applies the journal `text` to `table`.
 ///
 /// # Errors
-/// It has a later format.
+/// Fails if the journal has an unknown format version.
 pub fn apply<T: Journaled>(text: &[u8], table: &mut T) -> Result<Replayed, String> {
     if text.starts_with(HEAD_OF_ANY) && !text.starts_with(HEAD) {
         return Err("the journal has a format that this version does not know".to_owned());
@@ -107,7 +109,7 @@ pub fn apply<T: Journaled>(text: &[u8], table: &mut T) -> Result<Replayed, Strin
     let mut patches: Vec<Patch<T>> = lines.into_iter().flatten().collect();
     let versions: Vec<DataVersion> = patches.iter_mut().map(|patch| *patch.table.version()).collect();
     let own = *table.version();
-    // An older table is a backup, or none at all.
+    // A table older than the journal was loaded from its backup or is empty, so the journal still applies.
     let is_older = |first: &DataVersion| own.counter <= first.counter && own.timestamp <= first.timestamp;
     if !versions.contains(&own) && !versions.first().is_none_or(is_older) {
         return Ok(Replayed::Outdated);
@@ -122,7 +124,7 @@ fn table_path<T: Journaled>(root: &Path) -> PathBuf {
     root.join("config").join(T::FILE)
 }
 
-/// Where the journal of a store's table is.
+/// Returns the path of table `T`'s journal in the store at `root`.
 pub fn path<T: Journaled>(root: &Path) -> PathBuf {
     beside(&table_path::<T>(root), ".journal")
 }
@@ -134,7 +136,7 @@ pub async fn replay<I: Io, T: Journaled>(io: &I, root: &Path, table: &mut Option
     apply(&text, table.get_or_insert_default()).map_err(|what| StoreError::Refused { path, what })
 }
 
-/// Keeps an outdated journal as `.outdated`.
+/// Renames an outdated journal with the suffix `.outdated`, and returns the new path.
 pub async fn set_aside<I: Io, T: Journaled>(io: &I, root: &Path) -> Result<PathBuf, StoreError> {
     let path = path::<T>(root);
     let kept = beside(&path, ".outdated");
@@ -142,7 +144,7 @@ pub async fn set_aside<I: Io, T: Journaled>(io: &I, root: &Path) -> Result<PathB
     Ok(kept)
 }
 
-/// Folds the journal of a store that no broker has open.
+/// Merges a journal into its table file and deletes it. No broker may have the store open.
 pub async fn fold<I: Io, T: Journaled>(io: &I, root: &Path) -> Result<Replayed, StoreError> {
     if json_table::read(io, &path::<T>(root)).await?.is_none() {
         return Ok(Replayed::NoJournal);
@@ -159,18 +161,19 @@ pub async fn fold<I: Io, T: Journaled>(io: &I, root: &Path) -> Result<Replayed, 
     Ok(replayed)
 }
 
-/// A place in a journal, after the patch with this version.
+/// A byte position in a journal, just after the patch with data version `version`.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     at: usize,
     pub version: DataVersion,
 }
 
-/// A journal that is being written. After an error it takes nothing more until the table is saved whole and `remove` has succeeded.
+/// A journal open for appending. After an error, do not append again until the table has been saved in full and
+/// `remove` has succeeded.
 pub struct Journal<I: Io, T> {
     io: I,
     path: PathBuf,
-    /// What the file has; empty without one.
+    /// A copy of the journal file's contents; empty if there is no file.
     text: Vec<u8>,
     version: DataVersion,
     file: Option<I::File>,
@@ -183,12 +186,13 @@ impl<I: Io, T: Journaled> Journal<I, T> {
         Journal { io, path, text: Vec::new(), version, file: None, table: std::marker::PhantomData }
     }
 
-    /// After the last patch; `None` without one.
+    /// Returns the position after the last patch, or `None` if the journal is empty.
     pub fn end(&self) -> Option<Place> {
         (!self.text.is_empty()).then_some(Place { at: self.text.len(), version: self.version })
     }
 
-    /// Durable when it returns. `saved` is the version of the table's file.
+    /// Appends `patch` and syncs it. `saved` is the data version of the table file, which a new journal records as its
+    /// base.
     pub async fn append(&mut self, saved: DataVersion, mut patch: Patch<T>) -> Result<(), StoreError> {
         let line = line_of(&patch);
         if self.text.is_empty() {
@@ -209,7 +213,8 @@ impl<I: Io, T: Journaled> Journal<I, T> {
         Ok(())
     }
 
-    /// The table's file now has everything before `place`, and its version.
+    /// Discards the patches before `place`. The table file must already contain them, with the data version
+    /// `place.version`.
     pub async fn drop_before(&mut self, place: Place) -> Result<(), StoreError> {
         match &self.text[place.at..] {
             [] => self.remove().await,
@@ -224,7 +229,7 @@ impl<I: Io, T: Journaled> Journal<I, T> {
         Ok(())
     }
 
-    /// The table's file has everything.
+    /// Durably deletes the journal. The table file must already contain all of its patches.
     pub async fn remove(&mut self) -> Result<(), StoreError> {
         (self.file, self.text) = (None, Vec::new());
         match self.io.remove(&self.path).await {
@@ -268,7 +273,8 @@ mod tests {
         table
     }
 
-    /// Folds at steps 3 and 9 with appends beside them, and at the end. `acknowledged` follows the steps.
+    /// Appends 12 patches. Merges begin at steps 3 and 9, overlapping later appends, and once more at the end. Sets
+    /// `acknowledged` to the last durable step.
     async fn work(io: &SimIo, acknowledged: &mut i64) -> Result<(), StoreError> {
         let (file, mut saved) = (table_path::<Topics>(ROOT.as_ref()), version(0));
         let (mut journal, mut folding) = (Journal::<_, Topics>::new(io.clone(), ROOT.as_ref()), None);
@@ -279,7 +285,7 @@ mod tests {
             if step % 6 == 3 {
                 folding = journal.end();
             } else if let Some(place) = folding.take_if(|_| step % 6 == 5) {
-                // The table is read while it changes, so it has a later step too.
+                // The broker serializes the table while it changes, so the saved table can include a later step too.
                 let table = Topics { data_version: place.version, ..after(step - 1) };
                 json_table::save(io, &file, &fastjson::to_vec(&table)).await?;
                 journal.drop_before(place).await?;

@@ -1,5 +1,5 @@
-//! Saves small tables (topics, groups, offsets, ...) atomically and loads them. The previous version is kept as `.bak`, and a checksum file
-//! records what was saved ([`crate::state::table_mark`]).
+//! Saves small tables (topics, groups, offsets, ...) atomically and loads them. The previous version is kept as `.bak`,
+//! and a checksum file records what was saved ([`crate::state::table_mark`]).
 //!
 //! A save takes these steps:
 //! 1. Write and sync `<name>.tmp`.
@@ -9,9 +9,10 @@
 //!
 //! At every point, `<name>` exists, is a complete table that was once saved, and is listed in the checksum file.
 //!
-//! A load uses `<name>` if it can be read and parsed, and either matches its checksum or was written by another program (which logs a
-//! warning). Otherwise the load uses `.bak` and renames `<name>` to `<name>.broken`, so that the next save does not copy it over the good
-//! backup. If both files are bad, the load fails, unless the operator chose to start without the table ([`Broken`]).
+//! A load uses `<name>` if it can be read and parsed, and either matches its checksum or was written by another program
+//! (which logs a warning). Otherwise the load uses `.bak` and renames `<name>` to `<name>.broken`, so that the next
+//! save does not copy it over the good backup. If both files are bad, the load fails, unless the operator chose to
+//! start without the table ([`Broken`]).
 use crate::io::seeded::{Bug, bug};
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable, write_all};
 use crate::state::beside;
@@ -20,28 +21,31 @@ use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// More than any table; a longer file is not read into memory.
+/// A size limit far above any real table. A larger file is rejected instead of being read into memory.
 const TABLE_BYTES_MAX: u64 = 1 << 30;
-/// Bytes of one read or write.
+/// Maximum size of one read or write.
 const PIECE_BYTES: usize = 512 * 1024;
 
 fn dir_of(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("."))
 }
 
-/// What becomes of a table of which neither file is good.
+/// The policy for a table whose main file and backup are both unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// The start is refused.
+    /// Fail startup.
     Refuse,
-    /// Both are moved to `.broken`; what of them can be parsed at all is used, or an empty table (`startWithoutBrokenTables`).
+    /// Rename both files to `.broken`, and start with whichever still parses, or else an empty table
+    /// (`startWithoutBrokenTables`).
     StartWithout,
 }
 
-/// Durable when it returns. The directory must be there. One save of a table at a time.
+/// Atomically and durably saves a table, with a backup and a checksum file. The directory must exist. Saves of the same
+/// table must not overlap.
 pub async fn save<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
     let dir = dir_of(path);
-    // A rename that an earlier, failed save left behind must not come back after a crash: the mark would not know it any more.
+    // Sync any rename left by an earlier failed save. Otherwise a crash could revert the table to a version that the
+    // new checksum file does not list.
     io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))?;
     let tmp = beside(path, ".tmp");
     let modified_ms = write_synced(io, &tmp, text, !bug(Bug::TableRenamedBeforeSync)).await?;
@@ -51,7 +55,7 @@ pub async fn save<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreEr
     put(io, &tmp, path).await
 }
 
-/// As `save` for a file that people edit: with neither mark nor backup of what they wrote.
+/// Like `save`, but writes no checksum file. Suits files that people may edit.
 pub async fn save_unmarked<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
     let tmp = beside(path, ".tmp");
     write_synced(io, &tmp, text, true).await?;
@@ -59,7 +63,7 @@ pub async fn save_unmarked<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<()
     put(io, &tmp, path).await
 }
 
-/// As `save` for what must not come back once it is gone: with neither mark nor backup.
+/// Like `save`, but without a checksum file or backup. For files whose contents must not reappear after deletion.
 pub async fn save_alone<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
     let tmp = beside(path, ".tmp");
     write_synced(io, &tmp, text, true).await?;
@@ -72,7 +76,8 @@ async fn put<I: Io>(io: &I, tmp: &Path, path: &Path) -> Result<(), StoreError> {
     io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))
 }
 
-/// Makes the present table the backup. Where that is missing, unreadable or decayed, the backup stays. What the backup holds now.
+/// Copies the current table file to `.bak`. If the file is missing, unreadable or corrupt, the old backup is kept
+/// instead. Returns the fingerprint to record for the backup.
 async fn keep_previous<I: Io>(io: &I, path: &Path) -> Result<Content, StoreError> {
     let backup = beside(path, ".bak");
     let mark = Mark::read(io, path).await?;
@@ -88,13 +93,14 @@ async fn keep_previous<I: Io>(io: &I, path: &Path) -> Result<Content, StoreError
     }
     let Some(Ok(kept)) = read_or_fault(io, &backup).await? else { return Ok(Content::default()) };
     Ok(match mark {
-        // It decayed, and must stay known for that.
+        // The backup is corrupt too. Keep its original checksum, so that a later load still detects that.
         Some(mark) if !mark.knows(&kept) => mark.before,
         _ => Content::of(&kept, 0),
     })
 }
 
-/// Makes the file `path` with these contents, synced (`sync` is false only for a seeded bug). Its time of change, ms.
+/// Writes `text` to `path`, syncs it, and returns its modification time in ms. `sync` is false only for an injected
+/// bug.
 async fn write_synced<I: Io>(io: &I, path: &Path, text: &[u8], sync: bool) -> Result<i64, StoreError> {
     let file =
         io.open(path, Open { access: Access::Create, direct: false }).await.map_err(|e| failed("open", path, e))?;
@@ -110,18 +116,19 @@ async fn write_synced<I: Io>(io: &I, path: &Path, text: &[u8], sync: bool) -> Re
     Ok(io.metadata(path).await.map_err(|e| failed("stat", path, e))?.modified_ms)
 }
 
-/// A table file as a load finds it; `None` when there is none.
+/// The result of loading one table file; `None` if the file does not exist.
 type Found<T> = Option<Result<T, Fault<T>>>;
 
 struct Fault<T> {
     what: String,
-    /// It can be parsed all the same.
+    /// The table, if the file parses despite its checksum mismatch.
     parsed: Option<T>,
-    /// The file is the one that was saved: the mark is about it, and about its backup.
+    /// Whether the file's size and modification time show that this store saved it. Only then does the checksum file
+    /// also apply to the backup.
     ours: bool,
 }
 
-/// [`load_or`] that refuses.
+/// Calls [`load_or`] with `Broken::Refuse`, so it fails if neither the table nor its backup is usable.
 pub async fn load<I: Io, T>(
     io: &I,
     path: &Path,
@@ -130,8 +137,8 @@ pub async fn load<I: Io, T>(
     load_or(io, path, Broken::Refuse, parse).await
 }
 
-/// The main file if it is good, else `.bak` (with a warning); see the module's head. `None` when neither exists; `Refused`, naming the file,
-/// when there is one and none is good.
+/// Loads a table from its main file, or from `.bak` with a warning; the module comment has the rules. Returns `None` if
+/// neither file exists. If no existing file is usable, `broken` decides whether to fail with `Refused`.
 pub async fn load_or<I: Io, T>(
     io: &I,
     path: &Path,
@@ -189,7 +196,7 @@ async fn main_file<I: Io, T>(
     }))
 }
 
-/// With a `mark`, it must be what that knows.
+/// Loads the table's `.bak` file. If `mark` is given, the contents must match one of its checksums.
 async fn backup_file<I: Io, T>(
     io: &I,
     path: &Path,
@@ -231,7 +238,7 @@ async fn both_bad<I: Io, T>(
     Ok(main.and_then(|fault| fault.parsed).or_else(|| backup.and_then(|fault| fault.parsed)))
 }
 
-/// `<path>.broken`, where it is now.
+/// Renames a file to `<path>.broken` and returns the new path.
 async fn move_away<I: Io>(io: &I, path: &Path) -> Result<PathBuf, StoreError> {
     let broken = beside(path, ".broken");
     io.rename(path, &broken).await.map_err(|e| failed("rename", path, e))?;
@@ -244,7 +251,7 @@ fn refused(path: &Path, what: String) -> StoreError {
     StoreError::Refused { path: path.to_owned(), what: format!("{what}; {cure}") }
 }
 
-/// As `read`; that the device cannot read it is a fault of the text.
+/// Like `read`, but returns a media error as the inner error, so that it is handled like corrupt contents.
 async fn read_or_fault<I: Io>(io: &I, path: &Path) -> Result<Option<Result<Vec<u8>, String>>, StoreError> {
     match read(io, path).await {
         Err(StoreError::File { op, source, .. }) if is_unreadable(&source) => Ok(Some(Err(format!("{op}: {source}")))),
@@ -291,7 +298,7 @@ mod tests {
     fn put(io: &SimIo, text: &str) -> Result<(), StoreError> {
         block_on(save(io, Path::new(PATH), text.as_bytes()))
     }
-    /// As the broker would: JSON, and nothing behind it.
+    /// Loads the table as the broker does: as JSON with no trailing data.
     fn get(io: &SimIo) -> Result<Option<serde_json::Value>, StoreError> {
         block_on(load(io, Path::new(PATH), |text| serde_json::from_slice(text).map_err(|e| e.to_string())))
     }
@@ -390,7 +397,7 @@ mod tests {
 
     const MARK: &str = "/s/config/topics.json.sum";
 
-    /// Saved twice, a while apart.
+    /// Returns a disk on which the table was saved twice, one second apart.
     fn saved_twice() -> SimIo {
         let io = disk(1);
         put(&io, "[17]").unwrap();
@@ -415,7 +422,7 @@ mod tests {
             assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([17]), "and again");
 
             let io = saved_twice();
-            flip(&io, PATH, bit); // while it runs: no start looked at it
+            flip(&io, PATH, bit); // Corruption at run time: the next save comes before any load.
             put(&io, "[99]").unwrap();
             assert_eq!(io.contents(Path::new(BACKUP)).unwrap(), b"[17]");
             assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([99]));
@@ -439,7 +446,7 @@ mod tests {
     fn what_another_wrote_is_used() {
         for text in ["[2344]", "[1, 2, 3]"] {
             let io = saved_twice();
-            io.plant(Path::new(PATH), text.as_bytes()); // another time, the same or another length
+            io.plant(Path::new(PATH), text.as_bytes()); // A new modification time, with the same or a different size.
             let found = get(&io).unwrap().unwrap();
             assert_eq!(found, serde_json::from_str::<serde_json::Value>(text).unwrap());
             io.plant(Path::new(PATH), b"rubbish");

@@ -1,11 +1,12 @@
-//! The store's `lock` file: an open-file-description write lock on byte 0, so that UringMQ and the Apache broker exclude each other. Java's
-//! `FileChannel.tryLock(0, 1, false)` takes a POSIX record lock, and the two kinds of lock conflict.
+//! The store's `lock` file: an open-file-description write lock on byte 0, so that UringMQ and the Apache broker
+//! exclude each other. Java's `FileChannel.tryLock(0, 1, false)` takes a POSIX record lock, and the two kinds of lock
+//! conflict.
 //!
-//! The Apache broker takes the lock only after it has loaded and recovered the store. If another broker is running on that store, it has by
-//! then deleted the preallocated segment, rolled back the index and written to the queues. To stop it earlier, [`StoreLock::guard`] places
-//! a symlink to one of this process's descriptors in the commit log directory. While the process lives, the Apache broker sees a file of
-//! the wrong length and stops. Once the process exits or is killed, the link dangles and the Apache broker removes it as an empty last
-//! file.
+//! The Apache broker takes the lock only after it has loaded and recovered the store. If another broker is running on
+//! that store, it has by then deleted the preallocated segment, rolled back the index and written to the queues. To
+//! stop it earlier, [`StoreLock::guard`] places a symlink to one of this process's descriptors in the commit log
+//! directory. While the process lives, the Apache broker sees a file of the wrong length and stops. Once the process
+//! exits or is killed, the link dangles and the Apache broker removes it as an empty last file.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start and after they stop")]
 use crate::StoreError;
 use nix::sys::resource::{Resource, getrlimit};
@@ -14,12 +15,14 @@ use std::io::{self, Write};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// Sorts behind every segment's name, and is told to the operator by the broker that refuses because of it.
+/// The guard symlink's name. It sorts after every segment name, and appears in the Apache broker's error when the guard
+/// stops it.
 pub const GUARD: &str = "uringmq-has-this-store-open";
-/// The guard's descriptor has a number about here, which no process that is given this one's id later has in use by chance.
+/// Bounds the guard's descriptor number. The number is chosen high, so that a later process with the same pid is
+/// unlikely to have it open.
 const GUARD_FD_MAX: u64 = 16_384;
 
-/// Held while it lives.
+/// A lock on the store, released on drop.
 #[derive(Debug)]
 pub struct StoreLock {
     file: File,
@@ -27,8 +30,8 @@ pub struct StoreLock {
 }
 
 impl StoreLock {
-    /// Makes Apache's broker refuse the store before it changes anything of it. Blocking, as `lock`. Works against processes that may
-    /// look at this one's descriptors: of the same user, in the same container.
+    /// Creates the guard symlink, which makes an Apache broker reject the store before modifying it. Blocking.
+    /// Effective only against processes that can see this one's descriptors: the same user, in the same container.
     pub fn guard(&mut self, commit_log_dir: &Path) -> Result<(), StoreError> {
         let path = commit_log_dir.join(GUARD);
         let failed = |op| {
@@ -47,8 +50,8 @@ impl StoreLock {
         Ok(())
     }
 
-    /// As [`StoreLock::guard`] for a log in several directories. Only the first gets a guard, and stale ones in the others are removed:
-    /// the Apache broker removes one dangling link, and stops at a second.
+    /// As [`StoreLock::guard`] for a log in several directories. Only the first gets a guard, and stale ones in the
+    /// others are removed: the Apache broker removes one dangling link, and stops at a second.
     pub fn guard_all(&mut self, dirs: &[PathBuf]) -> Result<(), StoreError> {
         let Some((first, others)) = dirs.split_first() else { return Ok(()) };
         for path in others.iter().map(|dir| dir.join(GUARD)) {
@@ -68,7 +71,7 @@ impl StoreLock {
         if fd == -1 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the call above made it, and nothing else knows it.
+        // SAFETY: `fcntl` just created this descriptor, and nothing else owns it.
         Ok(unsafe { OwnedFd::from_raw_fd(fd) })
     }
 }
@@ -76,13 +79,14 @@ impl StoreLock {
 impl Drop for StoreLock {
     fn drop(&mut self) {
         if let Some((path, _)) = &self.guard {
-            // Without a process to lead to it is harmless, so a failure is too.
+            // Failure is harmless, because the symlink dangles once the descriptor is closed.
             let _ = std::fs::remove_file(path);
         }
     }
 }
 
-/// Blocking; called once before any shard runs. `Refused` (naming the holder's pid when the system tells) when another process has it.
+/// Takes the store's exclusive lock. Uses blocking I/O, so call it before any shard runs. Fails with `Refused` if
+/// another process holds the lock, naming its pid if known.
 pub fn lock(root: &Path) -> Result<StoreLock, StoreError> {
     let path = root.join("lock");
     let failed = |op| {
@@ -106,8 +110,8 @@ pub fn lock(root: &Path) -> Result<StoreLock, StoreError> {
     Ok(StoreLock { file, guard: None })
 }
 
-/// For those who only read, several at once: excludes a broker, and is excluded by one. Writes nothing; `None` when the store has no
-/// lock file, so no broker can run on it.
+/// Takes a shared lock for read-only tools, which conflicts only with a broker's lock. Writes nothing. Returns `None`
+/// if the store has no lock file, meaning that no broker is running on it.
 pub fn lock_to_read(root: &Path) -> Result<Option<StoreLock>, StoreError> {
     let path = root.join("lock");
     let failed = |op| {
@@ -128,7 +132,7 @@ pub fn lock_to_read(root: &Path) -> Result<Option<StoreLock>, StoreError> {
     }
 }
 
-/// A lock of that kind on the first byte.
+/// Describes a lock of type `kind` (`F_RDLCK` or `F_WRLCK`) on the file's first byte.
 fn first_byte(kind: libc::c_int) -> libc::flock {
     // SAFETY: all-zero is a valid flock (it has integers only).
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
@@ -147,10 +151,11 @@ fn set_lock(file: &File, kind: libc::c_int) -> io::Result<()> {
     Ok(())
 }
 
-/// A record lock (Apache's) names its process; an open-file-description lock (ours) gives -1.
+/// Builds the error for a store that is already locked. The holder's pid is available for Apache's POSIX record lock,
+/// but not for UringMQ's open-file-description lock.
 fn refused(path: &Path, file: &File, cure: &str) -> StoreError {
     let mut lock = first_byte(libc::F_WRLCK);
-    // SAFETY: as in `set_lock`; the call writes to `lock` only.
+    // SAFETY: the descriptor is open while `file` lives, and the call writes only to `lock`.
     let asked = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_GETLK, &mut lock) };
     let holder = if asked == 0 && lock.l_type != libc::F_UNLCK as i16 && lock.l_pid > 0 {
         format!("process {}", lock.l_pid)
@@ -177,7 +182,7 @@ mod tests {
         assert_eq!(std::fs::read(dir.join("lock")).unwrap(), b"lock");
     }
 
-    /// What Java's `File.length` says: 0 for a name that leads nowhere.
+    /// Mimics Java's `File.length`, which returns 0 for a dangling symlink.
     fn java_length(path: &Path) -> u64 {
         std::fs::metadata(path).map_or(0, |meta| meta.len())
     }
@@ -194,7 +199,7 @@ mod tests {
         assert!(GUARD > "99999999999999999999", "it is the last of the directory");
         drop(held);
         assert!(std::fs::symlink_metadata(&path).is_err(), "removed at a clean end");
-        // As after a kill: a number of no process.
+        // Simulate the guard of a killed broker: a link to a pid that does not exist.
         std::os::unix::fs::symlink("/proc/4294967295/fd/9000", &path).unwrap();
         assert_eq!(java_length(&path), 0);
         let mut held = lock(&dir).unwrap();

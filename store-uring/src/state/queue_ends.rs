@@ -1,8 +1,9 @@
-//! Records where each consume queue ended at a clean shutdown, so that the next start can detect a queue that lost entries or all its
-//! files. Only UringMQ writes this file. Without it, or after the Apache broker has run, such a loss is detected only when recovery meets a
-//! newer record of the queue.
+//! Records where each consume queue ended at a clean shutdown, so that the next start can detect a queue that lost
+//! entries or all its files. Only UringMQ writes this file. Without it, or after the Apache broker has run, such a loss
+//! is detected only when recovery meets a newer record of the queue.
 //!
-//! `<root>/config/queueEnds.json` holds the queue ends and the checkpoint they belong to. It is ignored if the checkpoint differs.
+//! `<root>/config/queueEnds.json` holds the queue ends and the checkpoint they belong to. It is ignored if the
+//! checkpoint differs.
 use crate::StoreError;
 use crate::io::Io;
 use crate::state::checkpoint::Checkpoint;
@@ -21,7 +22,7 @@ struct Marks {
     logics_ms: i64,
     index_ms: i64,
     logics_phy: u64,
-    /// Topic, queue, next offset.
+    /// Each queue's next offset, by topic and queue id.
     queues: Ends,
 }
 
@@ -29,7 +30,8 @@ fn path(root: &Path) -> PathBuf {
     root.join("config").join("queueEnds.json")
 }
 
-/// Written at a clean stop, after the last checkpoint and before the clean mark. `queues`: topic, queue id and end of every queue.
+/// Saves the queue ends during a clean shutdown, after the last checkpoint and before `abort` is deleted. `queues`
+/// yields each queue's topic, id and next offset.
 pub async fn write<'a, I: Io>(
     io: &I,
     root: &Path,
@@ -51,7 +53,7 @@ pub async fn write<'a, I: Io>(
     json_table::save(io, &path(root), &text).await
 }
 
-/// The ends noted with this checkpoint; `None` when there are none, or none that can be read.
+/// Loads the saved queue ends. Returns `None` if they are missing, corrupt, or belong to a different checkpoint.
 pub(crate) async fn read<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Result<Option<Ends>, StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Marks>(text).map_err(|e| e.to_string());
     let marks = match json_table::load(io, &path(root), parse).await {

@@ -1,11 +1,12 @@
-//! Detects a store whose topics, groups and offsets the Apache broker kept in RocksDB. UringMQ would otherwise start without them.
+//! Detects a store whose topics, groups and offsets the Apache broker kept in RocksDB. UringMQ would otherwise start
+//! without them.
 use crate::StoreError;
 use std::path::Path;
 
 pub const ADVICE: &str = "tables are read from JSON files, not from RocksDB. Export them while the Apache broker runs: with \
     `mqadmin rocksDBConfigToJson`, or with `mqadmin exportMetadata` for configManagerVersion=v2 (see docs/migration.md)";
 
-/// A RocksDB directory in `config/`, and the file that must be there beside it.
+/// Pairs each RocksDB directory in `config/` with the JSON file that must have been exported from it.
 const TABLES: [(&str, &str); 5] = [
     ("rdb", "topics.json"),
     ("metadata", "topics.json"),
@@ -14,15 +15,16 @@ const TABLES: [(&str, &str); 5] = [
     ("consumerOffsets", "consumerOffset.json"),
 ];
 
-/// Blocks.
+/// Checks that metadata kept in RocksDB has been exported to JSON. Uses blocking I/O.
 ///
 /// # Errors
-/// `Refused` for the first table that exists in RocksDB only.
+/// `Refused` for the first table that exists only in RocksDB.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn check(root: &Path) -> Result<(), StoreError> {
     let config = root.join("config");
     let is_there = |file: &str| config.join(file).exists() || config.join(format!("{file}.bak")).exists();
-    // These two hold all three tables. An export of version 2 has no offsets, so their absence only warns.
+    // `rdb` and `metadata` each hold topics, groups and offsets. An export from `configManagerVersion=v2` has no
+    // offsets, so a missing group or offset file only causes a warning.
     if let Some(dir) = ["rdb", "metadata"].into_iter().find(|dir| config.join(dir).is_dir() && is_there("topics.json"))
     {
         for file in ["subscriptionGroup.json", "consumerOffset.json"].into_iter().filter(|file| !is_there(file)) {

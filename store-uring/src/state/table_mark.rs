@@ -1,7 +1,9 @@
-//! The checksum file (*mark*) of a state table, which records what this store last saved. At startup it distinguishes a table that was
-//! corrupted on disk (and now parses as different data, or not at all) from one written by the Apache broker or edited by hand.
+//! The checksum file (*mark*) of a state table, which records what this store last saved. At startup it distinguishes a
+//! table that was corrupted on disk (and now parses as different data, or not at all) from one written by the Apache
+//! broker or edited by hand.
 //!
-//! `<table>.sum` is one line of [`LINE_BYTES`] bytes, overwritten in place. It is smaller than a sector, so the write is atomic:
+//! `<table>.sum` is one line of [`LINE_BYTES`] bytes, overwritten in place. It is smaller than a sector, so the write
+//! is atomic:
 //!
 //! | at  | bytes | field |
 //! | 0   | 8     | CRC32 of the table, hexadecimal |
@@ -11,9 +13,9 @@
 //! | 102 | 8     | CRC32 of the preceding 102 bytes |
 //! | 110 | 1     | line feed |
 //!
-//! The mark is synced before the new table is renamed into place, so the table is always one of the two it describes. It is tied to the
-//! table file by length and modification time, not to the checkpoint, which is written far more often. Once another program has replaced
-//! the file, the mark no longer applies.
+//! The mark is synced before the new table is renamed into place, so the table is always one of the two it describes.
+//! It is tied to the table file by length and modification time, not to the checkpoint, which is written far more
+//! often. Once another program has replaced the file, the mark no longer applies.
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable};
 use crate::state::beside;
 use crate::state::checkpoint::write_in_place;
@@ -25,7 +27,7 @@ const LINE_BYTES: usize = 111;
 const SUMMED_BYTES: usize = 102;
 const ENDING: &str = ".sum";
 
-/// One content of a table's file.
+/// The fingerprint of one version of a table file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Content {
     crc: u32,
@@ -61,14 +63,14 @@ pub(crate) struct Mark {
     pub before: Content,
 }
 
-/// What a mark says about a table's file as it is found.
+/// The result of checking a table file against its checksum file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// As it was saved, or there is no mark.
+    /// The contents match a saved version, or there is no checksum file.
     Fine,
-    /// Another content: somebody wrote it since.
+    /// The contents differ because another program rewrote the file.
     Foreign,
-    /// Another content in the very file that was saved.
+    /// The contents differ although size and modification time are unchanged, which indicates corruption.
     Decayed,
 }
 
@@ -94,7 +96,7 @@ impl Mark {
         Some(Mark { now: Content::decode(&mut fields)?, before: Content::decode(&mut fields)? })
     }
 
-    /// Of a table; `None` when there is none, or none that is whole.
+    /// Reads the checksum file of `table`. Returns `None` if it is missing or corrupt.
     pub async fn read<I: Io>(io: &I, table: &Path) -> Result<Option<Self>, StoreError> {
         let path = path_of(table);
         let file = match io.open(&path, Open { access: Access::Read, direct: false }).await {
@@ -113,13 +115,13 @@ impl Mark {
         Ok(mark)
     }
 
-    /// Durable when it returns.
+    /// Writes and syncs the checksum file of `table`.
     pub async fn write<I: Io>(&self, io: &I, table: &Path) -> Result<(), StoreError> {
         let dir = table.parent().unwrap_or(Path::new("."));
         write_in_place(io, dir, &path_of(table), self.encode().as_bytes()).await
     }
 
-    /// About the table's own file.
+    /// Checks the contents and metadata of the main table file against the saved versions.
     pub fn judge(&self, text: &[u8], meta: &Metadata) -> Verdict {
         match self.knows(text) {
             true => Verdict::Fine,
@@ -128,12 +130,12 @@ impl Mark {
         }
     }
 
-    /// Whether the file is still the one that was saved, whatever it holds now.
+    /// Whether the file's size and modification time match a saved version, regardless of its contents.
     pub fn is_of(&self, meta: &Metadata) -> bool {
         self.now.is_of(meta) || self.before.is_of(meta)
     }
 
-    /// Whether it is one of the two contents.
+    /// Whether `text` has the size and CRC of the current or the previous version.
     pub fn knows(&self, text: &[u8]) -> bool {
         self.now.has(text) || self.before.has(text)
     }
@@ -160,7 +162,8 @@ mod tests {
             let mut flipped = line.clone().into_bytes();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let read = Mark::decode(&flipped);
-            assert!(read.is_none() || read == Some(mark()), "bit {bit}"); // a digit's case is no other digit
+            // Flipping the case of a hex digit does not change its value.
+            assert!(read.is_none() || read == Some(mark()), "bit {bit}");
         }
         assert_eq!(Mark::decode(&line.as_bytes()[..LINE_BYTES - 1]), None);
         assert_eq!(Mark::decode(&[0; 4096]), None);

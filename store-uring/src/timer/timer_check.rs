@@ -1,4 +1,5 @@
-//! The timer checkpoint, `config/timercheck`, which records the timer's progress. It is also the response body of `GET_TIMER_CHECK_POINT`.
+//! The timer checkpoint, `config/timercheck`, which records the timer's progress. It is also the response body of
+//! `GET_TIMER_CHECK_POINT`.
 //!
 //! | at | bytes | field of a [`TimerCheck`] |
 //! | 0  | 8     | `read_ms` |
@@ -19,13 +20,14 @@ const FIELDS: usize = CHECK_BYTES / 8;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimerCheck {
-    /// All slots before it are done.
+    /// The time, in ms, before which all wheel slots have been processed.
     pub read_ms: i64,
     /// The timer log is synced up to here.
     pub log_at: i64,
-    /// Next entry of the timer topic to be enqueued; all before it hang on the synced wheel, or are done.
+    /// The next queue offset of the timer topic to enqueue. Earlier messages are in the synced wheel or already
+    /// processed.
     pub queue_offset: i64,
-    /// As the master has it; on the master the same.
+    /// The master's `queue_offset`. On a master, the two are equal.
     pub master_queue_offset: i64,
     pub version: DataVersion,
 }
@@ -49,7 +51,8 @@ impl TimerCheck {
         out
     }
 
-    /// Of the file's bytes, which may be short of it. Negative values, which no broker writes, count as 0.
+    /// Decodes the timer checkpoint. Fields missing from short input become 0, as do negative values, which no broker
+    /// writes.
     pub fn decode(bytes: &[u8]) -> Self {
         let mut fields = [0i64; FIELDS];
         for (field, place) in fields.iter_mut().zip(bytes.chunks_exact(8)) {
@@ -65,7 +68,7 @@ fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
     StoreError::File { op, path: path.to_owned(), source }
 }
 
-/// `None` when it was never written.
+/// Reads the timer checkpoint. Returns `None` if the file is missing or incomplete.
 pub async fn read<I: Io>(io: &I, path: &Path) -> Result<Option<TimerCheck>, StoreError> {
     let file = match io.open(path, Open { access: Access::Read, direct: false }).await {
         Ok(file) => file,
@@ -76,7 +79,8 @@ pub async fn read<I: Io>(io: &I, path: &Path) -> Result<Option<TimerCheck>, Stor
     Ok((bytes.as_ref().len() == CHECK_BYTES).then(|| TimerCheck::decode(bytes.as_ref())))
 }
 
-/// Writes it in place (one sector) and syncs. The directory must be there.
+/// Overwrites the timer checkpoint and syncs it. The update is atomic, because all fields lie in one sector. The
+/// directory must exist.
 pub async fn write<I: Io>(io: &I, path: &Path, check: &TimerCheck) -> Result<(), StoreError> {
     let file =
         io.open(path, Open { access: Access::Create, direct: false }).await.map_err(|e| failed("open", path, e))?;
@@ -97,7 +101,7 @@ mod tests {
     use super::*;
     use crate::io::sim::{Faults, SimIo, block_on};
 
-    /// What Apache's broker 5.5.0 wrote.
+    /// A timer checkpoint written by Apache RocketMQ 5.5.0, in hex.
     const GOLDEN: &str = "000001a22c94868800000000000002a4000000000000000d000000000000000d\
                           0000000000000000000001a22c948953000000000000001e";
 

@@ -1,5 +1,5 @@
-//! The timer log: one unit for each message on the timer wheel, in enqueue order. The units of one wheel slot form a chain from newest to
-//! oldest. Used by the timer service on shard 0.
+//! The timer log: one unit for each message on the timer wheel, in enqueue order. The units of one wheel slot form a
+//! chain from newest to oldest. Used by the timer service on shard 0.
 //!
 //! | at | bytes | field of a [`Unit`] |
 //! | 0  | 4     | 52 |
@@ -12,8 +12,9 @@
 //! | 40 | 4     | `topic_hash` |
 //! | 44 | 8     | zero |
 //!
-//! A position is the file's start offset, which is also its name, plus the offset within the file. A unit never spans two files: when there
-//! is no space for both a unit and a blank, the file ends with a blank (i32 bytes left, i64 0, i32 0xCBD43194). Zeros follow the last unit.
+//! A position is the file's start offset, which is also its name, plus the offset within the file. A unit never spans
+//! two files: when there is no space for both a unit and a blank, the file ends with a blank (i32 bytes left, i64 0,
+//! i32 0xCBD43194). Zeros follow the last unit.
 use crate::StoreError;
 use crate::io::turn::Turn;
 use crate::io::{Access, File, Io, Open, write_all};
@@ -25,33 +26,34 @@ use uringmq_proto::types::PhyOffset;
 pub const UNIT_BYTES: usize = 52;
 const BLANK_BYTES: usize = 16;
 const BLANK_MAGIC: u32 = 0xCBD4_3194;
-/// In `magic`: every unit has it.
+/// Flag in `Unit::magic` that is set on every unit.
 pub const PLAIN: i32 = 1;
-/// In `magic`: when its slot comes the message is enqueued anew, its own time lying behind the window.
+/// Flag in `Unit::magic`: the delivery time is beyond the roll window, so the message is enqueued again when this slot
+/// is due.
 pub const ROLL: i32 = 2;
-/// In `magic`: it takes back another message of its slot.
+/// Flag in `Unit::magic`: this unit cancels another message in the same slot.
 pub const DELETE: i32 = 4;
 const MAGIC_MAX: i32 = 15;
-/// Bytes of one read.
+/// Maximum size of one read.
 const WINDOW_BYTES: u64 = 64 * 1024;
-/// Bytes of one piece of a write.
+/// Maximum size of one write.
 const PIECE_BYTES: usize = 512 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unit {
     pub prev: Option<u64>,
     pub magic: i32,
-    /// When it was enqueued, down to the wheel's precision.
+    /// The enqueue time, rounded down to the wheel's precision.
     pub write_ms: i64,
     pub delay_ms: i32,
     pub phy: PhyOffset,
     pub bytes: u32,
-    /// Java's hash of the real topic.
+    /// Java's `String.hashCode` of the message's real topic.
     pub topic_hash: i32,
 }
 
 impl Unit {
-    /// The time of the slot it hangs on.
+    /// Returns the time, in ms, of the wheel slot that this unit belongs to.
     pub fn slot_ms(&self) -> i64 {
         self.write_ms.saturating_add(self.delay_ms.into())
     }
@@ -75,7 +77,7 @@ impl Unit {
         out
     }
 
-    /// `None` where no unit stands.
+    /// Decodes the unit at the start of `bytes`, or returns `None` if there is no valid unit.
     pub fn decode(bytes: &[u8]) -> Option<Unit> {
         let bytes: &[u8; UNIT_BYTES] = bytes.first_chunk()?;
         let i32_at = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
@@ -93,7 +95,7 @@ impl Unit {
     }
 }
 
-/// Bytes of one file as they were read, so that a walk reads each stretch once.
+/// A cached range of one timer log file, so that following a chain does not need a read per unit.
 pub struct Window<F: File> {
     from: u64,
     bytes: Option<F::Buf>,
@@ -117,13 +119,13 @@ pub struct TimerLog<I: Io> {
     io: I,
     dir: PathBuf,
     file_bytes: u64,
-    /// Start of the oldest file; [`TimerLog::end`] when there is none.
+    /// Start position of the oldest file, or [`TimerLog::end`] if there are no files.
     first: Cell<u64>,
-    /// Where the next unit goes, unless it does not fit there.
+    /// The position just after the last unit. The next unit goes here unless the file is full.
     end: Cell<u64>,
-    /// Stretches appended and not written yet, each within one file.
+    /// Appended but unwritten data, as `(position, bytes)` pairs that each lie within one file.
     unwritten: RefCell<Vec<(u64, Vec<u8>)>>,
-    /// Starts of files written since they were synced.
+    /// Start positions of the files written since their last sync.
     unsynced: RefCell<Vec<u64>>,
     turn: Turn,
 }
@@ -133,7 +135,8 @@ fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
 }
 
 impl<I: Io> TimerLog<I> {
-    /// `file_bytes`: length of a file. Its end is not known before [`TimerLog::recover`].
+    /// Opens the timer log in `dir`, whose files have size `file_bytes`. The log's end is unknown until
+    /// [`TimerLog::recover`] has run.
     pub async fn open(io: I, dir: PathBuf, file_bytes: u64) -> Result<Self, StoreError> {
         let file_bytes = file_bytes.max((UNIT_BYTES + BLANK_BYTES) as u64);
         let names = match io.list(&dir).await {
@@ -143,7 +146,7 @@ impl<I: Io> TimerLog<I> {
         };
         let starts: Vec<u64> = names.iter().filter_map(|name| start_of(name)).collect();
         if !starts.is_empty() {
-            // A process that was killed may have made the newest without.
+            // A killed process may have created the newest file without syncing the directory.
             io.sync_dir(&dir).await.map_err(|e| failed("sync", &dir, e))?;
         }
         if let Some(odd) = starts.iter().find(|start| !start.is_multiple_of(file_bytes)) {
@@ -179,12 +182,12 @@ impl<I: Io> TimerLog<I> {
     fn start(&self, at: u64) -> u64 {
         at - at % self.file_bytes
     }
-    /// Behind the last unit that a file at `start` can hold.
+    /// Returns the position just after the last unit that fits in the file at `start`.
     fn units_end(&self, start: u64) -> u64 {
         start + (self.file_bytes - BLANK_BYTES as u64) / UNIT_BYTES as u64 * UNIT_BYTES as u64
     }
 
-    /// Leaves a unit for [`TimerLog::write`]; its position.
+    /// Buffers a unit for the next [`TimerLog::write`], and returns its position.
     pub fn append(&self, unit: &Unit) -> u64 {
         let mut at = self.end.get();
         let mut unwritten = self.unwritten.borrow_mut();
@@ -203,7 +206,7 @@ impl<I: Io> TimerLog<I> {
         at
     }
 
-    /// Writes what was appended; it is in the files when this returns, not yet durable. What failed is written by the next call.
+    /// Writes the buffered units, without syncing. After a failure, the next call retries them.
     pub async fn write(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         loop {
@@ -253,7 +256,7 @@ impl<I: Io> TimerLog<I> {
         self.io.open(path, Open { access, direct: false }).await.map_err(|e| failed("open", path, e))
     }
 
-    /// Makes durable what was written before the call.
+    /// Syncs all units written before the call.
     pub async fn sync(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;
         loop {
@@ -265,13 +268,13 @@ impl<I: Io> TimerLog<I> {
         }
     }
 
-    /// The unit at a position; `None` when none stands there, or its file is gone.
+    /// Reads the unit at position `at`. Returns `None` if there is no valid unit there or its file was deleted.
     pub async fn unit(&self, at: u64, window: &mut Window<I::File>) -> Result<Option<Unit>, StoreError> {
         if at < self.first.get() || at >= self.end.get() {
             return Ok(None);
         }
         if window.get(at).is_none() {
-            // Chains lead backwards.
+            // Chains point to earlier units, so read a window that ends at this unit.
             let start = self.start(at);
             let to = at + UNIT_BYTES as u64;
             let from = to.saturating_sub(WINDOW_BYTES).max(start);
@@ -280,7 +283,8 @@ impl<I: Io> TimerLog<I> {
         Ok(window.get(at).and_then(Unit::decode))
     }
 
-    /// The written units of one read from the position `from` on, with their positions, and where the next read starts.
+    /// Reads one window of units starting at position `from`. Returns them with their positions, and the position to
+    /// continue from.
     pub async fn units_from(&self, from: u64) -> Result<(Vec<(u64, Unit)>, u64), StoreError> {
         let from = from.max(self.first.get());
         let start = self.start(from);
@@ -295,7 +299,7 @@ impl<I: Io> TimerLog<I> {
         Ok((units.collect(), to))
     }
 
-    /// Reads `from..to` of one file; nothing where the file is missing.
+    /// Reads `from..to`, which lies within one file, into `window`. The window is left empty if the file is missing.
     async fn fill(&self, window: &mut Window<I::File>, from: u64, to: u64) -> Result<(), StoreError> {
         let start = self.start(from);
         let path = self.path(start);
@@ -310,13 +314,14 @@ impl<I: Io> TimerLog<I> {
         Ok(())
     }
 
-    /// Walks the units from the file that holds `from` on, in order, to the first place without a unit or the first that `keep` refuses;
-    /// that is the log's end then, and what stood behind it is zero. Before the first append.
+    /// Finds the log's end by scanning from the start of the file containing `from`. The log ends at the first invalid
+    /// unit or the first that `keep` rejects, and everything from there on is cleared. Must run before the first
+    /// append.
     pub async fn recover(&self, from: u64, keep: impl FnMut(u64, &Unit) -> bool) -> Result<(), StoreError> {
         self.recover_from(self.start(from).max(self.first.get()), keep).await
     }
 
-    /// As [`recover`](Self::recover), from the very unit at `at` on, or where the next one would stand.
+    /// Like [`recover`](Self::recover), but starts exactly at `at`, which must be a unit boundary.
     pub async fn recover_from(&self, mut at: u64, mut keep: impl FnMut(u64, &Unit) -> bool) -> Result<(), StoreError> {
         let (mut start, mut end) = (self.start(at), at);
         'files: loop {
@@ -341,8 +346,8 @@ impl<I: Io> TimerLog<I> {
         self.cut().await
     }
 
-    /// The unit in front of `at` and its position; `None` when `at` is no unit's place or none stands there. Also before
-    /// [`recover`](Self::recover).
+    /// Returns the position and contents of the unit preceding `at`, or `None` if `at` is not a unit boundary or no
+    /// valid unit precedes it. May be called before [`recover`](Self::recover).
     pub async fn found_before(&self, at: u64) -> Result<Option<(u64, Unit)>, StoreError> {
         let aligned = (at - self.start(at)).is_multiple_of(UNIT_BYTES as u64);
         let Some(before) = self.before(at).filter(|_| aligned && at <= self.units_end(self.start(at))) else {
@@ -353,7 +358,7 @@ impl<I: Io> TimerLog<I> {
         Ok(window.get(before).and_then(Unit::decode).map(|unit| (before, unit)))
     }
 
-    /// Removes what stands behind the end.
+    /// Zeroes the rest of the file containing the log's end, and deletes all later files.
     async fn cut(&self) -> Result<(), StoreError> {
         let end = self.end.get();
         let start = self.start(end);
@@ -382,7 +387,7 @@ impl<I: Io> TimerLog<I> {
         Ok(())
     }
 
-    /// Position of the unit in front of `at`, in the same file or the one before.
+    /// Returns the position of the unit preceding `at`, which may be in the previous file.
     pub fn before(&self, at: u64) -> Option<u64> {
         let start = self.start(at);
         let before = match at == start {
@@ -392,7 +397,7 @@ impl<I: Io> TimerLog<I> {
         before.checked_sub(UNIT_BYTES as u64).filter(|at| *at >= self.first.get())
     }
 
-    /// Removes the oldest files whose units all lead below `min`, but never the newest.
+    /// Deletes the oldest files whose units all point below commit log offset `min`. The newest file is always kept.
     pub async fn retire(&self, min: PhyOffset) -> Result<(), StoreError> {
         loop {
             let first = self.first.get();
@@ -430,7 +435,8 @@ mod tests {
     use super::*;
     use crate::io::sim::{Faults, SimIo, block_on};
 
-    /// Three units that Apache's broker 5.5.0 wrote: a first one, one with another before it, one that rolls and one that deletes.
+    /// Four units written by Apache RocketMQ 5.5.0: the first of a chain, one with a predecessor, a roll and a
+    /// deletion.
     const GOLDEN: [&str; 4] = [
         "00000034ffffffffffffffff00000001000001a22c943868000003e800000000000000f70000015b000000540000000000000000",
         "00000034000000000000003400000001000001a22c943868000007d000000000000003b100000175000000540000000000000000",
@@ -494,7 +500,8 @@ mod tests {
             }
         };
         synced(&io);
-        // Killed before its name was durable: the next process finds a file of full length.
+        // The process is killed before it syncs the directory, so the next process finds a full-size file that is not
+        // durable.
         let io = disk(1);
         io.plant_dir(Path::new("/s/timerlog"));
         let unnamed = io.after_kill();
@@ -534,7 +541,8 @@ mod tests {
             let found = block_on(again.unit(*at, &mut Window::default())).unwrap().unwrap();
             assert_eq!(found.phy.0, n as u64);
         }
-        // Apache's numbers: 2,016,491 units of 52 in a file of 100 MiB, the last one at 104,857,532.
+        // As in the Apache broker, the last 52-byte unit of a 100 MiB file has index 2,016,491 and position
+        // 104,857,532.
         let full = log(&disk(1), 104_857_600);
         assert_eq!(full.units_end(0) - 52, 104_857_532);
     }

@@ -1,5 +1,6 @@
-//! The timer wheel: each slot covers an interval of `precision_ms` and holds both ends of the timer log chain of messages due in it. Used
-//! by the timer service on shard 0. Only occupied slots are kept in memory, so long delays cost 24 bytes per slot.
+//! The timer wheel: each slot covers an interval of `precision_ms` and holds both ends of the timer log chain of
+//! messages due in it. Used by the timer service on shard 0. Only occupied slots are kept in memory, so long delays
+//! cost 24 bytes per slot.
 //!
 //! | at | bytes | field |
 //! | 0  | 8     | the slot's time / precision; a slot that holds a different time counts as empty |
@@ -8,8 +9,8 @@
 //! | 24 | 4     | `num`: messages minus deletions |
 //! | 28 | 4     | zero |
 //!
-//! The slot for time t is at byte 32 * (t / precision mod 1,209,600). A processed slot stays in the file until it is overwritten; every
-//! slot before the timer's read time counts as processed.
+//! The slot for time t is at byte 32 * (t / precision mod 1,209,600). A processed slot stays in the file until it is
+//! overwritten; every slot before the timer's read time counts as processed.
 use crate::StoreError;
 use crate::io::{Access, File, Io, Open, write_all};
 use std::cell::RefCell;
@@ -18,7 +19,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const SLOT_BYTES: usize = 32;
-/// Seven days of seconds; whatever the precision.
+/// The number of slots that the wheel spans: seven days at a precision of one second. The count is the same at any
+/// precision.
 pub const SLOTS_TOTAL: i64 = 7 * 86_400;
 const SLOTS: i64 = 2 * SLOTS_TOTAL;
 const FILE_BYTES: u64 = SLOTS as u64 * SLOT_BYTES as u64;
@@ -35,11 +37,11 @@ pub struct Wheel<I: Io> {
     io: I,
     path: PathBuf,
     precision_ms: i64,
-    /// By time / precision.
+    /// The occupied slots, keyed by their time divided by `precision_ms`.
     slots: RefCell<BTreeMap<i64, Slot>>,
-    /// Changed since they were written.
+    /// Keys of the slots changed since the last flush.
     dirty: RefCell<BTreeSet<i64>>,
-    /// There was no file, or an empty one.
+    /// Whether the wheel file was missing or empty at startup.
     missing: bool,
 }
 
@@ -47,7 +49,8 @@ fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
     StoreError::File { op, path: path.to_owned(), source }
 }
 
-/// Calls `each` with every slot of the file and its time / precision. False when the file is missing or empty.
+/// Calls `each` with the key (time divided by precision) and contents of every occupied slot in the wheel file. Returns
+/// false if the file is missing or empty.
 pub(crate) async fn each_slot<I: Io>(io: &I, path: &Path, mut each: impl FnMut(i64, Slot)) -> Result<bool, StoreError> {
     let file = match io.open(path, Open { access: Access::Read, direct: false }).await {
         Ok(file) => file,
@@ -63,7 +66,7 @@ pub(crate) async fn each_slot<I: Io>(io: &I, path: &Path, mut each: impl FnMut(i
     for at in (0..len).step_by(PIECE_BYTES) {
         let piece = file.read_at(at, PIECE_BYTES).await.map_err(|e| failed("read", path, e))?;
         if zeros.starts_with(piece.as_ref()) {
-            continue; // most of the file
+            continue; // Fast path: most of the file is zeros.
         }
         for (bytes, index) in piece.as_ref().chunks_exact(SLOT_BYTES).zip((at / SLOT_BYTES as u64) as i64..) {
             if let Some((key, slot)) = decode(bytes).filter(|(key, _)| *key % SLOTS == index) {
@@ -75,8 +78,8 @@ pub(crate) async fn each_slot<I: Io>(io: &I, path: &Path, mut each: impl FnMut(i
 }
 
 impl<I: Io> Wheel<I> {
-    /// Reads the slots from `from_ms` on. A missing file is made at the first flush; one of another length is refused, as by Apache's
-    /// broker.
+    /// Loads the slots due at or after `from_ms`. A missing file is created by the first flush. A file of the wrong
+    /// size is rejected, as in the Apache broker.
     pub async fn open(io: I, path: PathBuf, precision_ms: i64, from_ms: i64) -> Result<Self, StoreError> {
         let (mut slots, from) = (BTreeMap::new(), from_ms / precision_ms);
         let found = each_slot(&io, &path, |key, slot| {
@@ -88,7 +91,7 @@ impl<I: Io> Wheel<I> {
         Ok(Wheel { io, path, precision_ms, slots: RefCell::new(slots), dirty: RefCell::default(), missing: !found })
     }
 
-    /// Nothing of it was saved: only the timer log tells what waits.
+    /// Whether there was no saved wheel at startup, so that it must be rebuilt from the timer log.
     pub fn is_missing(&self) -> bool {
         self.missing
     }
@@ -111,7 +114,8 @@ impl<I: Io> Wheel<I> {
         self.dirty.borrow_mut().insert(key);
     }
 
-    /// Takes the unit at `at` into its slot, unless it is there already.
+    /// Adds the timer log unit at position `at` to the slot for `time_ms`, unless the slot already includes it. `num`
+    /// is 1 for a message and -1 for a deletion.
     pub fn add(&self, time_ms: i64, at: u64, num: i32) {
         let slot = match self.get(time_ms) {
             Some(slot) if slot.last >= at => return,
@@ -121,14 +125,15 @@ impl<I: Io> Wheel<I> {
         self.put(time_ms, slot);
     }
 
-    /// The slot is done.
+    /// Drops the slot for `time_ms` from memory once it has been processed. The file is not changed.
     pub fn remove(&self, time_ms: i64) {
         let key = self.key(time_ms);
         self.slots.borrow_mut().remove(&key);
         self.dirty.borrow_mut().remove(&key);
     }
 
-    /// The slots that lead to positions from `end` on are no slots; the oldest unit that any of them held.
+    /// Drops the slots that point to timer log positions at or after `end`. Returns the position of their oldest unit,
+    /// from which they must be rebuilt.
     pub fn drop_beyond(&self, end: u64) -> Option<u64> {
         let mut first = None;
         self.slots.borrow_mut().retain(|_, slot| {
@@ -141,13 +146,13 @@ impl<I: Io> Wheel<I> {
         first
     }
 
-    /// Drops what was read before.
+    /// Drops all slots before `time_ms` from memory.
     pub fn drop_before(&self, time_ms: i64) {
         let kept = self.slots.borrow_mut().split_off(&self.key(time_ms));
         *self.slots.borrow_mut() = kept;
     }
 
-    /// The first slot in use from a time on, with its time.
+    /// Returns the time and contents of the first occupied slot at or after `time_ms`.
     pub fn next_from(&self, time_ms: i64) -> Option<(i64, Slot)> {
         let slots = self.slots.borrow();
         slots.range(self.key(time_ms)..).next().map(|(key, slot)| (key * self.precision_ms, *slot))
@@ -158,12 +163,12 @@ impl<I: Io> Wheel<I> {
         self.slots.borrow().keys().next_back().map(|key| key * self.precision_ms)
     }
 
-    /// The oldest unit that hangs on it.
+    /// Returns the timer log position of the oldest unit in any slot.
     pub fn first(&self) -> Option<u64> {
         self.slots.borrow().values().map(|slot| slot.first).min()
     }
 
-    /// Messages that hang on it.
+    /// Returns the number of pending messages in all slots, minus deletions.
     pub fn total(&self) -> i64 {
         self.slots.borrow().values().map(|slot| i64::from(slot.num)).sum()
     }
@@ -172,7 +177,8 @@ impl<I: Io> Wheel<I> {
         self.slots.borrow().is_empty()
     }
 
-    /// Writes what changed and syncs. What failed is written by the next call. One flush at a time.
+    /// Writes the changed slots and syncs the file. After a failure, the next call retries them. Flushes must not
+    /// overlap.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let keys: Vec<i64> = std::mem::take(&mut *self.dirty.borrow_mut()).into_iter().collect();
         if keys.is_empty() {
@@ -195,7 +201,8 @@ impl<I: Io> Wheel<I> {
             let dir = path.parent().unwrap_or(Path::new("."));
             self.io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))?;
         }
-        // Only what changed is written: a slot that was done a moment ago may have to be found again after a power cut.
+        // Write only the dirty slots, not the gaps between them: a slot that was just processed must stay on disk, in
+        // case a power failure requires processing it again.
         let near = |a: &i64, b: &i64| a + 1 == *b && b.rem_euclid(SLOTS) != 0;
         for run in keys.chunk_by(near) {
             let (first, last) = (run[0], run[run.len() - 1]);
@@ -251,7 +258,7 @@ mod tests {
 
     #[test]
     fn the_file_is_apaches() {
-        // Slot 1796047841 of Apache's broker 5.5.0: one message and two that take it back.
+        // Slot 1796047841 as written by Apache RocketMQ 5.5.0, with one message and two deletions.
         let golden = [
             0, 0, 0, 0, 0x6B, 0x0D, 0x83, 0xE1, 0, 0, 0, 0, 0, 0, 0x01, 0x38, 0, 0, 0, 0, 0, 0, 0x01, 0xA0, 0xFF, 0xFF,
             0xFF, 0xFF, 0, 0, 0, 0,
@@ -283,7 +290,7 @@ mod tests {
             wheel.add(*time, n as u64, 1);
             block_on(wheel.flush()).unwrap();
         }
-        // 5 and 7 again, and 6 lies between.
+        // Flushing slots 5 and 7 must preserve slot 6 between them.
         wheel.add(5_000, 50, 1);
         wheel.add(7_000, 70, 1);
         block_on(wheel.flush()).unwrap();
@@ -291,7 +298,7 @@ mod tests {
         for time in [6_000, 9_000, 200_000, 1_209_599_000, 1_209_600_000, 1_209_603_000, 7_000, 5_000] {
             assert_eq!(again.get(time), wheel.get(time), "{time}");
         }
-        // The next round of the wheel takes an old slot's place.
+        // When the wheel wraps around, a new slot overwrites the old one at the same index.
         wheel.remove(6_000);
         wheel.add((6 + SLOTS) * 1000, 99, 1);
         block_on(wheel.flush()).unwrap();

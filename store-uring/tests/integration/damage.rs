@@ -1,4 +1,5 @@
-//! Damages files while the store is stopped, cleanly or not. The store must start, report the damage and serve all records.
+//! Damages files while the store is stopped, cleanly or not. The store must start, report the damage and serve all
+//! records.
 use crate::common::*;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use uringmq_store::io::sim::{Faults, SimIo, block_on};
 
 const FILE_BYTES: usize = 200;
 
-/// 35 records in A/0 (four queue files), 12 in B/1; the last record of the log is one of A/0.
+/// Builds a store with 35 records in queue A/0 (four files) and 12 in B/1. The log's last record belongs to A/0.
 fn prepared(clean: bool) -> (SimIo, Model) {
     let io = SimIo::new(1, Faults::none());
     let mut model = Model::new();
@@ -42,7 +43,8 @@ fn idle_file(n: usize) -> PathBuf {
     queue_dir("B", 1).join(format!("{:020}", n * FILE_BYTES))
 }
 
-/// Opens, compares, goes on, and opens again.
+/// Opens the store and compares it with `model`, then appends, restarts and compares again. Returns the first
+/// recovery's notes.
 fn check(io: &SimIo, model: &Model, what: &str) -> Vec<String> {
     block_on(async {
         let mut store = Store::open(io.clone(), config()).await.unwrap_or_else(|e| panic!("{what}: {e}"));
@@ -105,7 +107,8 @@ fn queue_files_of_every_wrong_kind_are_built_again() {
     }
 }
 
-/// The other queue's records are far from the log's end; only the marks of the clean stop tell that it lost some.
+/// Queue B/1 has no records near the log's end, so only `queueEnds.json`, saved at the clean shutdown, reveals that it
+/// lost entries.
 #[test]
 fn an_idle_queue_that_lost_entries_is_built_again_after_a_clean_stop() {
     type Damage = fn(&SimIo);
@@ -179,7 +182,8 @@ fn missing_derived_directories_and_checkpoints_are_no_matter() {
     }
 }
 
-/// After a kill, with a checkpoint that covers all of the log.
+/// The checkpoint covers the whole log, so recovery has to notice the missing queues without scanning their older
+/// records.
 #[test]
 fn queues_that_are_gone_as_a_whole_are_built_again_after_a_kill() {
     for (lost, told) in [("consumequeue", "no queue is left"), ("consumequeue/A", "A/0: missing, though it was synced")]
@@ -193,7 +197,8 @@ fn queues_that_are_gone_as_a_whole_are_built_again_after_a_kill() {
     }
 }
 
-/// A power cut left the first file empty and the second one whole, of records that did not get to the disk.
+/// Simulates a power failure that leaves a queue's first file empty and its second full of entries for records that
+/// never reached the disk.
 #[test]
 fn a_queue_of_which_nothing_got_to_the_disk_begins_at_0() {
     let (io, mut model) = prepared(false);
@@ -225,7 +230,8 @@ fn strangers_among_the_files_are_ignored_and_named() {
 fn damage_below_the_mark_is_stepped_over_and_told() {
     for clean in [true, false] {
         let (io, model) = prepared(clean);
-        // Without the checkpoint's help all is walked; the mark stays, since the checkpoint says how far all was synced.
+        // Losing the first queue file forces a scan of the whole log. The checkpoint still shows how far the log was
+        // synced.
         block_on(io.remove(&queue_file(0))).unwrap();
         let starts: Vec<u64> = (0..4).map(|n| n * 8192).collect();
         let log = |n: u64| PathBuf::from("/s/commitlog").join(format!("{:020}", starts[n as usize]));
@@ -248,8 +254,8 @@ fn damage_below_the_mark_is_stepped_over_and_told() {
     }
 }
 
-/// The recovery that steps over it lowers the checkpoint first; crashed at any of its operations, it must not leave a checkpoint by
-/// which the next one takes the damage for the log's end.
+/// Recovery lowers the checkpoint before it scans past the damage. If it then crashes at any operation, the next
+/// recovery must still not mistake the damage for the log's end.
 #[test]
 fn damage_is_still_stepped_over_when_the_recovery_was_crashed() {
     for clean in [true, false] {
@@ -295,7 +301,7 @@ fn a_torn_tail_is_cut_and_appends_go_on() {
         let old = io.contents(&log).unwrap();
         match garbage {
             0 => whole[at..at + 100].fill(0xFF),
-            1 => whole[at..at + 300].copy_from_slice(&old[..300]), // a record of another place
+            1 => whole[at..at + 300].copy_from_slice(&old[..300]), // A record copied from another offset.
             2 => whole[at..at + 8].copy_from_slice(&[0, 0, 1, 0, 0xDA, 0xA3, 0x20, 0xA7]),
             _ => whole[at..at + 8].copy_from_slice(&[0x7F, 0xFF, 0xFF, 0xFF, 0xDA, 0xA3, 0x20, 0xA7]),
         }
@@ -414,7 +420,7 @@ fn a_topic_made_again_is_numbered_from_its_second_life() {
         for n in 0..13 {
             store.put("A", 0, &[body("A", 0, n)], true).await.unwrap();
         }
-        drop(store); // killed: the checkpoint still stands before the deletion
+        drop(store); // Simulate a kill, with the checkpoint still before the deletion.
         let store = Store::open(io.clone(), config()).await.unwrap();
         let found = store.read_all().await;
         assert_eq!(found[&("A".to_owned(), 0)], (0..13).map(|n| body("A", 0, n)).collect::<Vec<_>>());
@@ -424,7 +430,7 @@ fn a_topic_made_again_is_numbered_from_its_second_life() {
     });
 }
 
-/// Where the n-th record of the second segment starts in its file.
+/// Returns the position of the nth record in the segment file `log`.
 fn record_in(io: &SimIo, log: &Path, n: usize) -> u64 {
     let bytes = io.contents(log).unwrap();
     let heads = bytes.windows(4).enumerate().filter(|(_, w)| *w == [0xDA, 0xA3, 0x20, 0xA7]);
@@ -435,7 +441,7 @@ fn record_in(io: &SimIo, log: &Path, n: usize) -> u64 {
 fn a_block_of_the_log_that_cannot_be_read_costs_the_records_in_it_below_the_mark() {
     for clean in [true, false] {
         let (io, model) = prepared(clean);
-        block_on(io.remove(&queue_file(0))).unwrap(); // so that all is walked
+        block_on(io.remove(&queue_file(0))).unwrap(); // Forces a scan of the whole log.
         let log = Path::new("/s/commitlog/00000000000000008192");
         let at = record_in(&io, log, 3);
         assert!(io.make_unreadable(log, at, at + 1));
@@ -458,7 +464,7 @@ fn a_block_of_the_log_that_cannot_be_read_costs_the_records_in_it_below_the_mark
 #[test]
 fn a_block_of_the_log_that_cannot_be_read_cuts_it_above_the_mark() {
     let (io, model) = prepared(false);
-    // Above the mark: records after the last checkpoint.
+    // Append records that the checkpoint does not cover.
     block_on(async {
         let mut store = Store::open(io.clone(), config()).await.unwrap();
         for n in 35..60 {
@@ -509,7 +515,7 @@ fn derived_files_that_cannot_be_read_are_built_again() {
     }
 }
 
-/// An idle queue whose records left with the log's older segments: its number is all there is of it.
+/// An idle queue whose records have all expired must keep its next offset, which only its damaged files still record.
 #[test]
 fn a_damaged_queue_without_records_keeps_its_number() {
     type Damage = fn(&SimIo);
@@ -549,8 +555,8 @@ fn a_damaged_queue_without_records_keeps_its_number() {
     }
 }
 
-/// The records of a deleted topic are still in the log, and the checkpoint written after its deletion names one when nothing came since. A
-/// directory that is gone without a deletion was lost instead.
+/// A deleted topic's queue must not be rebuilt, although its records are still in the log and the checkpoint may point
+/// to one. A queue that is missing without a recorded deletion was lost, and must be rebuilt.
 #[test]
 fn a_deleted_queue_stays_away_and_its_next_life_begins_at_0() {
     for (clean, deleted) in [(true, true), (false, true), (true, false), (false, false)] {
@@ -595,7 +601,7 @@ fn a_deleted_queue_stays_away_and_its_next_life_begins_at_0() {
     }
 }
 
-/// A position behind the log's end would take the records of a topic's next life for those of its last.
+/// A deletion offset past the log's end would make recovery attribute a recreated topic's records to the deleted topic.
 #[test]
 fn positions_of_deleted_topics_never_lie_behind_the_end() {
     let io = SimIo::new(1, Faults::none());

@@ -1,11 +1,13 @@
-//! Starts the store on a disk with no space for the files it must rebuild. It must serve everything, and write them once space is free.
+//! Starts the store on a disk with no space for the files it must rebuild. It must serve everything, and write them
+//! once space is free.
 use crate::common::*;
 use std::path::Path;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
 
-/// Three queues, of which the checkpoint covers some records; the others are in the log, and a clean stop was followed by a lost queue.
+/// Builds a store with three queues that needs repair. With `clean`, one queue's files are deleted after a clean
+/// shutdown. Otherwise the store is killed with half of its entries unflushed.
 async fn prepared(clean: bool) -> (SimIo, Model) {
     let io = SimIo::new(3, Faults::none());
     let mut model = Model::new();
@@ -52,7 +54,7 @@ fn it_serves_all_and_heals() {
                 was_full += store.opened.queues.iter().any(|q| !q.pending.is_empty()) as u32;
                 drop(store);
 
-                // And once more, after a kill and after a power cut, as full as it is now.
+                // Restart again with no free space, after a kill and after a power failure.
                 for io in [io.after_kill(), io.after_crash()] {
                     leave_room(&io, 0).await;
                     let mut store =

@@ -1,6 +1,6 @@
-//! Byte-for-byte tests on stores written by real brokers. Files from Apache 5.5.0 must parse and encode again to the same bytes. Files from
-//! UringMQ must not change unnoticed, because existing readers depend on their format. `store-uring/tests/golden/README.md` describes the
-//! files and how they were generated.
+//! Byte-for-byte tests on stores written by real brokers. Files from Apache 5.5.0 must parse and encode again to the
+//! same bytes. Files from UringMQ must not change unnoticed, because existing readers depend on their format.
+//! `store-uring/tests/golden/README.md` describes the files and how they were generated.
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use uringmq_proto::message::sys_flag;
@@ -12,7 +12,7 @@ use uringmq_store::io::sim::{Faults, SimIo, block_on};
 use uringmq_store::{StoreConfig, dispatch, open};
 
 const ROOT: &str = "/s";
-/// As `Stores.java` configures the brokers that write the golden stores.
+/// These sizes match those that `Stores.java` configures for the brokers that write the golden stores.
 const SEGMENT_BYTES: u64 = 16384;
 const QUEUE_FILE_BYTES: u64 = 400;
 const INDEX_SLOTS: u32 = 20;
@@ -40,7 +40,7 @@ fn config() -> StoreConfig {
     }
 }
 
-/// The files of a golden store under their paths in it, at their full lengths: zeros at their ends are not in the tree.
+/// A golden store's files by relative path, padded to full size. The repository omits their trailing zeros.
 struct Golden {
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
@@ -53,7 +53,7 @@ impl Golden {
         assert!(!files.is_empty(), "nothing in {}", dir.display());
         Golden { files }
     }
-    /// Those of one directory, in the order of their names.
+    /// Yields the files under `dir`, sorted by path.
     fn under(&self, dir: &str) -> impl Iterator<Item = (&Path, &[u8])> {
         let files = self.files.iter().filter(move |(path, _)| path.starts_with(dir));
         files.map(|(path, bytes)| (path.as_path(), bytes.as_slice()))
@@ -92,10 +92,10 @@ fn collect(dir: &Path, at: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     }
 }
 
-/// With where it stands in the log.
+/// A record and its commit log offset.
 type Placed<'a> = (u64, Record<'a>);
 
-/// Every record, and every blank as (offset, bytes).
+/// Parses a log into its records and its end-of-segment blanks, the latter as `(offset, size)`.
 fn walk(log: &[u8]) -> (Vec<Placed<'_>>, Vec<(u64, u64)>) {
     let (mut records, mut blanks) = (Vec::new(), Vec::new());
     let mut at = 0;
@@ -162,7 +162,7 @@ fn records_are_encoded_again_to_the_same_bytes() {
     });
 }
 
-/// What the kinds leave behind in records, so that the tests above cannot pass on a store without them.
+/// Ensures that the golden stores contain every kind of message, so that the byte comparisons really cover them all.
 #[test]
 fn every_kind_is_in_the_golden_stores() {
     each_store(|name, golden| {
@@ -283,7 +283,8 @@ fn a_golden_store_opens_as_it_is() {
             let found = io.contents(&Path::new(ROOT).join(path));
             assert!(found.as_deref() == Some(bytes), "{name}: {} changed", path.display());
         }
-        // Items of records above the checkpoint's are put again, into files of other names.
+        // Recovery reindexes the records from the checkpoint on, which can change index file names, so compare only the
+        // contents.
         let index = Path::new(ROOT).join("index");
         let found =
             io.paths().into_iter().filter(|path| path.starts_with(&index)).filter_map(|path| io.contents(&path));

@@ -1,5 +1,5 @@
-//! Copies one log's bytes into another, as a slave does: split at any position, across segment boundaries, through kills and power
-//! failures.
+//! Copies one log's bytes into another, as a slave does: split at any position, across segment boundaries, through
+//! kills and power failures.
 
 use crate::log_files::{Random, SEGMENT_BYTES, config, key, record, scan, seeds};
 use std::path::Path;
@@ -13,7 +13,7 @@ async fn open(io: &SimIo, config: &StoreConfig, min: u64, end: u64) -> Appender<
     Appender::open(io.clone(), config, PhyOffset(min), PhyOffset(end)).await.unwrap()
 }
 
-/// A master's log over some segments: its bytes from 0 to its end.
+/// Generates a master's log that spans several segments, and returns all of its bytes.
 async fn master(seed: u64) -> Vec<u8> {
     let (io, config, mut random) = (SimIo::new(seed, Faults::none()), config("/m"), Random::new(seed));
     let mut log = open(&io, &config, 0, 0).await;
@@ -39,7 +39,8 @@ fn segment(io: &SimIo, config: &StoreConfig, start: u64) -> Vec<u8> {
     io.contents(&path).unwrap_or_else(|| panic!("{}", path.display()))
 }
 
-/// Copies from where the log ends up to `to`, in random pieces and writes; what ends at a segment's end too.
+/// Replicates `source` into `log` up to offset `to`, in random chunks and batches. Some chunks end exactly at a segment
+/// boundary.
 async fn copy(log: &mut Appender<SimIo>, source: &[u8], to: u64, random: &mut Random) -> Result<(), StoreError> {
     let keeper = log.keeper();
     let mut at = log.written().0;
@@ -85,7 +86,7 @@ fn a_copy_in_random_pieces_is_the_same_log() {
     }
 }
 
-/// The end that a scan finds is where a record or a blank ends, and the copy goes on from there.
+/// After a crash, the log ends at a record or segment boundary, and replication resumes from there.
 #[test]
 fn a_copy_goes_on_after_kills_and_power_cuts() {
     for seed in seeds() {
@@ -103,7 +104,8 @@ fn a_copy_goes_on_after_kills_and_power_cuts() {
                 let killed = random.below(2) == 0;
                 io = if killed { io.after_kill() } else { io.after_crash() };
                 end = scan(io.clone(), &config, 0).await.end;
-                // A blank says how far it goes: what was not copied of its filler is zeros like all behind the end.
+                // The log can end past `to` if a blank record's header was copied, because the rest of a blank is
+                // zeros.
                 let filler =
                     end > to && end % SEGMENT_BYTES == 0 && source[to as usize..end as usize].iter().all(|b| *b == 0);
                 assert!(end <= to || filler, "seed {seed}, round {round}: end {end}, copied {to}");

@@ -1,4 +1,5 @@
-//! Tests the commit log on glommio and a real filesystem: direct I/O, operation order, and segment removal during a read.
+//! Tests the commit log on glommio and a real filesystem: direct I/O, operation order, and segment removal during a
+//! read.
 
 use crate::log_files::{SEGMENT_BYTES, config, key, record, scan};
 use glommio::{LocalExecutorBuilder, Placement};
@@ -22,7 +23,7 @@ impl Dir {
     }
 }
 
-/// Runs on an executor of its own.
+/// Runs `test` to completion on a new glommio executor.
 fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'static) {
     LocalExecutorBuilder::new(Placement::Unbound).io_memory(4 << 20).spawn(test).unwrap().join().unwrap();
 }
@@ -139,7 +140,7 @@ fn a_synced_flight_writes_by_a_descriptor_that_syncs() {
         let mut log =
             Appender::open(GlommioIo::recording(ops.clone()), &config, PhyOffset(0), PhyOffset(0)).await.unwrap();
         let mut placed = vec![place(&mut log, 0, 300)];
-        log.write(true).await.unwrap(); // the first one makes the segment
+        log.write(true).await.unwrap(); // The first write to a segment cannot be pipelined.
         for seed in 1..4 {
             placed.push(place(&mut log, seed, 3_000));
             let before = ops.ops().len();
@@ -184,7 +185,8 @@ fn removal_under_a_reader_is_an_error_or_the_same_bytes() {
         });
         let mut gone = 0;
         for (at, bytes) in &placed {
-            let reader = LogReader::new(GlommioIo::new(), &config); // a new one opens anew, in the middle of the removal
+            // A new reader has to reopen the segment, racing with its deletion.
+            let reader = LogReader::new(GlommioIo::new(), &config);
             let mut out = Vec::new();
             match reader.read_record(PhyOffset(*at), 4_000, limit, &mut out).await {
                 Ok(()) => assert_eq!(out, *bytes),
@@ -264,7 +266,7 @@ fn both_kinds_of_file_do_what_the_seam_says() {
             assert!(found.as_ref()[..4096].iter().all(|byte| *byte == 0));
             assert!(found.as_ref()[4096..8192].iter().all(|byte| *byte == 7));
             assert!(found.as_ref()[8192..].iter().all(|byte| *byte == 0));
-            // What was read can be changed and written back.
+            // A read buffer can be modified and written back.
             found.as_mut().fill(5);
             file.write_at(0, found).await.0.unwrap();
             file.zero_range(4096, 8192).await.unwrap();
@@ -272,7 +274,7 @@ fn both_kinds_of_file_do_what_the_seam_says() {
             file.sync().await.unwrap();
             assert_eq!(file.read_at(4096, 4096).await.unwrap().as_ref(), [0; 4096]);
             assert_eq!(file.read_at(8192, 4096).await.unwrap().as_ref(), [5; 4096]);
-            // A rename leaves the open file what it was.
+            // An open file stays usable after a rename.
             let moved = path.with_extension("moved");
             io.rename(&path, &moved).await.unwrap();
             file.set_len(12288).await.unwrap();
@@ -294,7 +296,7 @@ fn both_kinds_of_file_do_what_the_seam_says() {
 
 #[test]
 fn a_filesystem_without_direct_io_answers_with_an_error_or_falls_back() {
-    // tmpfs: glommio falls back to the page cache, which the start check warns of.
+    // tmpfs has no direct I/O, so the file stays buffered. The broker's startup check warns about this.
     let dir = tempfile::tempdir_in("/dev/shm").unwrap();
     let root = dir.path().to_owned();
     run(move || async move {

@@ -1,4 +1,5 @@
-//! Tests the commit log on the simulated disk, comparing a model of placed, written and synced data with a scan of the files.
+//! Tests the commit log on the simulated disk, comparing a model of placed, written and synced data with a scan of the
+//! files.
 
 use crate::log_files::refusing::Refusing;
 use crate::log_files::{Random, SEGMENT_BYTES, config, join, key, queue_offset, record, scan, seeds};
@@ -12,7 +13,8 @@ async fn open_empty<I: Io>(io: &I, config: &StoreConfig) -> Appender<I> {
     Appender::open(io.clone(), config, PhyOffset(0), PhyOffset(0)).await.unwrap()
 }
 
-/// Opens at the end that a scan finds, with the queues' next offsets after it, as recovery does.
+/// Reopens the log as recovery would: scans for its end and restores each queue's next offset. Also returns the records
+/// found.
 async fn reopen<I: Io>(io: &I, config: &StoreConfig) -> (Appender<I>, Vec<(u64, Vec<u8>)>) {
     let found = scan(io.clone(), config, 0).await;
     let mut log = Appender::open(io.clone(), config, PhyOffset(0), PhyOffset(found.end)).await.unwrap();
@@ -35,14 +37,14 @@ fn place_one<I: Io>(log: &mut Appender<I>, queue: u32, seed: u64, bytes: usize) 
 struct Model {
     written: Vec<(u64, Vec<u8>)>,
     durable: usize,
-    /// Placed in the batch that is not written.
+    /// Records that were placed in a batch but not yet written.
     pending: Vec<(u64, Vec<u8>)>,
-    /// Where runs end in the log.
+    /// The commit log end offset of each run of records.
     run_ends: Vec<u64>,
 }
 
 impl Model {
-    /// `found` has at least `sure` of what was written, and besides only what was placed after it.
+    /// Asserts that `found` is a prefix of the placed records, with at least `sure` of them.
     fn check(&self, found: &[(u64, Vec<u8>)], sure: usize, why: &str) {
         assert!(found.len() >= sure, "{why}: {} records, {sure} are sure", found.len());
         let all: Vec<_> = self.written.iter().chain(&self.pending).collect();
@@ -67,7 +69,7 @@ async fn place_run<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut
     let mut bytes = Vec::new();
     for _ in 0..count {
         let size = match random.below(10) {
-            0 => 92 + random.below(23 * 1024) as usize / count, // up to one larger than a batch
+            0 => 92 + random.below(23 * 1024) as usize / count, // Can exceed the batch size limit.
             1..=3 => 92 + random.below(4096) as usize,
             _ => 92 + random.below(300) as usize,
         };
@@ -104,7 +106,7 @@ fn place_bytes<I: Io>(log: &mut Appender<I>, model: &mut Model, queue: u32, mut 
     );
 }
 
-/// What is placed in two flights beside each other, if it may be; what one of them does not take stays placed.
+/// Writes the placed records with up to two concurrent pipelined writes. Does nothing if the batch cannot be pipelined.
 async fn fly<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Random) {
     if !log.may_start() {
         return;
@@ -147,7 +149,7 @@ async fn fly<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Rando
     assert_eq!(log.in_flight(), 0);
 }
 
-/// A write with the keeper's work beside it.
+/// Writes the current batch while log maintenance runs concurrently.
 async fn write<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Random) {
     let durable = random.below(3) == 0;
     let keeper_first = random.below(2) == 0;
@@ -218,7 +220,7 @@ fn random_appends_survive_every_kind_of_reopen() {
 #[test]
 fn a_crash_at_any_operation_keeps_what_was_durable() {
     let config = config("/store");
-    // Ends at the crash; gives what was acknowledged and what was placed at all.
+    // Appends records until the disk crashes. Returns the number acknowledged, and all records placed.
     async fn workload(disk: &SimIo, config: &StoreConfig) -> (usize, Vec<(u64, Vec<u8>)>) {
         let (mut sure, mut all) = (0, Vec::new());
         let Ok(mut log) = Appender::open(disk.clone(), config, PhyOffset(0), PhyOffset(0)).await else {
@@ -249,7 +251,7 @@ fn a_crash_at_any_operation_keeps_what_was_durable() {
         let model = Model { written: all, durable: sure, ..Model::default() };
         let (mut log, found) = block_on(reopen(&disk, &config));
         model.check(&found, sure, &format!("crash at {crash_at}"));
-        // The log goes on, and what it had stays.
+        // The recovered log accepts new records and keeps the old ones.
         block_on(async {
             let more = place_one(&mut log, 0, 99, 500).unwrap();
             log.write(true).await.unwrap();
@@ -269,7 +271,7 @@ fn what_a_kill_left_is_durable_once_the_log_is_open_again() {
             let mut log = open_empty(&disk, &config).await;
             for record in 0..30 {
                 place_one(&mut log, 0, record, 8_000 + 37 * seed as usize).unwrap();
-                log.write(false).await.unwrap(); // over four segments, without a sync asked for
+                log.write(false).await.unwrap(); // Spans four segments without requesting a sync.
             }
             assert!(log.written().0 > 3 * SEGMENT_BYTES);
             let disk = disk.after_kill();
@@ -353,7 +355,7 @@ fn garbage_behind_the_end_never_becomes_records() {
         let disk = SimIo::new(1, Faults::none());
         let mut log = open_empty(&disk, &config).await;
         let mut placed = Vec::new();
-        // Of whole blocks, so that padding covers no stale head.
+        // Use block-sized records, so that write padding never happens to erase a stale record header.
         for seed in 0..30 {
             placed.push(place_one(&mut log, 0, seed, 4096).unwrap());
             if seed % 4 == 3 {
@@ -361,14 +363,15 @@ fn garbage_behind_the_end_never_becomes_records() {
             }
         }
         log.write(true).await.unwrap();
-        // Recovery cut the log at record 5: good records lie behind the end, in this segment and the next.
+        // Simulate recovery truncating the log at record 5, which leaves valid records past the end in this segment and
+        // the next.
         let end = placed[5].0;
         let mut log = Appender::open(disk.clone(), &config, PhyOffset(0), PhyOffset(end)).await.unwrap();
         assert_eq!(scan(disk.clone(), &config, 0).await.end, end);
         assert_eq!(disk.contents(&config.commit_log_dir.join(format!("{SEGMENT_BYTES:020}"))), None);
         log.set_next(key(0), QueueOffset(5));
         for seed in 0..25 {
-            // Each end meets where an old record began, so that a stale one would be read as the next.
+            // Each new record ends exactly where an old one began, so a scan would pick up any stale record.
             place_one(&mut log, 0, seed, 4096).unwrap();
             log.write(false).await.unwrap();
             let found = scan(disk.clone(), &config, 0).await;
@@ -397,10 +400,10 @@ fn a_full_disk_refuses_the_batch_and_heals() {
         assert!(!log.pending() && log.keeper().poisoned().is_none());
         assert!(matches!(log.keeper().step().await, Err(StoreError::NoSpace(_))));
         assert_eq!(scan(disk.clone(), &config, 0).await.records, kept);
-        // What fits is still taken.
+        // A record that fits in the current segment is still accepted.
         kept.push(place_one(&mut log, 0, 12, 1_000).unwrap());
         log.write(true).await.unwrap();
-        // Space returns.
+        // Once space is free, the log can roll.
         disk.set_faults(Faults::none());
         kept.push(place_one(&mut log, 0, 13, 16_000).unwrap());
         log.write(true).await.unwrap();
@@ -451,7 +454,7 @@ fn a_failed_write_or_sync_stops_writes() {
             assert!(matches!(log.write(true).await, Err(StoreError::Poisoned { .. })));
             assert!(matches!(log.keeper().sync().await, Err(StoreError::Poisoned { .. })));
             assert_eq!(log.keeper().poisoned().map(|(why, _)| why), Some(op));
-            // What was durable is served, and a restart goes on.
+            // After a restart, the durable records are intact and appends work again.
             let disk = disk.after_kill();
             let (mut log, found) = reopen(&disk, &config).await;
             assert_eq!(found[..kept.len()], kept);
@@ -470,7 +473,8 @@ fn a_flight_that_fails_stops_writes_and_takes_back_what_is_in_the_air() {
             let mut log = open_empty(&disk, &config).await;
             let kept = place_one(&mut log, 0, 0, 300).unwrap();
             log.write(false).await.unwrap();
-            // Two records in the first, of which the second ends behind its last whole block; one more in the second.
+            // The first write ends at a block boundary inside its second record. The second write has the rest of that
+            // record and one more.
             let first = [place_one(&mut log, 0, 1, 3_700).unwrap(), place_one(&mut log, 1, 2, 300).unwrap()];
             let whole_to = PhyOffset(first[1].0);
             assert_eq!(log.whole_blocks_to(), PhyOffset(4096));
@@ -480,7 +484,8 @@ fn a_flight_that_fails_stops_writes_and_takes_back_what_is_in_the_air() {
             assert!(!log.may_start() && !log.pending() && log.in_flight() == 2);
             disk.set_faults(Faults { write_error_at: Some(disk.counts().writes + failing), ..Faults::none() });
             let (one, two) = join(one.run(), two.run()).await;
-            // The first one may well be on the disk: what a failed disk acknowledges nobody knows, so it counts for nothing either.
+            // The first write fails even if only the second hit the error, because completions from a failing disk
+            // cannot be trusted.
             let failed = log.land(one).unwrap_err();
             drop(two);
             log.give_up(&failed).await;
@@ -538,7 +543,7 @@ fn a_synced_flight_is_durable_where_all_before_it_is() {
         let disk = SimIo::new(1, Faults::none());
         let mut log = open_empty(&disk, &config).await;
         place_one(&mut log, 0, 9, 300).unwrap();
-        log.write(true).await.unwrap(); // the first one makes the segment
+        log.write(true).await.unwrap(); // The first write to a segment cannot be pipelined.
         let mut fly = async |seed, synced| {
             let record = place_one(&mut log, 0, seed, 3_000).unwrap();
             let landed = log.start(None, synced).run().await;
@@ -550,7 +555,7 @@ fn a_synced_flight_is_durable_where_all_before_it_is() {
         assert_eq!(disk.counts().syncs, syncs + 1, "its own");
         let (_, written, _) = fly(1, false).await;
         assert!(!written.durable);
-        // It vouches for its own bytes alone.
+        // A synchronous write does not make the preceding unsynced write durable.
         let (_, written, keeper) = fly(2, true).await;
         assert!(!written.durable && keeper.durable().0 == first.0 + 3_000);
         assert_eq!(keeper.sync().await.unwrap(), written.to);
@@ -642,12 +647,13 @@ fn what_a_half_written_refused_batch_left_is_cleaned_before_the_next() {
         let io = Refusing::new(SimIo::new(1, Faults::none()));
         let mut log = open_empty(&io, &config).await;
         let mut kept = Vec::new();
-        // All of whole blocks, so that padding covers no stale head.
+        // Use records of whole blocks, so that write padding never happens to erase a stale record header.
         for seed in 0..3 {
             kept.push(place_one(&mut log, 0, seed, 12_288).unwrap());
             log.write(true).await.unwrap();
         }
-        // Two parts: the first is written (records, blank and all), the second meets a full disk.
+        // The batch spans two segments. Its first write (records and the closing blank) succeeds, and its second hits a
+        // full disk.
         for seed in 3..8 {
             place_one(&mut log, 0, seed, 4_096).unwrap();
         }
@@ -655,13 +661,14 @@ fn what_a_half_written_refused_batch_left_is_cleaned_before_the_next() {
         io.fault.set(Some((1, ENOSPC)));
         assert!(matches!(log.write(true).await, Err(StoreError::NoSpace(PhyOffset(SEGMENT_BYTES)))));
         assert_eq!(log.next(key(0)), QueueOffset(3));
-        // Still full: cleaning is refused as well.
+        // The disk is still full, so zeroing the rejected records fails too.
         io.fault.set(Some((0, ENOSPC)));
         place_one(&mut log, 0, 9, 4_096).unwrap();
         assert!(matches!(log.write(true).await, Err(StoreError::NoSpace(_))));
         io.fault.set(None);
         for seed in 10..20 {
-            // As long as the first refused record: the second one would follow directly.
+            // Same size as the first rejected record, so a scan would continue into the second one if it had not been
+            // zeroed.
             kept.push(place_one(&mut log, 0, seed, 4_096).unwrap());
             log.write(true).await.unwrap();
             assert_eq!(scan(io.clone(), &config, 0).await.records, kept);
@@ -677,7 +684,8 @@ fn a_write_waits_for_the_warming_it_meets() {
             let io = Refusing::new(SimIo::new(1, Faults::none()));
             let mut log = open_empty(&io, &config).await;
             let keeper = log.keeper();
-            // A first step may make the segment; then each is a piece of zeros right behind the end.
+            // The keeper's first step may create the segment. Each later step writes zeros ahead of the tail, racing
+            // with the append.
             io.zeros_take.set(turns);
             let mut kept = Vec::new();
             for seed in 0..10 {
@@ -745,7 +753,7 @@ fn a_log_directory_on_its_own_filesystem_holds_its_next_segments() {
         }
         assert_eq!(log.keeper().remove_oldest(log.written()).await.unwrap(), PhyOffset(SEGMENT_BYTES));
         assert!(io.disk.paths().iter().all(|path| !path.starts_with("/store/commitlog-next")));
-        // The next start finds the same place.
+        // After a restart, the same scratch directory is used.
         let end = log.written();
         drop(log);
         let mut log = Appender::open(io.clone(), &config, PhyOffset(SEGMENT_BYTES), end).await.unwrap();
@@ -766,7 +774,8 @@ fn a_start_on_a_full_disk_heals_with_its_tail() {
         let mut kept = vec![place_one(&mut log, 0, 1, 5_000).unwrap()];
         place_one(&mut log, 0, 2, 16_000).unwrap();
         log.write(true).await.unwrap();
-        // Recovery cut the second record off; zeroing it meets a sparse file on a full disk.
+        // Simulate recovery truncating the second record, and zeroing it failing as it would for a sparse file on a
+        // full disk.
         io.fault.set(Some((0, ENOSPC)));
         let mut log = Appender::open(io.clone(), &config, PhyOffset(0), PhyOffset(5_000)).await.unwrap();
         log.set_next(key(0), QueueOffset(1));
@@ -789,7 +798,7 @@ fn an_unfinished_segment_of_another_length_is_refused() {
         disk.plant(&config.commit_log_dir.join(format!("{:020}", 0)), &[0; 8192]);
         let refused = Appender::open(disk.clone(), &config, PhyOffset(0), PhyOffset(0)).await.err().unwrap();
         assert!(refused.to_string().contains("has 8192 bytes instead of 65536"), "{refused}");
-        // And a log cannot end in a segment that is not there.
+        // Opening also fails if the segment containing the log's end is missing.
         let end = PhyOffset(SEGMENT_BYTES + 5000);
         let refused = Appender::open(disk.clone(), &config, PhyOffset(SEGMENT_BYTES), end).await.err().unwrap();
         assert!(matches!(refused, StoreError::Refused { .. }), "{refused}");

@@ -1,4 +1,5 @@
-//! Tests the shards' log reader on the simulated disk: record validation, shared and partial blocks, limits and segment removal.
+//! Tests the shards' log reader on the simulated disk: record validation, shared and partial blocks, limits and segment
+//! removal.
 
 use crate::log_files::{Random, SEGMENT_BYTES, config, join, key, record, seeds};
 use std::path::PathBuf;
@@ -11,12 +12,12 @@ use uringmq_store::io::sim::{Faults, SimIo, block_on};
 use uringmq_store::log_reader::LogReader;
 use uringmq_store::{StoreConfig, StoreError};
 
-/// Segments of two and a half blocks of the reader.
+/// Returns a configuration in which a segment spans two and a half cache blocks.
 fn large_segments() -> StoreConfig {
     StoreConfig { segment_bytes: 1280 * 1024, read_cache_bytes: 4 << 20, ..config("/store") }
 }
 
-/// Appends records of these sizes, each batch as full as it gets.
+/// Creates a log with records of the given sizes, written in full batches.
 async fn filled(
     disk: &SimIo,
     config: &StoreConfig,
@@ -69,7 +70,7 @@ fn every_record_in_any_order_with_any_cache() {
                 let size = if random.below(2) == 0 { 0 } else { bytes.len() };
                 assert!(read(&reader, *at, size, log.written()).await.unwrap() == *bytes, "seed {seed}, at {at}");
             }
-            // In order, with read-ahead beside.
+            // Read sequentially, with read-ahead running concurrently.
             for (at, bytes) in &placed {
                 let (found, ()) = join(read(&reader, *at, bytes.len(), log.written()), reader.read_ahead()).await;
                 assert!(found.unwrap() == *bytes, "seed {seed}, at {at}");
@@ -92,7 +93,7 @@ fn a_tail_reader_follows_the_mark() {
             assert!(matches!(outside, Err(StoreError::OutOfRange(at)) if at == phy));
             log.write(false).await.unwrap();
             assert_eq!(read(&reader, phy, bytes.len(), log.written()).await.unwrap(), bytes);
-            // Up to the middle of the record is not enough, known or not.
+            // A limit inside the record fails the read, whether or not the record's size is given.
             let middle = PhyOffset(phy.0 + 1_000);
             assert!(matches!(read(&reader, phy, bytes.len(), middle).await, Err(StoreError::OutOfRange(_))));
             assert!(read(&reader, phy, 0, middle).await.is_err());
@@ -112,7 +113,7 @@ fn sequential_reads_cost_one_read_a_block() {
             read(&reader, *at, bytes.len(), log.written()).await.unwrap();
         }
         let segments = log.written().0.div_ceil(config.segment_bytes);
-        // Per segment an open and three blocks; one more for the first piece.
+        // Allow one open and three block reads per segment, plus the initial partial read.
         let reads = disk.operations() - before;
         assert!(reads <= 4 * segments + 1, "{reads} operations for {segments} segments");
     });
@@ -137,7 +138,7 @@ fn read_ahead_is_wanted_by_sequential_readers_only() {
         }
         assert_eq!(reader.wants_ahead(), Some(PhyOffset(1024 * 1024)));
         reader.read_ahead().await;
-        // From the last, shorter block of the segment on to the next segment.
+        // Read-ahead continues from the segment's last, shorter block into the next segment.
         assert_eq!(reader.wants_ahead(), Some(PhyOffset(config.segment_bytes)));
         reader.read_ahead().await;
         assert_eq!(reader.wants_ahead(), None, "a quarter of the cache is two blocks");
@@ -223,14 +224,14 @@ fn damage_is_reported_with_its_place() {
         assert!(matches!(crc, StoreError::Corrupt { at, what } if at == second && what.contains("CRC")), "{crc}");
         let moved = read(&reader, third, 700, limit).await.unwrap_err();
         assert!(matches!(moved, StoreError::Corrupt { at, what } if at == third && what.contains("offset")), "{moved}");
-        // A wrong size, a place inside a record, a size no record has.
+        // A wrong size, an offset inside a record and an impossible size all count as corruption.
         for (at, bytes) in
             [(placed[0].0, 499), (placed[0].0, 501), (placed[0].0 + 1, 0), (placed[0].0, 8), (placed[0].0 + 1, 400)]
         {
             let e = read(&reader, at, bytes, limit).await.unwrap_err();
             assert!(matches!(e, StoreError::Corrupt { at: place, .. } if place == at), "{at} {bytes}: {e}");
         }
-        // The others are served.
+        // The undamaged records are still readable.
         assert_eq!(read(&reader, placed[0].0, 0, limit).await.unwrap(), placed[0].1);
         assert_eq!(read(&reader, placed[3].0, 800, limit).await.unwrap(), placed[3].1);
     });
@@ -256,11 +257,11 @@ fn a_read_error_is_told_and_not_kept() {
         assert!(disk.make_unreadable(&segment, block, block + 1));
         let damaged = read(&reader, *at, 500, limit).await;
         assert!(matches!(damaged, Err(StoreError::Corrupt { .. })), "no later try will find it: {damaged:?}");
-        // Where nothing can be read any more the disk is gone, and its records are not.
+        // If the whole segment is unreadable, the error is a disk failure rather than a corrupt record.
         assert!(disk.make_unreadable(&segment, 0, config.segment_bytes));
         assert!(matches!(read(&reader, *at, 500, limit).await, Err(StoreError::Io { op: "read", .. })));
         let whole = disk.contents(&segment).unwrap();
-        disk.plant(&segment, &whole); // good again, in a new file
+        disk.plant(&segment, &whole); // Replace the segment with a readable copy.
         assert_eq!(read(&LogReader::new(disk.clone(), &config), *at, 500, limit).await.unwrap(), *bytes);
     });
 }
@@ -294,7 +295,7 @@ fn removed_segments_are_out_of_range() {
         let fresh = LogReader::new(disk.clone(), &config);
         let min = log.keeper().remove_oldest(log.written()).await.unwrap();
         assert_eq!(min, PhyOffset(SEGMENT_BYTES));
-        // The file is gone before the reader is told.
+        // This reader has not been trimmed, so it discovers the deletion by the missing file.
         let gone = read(&fresh, placed[0].0, 8_000, limit).await.unwrap_err();
         assert!(matches!(gone, StoreError::OutOfRange(at) if at == placed[0].0), "{gone}");
         held.trim(min);

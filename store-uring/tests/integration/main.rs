@@ -1,4 +1,5 @@
-//! Tests of the store on the simulated disk and on a real one. They form one binary, so that shared code is compiled and linked once.
+//! Tests of the store on the simulated disk and on a real one. They form one binary, so that shared code is compiled
+//! and linked once.
 mod campaign;
 mod common;
 mod damage;

@@ -1,6 +1,6 @@
-//! Tests truncating the commit log on request. Afterwards the log, queues, index and checkpoint must look as if the truncated records had
-//! never been stored, and the store must continue from there. This holds for any offset, and for a power failure at any point during
-//! truncation.
+//! Tests truncating the commit log on request. Afterwards the log, queues, index and checkpoint must look as if the
+//! truncated records had never been stored, and the store must continue from there. This holds for any offset, and for
+//! a power failure at any point during truncation.
 use crate::common::*;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,7 +22,8 @@ struct Stored {
     to: u64,
 }
 
-/// A store of five segments, stopped or killed, with what is in it; the checkpoint stands somewhere.
+/// Builds a multi-segment store with checkpoints at random points, then stops it cleanly or kills it. Returns the disk
+/// and its records.
 async fn prepared(seed: u64, clean: bool) -> (SimIo, Vec<Stored>) {
     let (io, mut random_state) = (SimIo::new(seed, Faults::none()), seed + 77);
     let mut store = Store::open(io.clone(), config()).await.unwrap();
@@ -53,7 +54,7 @@ async fn prepared(seed: u64, clean: bool) -> (SimIo, Vec<Stored>) {
     }
 }
 
-/// The order to keep the first `keep` records.
+/// Saves a truncation request that keeps the first `keep` records.
 async fn order(io: &SimIo, all: &[Stored], keep: usize) -> CutOrder {
     let (last, end) = (&all[keep - 1], all.last().unwrap().to);
     let mut first = Vec::new();
@@ -83,7 +84,8 @@ fn model(all: &[Stored]) -> Model {
     model
 }
 
-/// Opens (which cuts), compares, stores others there, stops, opens again.
+/// Opens the store, which truncates it, and compares it with `kept`. Then appends new records, restarts and compares
+/// again.
 async fn check(io: &SimIo, kept: &Model, what: &str) {
     let mut store = Store::open(io.clone(), config()).await.unwrap_or_else(|e| panic!("{what}: {e}"));
     let mut found = store.read_all().await;
@@ -145,7 +147,7 @@ fn power_may_fail_at_any_moment_of_it() {
                 let what = format!("seed {seed}, crash {n} of {}, choice {choice}", crashes.len());
                 let io = crashed.after_crash_of(choice);
                 block_on(async {
-                    // Before the order is durable nothing is cut.
+                    // A crash before the truncation request is durable leaves the log untouched.
                     let ordered = cut::read(&io, Path::new(ROOT)).await.unwrap().is_some();
                     let untouched = !ordered && n < ordering;
                     check(&io, if untouched { &whole } else { &kept }, &what).await;
@@ -171,7 +173,8 @@ fn what_is_cut_is_kept_to_the_byte() {
     });
 }
 
-/// Apache's broker, or an older one of ours, may have gone on with the log since.
+/// A truncation request can go stale if the Apache broker or an older UringMQ, which ignore it, has changed the log
+/// since.
 #[test]
 fn an_order_about_another_log_is_dropped() {
     block_on(async {

@@ -1,4 +1,5 @@
-//! A commit log in several directories: where segments go, and what a start does when a directory is missing, new or dropped.
+//! A commit log in several directories: where segments go, and what a start does when a directory is missing, new or
+//! dropped.
 use crate::common::*;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use uringmq_store::retention::Room;
 
 const SEGMENT: u64 = 8192;
 
-/// The lists as in a properties file.
+/// Returns a configuration with these comma-separated lists of log directories.
 fn in_dirs(writable: &str, read_only: &str) -> StoreConfig {
     StoreConfig { commit_log_dir: LogDirs::parse(Path::new(writable), Path::new(read_only)).pack(), ..config() }
 }
@@ -36,7 +37,8 @@ async fn fill(store: &mut Store, model: &mut Model, last: u64) {
     }
 }
 
-/// One run that ends with a clean stop for each entry: writable directories, read-only ones, and the last segment.
+/// Builds a store by starting and cleanly stopping it once per entry of `runs`. An entry gives the writable
+/// directories, the read-only ones, and the segment number to fill up to.
 async fn written(runs: &[(&str, &str, u64)]) -> (SimIo, Model) {
     let (io, mut model) = (SimIo::new(1, Faults::none()), Model::new());
     for (writable, read_only, last) in runs {
@@ -63,7 +65,7 @@ async fn move_all(io: &SimIo, from: &str, to: &str) {
     }
 }
 
-/// Makes it a store that only the Apache broker has opened.
+/// Deletes `commitLogDirs.json`, as if only the Apache broker had used the store.
 async fn forget_dirs(io: &SimIo) {
     io.remove(&Path::new(ROOT).join(RECORD)).await.unwrap();
 }
@@ -170,7 +172,7 @@ async fn without(io: &SimIo, config: StoreConfig, lost: &[Range<u64>]) -> Model 
 #[test]
 fn an_unreadable_first_block_loses_only_its_records() {
     block_on(async {
-        // A log in one directory has that block read only before a gap.
+        // With one directory, startup reads a segment's first block only if a gap follows it, so that case needs a gap.
         for (dirs, gap) in [("/a,/b", 0..0), ("/a", SEGMENT..2 * SEGMENT)] {
             let (io, _) = written(&[(dirs, "", 3)]).await;
             let expected = without(&io, in_dirs(dirs, ""), &[0..ALIGN as u64, gap.clone()]).await;

@@ -1,14 +1,16 @@
-//! Finds the parts of the log where a shard's consumers together want nearly every page. Only there does it pay to read
-//! whole blocks. Each consumer may be sparse by itself, as when a group reads all queues of the only topic.
+//! Detects dense regions of the log, where a shard's consumers together read nearly every page. Reading whole blocks
+//! pays off only there. Each consumer's reads may be sparse on their own, as when a group reads all queues of the only
+//! topic.
 use crate::io::ALIGN;
 use crate::io::blocks::BLOCK_BYTES;
 use std::ops::Range;
 
 const BLOCK_PAGES: u64 = (BLOCK_BYTES / ALIGN) as u64;
 const _: () = assert!(BLOCK_PAGES == u128::BITS as u64);
-/// A block is dense if this many of its pages were wanted.
+/// A block is dense once consumers have requested this many of its 128 pages.
 const DENSE_PAGES: u32 = 112;
-/// The dense blocks in a row that make a region dense. One message of the default maximum size is not enough.
+/// Number of consecutive dense blocks that make a region dense. They span more than one message of the default maximum
+/// size.
 const DENSE_BLOCKS: usize = 10;
 const REGIONS: usize = 8;
 /// How long a region stays dense after its readers have stopped.
@@ -22,13 +24,14 @@ struct Block {
 
 #[derive(Clone, Copy)]
 struct Region {
-    /// The block that became dense last.
+    /// Number of the block in this region that most recently became dense.
     block: u64,
     seen_ms: i64,
 }
 
 pub(super) struct Density {
-    /// Direct-mapped by block number. It covers as much as the cache, since readers further apart share nothing.
+    /// Requested pages per block, direct-mapped by block number. The table spans about as much of the log as the block
+    /// cache, since readers further apart cannot share cached blocks.
     blocks: Box<[Block]>,
     regions: Vec<Region>,
     /// A region extends this many blocks in both directions.
@@ -42,7 +45,7 @@ impl Density {
         Density { blocks: table.into(), regions: Vec::new(), reach: blocks as u64 / 2 }
     }
 
-    /// Records that a consumer wants these bytes.
+    /// Records that a consumer requested this range of the log.
     pub fn note(&mut self, bytes: Range<u64>, now_ms: i64) {
         let (mut page, end) = (bytes.start / ALIGN as u64, bytes.end.div_ceil(ALIGN as u64));
         while page < end {
@@ -83,7 +86,7 @@ mod tests {
 
     const END: u64 = 32 << 20;
 
-    /// After consumers have read `read` of 64 interleaved queues, one queue after another.
+    /// Returns the state after consumers have read `read` of 64 interleaved queues, one queue after another.
     fn after_reading(read: u64) -> Density {
         let mut density = Density::new(64 << 20);
         for at in (0..read).flat_map(|queue| (queue * 1200..END).step_by(64 * 1200)) {

@@ -1,8 +1,9 @@
 //! Reads scattered records through the kernel's page cache, which all shards share and which uses the machine's free
 //! memory. The kernel's read-ahead is off, so only the pages of the records are read.
 //!
-//! Appends are direct, so these reads stay clear of the pages that may still be written. They report no errors: a record
-//! that they do not return is left to [`LogReader::read_record`], which tells damage from other failures.
+//! Appends use direct I/O, so these reads avoid pages that may still be written. They report no errors: for a record
+//! that they do not return, the caller falls back to [`LogReader::read_record`], which distinguishes corruption from
+//! other failures.
 use super::{BLOCK_BYTES, LogReader, check};
 use crate::commit_log::batch::{align_down, align_up};
 use crate::io::{File, Io};
@@ -17,14 +18,14 @@ pub type Extent = (PhyOffset, u32);
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Records are merged into one read up to this size.
 const MERGED_BYTES_MAX: u64 = 128 * 1024;
-/// The reads that one call has in flight.
+/// Maximum number of concurrent reads in one `read_paged` call.
 const READS_MAX: usize = 16;
 
 fn end_of((at, bytes): Extent) -> u64 {
     at.0.saturating_add(bytes.into())
 }
 
-/// From the start of the first record to the end of the last.
+/// Returns the log range from the start of the first record to the end of the last.
 fn range_of(records: &[Extent]) -> Range<u64> {
     records[0].0.0..end_of(records[records.len() - 1])
 }
@@ -33,7 +34,8 @@ fn adjoins(one: &Extent, next: &Extent) -> bool {
     end_of(*one) == next.0.0
 }
 
-/// The stored bytes of the first `records` that are intact in `read`, which starts with the first record.
+/// Yields the bytes of each of `records`, stopping at the first invalid one. The buffer `read` starts at the first
+/// record.
 fn intact<'a>(records: &[Extent], read: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
     records.iter().map_while(|&(at, bytes)| {
         let stored = read.get((at.0 - records[0].0.0) as usize..)?.get(..bytes as usize)?;
@@ -53,7 +55,8 @@ impl<I: Io> LogReader<I> {
         self.density.borrow().is_dense(at.0, self.io.now_ms())
     }
 
-    /// The first `records` that may be read through the page cache, if the log is written up to `limit`.
+    /// Returns the longest prefix of `records` that may be read through the page cache when the log is written up to
+    /// `limit`.
     pub fn pageable<'r>(&self, records: &'r [Extent], limit: PhyOffset) -> &'r [Extent] {
         let (min, end) = (self.min.get(), limit.0 - limit.0 % PAGE_BYTES_MAX);
         let fits =
@@ -61,15 +64,15 @@ impl<I: Io> LogReader<I> {
         &records[..records.iter().take_while(fits).count()]
     }
 
-    /// Whether the page cache has the start of this pageable record.
+    /// Whether the first byte of the record at `at` is in the page cache. The record must have passed `pageable`.
     pub fn is_paged(&self, at: PhyOffset) -> bool {
         let (segment, mut byte) = (self.segment_start(at.0), Vec::new());
         self.open_file(segment, false).inspect(|file| file.read_cached(&[(at.0 - segment, 1)], &mut byte));
         !byte.is_empty()
     }
 
-    /// Appends the first of these pageable records to `out`, as far as they are cached, intact and in one segment.
-    /// Returns their number.
+    /// Copies `records`, which must have passed `pageable`, from the page cache to `out`. Stops at the first record
+    /// that is uncached, corrupt or in another segment. Returns the number copied.
     pub fn copy_paged(&self, records: &[Extent], out: &mut Vec<u8>) -> usize {
         let Some(segment) = records.first().map(|first| self.segment_start(first.0.0)) else { return 0 };
         let Some(file) = self.open_file(segment, false) else { return 0 };
@@ -88,9 +91,9 @@ impl<I: Io> LogReader<I> {
         copied
     }
 
-    /// As [`LogReader::copy_paged`], and reads from the disk what is not cached.
+    /// Like [`LogReader::copy_paged`], but reads uncached records from the disk.
     pub async fn read_paged(&self, records: &[Extent], out: &mut Vec<u8>) -> usize {
-        // Once, instead of by every read.
+        // Open the segment up front, so that the concurrent reads do not each open it.
         if let Some(&(first, _)) = records.first()
             && self.file(self.segment_start(first.0), first.0, false).await.is_err()
         {
@@ -107,7 +110,8 @@ impl<I: Io> LogReader<I> {
         copied
     }
 
-    /// Splits records into the groups that take one read each: those whose pages overlap or adjoin.
+    /// Splits `records` into groups that need one read each. Records share a group if their pages overlap or are
+    /// adjacent.
     pub fn merged<'r>(&self, mut records: &'r [Extent]) -> impl Iterator<Item = &'r [Extent]> {
         std::iter::from_fn(move || {
             let start = records.first()?.0.0;

@@ -1,5 +1,6 @@
-//! Takes over messages from the compaction log of an Apache broker. Its files in `<root>/compaction/compactionLog/<topic>/<queue>/` hold
-//! records as the commit log does, up to a blank record or zeros. They are only read.
+//! Imports messages from an Apache broker's compaction log, without modifying it. The files in
+//! `<root>/compaction/compactionLog/<topic>/<queue>/` hold records in commit log format, terminated by a blank record
+//! or zeros.
 use super::run::{self, BLOCK_BYTES};
 use super::{Draft, Kept, names_in};
 use crate::StoreError;
@@ -11,7 +12,8 @@ use uringmq_proto::record::{self, Found, RecordError};
 pub(super) const DIR: &str = "compaction/compactionLog";
 
 impl<I: Io> Kept<I> {
-    /// Fills the gaps below the offset `limit` from Apache's files. Returns the number of records taken.
+    /// Imports from the Apache broker's compaction log the queue offsets below `limit` that no run covers. Returns the
+    /// number of records imported.
     pub async fn import(&self, root: &Path, topic: &str, queue: u32, limit: u64) -> Result<u64, StoreError> {
         let dir = root.join(DIR).join(topic).join(queue.to_string());
         let mut names = names_in(&self.io, &dir).await?;

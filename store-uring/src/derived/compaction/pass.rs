@@ -1,5 +1,6 @@
-//! A pass of compaction. It notes the newest offset of each key in the new runs, then rewrites the runs that hold older messages of these
-//! keys, and joins small neighbours. It goes from old runs to new ones, so a crash never leaves a message whose tombstone is gone.
+//! A compaction pass. It collects the newest offset of each key in the uncompacted runs, then rewrites the runs that
+//! hold older messages with these keys, and merges small adjacent runs. Runs are rewritten oldest first, so a crash
+//! never leaves a message whose tombstone is gone.
 use super::Kept;
 use super::run::{Message, RUN_BYTES, Run};
 use crate::StoreError;
@@ -9,21 +10,24 @@ use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use uringmq_proto::message::{self, prop, sys_flag};
 
-/// A pass takes no further run once it has so many keys, which need about 20 MiB.
+/// A pass stops adding runs once it tracks this many keys, which take about 20 MiB.
 const KEYS_MAX: usize = if cfg!(test) { 150 } else { 400_000 };
-/// A pass reads all of the queue. One that has more than this waits until it has grown by half, or by [`NEW_RUNS_MAX`] runs.
+/// A pass reads the whole queue, so a queue with more compacted bytes than this is compacted again only after growing
+/// by half, or by [`NEW_RUNS_MAX`] runs.
 const SMALL_BYTES: u64 = RUN_BYTES / 16;
 const NEW_RUNS_MAX: usize = 32;
 
 struct Pass {
-    /// By 128 bits of a key's hash. The hashers' secrets keep a producer from choosing keys that collide.
+    /// The newest queue offset of each message key, indexed by a 128-bit hash of the key. The hashers are randomly
+    /// seeded, so a producer cannot craft collisions.
     newest: BTreeMap<[u64; 2], u64>,
     hashers: [RandomState; 2],
     tombstones_before_ms: i64,
 }
 
 impl Pass {
-    /// `None` for what is never removed: a message without a key, and an inner batch, whose messages have keys of their own.
+    /// Returns the hash of the message's key, or `None` if compaction must keep the message: it has no key, or is an
+    /// inner batch, whose messages have their own keys.
     fn key_of(&self, message: &Message<'_>) -> Option<[u64; 2]> {
         let is_single = message.record.sys_flag & sys_flag::INNER_BATCH == 0;
         let key = message::property(message.record.properties, prop::KEYS);
@@ -40,7 +44,7 @@ impl Pass {
 }
 
 impl<I: Io> Kept<I> {
-    /// Whether a pass is worth its cost.
+    /// Whether enough new data has accumulated to justify a compaction pass.
     pub fn wants_pass(&self) -> bool {
         let runs = self.runs.borrow();
         let bytes = |is_new| runs.iter().filter(|run| run.span.is_new == is_new).map(|run| run.bytes()).sum::<u64>();
@@ -48,8 +52,9 @@ impl<I: Io> Kept<I> {
         new_runs > 0 && (bytes(false) <= SMALL_BYTES.max(2 * bytes(true)) || new_runs >= NEW_RUNS_MAX)
     }
 
-    /// Runs one pass, and returns the bytes that it removed. A tombstone (an empty body) goes too if it was stored before that time. One
-    /// pass at a time; runs may be added and read meanwhile.
+    /// Runs one compaction pass and returns the number of bytes removed. Tombstones (messages with an empty body)
+    /// stored before `tombstones_before_ms` are removed too. Only one pass may run at a time, but runs may be added and
+    /// read concurrently.
     pub async fn compact(&self, tombstones_before_ms: i64) -> Result<u64, StoreError> {
         let mut pass = Pass { newest: BTreeMap::new(), hashers: Default::default(), tombstones_before_ms };
         let mut runs = self.runs.borrow().clone();
@@ -91,7 +96,8 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// Replaces neighbouring runs, of which the pass keeps `bytes`, by one.
+    /// Merges the adjacent runs in `group` into one compacted run. `bytes` is the total size of the records that
+    /// survive the pass.
     async fn rewrite(&self, pass: &Pass, group: &[Rc<Run>], bytes: u64) -> Result<(), StoreError> {
         let (first, last) = match group {
             [] => return Ok(()),

@@ -1,10 +1,11 @@
-//! The file of a run, format 1. Its name is `<from>-<to>`, the offsets that it covers, with `.new` until it has been compacted.
+//! A run: an immutable file of a compaction topic's messages, in format 1. It is named `<from>-<to>` after the queue
+//! offsets that it covers, with the suffix `.new` until it has been compacted.
 //!
 //! | bytes | contents, big-endian |
 //! | n     | records as in the commit log, in ascending order of queue offset, in blocks of about 32 KiB |
-//! | 16 each | for each block: the offset behind its last message (8), its length (4), its CRC-32 (4) |
+//! | 16 each | block index; for each block: its exclusive end queue offset (8), length (4) and CRC-32 (4) |
 //! | 4     | the number of blocks |
-//! | 4     | CRC-32 of the list of blocks and their number |
+//! | 4     | CRC-32 of the block index and the number of blocks |
 //! | 4     | `UMC1` |
 use crate::derived::consume_queue::{Entry, Form};
 use crate::derived::dispatch;
@@ -16,21 +17,21 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 
 pub(super) const BLOCK_BYTES: usize = 32 << 10;
-/// A run ends with the record that takes it to this size. Compaction rewrites whole runs.
+/// Target size of a run file; only its last record may extend past this. Compaction rewrites whole runs.
 pub(super) const RUN_BYTES: u64 = if cfg!(test) { 96 << 10 } else { 16 << 20 };
-/// The ending of a file that is being written.
+/// File name suffix of a run that is still being written.
 pub(super) const UNFINISHED: &str = ".tmp";
 const NEW: &str = ".new";
 const MAGIC: &[u8; 4] = b"UMC1";
 const FENCE_BYTES: usize = 16;
 const TRAILER_BYTES: usize = 12;
 
-/// What a run's name tells.
+/// A run's queue offset range and compaction state, as encoded in its file name.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub from: u64,
     pub to: u64,
-    /// Older messages of its keys may still be there.
+    /// Whether the run is not yet compacted, so older messages with the same keys may still exist.
     pub is_new: bool,
 }
 
@@ -46,10 +47,10 @@ impl Span {
     }
 }
 
-/// Where a block is.
+/// A block index entry: the position, length and checksum of one block in a run file.
 #[derive(Clone, Copy)]
 struct Fence {
-    /// Behind the offset of its last message.
+    /// The queue offset just after the block's last message.
     end: u64,
     at: u64,
     bytes: u32,
@@ -67,7 +68,7 @@ fn damaged(path: &Path) -> StoreError {
     StoreError::Refused { path: path.to_owned(), what: what.into() }
 }
 
-/// Reads `bytes` at `at`, or what the file has from there on.
+/// Reads `bytes` bytes at position `at`, or fewer if the file ends first.
 pub(super) async fn read_at<F: File>(file: &F, path: &Path, at: u64, bytes: usize) -> Result<Vec<u8>, StoreError> {
     let mut all = Vec::with_capacity(bytes);
     while all.len() < bytes {
@@ -88,14 +89,15 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("the caller has checked the length")
 }
 
-/// Where the list of blocks begins in a file of this length that ends with `end`.
+/// Returns the position of the block index in a run file, given the file's last bytes (`end`) and its `length`.
 fn list_start(end: &[u8], length: u64) -> Option<u64> {
     let trailer = end.last_chunk::<TRAILER_BYTES>().filter(|trailer| trailer.ends_with(MAGIC))?;
     let blocks = u64::from(u32::from_be_bytes(number(trailer, 0)));
     length.checked_sub(blocks * FENCE_BYTES as u64 + TRAILER_BYTES as u64)
 }
 
-/// From all that a file has at `list_at` and after; `None` if that is damaged.
+/// Parses the block index from `end`, the file's contents from position `list_at` onward. Returns `None` if it is
+/// corrupt.
 fn fences_of(end: &[u8], list_at: u64) -> Option<Rc<[Fence]>> {
     let (list, last) = end.split_last_chunk::<8>()?;
     let mut at = 0;
@@ -114,7 +116,7 @@ pub fn is_run(name: &str) -> bool {
     Span::of_name(name).is_some()
 }
 
-/// The records in the contents of a run; `None` unless these match their checksums.
+/// Returns the record section of a run file's contents, or `None` if any checksum fails.
 pub fn records_of(file: &[u8]) -> Option<&[u8]> {
     let list_at = list_start(file, file.len() as u64)?;
     let (records, list) = file.split_at(list_at as usize);
@@ -133,12 +135,12 @@ impl Run {
         Ok(Run { span, fences: fences_of(&list, list_at).ok_or_else(|| damaged(&path))? })
     }
 
-    /// The same contents, once no older message of its keys is left.
+    /// Returns a copy of this run marked as compacted, for use once all older messages with its keys are gone.
     pub fn compacted(&self) -> Run {
         Run { span: Span { is_new: false, ..self.span }, fences: self.fences.clone() }
     }
 
-    /// Of its records.
+    /// Returns the total size of the run's records.
     pub fn bytes(&self) -> u64 {
         self.fences.last().map_or(0, |last| last.at + u64::from(last.bytes))
     }
@@ -184,10 +186,10 @@ impl<F: File> Reader<'_, F> {
 }
 
 pub(super) struct Block {
-    /// Behind the offset of its last message.
+    /// The queue offset just after the block's last message.
     pub end: u64,
     records: Vec<u8>,
-    /// Each record's queue offset and bytes.
+    /// Each record's queue offset and its byte range in `records`.
     starts: Vec<(u64, std::ops::Range<usize>)>,
 }
 
@@ -198,7 +200,7 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Of the record at the start of `bytes`.
+    /// Parses the record at the start of `bytes`. Returns `None` if it is invalid or has no consume queue entry.
     fn parse(bytes: &'a [u8], form: Form) -> Option<Self> {
         let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
         let found = dispatch::of_record(&record, PhyOffset(record.phy_offset as u64), &[]);
@@ -222,7 +224,8 @@ impl Block {
     }
 }
 
-/// A run that is being written. If it is dropped, the next draft from the same offset or the next start removes its file.
+/// A run that is being written. If it is dropped, the next draft from the same offset or the next start removes its
+/// file.
 pub struct Draft<I: Io> {
     file: I::File,
     path: PathBuf,
@@ -243,7 +246,7 @@ impl<I: Io> Draft<I> {
         Ok(Draft { file, path, form, from, end: from, block: Vec::new(), fences: Vec::new(), written: 0, synced: 0 })
     }
 
-    /// Behind the offset of its last message.
+    /// Returns the queue offset just after the last message added.
     pub fn end(&self) -> u64 {
         self.end
     }
@@ -252,7 +255,8 @@ impl<I: Io> Draft<I> {
         self.written + self.block.len() as u64 >= RUN_BYTES
     }
 
-    /// Adds the record at the start of `stored`. False, and nothing added, unless it has this offset, at or after [`Draft::end`].
+    /// Adds the record at the start of `stored`. Returns false and adds nothing if the record is invalid, its queue
+    /// offset is not `offset`, or `offset` is below [`Draft::end`].
     pub async fn push(&mut self, offset: u64, stored: &[u8]) -> Result<bool, StoreError> {
         let fits = |next: &Message<'_>| next.entry.base == offset && offset >= self.end;
         let Some(message) = Message::parse(stored, self.form).filter(fits) else { return Ok(false) };
@@ -278,7 +282,8 @@ impl<I: Io> Draft<I> {
             let mut buf = self.file.buffer_unzeroed(piece.len());
             buf.as_mut().copy_from_slice(piece);
             if let Err(e) = write_all(&self.file, self.written, buf).await.0 {
-                let _ = self.file.set_len(0).await; // a full disk gets its room back; the first error is the one to tell
+                // Free the space in case the disk is full. Only the write error is reported.
+                let _ = self.file.set_len(0).await;
                 return Err(file_failed("write", &self.path, e));
             }
             self.written += piece.len() as u64;
@@ -294,7 +299,8 @@ impl<I: Io> Draft<I> {
         self.file.datasync().await.map_err(|e| file_failed("sync", &self.path, e))
     }
 
-    /// Completes and syncs the file. Returns its present name, and the run that it is under the run's name.
+    /// Writes the block index and syncs the file. Returns the temporary file name and the run's metadata; the caller
+    /// renames the file.
     pub(super) async fn finish(mut self, to: u64, is_new: bool) -> Result<(String, Run), StoreError> {
         self.end_block().await?;
         let mut list = Vec::with_capacity(self.fences.len() * FENCE_BYTES + TRAILER_BYTES);

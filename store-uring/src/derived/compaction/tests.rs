@@ -19,7 +19,7 @@ fn loaded(io: &SimIo) -> Result<Kept<SimIo>, StoreError> {
     block_on(kept.load()).map(|()| kept)
 }
 
-/// Stored at the time `offset`.
+/// Encodes a record with the given `sys_flag`. `offset` is both its queue offset and its store timestamp.
 fn flagged(offset: u64, key: &str, body: &str, sys_flag: i32) -> Vec<u8> {
     let (host, mut stored) = ("127.0.0.1:1".parse().unwrap(), Vec::new());
     let new = NewRecord {
@@ -58,7 +58,7 @@ fn add(kept: &Kept<SimIo>, offsets: Range<u64>, rows: &[Row]) -> Result<(), Stor
     })
 }
 
-/// As a consumer reads them.
+/// Reads back all messages the way a consumer would.
 fn rows(kept: &Kept<SimIo>) -> Result<Vec<Row>, StoreError> {
     let mut entries: Vec<Entry> = Vec::new();
     loop {
@@ -78,7 +78,7 @@ fn rows(kept: &Kept<SimIo>) -> Result<Vec<Row>, StoreError> {
     read.collect()
 }
 
-/// What a consumer knows after these messages.
+/// Returns the key-value state that results from applying these messages in order.
 fn state(rows: &[Row]) -> BTreeMap<&str, &str> {
     let mut state: BTreeMap<_, _> = rows.iter().map(|(_, key, body)| (&**key, &**body)).collect();
     state.retain(|_, body| !body.is_empty());
@@ -126,7 +126,7 @@ fn an_inner_batch_is_kept_whole() {
     assert_eq!(rows(&kept).unwrap(), [row(0, "a", "many"), row(1, "a", "one")]);
 }
 
-/// Updates and deletions of 400 keys, in portions of 150.
+/// Generates 900 random updates and deletions over 400 keys.
 fn history() -> Vec<Row> {
     let mut random = fastrand::Rng::with_seed(7);
     let update = |offset| {
@@ -136,7 +136,8 @@ fn history() -> Vec<Row> {
     (0..900).map(update).collect()
 }
 
-/// Goes on where `kept` ends, and tells how far it got for certain.
+/// Adds the rest of `history` to `kept` in runs of 150 messages, compacting along the way. Sets `durable` to the end
+/// offset of the last run added successfully.
 fn copy_and_compact(kept: &Kept<SimIo>, history: &[Row], durable: &mut u64) -> Result<(), StoreError> {
     for (nth, portion) in history[kept.end() as usize..].chunks(150).enumerate() {
         add(kept, kept.end()..kept.end() + 150, portion)?;

@@ -5,7 +5,8 @@
 //! | 8  | 4     | `bytes`; 0 = no entry, 0x7FFFFFFF = a hole (an offset without a record) |
 //! | 12 | 8     | `tags_code`, or `unit` when that is not 0 |
 //!
-//! An entry of a batch queue ([`Form::Batch`]) points to a record that may hold many messages, and has additional fields:
+//! An entry of a batch queue ([`Form::Batch`]) points to a record that may hold many messages, and has additional
+//! fields:
 //!
 //! | at | bytes | field of an [`Entry`] |
 //! | 20 | 8     | `stored_ms` |
@@ -15,20 +16,20 @@
 use super::extension::is_address;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
-/// Of a plain queue.
+/// Size of an entry in a plain (`SimpleCQ`) queue.
 pub const ENTRY_BYTES: usize = 20;
 pub const BATCH_ENTRY_BYTES: usize = 46;
-/// Most messages of one record: Java's field for it is a signed short.
+/// Maximum number of messages in one record. The Apache broker stores the count as a signed short.
 pub const BATCH_COUNT_MAX: u16 = i16::MAX as u16;
-/// `bytes` of a slot that has no record.
+/// The `bytes` value that marks a hole: a slot without a record.
 const HOLE_BYTES: u32 = 0x7FFF_FFFF;
-/// Which kind of entries a queue has: attribute `queue.type` of its topic.
+/// The consume queue type, set by the topic attribute `queue.type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Form {
-    /// `SimpleCQ`: an entry a message, in `consumequeue`.
+    /// `SimpleCQ`: one entry per message, stored in `consumequeue`.
     #[default]
     Plain,
-    /// `BatchCQ`: an entry a record of one or many messages, in `batchconsumequeue`.
+    /// `BatchCQ`: one entry per record, which may hold many messages; stored in `batchconsumequeue`.
     Batch,
 }
 
@@ -48,7 +49,8 @@ impl Form {
             Form::Batch => "batchconsumequeue",
         }
     }
-    /// Of the entry in slot `slot`. `None` where none was written: a size, number or count that is none.
+    /// Decodes the entry in `slot`. Returns `None` if its size, offsets or message count are invalid, as in an
+    /// unwritten slot.
     #[inline]
     pub fn decode(self, slot: u64, bytes: &[u8]) -> Option<Entry> {
         let entry = Entry::decode(bytes)?;
@@ -73,8 +75,8 @@ impl Form {
     }
 }
 
-/// Where a queue begins and ends: its offsets `min..max`, and the slots `first..end` of their entries, which are the same numbers in a
-/// plain queue.
+/// Where a queue begins and ends: its offsets `min..max`, and the slots `first..end` of their entries, which are the
+/// same numbers in a plain queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     pub min: QueueOffset,
@@ -84,11 +86,11 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Of a plain queue.
+    /// Returns the bounds of a plain queue, in which slots equal offsets.
     pub fn plain(min: QueueOffset, max: QueueOffset) -> Self {
         Bounds { min, max, first: min.0, end: max.0 }
     }
-    /// Of a queue without entries, the next of which has the offset `at`.
+    /// Returns the bounds of an empty queue whose next offset is `at`.
     pub fn empty(form: Form, at: QueueOffset) -> Self {
         let slot = if form == Form::Plain { at.0 } else { 0 };
         Bounds { min: at, max: at, first: slot, end: slot }
@@ -99,32 +101,32 @@ impl Bounds {
 pub struct Entry {
     pub phy: PhyOffset,
     pub bytes: u32,
-    /// See [`Entry::tags`].
+    /// The tag code, or an unresolved extension address. Read it through [`Entry::tags`].
     pub tags_code: i64,
-    /// Address of its unit in the queue's extension, which stands in the file in place of `tags_code`; 0 = it has none (yet).
+    /// Address of the entry's extension unit, or 0 if it has none yet. On disk, the address replaces `tags_code`.
     pub unit: i64,
-    /// The queue offset of its first message; set when it is appended or read.
+    /// Queue offset of the record's first message. Set when the entry is appended or read.
     pub base: u64,
-    /// Messages in its record, at most [`BATCH_COUNT_MAX`]; 1 but in a batch queue.
+    /// Number of messages in the record, at most [`BATCH_COUNT_MAX`]. Always 1 in a plain queue.
     pub count: u16,
-    /// The record's; 0 but in a batch queue.
+    /// The record's store timestamp in a batch queue; 0 in a plain queue.
     pub stored_ms: i64,
 }
 
 impl Entry {
-    /// A slot that leads to no record; `phy` keeps the order of the entries around it.
+    /// Creates a placeholder for a queue offset without a record. `phy` keeps the entries sorted by commit log offset.
     pub const fn hole(phy: PhyOffset) -> Self {
         Entry::new(phy, HOLE_BYTES, 0)
     }
-    /// Of a record with one message.
+    /// Creates the entry for a record with a single message.
     pub const fn new(phy: PhyOffset, bytes: u32, tags_code: i64) -> Self {
         Entry { phy, bytes, tags_code, unit: 0, base: 0, count: 1, stored_ms: 0 }
     }
-    /// Behind its last message.
+    /// Returns the queue offset just after the entry's last message.
     pub fn end(&self) -> u64 {
         self.base + self.count as u64
     }
-    /// Its tagsCode; `None` when that stands in a unit that is not there.
+    /// Returns the tag code, or `None` if it is stored in an extension unit that is unavailable.
     pub fn tags(&self) -> Option<i64> {
         (!is_address(self.tags_code)).then_some(self.tags_code)
     }
@@ -137,7 +139,8 @@ impl Entry {
         let tags_code = if self.unit == 0 { self.tags_code } else { self.unit };
         out[12..20].copy_from_slice(&tags_code.to_be_bytes());
     }
-    /// `None` where no entry was written: size 0 or negative, or a negative offset.
+    /// Decodes a 20-byte entry. Returns `None` if the slot is unwritten or invalid: its size is not positive, or its
+    /// offset is negative.
     #[inline]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let phy = PhyOffset(u64::from_be_bytes(bytes[..8].try_into().expect("8 bytes")));

@@ -1,8 +1,8 @@
-//! The consume queue extension: a *unit* per entry holds the data that does not fit in the entry's 20 bytes. Checked against Apache 5.5.0
-//! (`ConsumeQueueExt`).
+//! The consume queue extension: a *unit* per entry holds the data that does not fit in the entry's 20 bytes. Checked
+//! against Apache 5.5.0 (`ConsumeQueueExt`).
 //!
-//! The files, `consumequeue_ext/<topic>/<queue>/<20 digits>`, are sparse, equal in length and named after the position of their first byte.
-//! Units are contiguous:
+//! The files, `consumequeue_ext/<topic>/<queue>/<20 digits>`, are sparse, equal in length and named after the position
+//! of their first byte. Units are contiguous:
 //!
 //! | at | bytes | field |
 //! | 0  | 2     | unit length, 20 + n; -1 after the last unit of a file; 0 where nothing was written |
@@ -11,9 +11,9 @@
 //! | 18 | 2     | n |
 //! | 20 | n     | bitmap of the subscriptions that the message matches |
 //!
-//! A unit's *address* is its position in the file sequence minus 2^63. The entry stores it in place of the tagsCode; no tag hash is that
-//! low. Units are written before the entries that point to them, and synced with them. Anything after the newest referenced unit is unused,
-//! and the first unit after a restart is written there.
+//! A unit's *address* is its position in the file sequence minus 2^63. The entry stores it in place of the tagsCode; no
+//! tag hash is that low. Units are written before the entries that point to them, and synced with them. Anything after
+//! the newest referenced unit is unused, and the first unit after a restart is written there.
 use super::{CREATE, READ, WRITE, file_name, file_start};
 use crate::StoreError;
 use crate::io::seeded::{Bug, bug};
@@ -24,28 +24,28 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// Of a unit without its map.
+/// Size of an extension unit without its filter bitmap.
 const HEAD_BYTES: usize = 20;
-/// Kept free at a file's end, for the mark that says so.
+/// Bytes reserved at the end of each file for the end-of-file marker.
 const END_BYTES: u64 = 4;
-/// Length of a unit: Java's field for it is a signed short.
+/// Maximum size of a unit. The Apache broker stores the size as a signed short.
 const UNIT_BYTES_MAX: usize = i16::MAX as usize;
 pub const MAP_BYTES_MAX: usize = UNIT_BYTES_MAX - HEAD_BYTES;
-/// In a shorter file the largest unit has no room.
+/// The smallest file size that can hold a unit of maximum size.
 pub const EXTENSION_FILE_BYTES_MIN: u64 = UNIT_BYTES_MAX as u64 + END_BYTES;
-/// At or below, a tagsCode is an address.
+/// A tag code at or below this value is the address of an extension unit.
 const ADDRESS_MAX: i64 = i32::MIN as i64 - 1;
-/// Bytes of one read of a file.
+/// Maximum size of one file read.
 const CHUNK_BYTES: u64 = 64 * 1024;
-/// Chunks kept.
+/// Number of read chunks cached per queue.
 const CHUNKS: usize = 2;
 
-/// Whether what stands for an entry's tagsCode is the address of its unit.
+/// Whether an entry's tag code field holds the address of an extension unit instead of a tag hash.
 pub const fn is_address(tags_code: i64) -> bool {
     tags_code <= ADDRESS_MAX
 }
 
-/// Where a unit with this address begins in the sequence of files.
+/// Converts a unit's address to its byte position in the sequence of extension files.
 pub const fn place_of(address: i64) -> u64 {
     address.wrapping_sub(i64::MIN) as u64
 }
@@ -54,12 +54,13 @@ fn address_of(place: u64) -> Option<i64> {
     i64::try_from(place).ok().map(|place| i64::MIN + place).filter(|address| is_address(*address))
 }
 
-/// What an extension holds of one entry.
+/// The extension data of one consume queue entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unit {
     pub tags_code: i64,
     pub stored_ms: i64,
-    /// At most [`MAP_BYTES_MAX`]; empty where nobody computed one.
+    /// Bitmap of the subscription filters that the message matches, at most [`MAP_BYTES_MAX`] bytes. Empty if none was
+    /// computed.
     pub map: Box<[u8]>,
 }
 
@@ -75,7 +76,7 @@ impl Unit {
         out.extend((self.map.len() as i16).to_be_bytes());
         out.extend(&self.map);
     }
-    /// The unit at the front of `bytes`, as it was read.
+    /// Decodes the unit at the start of `bytes`.
     pub fn decode(bytes: &[u8]) -> Read<'_> {
         let short = |at: usize| i16::from_be_bytes(bytes[at..at + 2].try_into().expect("2 bytes"));
         let long = |at: usize| i64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
@@ -97,7 +98,7 @@ impl Unit {
     }
 }
 
-/// What stands at a place of an extension.
+/// The result of decoding an extension unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read<'a> {
     Unit {
@@ -105,37 +106,38 @@ pub enum Read<'a> {
         stored_ms: i64,
         map: &'a [u8],
     },
-    /// No unit.
+    /// There is no valid unit at this position.
     None,
-    /// The bytes end before the unit does.
+    /// The input ends in the middle of the unit.
     Cut,
 }
 
-/// Where a queue's extension is.
+/// The location and settings of a queue's extension files.
 #[derive(Clone, Debug)]
 pub struct Place {
     pub dir: PathBuf,
-    /// `mappedFileSizeConsumeQueueExt`, at least [`EXTENSION_FILE_BYTES_MIN`] where units are written.
+    /// `mappedFileSizeConsumeQueueExt`. Must be at least [`EXTENSION_FILE_BYTES_MIN`] if `writes` is set.
     pub file_bytes: u64,
-    /// New entries get units (`enableConsumeQueueExt`); those that have one are read in any case.
+    /// Whether new entries get extension units (`enableConsumeQueueExt`). Existing units are always read.
     pub writes: bool,
 }
 
-/// Units that are to be written: their addresses in order (`None`: no place is left for one), the bytes by the place of the first of them.
+/// Units that are encoded but not yet written. `addresses` has each unit's address, or `None` if the address space is
+/// exhausted. `pieces` has the position and bytes of the write to each file.
 pub(super) struct Plan {
     pub addresses: Vec<Option<i64>>,
     pieces: Vec<(u64, Vec<u8>)>,
     end: u64,
 }
 
-/// What a sync has to cover.
+/// The files and directory changes that the next sync must cover.
 #[derive(Default)]
 pub(super) struct Unsynced {
     files: Vec<u64>,
     names: bool,
 }
 
-/// The files of one queue's extension. Whoever changes them has the queue's turn.
+/// The files of one queue's extension. Modifying them requires the queue's async lock (`turn`).
 pub(super) struct Extension<I: Io> {
     io: I,
     pub place: Place,
@@ -143,12 +145,12 @@ pub(super) struct Extension<I: Io> {
 }
 
 struct State<F: File> {
-    /// Where the next unit goes; `None` until [`Extension::begin`].
+    /// Byte position of the next unit; `None` until [`Extension::begin`].
     end: Option<u64>,
     unsynced: Unsynced,
     writer: Option<(u64, Rc<F>)>,
     reader: Option<(u64, Rc<F>)>,
-    /// What was read, by its place; `None` where nothing can be.
+    /// Cached reads, each with its start position. The buffer is `None` if nothing is readable there.
     chunks: VecDeque<(u64, Option<F::Buf>)>,
 }
 
@@ -159,13 +161,13 @@ impl<I: Io> Extension<I> {
         Extension { io, place, state: RefCell::new(state) }
     }
 
-    /// Whether the end was found.
+    /// Whether `begin` has determined the append position.
     pub fn has_begun(&self) -> bool {
         self.state.borrow().end.is_some()
     }
 
-    /// Finds where the next unit goes: behind the newest one that an entry leads to (`last`, its address), else into a file of its own. What
-    /// stands behind it is cleared.
+    /// Determines the append position and clears everything after it. `last` is the address of the newest unit that an
+    /// entry references. Appending resumes after that unit, or in a new file if there is no such unit.
     pub async fn begin(&self, last: Option<i64>) -> Result<(), StoreError> {
         let starts = self.file_starts().await?;
         let next_file = starts.last().map_or(0, |start| start + self.place.file_bytes);
@@ -189,7 +191,7 @@ impl<I: Io> Extension<I> {
         Ok(())
     }
 
-    /// Behind the unit with this address; `None` where none is.
+    /// Returns the position just after the unit at `address`, or `None` if no valid unit is there.
     async fn end_of(&self, address: i64) -> Result<Option<u64>, StoreError> {
         self.load(address).await?;
         let length = self.look(address, |read| match read {
@@ -199,7 +201,7 @@ impl<I: Io> Extension<I> {
         Ok(length.flatten().map(|length| place_of(address) + length))
     }
 
-    /// Places units behind the end. Changes nothing.
+    /// Encodes `units` and assigns them addresses from the append position onward, without changing any state.
     pub fn plan<'u>(&self, units: impl Iterator<Item = &'u Unit>) -> Plan {
         let file_bytes = self.place.file_bytes;
         let mut at = self.state.borrow().end.expect("begun before");
@@ -224,7 +226,8 @@ impl<I: Io> Extension<I> {
         plan
     }
 
-    /// Writes what was planned; nothing may have been planned in between. After an error it may be planned and written again.
+    /// Writes `plan`, which must be the most recent plan. After an error, the same units can be planned and written
+    /// again.
     pub async fn write(&self, plan: &Plan) -> Result<(), StoreError> {
         for (at, bytes) in plan.pieces.iter().filter(|(_, bytes)| !bytes.is_empty()) {
             let start = at - at % self.place.file_bytes;
@@ -238,7 +241,7 @@ impl<I: Io> Extension<I> {
         Ok(())
     }
 
-    /// What stands at an address; `None` when it is not in memory.
+    /// Decodes the unit at `address` from the cache and passes the result to `f`. Returns `None` on a cache miss.
     pub fn look<T>(&self, address: i64, f: impl FnOnce(Read<'_>) -> T) -> Option<T> {
         let s = self.state.borrow();
         let place = place_of(address);
@@ -253,7 +256,7 @@ impl<I: Io> Extension<I> {
                 continue;
             };
             let read = Unit::decode(bytes);
-            // From the first byte of a chunk on, the unit is as long as it gets.
+            // If a unit at the very start of a chunk is incomplete, rereading would not return more of it.
             if read != Read::Cut || place == *from {
                 return Some(f(read));
             }
@@ -261,12 +264,12 @@ impl<I: Io> Extension<I> {
         None
     }
 
-    /// Reads what stands at an address and behind it into memory, for [`Extension::look`].
+    /// Loads the chunk starting at `address` into the cache, for [`Extension::look`].
     pub async fn load(&self, address: i64) -> Result<(), StoreError> {
         let (place, file_bytes) = (place_of(address), self.place.file_bytes);
         let start = place - place % file_bytes;
         let to = (start + file_bytes).min(place + CHUNK_BYTES);
-        // What will be written behind the end must not be taken from memory as it was before.
+        // Do not cache bytes past the append position, since later writes would make them stale.
         let to = self.state.borrow().end.map_or(to, |end| to.min(end.max(place)));
         let bytes = match to > place {
             true => self.read_file(start, place - start, (to - place) as usize).await?,
@@ -280,7 +283,8 @@ impl<I: Io> Extension<I> {
         Ok(())
     }
 
-    /// `None` where there is no file, or one that the device cannot read: whoever asks does without the unit.
+    /// Reads from the file that begins at `start`. Returns `None` if the file is missing or has a media error, in which
+    /// case callers proceed without the unit.
     async fn read_file(&self, start: u64, at: u64, bytes: usize) -> Result<Option<<I::File as File>::Buf>, StoreError> {
         let file = match self.reader(start).await {
             Err(StoreError::File { source, .. }) if source.kind() == ErrorKind::NotFound => return Ok(None),
@@ -295,7 +299,8 @@ impl<I: Io> Extension<I> {
         }
     }
 
-    /// Removes the files whose units all stand before the one with this address, which is the first that an entry leads to.
+    /// Deletes the files that lie entirely before `first`, the address of the oldest unit that an entry still
+    /// references.
     pub async fn trim(&self, first: i64) -> Result<(), StoreError> {
         for start in self.file_starts().await? {
             if start + self.place.file_bytes > place_of(first) {
@@ -329,7 +334,7 @@ impl<I: Io> Extension<I> {
         Ok(())
     }
 
-    /// The end is to be found again: the queue was cut.
+    /// Invalidates the append position and the read cache, after the queue was truncated.
     pub fn forget(&self) {
         let mut s = self.state.borrow_mut();
         s.end = None;
@@ -358,7 +363,7 @@ impl<I: Io> Extension<I> {
             let file = self.io.open(&self.path(*start), WRITE).await.map_err(|e| self.failed("open", *start, e))?;
             file.datasync().await.map_err(|e| self.failed("sync", *start, e))?;
         }
-        // Up to the store's root, where the first extension's directory has its name.
+        // Sync all ancestors up to the store root, where the first extension creates `consumequeue_ext`.
         for dir in self.place.dir.ancestors().take(if names { 4 } else { 0 }) {
             match self.io.sync_dir(dir).await {
                 Err(source) if source.kind() != ErrorKind::NotFound => {
@@ -370,12 +375,12 @@ impl<I: Io> Extension<I> {
         Ok(())
     }
 
-    /// For a sync of the whole filesystem.
+    /// Returns and clears the set of unsynced changes, which the caller is about to sync.
     pub fn take_unsynced(&self) -> Unsynced {
         std::mem::take(&mut self.state.borrow_mut().unsynced)
     }
 
-    /// It failed.
+    /// Marks the changes from `take_unsynced` as unsynced again, after the sync failed.
     pub fn give_back(&self, unsynced: Unsynced) {
         let mut s = self.state.borrow_mut();
         unsynced.files.into_iter().for_each(|start| s.touched(start));
@@ -404,7 +409,7 @@ impl<I: Io> Extension<I> {
         StoreError::File { op, path: self.path(start), source }
     }
 
-    /// Sorted; none when there is no directory.
+    /// Returns the sorted start positions of the extension's files, or an empty list if the directory does not exist.
     async fn file_starts(&self) -> Result<Vec<u64>, StoreError> {
         match self.io.list(&self.place.dir).await {
             Ok(names) => Ok(names.iter().filter_map(|name| file_start(name)).collect()),
@@ -435,7 +440,7 @@ impl<I: Io> Extension<I> {
         Ok(file)
     }
 
-    /// The file that begins at `start`, made at full length when it is missing.
+    /// Opens the file that begins at `start` for writing, creating it at full size if needed.
     async fn writer(&self, start: u64) -> Result<Rc<I::File>, StoreError> {
         let held = self.state.borrow().writer.clone().filter(|(held, _)| *held == start);
         if let Some((_, file)) = held {

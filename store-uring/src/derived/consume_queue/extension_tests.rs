@@ -5,9 +5,9 @@ use crate::io::sim::{Faults, SimIo, block_on};
 
 const DIR: &str = "/s/consumequeue/T/3";
 const EXTENSION: &str = "/s/consumequeue_ext/T/3";
-/// Ten entries a file.
+/// Ten entries per file.
 const FILE_BYTES: u64 = 200;
-/// Three units of 24 bytes a file, and the mark at its end.
+/// Fits three 24-byte units and the end-of-file marker.
 const UNITS_FILE_BYTES: u64 = 90;
 
 fn disk() -> SimIo {
@@ -30,7 +30,7 @@ fn entry(n: u64) -> Entry {
     Entry { base: n, ..Entry::new(PhyOffset(n * 100), 100, 1000 + n as i64) }
 }
 
-/// Its map tells the number.
+/// Builds the extension unit of entry `n`. Its bitmap encodes `n`.
 fn unit(n: u64) -> Unit {
     Unit { tags_code: 1000 + n as i64, stored_ms: n as i64 * 7, map: (n as u32).to_be_bytes().into() }
 }
@@ -58,7 +58,7 @@ fn bytes(io: &SimIo, start: u64) -> Vec<u8> {
     io.contents(&Path::new(EXTENSION).join(file_name(start))).unwrap()
 }
 
-/// Numbers, tags (where they are known) and maps of all that can be read, through the files.
+/// Reads the whole queue. Returns each entry's offset, and its tag code and bitmap value where available.
 fn all(q: &ConsumeQueue<SimIo>) -> Vec<(u64, Option<i64>, Option<u32>)> {
     let mut found = Vec::new();
     while let next = q.min().0 + found.len() as u64
@@ -124,7 +124,7 @@ fn units_go_over_files_and_are_read_from_memory_and_from_there() {
     out.clear();
     assert!(q.read_hot(QueueOffset(24), 1, &mut out), "what was just read");
     assert_eq!(out[0].tags(), Some(1024));
-    // What is appended later lies behind what a chunk holds already.
+    // Units appended now are missing from the chunk that is already cached.
     fill(&q, 25..40);
     flush(&q);
     q.shrink();
@@ -143,11 +143,11 @@ fn a_start_goes_on_behind_the_newest_unit() {
     fill(&q, 4..6);
     flush(&q);
     assert_eq!(names(&io).len(), 2, "the second file went on");
-    // The queue loses its last entries: their units are nobody's.
+    // Truncating the queue orphans the units of the removed entries.
     let q = queue(&io, 0, 6);
     block_on(q.cut(QueueOffset(2))).unwrap();
     for n in 2..4 {
-        assert_eq!(q.append(QueueOffset(n), entry(n)), Appended::Done); // as recovery does, without units
+        assert_eq!(q.append(QueueOffset(n), entry(n)), Appended::Done); // Without units, as in recovery.
     }
     flush(&q);
     fill(&q, 4..5);
@@ -222,7 +222,7 @@ fn a_sync_of_many_queues_covers_the_units() {
     assert_eq!(all(&queue(&io.after_crash(), 0, 5)), with_units(0..5));
 }
 
-/// A write that fails leaves nothing half done, whichever it is: the next flush writes units and entries.
+/// Whichever write of a flush fails, the next flush writes all units and entries.
 #[test]
 fn a_flush_that_failed_is_made_again() {
     let mut failed = 0;

@@ -1,9 +1,10 @@
-//! Consume queue tests on the simulated disk: byte layout, reads from memory and files, trimming, truncation and I/O failures.
+//! Consume queue tests on the simulated disk: byte layout, reads from memory and files, trimming, truncation and I/O
+//! failures.
 use super::*;
 use crate::io::sim::{Faults, SimIo, block_on};
 
 const DIR: &str = "/s/consumequeue/T/3";
-/// Ten entries a file.
+/// Ten entries per file.
 const FILE_BYTES: u64 = 200;
 
 fn disk() -> SimIo {
@@ -22,7 +23,7 @@ fn fill(q: &ConsumeQueue<SimIo>, range: std::ops::Range<u64>) {
         assert_eq!(q.append(QueueOffset(n), entry(n)), Appended::Done);
     }
 }
-/// Everything that can be read, as a consumer would.
+/// Reads the whole queue in small pulls, as a consumer would.
 fn drain(q: &ConsumeQueue<SimIo>) -> Vec<Entry> {
     let mut all = Vec::new();
     let mut at = q.min().0;
@@ -286,7 +287,7 @@ fn many_are_synced_at_once() {
     }
 }
 
-/// Of a batch queue: an entry for each count.
+/// Creates a batch queue with one entry per message count in `counts`.
 fn batches(io: &SimIo, counts: &[u16]) -> ConsumeQueue<SimIo> {
     io.plant_dir(Path::new("/s/batchconsumequeue"));
     let dir = PathBuf::from("/s/batchconsumequeue/T/0");
@@ -347,7 +348,7 @@ fn every_offset_leads_to_the_entry_that_holds_it() {
     block_on(q.flush()).unwrap();
     q.shrink();
     check();
-    // From the files alone, as after a start.
+    // Reopen the queue so that it reads only from its files, as after a restart.
     let bounds = q.bounds();
     assert_eq!((bounds.first, bounds.end), (0, 35));
     let again = ConsumeQueue::of_form(Form::Batch, io.clone(), PathBuf::from("/s/batchconsumequeue/T/0"), 460, bounds);

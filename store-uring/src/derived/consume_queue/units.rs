@@ -1,5 +1,5 @@
-//! Access to the extension units ([`super::extension`]) of a queue's entries. While an entry is in memory, its unit is kept in memory by
-//! slot. Afterwards the unit is read from the files by address.
+//! Access to the extension units ([`super::extension`]) of a queue's entries. While an entry is in memory, its unit is
+//! kept in memory by slot. Afterwards the unit is read from the files by address.
 use super::extension::{Extension, Place, Read, Unit};
 use super::{Appended, CHUNK_ENTRIES, ConsumeQueue, ENTRY_BYTES, Entry, Form, State};
 use crate::StoreError;
@@ -17,7 +17,7 @@ impl<F: File> State<F> {
         let found = self.units.binary_search_by_key(&slot, |(slot, _)| *slot).ok()?;
         Some(&self.units[found].1)
     }
-    /// Slots below `to` whose units have no place yet, with them.
+    /// Yields `(slot, unit)` for the units below slot `to` that have no address yet.
     fn unplaced(&self, to: u64) -> impl Iterator<Item = (u64, &Unit)> {
         let from = self.recent_from();
         let waits = move |slot: u64| self.recent[(slot - from) as usize].unit == 0;
@@ -27,17 +27,17 @@ impl<F: File> State<F> {
 }
 
 impl<I: Io> ConsumeQueue<I> {
-    /// Says where the queue's extension is. Before anything is read.
+    /// Attaches the queue's extension files. Call it before the first read.
     pub fn extended(mut self, place: Place) -> Self {
         assert!(self.form == Form::Plain, "a batch queue has no extension");
         self.extension = Some(Extension::new(self.io.clone(), place));
         self
     }
-    /// Whether entries are to be appended with units.
+    /// Whether new entries should be appended with extension units (`enableConsumeQueueExt`).
     pub fn makes_units(&self) -> bool {
         self.extension.as_ref().is_some_and(|extension| extension.place.writes)
     }
-    /// As [`ConsumeQueue::append`], with a unit.
+    /// Like [`ConsumeQueue::append`], but also stores the entry's extension unit.
     pub fn append_with(&self, at: QueueOffset, entry: Entry, unit: Unit) -> Appended {
         assert!(self.makes_units(), "units are written by the configuration");
         let appended = self.append(at, entry);
@@ -46,7 +46,8 @@ impl<I: Io> ConsumeQueue<I> {
         }
         appended
     }
-    /// Writes the units of `count` entries from slot `from` on, the first that is in no file, and notes their addresses.
+    /// Writes the extension units of `count` entries starting at `from`, the first unflushed slot, and stores their
+    /// addresses in the entries.
     pub(super) async fn place_units(&self, from: u64, count: u64) -> Result<(), StoreError> {
         let Some(extension) = &self.extension else { return Ok(()) };
         let to = from + count;
@@ -70,8 +71,8 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
-    /// The address of the last unit that one of the entries before `from`, all of them in the files, leads to; of the last few thousand, and of
-    /// two files at most.
+    /// Returns the newest unit address in the entries before slot `from`, which must all be flushed. Searches only the
+    /// last `CHUNK_ENTRIES` entries, which normally span at most two files.
     async fn newest_address(&self, from: u64) -> Result<Option<i64>, StoreError> {
         let low = self.state.borrow().min.max(from.saturating_sub(CHUNK_ENTRIES));
         let mut to = from;
@@ -91,13 +92,13 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(None)
     }
-    /// Gives entries that were read their tagsCode from their units; false when one of those is not in memory. What has no unit where its
-    /// address says stays as it is.
+    /// Replaces extension addresses in `entries` with the real tag codes, using only cached units. Returns false on a
+    /// cache miss. An entry whose address holds no valid unit is left unchanged.
     pub(super) fn resolve_hot(&self, entries: &mut [Entry]) -> bool {
         let Some(extension) = &self.extension else { return true };
         entries.iter_mut().filter(|entry| entry.tags().is_none()).all(|entry| take_tags(extension, entry))
     }
-    /// As `resolve_hot`, by the files.
+    /// Like `resolve_hot`, but reads the extension files on a cache miss.
     pub(super) async fn resolve(&self, entries: &mut [Entry]) -> Result<(), StoreError> {
         let Some(extension) = &self.extension else { return Ok(()) };
         for entry in entries.iter_mut().filter(|entry| entry.tags().is_none()) {
@@ -108,14 +109,15 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
-    /// Calls `each` for entries that were read just now and have a unit: index, store time (ms) and bit map. False when a unit is not in memory.
+    /// Calls `each` with the index, store time (ms) and filter bitmap of every entry that has an extension unit.
+    /// `entries` must have just been read. Returns false if a unit is not in memory.
     pub fn units_hot(&self, entries: &[Entry], mut each: impl FnMut(usize, i64, &[u8])) -> bool {
         (0..entries.len()).all(|index| self.look_at(entries, index, &mut each))
     }
-    /// As `units_hot`, by the files.
+    /// Like `units_hot`, but reads the extension files on a cache miss.
     ///
     /// # Errors
-    /// Those of a read, but for what the device cannot read: that is as if there were no unit.
+    /// Fails if a read fails, except for a media error, which is treated as a missing unit.
     pub async fn units(&self, entries: &[Entry], mut each: impl FnMut(usize, i64, &[u8])) -> Result<(), StoreError> {
         for (index, entry) in entries.iter().enumerate() {
             if let (false, Some(extension)) = (self.look_at(entries, index, &mut each), &self.extension) {
@@ -125,7 +127,8 @@ impl<I: Io> ConsumeQueue<I> {
         }
         Ok(())
     }
-    /// False when the unit would have to be read.
+    /// Calls `each` with the extension unit of `entries[index]`, if it has one. Returns false if the unit must first be
+    /// read from disk.
     fn look_at(&self, entries: &[Entry], index: usize, each: &mut impl FnMut(usize, i64, &[u8])) -> bool {
         let entry = &entries[index];
         if let Some(unit) = self.state.borrow().unit(entry.base) {
@@ -142,7 +145,7 @@ impl<I: Io> ConsumeQueue<I> {
     }
 }
 
-/// False when the entry's unit is not in memory.
+/// Copies the tag code from the entry's extension unit into the entry. Returns false if the unit is not cached.
 fn take_tags<I: Io>(extension: &Extension<I>, entry: &mut Entry) -> bool {
     let seen = extension.look(entry.unit, |read| match read {
         Read::Unit { tags_code, .. } => Some(tags_code),

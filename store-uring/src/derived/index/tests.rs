@@ -1,4 +1,5 @@
-//! Key index tests on the simulated disk: byte layout, queries compared with a plain list, and a crash at each operation.
+//! Key index tests on the simulated disk: byte layout, queries compared with a plain list, and a crash at each
+//! operation.
 use super::*;
 use crate::io::sim::{Faults, SimIo, block_on};
 use std::collections::HashMap;
@@ -128,7 +129,7 @@ fn times_out_of_order_are_clamped() {
     assert_eq!(items, [0, 0, i32::MAX as u32, 0]);
 }
 
-/// Keys 0..20 over records in order, compared with a plain list. Small files, so that it rolls often.
+/// Compares random operations on 20 keys with an in-memory model. The files are small, so the index rolls often.
 #[test]
 fn random_work_agrees_with_a_list() {
     for seed in 0..20u64 {
@@ -191,7 +192,7 @@ fn puts_go_on_while_a_sync_is_under_way() {
             let expected: Vec<u64> = (1..=phy).rev().filter(|p| *p % 7 == key).collect();
             assert_eq!(all(&index, key as u32), expected);
         }
-        // What was put before the sync is durable, and whole chains of it.
+        // Keys added before the sync survive a crash, with their hash chains intact.
         let again = open(&io.after_crash(), &config);
         let end = again.last().1.0;
         assert!(end >= 50);
@@ -233,7 +234,7 @@ fn what_is_cut_can_be_put_again() {
     }
 }
 
-/// Whatever is on the disk after a crash at any point, cutting at the last synced record and putting the rest again gives all.
+/// After a crash at any operation, truncating at the last synced record and reindexing the rest restores every key.
 #[test]
 fn a_crash_anywhere_loses_no_key_of_what_was_synced() {
     let config = config(5, 30);
@@ -264,7 +265,8 @@ fn a_crash_anywhere_loses_no_key_of_what_was_synced() {
             let synced = work(&io);
             for after in [io.after_crash(), io.after_kill()] {
                 let (index, lost) = block_on(Index::open_checked(after.clone(), &config)).unwrap();
-                // The last record synced is the checkpoint's; recovery cuts there and replays from there.
+                // The checkpoint points to the last synced record; recovery truncates the index there and replays the
+                // log.
                 let last = PhyOffset(synced.saturating_sub(1) * 10);
                 let from = lost.replay_from.map_or(last, |p| p.min(last));
                 block_on(index.cut(from)).unwrap();

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::rc::Rc;
 
-/// Where the virtual clock starts, in ms.
+/// Initial time of the simulated clock, in ms since the Unix epoch.
 const EPOCH_MS: i64 = 1_700_000_000_000;
 
 #[derive(Clone)]
@@ -19,7 +19,7 @@ pub(super) struct Disk {
     pub(super) syncs: u64,
     pub(super) crashed: bool,
     pub(super) now_ms: i64,
-    /// Shared with the copies of this disk until one changes them.
+    /// The files by inode number. Shared copy-on-write with clones of this disk.
     inodes: HashMap<u64, Rc<Inode>>,
     next_inode: u64,
     pub(super) live: Names,
@@ -36,7 +36,7 @@ pub(super) fn not_found() -> io::Error {
     io::Error::from_raw_os_error(libc::ENOENT)
 }
 
-/// splitmix64.
+/// Returns the next value of a SplitMix64 generator.
 fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mut z = *state;
@@ -68,7 +68,7 @@ impl Disk {
     pub(super) fn random(&mut self) -> u64 {
         next_random(&mut self.random)
     }
-    /// Counts an operation that changes something; `Ok(true)` when the machine stops in the middle of it.
+    /// Counts a mutating operation. Returns `Ok(true)` if the simulated machine crashes during it.
     pub(super) fn begin(&mut self) -> io::Result<bool> {
         if self.crashed {
             return Err(crashed());
@@ -85,7 +85,8 @@ impl Disk {
         change.apply(&mut self.live);
         self.changes.push(change);
     }
-    /// A name change that the crash may swallow.
+    /// Applies a directory change. If the machine crashes at this operation, the change takes effect with a probability
+    /// of one half.
     pub(super) fn change_or_crash(&mut self, change: NameChange) -> io::Result<()> {
         if self.begin()? {
             if self.random().is_multiple_of(2) {
@@ -111,7 +112,7 @@ impl Disk {
     pub(super) fn file(&self, id: u64) -> &Inode {
         &self.inodes[&id]
     }
-    /// Of all files, in the order they were made.
+    /// Returns the inode numbers of all files, in creation order.
     fn ids(&self) -> Vec<u64> {
         let mut ids: Vec<u64> = self.inodes.keys().copied().collect();
         ids.sort_unstable();
@@ -177,7 +178,8 @@ impl Disk {
         self.inode(id).make_durable();
         Ok(())
     }
-    /// The second half of a synced write: its own bytes become durable, and no others, as on a device that writes through (FUA).
+    /// Completes an `O_DSYNC` write: makes only the given range durable, like a device that writes through its cache
+    /// (FUA).
     pub(super) fn sync_range(&mut self, id: u64, at: u64, bytes: u64) -> io::Result<()> {
         if self.begin()? {
             return Err(crashed());
@@ -186,7 +188,8 @@ impl Disk {
         self.inode(id).make_range_durable(at / SECTOR as u64..(at + bytes).div_ceil(SECTOR as u64));
         Ok(())
     }
-    /// Fails when this is the sync to fail. The kernel forgets then that the pages were dirty: only a new write brings them to the disk.
+    /// Counts a sync, and fails it if `sync_error_at` says so. It then calls `forget`, to model how the kernel marks
+    /// the pages clean after a failed sync, so that they reach the disk only if rewritten.
     pub(super) fn sync_counted(&mut self, forget: impl FnOnce(&mut Self)) -> io::Result<()> {
         let this = self.syncs;
         self.syncs += 1;
@@ -196,7 +199,8 @@ impl Disk {
         }
         Ok(())
     }
-    /// Name changes that touch `dir` become durable, with every earlier one of the directories they touch.
+    /// Makes the pending changes to `dir` durable, along with all earlier changes to the other directories that they
+    /// involve.
     pub(super) fn sync_names(&mut self, dir: &str) {
         let mut dirs: HashSet<Name> = HashSet::from([dir.to_owned()]);
         let mut keep = vec![false; self.changes.len()];
@@ -250,7 +254,7 @@ impl Disk {
         }
         self.random = random;
     }
-    /// Files without a name, which nobody has open on a disk just started.
+    /// Frees the files that no directory entry refers to. After a restart, no process has them open.
     pub(super) fn drop_unlinked(&mut self) {
         let mut linked = HashSet::new();
         for node in self.live.values().chain(self.durable.values()) {
@@ -270,11 +274,11 @@ impl Disk {
             self.inode(id).begin_anew();
         }
     }
-    /// Everything written so far is durable, or (a crash, an error) each file's part is a matter of chance.
+    /// Simulates `syncfs`: makes all files and directory changes durable, unless a crash or sync error is injected.
     pub(super) fn sync_all(&mut self) -> io::Result<()> {
         let ids = self.ids();
         if self.begin()? {
-            // Some files got there, and no name.
+            // A crash during the sync persists a random subset of the files, and no directory changes.
             for id in ids {
                 if self.random().is_multiple_of(2) {
                     self.inode(id).make_durable();
@@ -293,7 +297,7 @@ impl Disk {
         }
         Ok(())
     }
-    /// Truncates or extends, or (`allocate`) makes it at least that long with blocks of its own.
+    /// Sets the file's length. With `allocate`, reserves blocks for `bytes` instead, and never shrinks the file.
     pub(super) fn resize(&mut self, id: u64, bytes: u64, allocate: bool) -> io::Result<()> {
         let stops = self.begin()?;
         if stops && self.random().is_multiple_of(2) {

@@ -1,10 +1,11 @@
-//! One file of the simulated disk: its sectors as readers see them, their durable contents, and the versions in between.
+//! One file of the simulated disk: its sectors as readers see them, their durable contents, and the versions in
+//! between.
 use super::SECTOR;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::rc::Rc;
 
-/// How many unsynced versions of one sector a power cut may choose from.
+/// Number of unsynced versions kept per sector. Any of them may survive a power failure.
 const VERSIONS_MAX: usize = 4;
 
 pub(super) type Sector = Rc<[u8; SECTOR]>;
@@ -17,14 +18,14 @@ pub(super) struct Inode {
     pending: BTreeMap<u64, Vec<Sector>>,
     pub(super) bytes: u64,
     durable_bytes: u64,
-    /// From the start of the file.
+    /// Bytes preallocated from the start of the file.
     pub(super) allocated: u64,
     pub(super) modified_ms: i64,
-    /// Sectors that the device cannot read any more; a write makes them good again.
+    /// Sectors whose reads fail with `EIO` until they are overwritten.
     unreadable: BTreeSet<u64>,
-    /// A failed sync left sectors that are not durable and not pending either.
+    /// Whether a failed sync left sectors that are neither durable nor pending.
     forgotten: bool,
-    /// Written past the page cache.
+    /// Whether the file has been written with direct I/O.
     direct: bool,
 }
 
@@ -38,13 +39,13 @@ impl Inode {
         }
         versions.push(data);
     }
-    /// Part of a sector; the rest keeps its bytes.
+    /// Overwrites part of a sector, starting at byte `at` within it.
     pub(super) fn patch(&mut self, sector: u64, at: usize, bytes: &[u8]) {
         let mut data = self.live.get(&sector).map_or([0; SECTOR], |s| **s);
         data[at..at + bytes.len()].copy_from_slice(bytes);
         self.put(sector, Rc::new(data));
     }
-    /// Flips a bit for good, on the disk too.
+    /// Flips one bit in both the visible and the durable contents.
     pub(super) fn flip(&mut self, at: u64, bit: u8) {
         let (sector, off) = (at / SECTOR as u64, (at % SECTOR as u64) as usize);
         let mut data = self.live.get(&sector).map_or([0; SECTOR], |s| **s);
@@ -80,7 +81,7 @@ impl Inode {
         }
         self.durable_bytes = self.bytes;
     }
-    /// As `make_durable`, of a range of whole sectors.
+    /// Like `make_durable`, but only for the given sectors.
     pub(super) fn make_range_durable(&mut self, sectors: std::ops::Range<u64>) {
         let versions: Vec<u64> = self.pending.range(sectors).map(|(sector, _)| *sector).collect();
         for sector in versions {
@@ -90,14 +91,14 @@ impl Inode {
         }
         self.durable_bytes = self.bytes;
     }
-    /// What was written since the last sync will not become durable unless it is written again.
+    /// Models a failed sync: writes since the last sync will not become durable unless they are repeated.
     pub(super) fn forget_pending(&mut self) {
         self.forgotten |= !self.pending.is_empty();
         self.pending.clear();
     }
-    /// A process begins anew. Its syncs bring what failed ones of the process before left behind, where that had reached the device: a flush
-    /// covers all writes that the device took before (NVMe base specification, Flush). Pages that the kernel failed to write are clean
-    /// for it, and stay away.
+    /// Models a process restart. Direct writes whose sync failed become pending again, because they reached the device,
+    /// and a later flush covers all earlier writes (NVMe base specification, Flush). Buffered writes stay lost, because
+    /// the kernel has marked their pages clean.
     pub(super) fn begin_anew(&mut self) {
         if !self.forgotten || !self.direct {
             return;
@@ -112,7 +113,7 @@ impl Inode {
     pub(super) fn written_direct(&mut self) {
         self.direct = true;
     }
-    /// What it takes of the disk: what was allocated, and sectors written behind that.
+    /// Returns the disk space used in bytes: the preallocated range plus the sectors written beyond it.
     pub(super) fn used(&self) -> u64 {
         let behind = self.live.keys().filter(|s| **s * SECTOR as u64 >= self.allocated).count() as u64;
         self.allocated + behind * SECTOR as u64
@@ -140,7 +141,8 @@ impl Inode {
             _ => Ok(()),
         }
     }
-    /// What a power cut leaves: of each sector one of its versions, of the length the old or the new.
+    /// Simulates a power failure: each unsynced sector keeps a random one of its versions, and the length is either the
+    /// old or the new one.
     pub(super) fn cut_power(&mut self, random: &mut impl FnMut() -> u64) {
         for (sector, versions) in std::mem::take(&mut self.pending) {
             let pick = random() as usize % (versions.len() + 1);
@@ -164,7 +166,7 @@ impl Inode {
         self.forgotten = false;
         self.allocated = self.allocated.min(end * SECTOR as u64);
     }
-    /// Whether a power cut would change it.
+    /// Whether the file would survive a power failure unchanged.
     pub(super) fn is_durable(&self) -> bool {
         self.pending.is_empty() && self.bytes == self.durable_bytes && !self.forgotten
     }

@@ -1,11 +1,12 @@
 //! The simulated disk: an in-memory file system with seeded faults, for tests and the fault campaign.
 //!
-//! Durable bytes and pending writes are tracked separately for each 512-byte sector. Syncing a file makes its pending sectors durable, and
-//! syncing a directory makes its entries durable. An entry is lost if its directory is not durable.
+//! Durable bytes and pending writes are tracked separately for each 512-byte sector. Syncing a file makes its pending
+//! sectors durable, and syncing a directory makes its entries durable. An entry is lost if its directory is not
+//! durable.
 //!
-//! [`SimIo::after_crash`] returns the disk after a power failure: each unsynced sector is either old or new, and each directory keeps a
-//! prefix of its unsynced changes. [`SimIo::after_kill`] returns the disk after the process was killed: all completed operations survive.
-//! The seed and the order of operations determine every outcome.
+//! [`SimIo::after_crash`] returns the disk after a power failure: each unsynced sector is either old or new, and each
+//! directory keeps a prefix of its unsynced changes. [`SimIo::after_kill`] returns the disk after the process was
+//! killed: all completed operations survive. The seed and the order of operations determine every outcome.
 mod disk;
 mod inode;
 mod names;
@@ -23,31 +24,34 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// What a disk writes as a whole: old or new, never a mix.
+/// Sector size in bytes. A sector is written atomically: after a crash it is old or new, never a mix.
 pub const SECTOR: usize = 512;
-/// Polls after which [`block_on`] takes a future for one that never resolves.
+/// Number of polls after which [`block_on`] assumes that a future is stuck.
 const POLLS_MAX: usize = 1_000_000;
-/// What goes wrong. Counts start at 0 and are of the whole disk; each numbered error happens once.
+/// The faults to inject. Each `*_at` field is a zero-based operation number, counted across the whole disk, and
+/// triggers once.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// The operation (see [`SimIo::operations`]) at which the machine stops: it is done in part, and it and all later ones fail.
+    /// The operation (see [`SimIo::operations`]) during which the machine crashes. It may take partial effect, and
+    /// fails like all later operations.
     pub crash_at: Option<u64>,
-    /// One write in so many is short.
+    /// Makes every nth write a short write.
     pub short_write_every: Option<u64>,
     pub read_error_at: Option<u64>,
     pub write_error_at: Option<u64>,
-    /// The write gets some of its sectors and then no space, as on a filesystem that copies on write or has quotas.
+    /// The write that stores some of its sectors and then fails with `ENOSPC`, as can happen with copy-on-write or
+    /// quotas.
     pub write_no_space_at: Option<u64>,
-    /// The sync fails and what it should have made durable does not get there unless it is written again; what was written past the page
-    /// cache may, by a sync of the next process.
+    /// The sync that fails. Its data does not become durable unless rewritten, except that a sync by the next process
+    /// can still persist direct writes.
     pub sync_error_at: Option<u64>,
-    /// Bytes of all files together; ENOSPC beyond.
+    /// Disk capacity. An operation that would exceed it fails with `ENOSPC`.
     pub capacity_bytes: Option<u64>,
     /// Each operation is pending once before it completes, so that tasks interleave.
     pub yielding: bool,
 }
 
-/// So many of each were begun.
+/// The numbers of reads, writes and syncs started so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
     pub reads: u64,
@@ -64,13 +68,13 @@ impl Faults {
     }
 }
 
-/// The disk; clones are the same disk.
+/// A handle to a simulated disk. Clones share the same disk.
 #[derive(Clone)]
 pub struct SimIo {
     disk: Rc<RefCell<Disk>>,
 }
 
-/// An open file; usable after its name is gone, as on Unix.
+/// An open file. It stays usable after being unlinked, as on Unix.
 pub struct SimFile {
     disk: Rc<RefCell<Disk>>,
     inode: u64,
@@ -81,38 +85,39 @@ impl SimIo {
     pub fn new(seed: u64, faults: Faults) -> Self {
         SimIo { disk: Rc::new(RefCell::new(Disk::new(seed, faults))) }
     }
-    /// From now on `watch` is given, at each operation and before it is done, a copy of this disk that stopped in the middle of it: all
-    /// crash points of a run in one run. Whatever the caller knows at that moment is what was acknowledged before the crash.
+    /// Calls `watch` before each mutating operation, with a copy of the disk that crashed during that operation. One
+    /// test run thus covers every crash point, and the test's state during the callback shows what was acknowledged
+    /// before the crash.
     pub fn watch(&self, watch: Rc<dyn Fn(SimIo)>) {
         self.disk.borrow_mut().watch = Some(watch);
     }
     pub fn unwatch(&self) {
         self.disk.borrow_mut().watch = None;
     }
-    /// Does what changes something, after showing the watcher what a crash in it leaves.
+    /// Performs a mutating operation, after passing the watcher a copy of the disk that crashed during it.
     fn operate<T>(disk: &RefCell<Disk>, operation: impl Fn(&mut Disk) -> io::Result<T>) -> io::Result<T> {
         let watch = disk.borrow().watch.clone().filter(|_| !disk.borrow().crashed);
         if let Some(watch) = watch {
             let mut copy = disk.borrow().clone();
             copy.watch = None;
             copy.faults.crash_at = Some(copy.operations);
-            let _ = operation(&mut copy); // what it gives is lost in the crash
+            let _ = operation(&mut copy); // The result is lost in the crash.
             if copy.crashed {
                 watch(SimIo { disk: Rc::new(RefCell::new(copy)) });
             }
         }
         operation(&mut disk.borrow_mut())
     }
-    /// Operations begun so far that change something (writes, syncs, lengths, names); reads do not count.
+    /// Returns the number of mutating operations started so far: writes, syncs, resizes and directory changes.
     pub fn operations(&self) -> u64 {
         self.disk.borrow().operations
     }
-    /// What the numbered faults count.
+    /// Returns the counters that the read, write and sync faults in `Faults` refer to.
     pub fn counts(&self) -> Counts {
         let disk = self.disk.borrow();
         Counts { reads: disk.reads, writes: disk.writes, syncs: disk.syncs }
     }
-    /// Faults from here on; counts go on.
+    /// Replaces the faults to inject. The operation counters are not reset.
     pub fn set_faults(&self, faults: Faults) {
         self.disk.borrow_mut().faults = faults;
     }
@@ -123,18 +128,19 @@ impl SimIo {
     pub fn has_crashed(&self) -> bool {
         self.disk.borrow().crashed
     }
-    /// Another disk, as a power cut here and now leaves this one; without faults.
+    /// Returns a copy of the disk as a power failure would leave it now, with fault injection off.
     pub fn after_crash(&self) -> SimIo {
         self.after_crash_of(0)
     }
-    /// As `after_crash`; another `choice` is another cut: other sectors and names got there.
+    /// Like `after_crash`, with `choice` seeding which unsynced sectors and directory changes survive.
     pub fn after_crash_of(&self, choice: u64) -> SimIo {
         let next = self.copy();
         next.disk.borrow_mut().random ^= choice.wrapping_mul(0xD134_2543_DE82_EF95);
         next.disk.borrow_mut().cut_power();
         next
     }
-    /// Another disk, as this one stands after the process is killed; what was not synced is still not durable. Without faults.
+    /// Returns a copy of the disk as a process kill would leave it, with fault injection off. Unsynced data is visible
+    /// but still not durable.
     pub fn after_kill(&self) -> SimIo {
         let next = self.copy();
         next.disk.borrow_mut().begin_anew();
@@ -155,7 +161,7 @@ impl SimIo {
     pub fn advance_ms(&self, ms: i64) {
         self.disk.borrow_mut().now_ms += ms;
     }
-    /// The whole of a file as a reader sees it now; `None` when there is none.
+    /// Returns a file's current contents, including unsynced writes, or `None` if it does not exist.
     pub fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         let disk = self.disk.borrow();
         let Some(Node::File(id)) = disk.live.get(&clean(path)) else { return None };
@@ -164,7 +170,7 @@ impl SimIo {
         inode.read(0, &mut out);
         Some(out)
     }
-    /// Makes a directory with its parents, all durable.
+    /// Durably creates a directory and its parents, for test setup.
     pub fn plant_dir(&self, path: &Path) {
         let path = clean(path);
         let mut disk = self.disk.borrow_mut();
@@ -173,7 +179,7 @@ impl SimIo {
             disk.durable.insert(dir.to_owned(), Node::Dir);
         }
     }
-    /// Makes or replaces a file with its directories, all durable: how a test prepares or damages a disk.
+    /// Durably creates or replaces a file and its parent directories. Tests use it to set up or corrupt a disk.
     pub fn plant(&self, path: &Path, bytes: &[u8]) {
         let path = clean(path);
         self.plant_dir(Path::new(parent(&path)));
@@ -190,7 +196,7 @@ impl SimIo {
         disk.live.insert(path.clone(), Node::File(id));
         disk.durable.insert(path, Node::File(id));
     }
-    /// Flips one bit of a file for good. False when there is no such byte.
+    /// Permanently flips one bit of a file. Returns false if the file or byte does not exist.
     pub fn flip_bit(&self, path: &Path, at: u64, bit: u8) -> bool {
         let mut disk = self.disk.borrow_mut();
         let Some(Node::File(id)) = disk.live.get(&clean(path)).copied() else { return false };
@@ -201,14 +207,15 @@ impl SimIo {
         inode.flip(at, bit);
         true
     }
-    /// Reads of the sectors of `from..to` fail from now on, until they are written again. False when there is no such file.
+    /// Reads of the sectors of `from..to` fail from now on, until they are written again. False when there is no such
+    /// file.
     pub fn make_unreadable(&self, path: &Path, from: u64, to: u64) -> bool {
         let mut disk = self.disk.borrow_mut();
         let Some(Node::File(id)) = disk.live.get(&clean(path)).copied() else { return false };
         disk.inode(id).make_unreadable(from / SECTOR as u64..to.div_ceil(SECTOR as u64));
         true
     }
-    /// The file's name is gone for good, and nobody removed it.
+    /// Makes a file vanish durably, without counting as an operation, to simulate its loss.
     pub fn lose(&self, path: &Path) {
         let mut disk = self.disk.borrow_mut();
         disk.live.remove(&clean(path));
@@ -384,7 +391,7 @@ impl File for SimFile {
     fn buffer(&self, bytes: usize) -> Vec<u8> {
         vec![0; bytes]
     }
-    /// Full of what memory may hold: bytes that are no zeros.
+    /// Fills the buffer with non-zero garbage, to expose callers that assume zeros.
     fn buffer_unzeroed(&self, bytes: usize) -> Vec<u8> {
         vec![0xA5; bytes]
     }
@@ -451,7 +458,7 @@ impl File for SimFile {
     }
 }
 
-/// Pending once when `really`, so that other tasks get their turn.
+/// Yields to other tasks once if `really` is set.
 async fn yield_once(really: bool) {
     let mut done = !really;
     std::future::poll_fn(move |cx| {
@@ -465,7 +472,8 @@ async fn yield_once(really: bool) {
     .await;
 }
 
-/// Runs a future on the simulated disk to its end. Panics when it does not get there: nothing else could wake it.
+/// Runs a future that uses the simulated disk to completion. Panics if it stays pending, since no external event could
+/// wake it.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     let mut cx = Context::from_waker(Waker::noop());

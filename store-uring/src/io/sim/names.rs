@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
-/// A clean path; strings compare much faster than paths do.
+/// A normalized path, held as a string because strings compare much faster than paths.
 pub(super) type Name = String;
 pub(super) type Names = BTreeMap<Name, Node>;
 
@@ -19,7 +19,7 @@ pub(super) enum NameChange {
     Moved(Name, Name),
 }
 
-/// `a//b/./c` and a leading `./` mean the same file.
+/// Normalizes a path by removing `.` components and repeated slashes.
 pub(super) fn clean(path: &Path) -> Name {
     let mut name = Name::new();
     for part in path.components() {
@@ -44,12 +44,12 @@ pub(super) fn parent(name: &str) -> &str {
     }
 }
 
-/// `name` and the directories above it, up to the root's children.
+/// Yields `name` and its ancestor directories, excluding the root.
 pub(super) fn ancestors(name: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(name), |name| Some(parent(name))).take_while(|name| *name != "/")
 }
 
-/// What lies below a directory, at any depth, with the rest of its name.
+/// Yields all entries under `dir`, at any depth, with their paths relative to it.
 pub(super) fn below<'a>(names: &'a Names, dir: &str) -> impl Iterator<Item = (&'a str, Node)> + use<'a> {
     let prefix = if dir == "/" { dir.to_owned() } else { format!("{dir}/") };
     let found = names.range(prefix.clone()..).take_while({

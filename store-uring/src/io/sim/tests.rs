@@ -157,7 +157,7 @@ fn a_watcher_sees_what_each_crash_leaves() {
     let seen = seen.borrow();
     assert_eq!(seen.len() as u64, io.operations());
     assert!(seen.iter().all(SimIo::has_crashed) && !io.has_crashed());
-    // Each as a run that was told to crash there.
+    // Each copy must match a separate run that crashes at the same operation.
     for (at, copy) in seen.iter().enumerate() {
         let alone = SimIo::new(3, Faults::crash_at(at as u64));
         block_on(async {

@@ -1,4 +1,5 @@
-//! Opens a crashed store with the real recovery code and compares all of it with the model. Any mismatch panics with a description.
+//! Opens a crashed store with the real recovery code and compares all of it with the model. Any mismatch panics with a
+//! description.
 use super::machine::{Machine, load_table, map_of, queue_dir};
 use super::model::{Model, QueueId};
 use super::plan::{Plan, segment_path};
@@ -12,8 +13,8 @@ use uringmq_store::io::sim::SimIo;
 use uringmq_store::log_reader::LogReader;
 use uringmq_store::open::RepairReport;
 
-/// Of the first `sure` records of the model none may be missing. Returns the opened store and how many there are (those that
-/// retention removed included).
+/// Recovers the store and checks it against `model`, whose first `sure` records must have survived. Returns the opened
+/// store and its record count, including expired records.
 pub async fn judge(io: SimIo, plan: &Plan, model: &Model, sure: usize, what: &str) -> (Machine, usize) {
     judge_index_times(&io, &plan.config.root, what);
     let opened = Machine::open(io.clone(), &plan.config).await;
@@ -30,7 +31,8 @@ pub async fn judge(io: SimIo, plan: &Plan, model: &Model, sure: usize, what: &st
     (machine, count)
 }
 
-/// After an unclean stop Apache's broker drops every index file whose header says a later time than the checkpoint.
+/// Asserts that no index header is newer than the checkpoint, since the Apache broker deletes such files after an
+/// unclean shutdown.
 fn judge_index_times(io: &SimIo, root: &Path, what: &str) {
     let time_at = |path: &Path, at: usize| {
         let bytes = io.contents(path).unwrap_or_default();
@@ -43,7 +45,7 @@ fn judge_index_times(io: &SimIo, root: &Path, what: &str) {
     }
 }
 
-/// Says what recovery did, should the judge find a fault.
+/// Prints the repair report and the log's bounds if a check panics.
 struct Told<'a>(&'a RepairReport, u64, u64);
 
 impl Drop for Told<'_> {
@@ -54,7 +56,7 @@ impl Drop for Told<'_> {
     }
 }
 
-/// The segments by their start, as any reader finds them in the directories.
+/// Reads the segment files of all log directories, keyed by start offset.
 fn segments(io: &SimIo, dirs: &[PathBuf], segment_bytes: u64, what: &str) -> BTreeMap<u64, Vec<u8>> {
     let files = io.paths().into_iter().filter(|p| dirs.iter().any(|dir| p.parent() == Some(dir)));
     let named = files.filter_map(|path| {
@@ -70,7 +72,8 @@ fn segments(io: &SimIo, dirs: &[PathBuf], segment_bytes: u64, what: &str) -> BTr
     segments
 }
 
-/// Walks the files as Apache's recovery would: the records are those of the model, in its order, and nothing follows them.
+/// Scans the segments as Apache's recovery would. Asserts that the records match the model in order, followed only by
+/// zeros, and returns their count.
 fn judge_log(machine: &Machine, model: &Model, sure: usize, what: &str) -> usize {
     let (min, end) = (machine.opened.min.0, machine.opened.end.0);
     assert!(min <= model.floor, "{what}: the log begins at {min}, nothing above {} was removed", model.floor);
@@ -116,7 +119,7 @@ fn judge_log(machine: &Machine, model: &Model, sure: usize, what: &str) -> usize
     count
 }
 
-/// What is told as damage is what went bad, to the byte.
+/// Asserts that the damaged ranges in the repair report cover exactly the corrupted records that recovery scanned.
 fn judge_damage(machine: &Machine, model: &Model, count: usize, what: &str) {
     let report = &machine.opened.report;
     let stored = || model.log[..count].iter().filter(|sent| sent.phy >= machine.opened.min.0);
@@ -129,7 +132,7 @@ fn judge_damage(machine: &Machine, model: &Model, count: usize, what: &str) {
     }
     for sent in stored().filter(|sent| model.bad.contains(&sent.phy) && sent.phy >= report.scanned_from) {
         let told = report.damaged.iter().any(|(from, to)| (from..to).contains(&&sent.phy));
-        // The log's last block is written again with what follows, from memory.
+        // Corruption in the log's last block can disappear, because the next append rewrites that block from memory.
         let healed = || stored_bytes(machine, sent.phy, sent.bytes.len()) == sent.bytes;
         assert!(told || healed(), "{what}: the bad record at {} was scanned and is not told", sent.phy);
     }
@@ -169,7 +172,8 @@ async fn judge_queues(machine: &Machine, model: &Model, count: usize, what: &str
             assert!(!found.is_empty(), "{what}: {id:?} at {at}: nothing");
             judge_units(queue, &found, &format!("{what}: {id:?}")).await;
             for entry in found {
-                let entry = Entry { unit: 0, ..entry }; // its tags are read from there
+                // The model has no extension addresses; the tag code is already resolved.
+                let entry = Entry { unit: 0, ..entry };
                 if entry.is_hole() && entry.count > 1 {
                     // One hole for several lost records.
                     let to = entries.partition_point(|e| e.base < entry.end());
@@ -194,7 +198,7 @@ async fn judge_queues(machine: &Machine, model: &Model, count: usize, what: &str
     }
 }
 
-/// An entry's unit, where it has one, is the one that it was written with. (Recovery writes entries without.)
+/// Asserts that each entry's extension unit is the one it was appended with. Entries rebuilt by recovery have no unit.
 async fn judge_units(queue: &ConsumeQueue<SimIo>, entries: &[Entry], what: &str) {
     for entry in entries.iter().filter(|entry| entry.unit != 0) {
         assert!(entry.tags().is_some(), "{what}: the unit of {entry:?} is not there");
@@ -206,13 +210,13 @@ async fn judge_units(queue: &ConsumeQueue<SimIo>, entries: &[Entry], what: &str)
     looked.unwrap_or_else(|e| panic!("{what}: units: {e}"));
 }
 
-/// Each record is found by its key, once.
+/// Asserts that a key query finds each intact record exactly once.
 async fn judge_index(machine: &Machine, model: &Model, count: usize, what: &str) {
     if !machine.config.index_enabled {
         return;
     }
     let stored = model.log[..count].iter().enumerate().filter(|(_, s)| s.phy >= machine.opened.min.0);
-    // A query walks a chain: the newest ones each time, of the others each time a sixth.
+    // Queries are slow, so check the newest 24 records and a varying sixth of the rest.
     let asked = stored.filter(|(n, _)| n + 24 >= count || (n + what.len() + count).is_multiple_of(6));
     for (_, sent) in asked {
         let hash = record::index_hash(&sent.topic, &sent.key);
@@ -231,7 +235,8 @@ async fn judge_index(machine: &Machine, model: &Model, count: usize, what: &str)
     }
 }
 
-/// The last save that succeeded, or one that was tried after it.
+/// Asserts that each table holds its last successful save or a later attempt, or its backup if the main file was
+/// corrupted.
 async fn judge_tables(io: &SimIo, model: &Model, what: &str) {
     for (n, table) in model.tables.iter().enumerate() {
         let loaded = load_table(io, n).await;

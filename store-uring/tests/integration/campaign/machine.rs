@@ -1,5 +1,6 @@
-//! A running store, driven as the broker drives it: one appender with its `Keeper`, shards whose cursors read the log and fill their queues
-//! (shard 0 also fills the index), checkpoints, tables, retention and clean shutdown. All of it is the store's production code.
+//! A running store, driven as the broker drives it: one appender with its `Keeper`, shards whose cursors read the log
+//! and fill their queues (shard 0 also fills the index), checkpoints, tables, retention and clean shutdown. All of it
+//! is the store's production code.
 use super::model::{Model, Part, QueueId, Sent, TABLES};
 use super::plan::{DELAY_LEVELS_MS, HALF_TOPIC, LIGHTS, Plan, ROOT, Random, TOPICS, form_of};
 use std::cell::RefCell;
@@ -27,7 +28,7 @@ use uringmq_store::{StoreConfig, StoreError, checkpoint, deleted_topics, dispatc
 
 pub const SHARDS: usize = 2;
 const READ_BYTES: usize = 64 * 1024;
-/// Makes the random numbers of flights others than those of the runs.
+/// Salt that makes the random choices for pipelined writes independent of those that generate records.
 const FLIGHTS: u64 = 0x5bd1_e995_7a31_44c7;
 
 pub struct Machine {
@@ -39,7 +40,8 @@ pub struct Machine {
     pub index: Index<SimIo>,
     pub opened: Opened,
     shards: [Cursor; SHARDS],
-    /// What the last batch, which was refused, was made from: the next one begins alike.
+    /// The seed of the last batch, if it was rejected. The next batch reuses it, so that it starts with records of the
+    /// same size.
     refused: Option<u64>,
     /// Consumers and dispatch may read up to here.
     pub readable: u64,
@@ -63,7 +65,7 @@ pub fn table_path(n: usize) -> PathBuf {
     Path::new(ROOT).join("config").join(["topics.json", "consumerOffset.json"][n])
 }
 
-/// Its version, read as the broker reads tables.
+/// Loads table `n` as the broker would, and returns its version number.
 pub async fn load_table(io: &SimIo, n: usize) -> Result<Option<u64>, StoreError> {
     let parse = |text: &[u8]| {
         let parsed = serde_json::from_slice::<serde_json::Value>(text).map_err(|e| e.to_string())?;
@@ -76,21 +78,21 @@ fn owner(id: &QueueId) -> usize {
     (java_hash(&id.0, 0) as u32 as usize + id.1 as usize) % SHARDS
 }
 
-/// A run of records to be sent to one place, encoded.
+/// Encoded records that are appended together to one queue.
 pub struct Run {
     id: QueueId,
     numbered: bool,
     pub bytes: Vec<u8>,
     lens: Vec<u32>,
     keys: Vec<String>,
-    /// Of its only record, an inner batch; else 0.
+    /// The message count if the run is a single inner batch record; otherwise 0.
     messages: u16,
-    /// Its only record is in these, too.
+    /// The light queues to which the run's single record is also dispatched.
     lights: Vec<QueueId>,
 }
 
 impl Run {
-    /// What its record holds free for what is known when it is placed.
+    /// Returns the bytes reserved in the record for properties that are known only at append time.
     fn reserved(&self) -> usize {
         match (self.messages, self.lights.len()) {
             (0, 0) => 0,
@@ -100,7 +102,8 @@ impl Run {
     }
 }
 
-/// The map of a record's unit, by which the judge knows it.
+/// Returns a filter bitmap derived from a record's offset, so that checks can tell which record an extension unit
+/// belongs to.
 pub fn map_of(phy: PhyOffset) -> [u8; 4] {
     (phy.0 as u32).to_be_bytes()
 }
@@ -147,8 +150,8 @@ impl Machine {
         })
     }
 
-    /// Places runs and writes them, with other work beside. Acknowledged in the model when it returns `Ok`; on an error the model says what
-    /// may be there.
+    /// Appends random records while background work runs concurrently. On `Ok`, the model marks them as acknowledged.
+    /// After an error, the model holds those that may be on disk.
     pub async fn send(
         &mut self,
         plan: &Plan,
@@ -211,7 +214,8 @@ impl Machine {
         Ok(())
     }
 
-    /// On a full disk the next batch is to begin like the refused one.
+    /// If `e` is `NoSpace`, drops the batch from the model and makes the next batch start with records of the same
+    /// size. Returns `e`.
     fn refused(&mut self, e: StoreError, shape_seed: u64, model: &Rc<RefCell<Model>>) -> StoreError {
         if matches!(e, StoreError::NoSpace(_)) {
             model.borrow_mut().refused();
@@ -220,8 +224,8 @@ impl Machine {
         e
     }
 
-    /// Sometimes: what is placed, in runs with these `ends`, goes in flights, two beside each other where the first ends with a whole
-    /// block. What is left is `write`'s.
+    /// Half of the time, writes the placed records with pipelined writes: two concurrent ones if the first covers only
+    /// whole blocks. `ends` has the end offset of each placed run. Any remainder is left for `write`.
     async fn fly(&mut self, ends: &[u64], random: &mut Random, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         if random.one_in(2) || !self.log.may_start() {
             return Ok(());
@@ -267,7 +271,8 @@ impl Machine {
         Ok(())
     }
 
-    /// As the broker does: the queues go, the table is saved, the log's position is noted.
+    /// Deletes a topic as the broker does: destroys its queues, saves the topic table, and records the log offset of
+    /// the deletion.
     pub async fn delete(&mut self, topic: &str, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         self.write_behind().await?;
         model.borrow_mut().deleting = Some(topic.to_owned());
@@ -291,7 +296,8 @@ impl Machine {
         Ok(())
     }
 
-    /// A bit of a file of a table flips. Of one file at a time, so that the other two can make up for it.
+    /// Flips a bit in a table's main, backup or checksum file. At most one of the three is corrupt at a time, so the
+    /// table stays recoverable.
     pub fn decay(&self, random: &mut Random, model: &Rc<RefCell<Model>>) {
         let n = random.below(TABLES as u64) as usize;
         let part = random.pick(&[Part::Main, Part::Main, Part::Backup, Part::Mark]);
@@ -312,7 +318,7 @@ impl Machine {
         }
     }
 
-    /// Where it goes and how long its records are is `shape`'s, their names are `random`'s.
+    /// Generates a run of records. `shape` determines their queue and sizes, and `random` their keys.
     pub fn make_run(&self, shape: &mut Random, random: &mut Random, model: &Rc<RefCell<Model>>, n: u64) -> Run {
         let numbered = !shape.one_in(9);
         let (topic, queues) = shape.pick(&TOPICS);
@@ -332,7 +338,7 @@ impl Machine {
         for i in 0..count {
             let room = (most - run.bytes.len()) / (count - i);
             let body = match shape.below(20) {
-                0 => room.saturating_sub(margin), // as much as a segment takes
+                0 => room.saturating_sub(margin), // The largest body that fits.
                 1..=3 => shape.below(4096) as usize,
                 4 => 0,
                 _ => shape.below(400) as usize,
@@ -344,7 +350,8 @@ impl Machine {
         run
     }
 
-    /// Decided by the record alone, so that a life is the same without.
+    /// Picks a record's light queues from its serial number alone, so that enabling them does not alter the scenario's
+    /// other random choices.
     fn lights_of(&self, serial: u64) -> Vec<QueueId> {
         let mut random = Random::new(serial);
         match self.config.light_queues && random.one_in(2) {
@@ -357,7 +364,8 @@ impl Machine {
         let mut body = name.as_bytes().to_vec();
         body.resize(body_bytes, 0);
         for (i, byte) in body.iter_mut().enumerate().skip(name.len()) {
-            *byte = if i % 700 < 100 { 0 } else { i as u8 }; // zeros too: they must not be taken for the end
+            // Include zeros, which recovery must not mistake for the end of the log.
+            *byte = if i % 700 < 100 { 0 } else { i as u8 };
         }
         let mut properties = format!("UNIQ_KEY\u{1}{name}\u{2}KEYS\u{1}{name} shared\u{2}");
         if random.one_in(2) {
@@ -394,7 +402,7 @@ impl Machine {
         run.keys.push(name.to_owned());
     }
 
-    /// Gives where the run ends.
+    /// Adds `run` to the appender's batch and to the model. Returns the run's end offset.
     pub fn place(&mut self, run: &mut Run, model: &Rc<RefCell<Model>>) -> Result<u64, StoreError> {
         let next = self.log.next(key(&run.id));
         let lights: Vec<_> = run.lights.iter().map(|id| (id.clone(), self.log.next(key(id)).0)).collect();
@@ -436,7 +444,7 @@ impl Machine {
             let (key, topic) = (run.keys[n].clone(), run.id.0.clone());
             let batch = form_of(&topic) == Form::Batch;
             let (count, stored_ms) = (d.messages(), if batch { d.store_timestamp_ms } else { 0 });
-            let lights = lights.clone(); // of the only one
+            let lights = lights.clone(); // A run with light queues has exactly one record.
             model.log.push(Rc::new(Sent { phy, bytes, at: place, lights, tags_code, count, stored_ms, key, topic }));
             at += *len as usize;
             phy += *len as u64;
@@ -444,7 +452,7 @@ impl Machine {
         Ok(phy)
     }
 
-    /// One shard's cursor reads up to `bytes` further.
+    /// Dispatches up to `READ_BYTES` more of the log to one shard's queues.
     pub async fn dispatch(&mut self, shard: usize) -> Result<(), StoreError> {
         let cursor = self.shards[shard];
         if cursor.at >= self.readable {
@@ -529,7 +537,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Recovery may have lowered it, and then written a later one or not.
+    /// Lowers the model's checkpoint to at most `known`, because recovery may have moved the checkpoint back.
     pub fn forget_checkpoints_above(&self, known: PhyOffset, model: &Rc<RefCell<Model>>) {
         let mut model = model.borrow_mut();
         model.checkpointed = model.checkpointed.min(known.0);
@@ -548,7 +556,7 @@ impl Machine {
         Ok(())
     }
 
-    /// As retention does when the disk is full: the oldest segment goes, then what leads into it.
+    /// Simulates forced retention: deletes the oldest segment, then the queue and index files that point into it.
     pub async fn retain(&mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         let keeper = self.log.keeper();
         let Some((oldest, _)) = keeper.closed_segments().await?.first().copied() else { return Ok(()) };
@@ -566,7 +574,7 @@ impl Machine {
         self.index.trim(min).await
     }
 
-    /// The clean stop.
+    /// Shuts the store down cleanly.
     pub async fn stop(mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         self.write_behind().await?;
         self.settle().await?;
@@ -590,7 +598,7 @@ fn table_text(version: u64) -> String {
     format!("{{\"version\":{version},\"filler\":\"{filler}\"}}")
 }
 
-/// Both, by turns.
+/// Runs two futures concurrently, always polling `a` before `b`.
 pub async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let (mut a_done, mut b_done) = (None, None);

@@ -1,6 +1,7 @@
-//! The fault campaign: runs the store's production code on the simulated disk, crashes it at every I/O operation of random scenarios, and
-//! checks the result against a model. `SEEDS=n` runs n seeds instead of the fixed ones, `MINUTES=n` runs as many as fit in that time, and
-//! `FROM=n` sets the first seed. Every other seed acknowledges from a ring, and one in four has several log directories.
+//! The fault campaign: runs the store's production code on the simulated disk, crashes it at every I/O operation of
+//! random scenarios, and checks the result against a model. `SEEDS=n` runs n seeds instead of the fixed ones,
+//! `MINUTES=n` runs as many as fit in that time, and `FROM=n` sets the first seed. Every other seed acknowledges from a
+//! ring, and one in four has several log directories.
 mod judge;
 mod machine;
 mod model;
@@ -15,14 +16,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Seeds of a run without `SEEDS`. One that once failed stays in [`ONCE_FAILED`], which every run has.
+/// Number of seeds to run if `SEEDS` is not set. The regression seeds in [`ONCE_FAILED`] always run as well.
 const FIXED: u64 = 20;
 const ONCE_FAILED: [u64; 7] = [1021, 1023, 1046, 1055, 1220, 1288, 3064];
-/// Seeds from here on acknowledge from a ring.
+/// Seeds from this value on acknowledge sends from the shared-memory ring.
 const RING_SEEDS: u64 = 1_000_000;
-/// Seeds from here on, and from so far above [`RING_SEEDS`], spread the log over several directories.
+/// Seeds that are at least this value, modulo [`RING_SEEDS`], spread the log over several directories.
 const DIRS_SEEDS: u64 = 500_000;
-/// Between two lines of a long run.
+/// Interval between progress lines during a long campaign.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
 fn number(name: &str) -> Option<u64> {
@@ -78,7 +79,7 @@ fn no_crash_loses_or_invents_anything() {
     assert!(totals.seeds > 0 && totals.crash_points > 100 * totals.seeds, "{totals}");
 }
 
-/// A bad queue file claimed that a message which the log still had was gone.
+/// Regression: a damaged queue file marks a message as expired although the log still has it.
 #[test]
 fn replays_seed_18_with_changed_settings() {
     run::run(18);
@@ -102,7 +103,8 @@ fn replays_seed_2000001() {
     run::run(2_000_001);
 }
 
-/// The same, but it was killed before it synced the new file, and the next recovery took that file for durable.
+/// Regression: recovery replaces the files of a fully expired queue and is killed before syncing them. The next
+/// recovery must not assume that they are durable.
 #[test]
 fn replays_seed_1000113() {
     run::run(1_000_113);

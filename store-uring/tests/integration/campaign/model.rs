@@ -5,22 +5,22 @@ use uringmq_store::consume_queue::Entry;
 
 pub const TABLES: usize = 2;
 
-/// Topic and queue.
+/// A topic name and queue id.
 pub type QueueId = (String, u32);
 
-/// A record as it was placed.
+/// A record that was given to the appender, with the offsets assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
     pub phy: u64,
     pub bytes: Vec<u8>,
-    /// Missing for a record that has no place in a queue.
+    /// The record's queue and queue offset; `None` for a prepared transaction record.
     pub at: Option<(QueueId, u64)>,
-    /// Its places in light queues, beside its own.
+    /// The light queues that the record is also dispatched to, with its offset in each.
     pub lights: Vec<(QueueId, u64)>,
     pub tags_code: i64,
-    /// Messages in it.
+    /// Number of messages in the record.
     pub count: u16,
-    /// Store time, where its entry has it.
+    /// The store time if the record is in a batch queue; otherwise 0.
     pub stored_ms: i64,
     pub key: String,
     pub topic: String,
@@ -33,25 +33,25 @@ impl Sent {
         let base = self.at.as_ref().map_or(0, |(_, at)| *at);
         Entry { base, count: self.count, stored_ms: self.stored_ms, ..plain }
     }
-    /// In a light queue, at this offset.
+    /// Returns the record's expected entry at offset `at` of a light queue.
     fn light_entry(&self, at: u64) -> Entry {
         Entry { base: at, count: 1, stored_ms: 0, ..self.entry() }
     }
 }
 
-/// A small table saved in versions.
+/// The expected state of a JSON table, whose saves are numbered from 1.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Table {
-    /// The last save that succeeded, and the last that was tried; 0: none.
+    /// Version of the last successful save; `tried` is that of the last attempt. 0 means none.
     pub saved: u64,
     pub tried: u64,
-    /// The backup holds this version or a later one; 0: there may be none.
+    /// The backup holds this version or a later one. If 0, there may be no backup.
     pub kept: u64,
-    /// Where a bit flipped since the last save that succeeded.
+    /// The file of this table that is currently corrupted by a bit flip, if any.
     pub decayed: Option<Part>,
 }
 
-/// A file of a table.
+/// One of a table's three files: the table itself, its backup or its checksum file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     Main,
@@ -60,8 +60,8 @@ pub enum Part {
 }
 
 impl Table {
-    /// The save of the last version tried succeeded. `kept`: the one before is the backup now; it is not when that had decayed or could
-    /// not be read, and the backup stays as it is.
+    /// Records that the last attempted save succeeded. `kept` is whether the previous version became the backup, which
+    /// does not happen if it was corrupt or unreadable.
     pub fn saved_now(&mut self, kept: bool) {
         if kept {
             self.kept = self.saved;
@@ -69,7 +69,7 @@ impl Table {
         self.saved = self.tried;
         self.decayed = self.decayed.filter(|part| *part == Part::Backup && !kept);
     }
-    /// Versions that a start may find.
+    /// Returns the versions that loading the table may correctly yield.
     pub fn right(&self) -> std::ops::RangeInclusive<u64> {
         let least = if self.decayed == Some(Part::Main) { self.kept } else { self.saved };
         least..=self.tried
@@ -78,32 +78,33 @@ impl Table {
 
 #[derive(Clone, Debug, Default)]
 pub struct Model {
-    /// In the order of the log; the last ones may be under way. What was refused is not in it.
+    /// All records in log order, excluding rejected ones. The last ones may be unacknowledged.
     pub log: Vec<Rc<Sent>>,
-    /// How many of them were acknowledged as written (they survive a kill) and as durable (they survive a power cut).
+    /// Number of records acknowledged as written, which must survive a kill. The first `durable` records must also
+    /// survive a power failure.
     pub written: usize,
     pub durable: usize,
-    /// The checkpoint that no power cut takes back names this position or a later one. (A later one may be read from the page cache, if
-    /// its sync failed.)
+    /// A lower bound for the durable checkpoint's offset. If a later checkpoint's sync failed, that one may still be
+    /// read from the page cache.
     pub checkpointed: u64,
-    /// Retention was asked to remove what is below.
+    /// Retention may have deleted the log below this offset.
     pub floor: u64,
     pub tables: [Table; TABLES],
-    /// A deletion that was begun and not acknowledged: of this topic nothing is known.
+    /// A topic whose deletion has started but is not acknowledged, so its queues are not checked.
     pub deleting: Option<String>,
-    /// Positions of records that went bad on the disk.
+    /// Commit log offsets of the records that were corrupted on disk.
     pub bad: BTreeSet<u64>,
-    /// Of topics that were deleted: so many records of the log are older than that, and in no queue.
+    /// For each deleted topic, the length of `log` at its deletion. The topic's earlier records belong to no queue.
     pub deleted: BTreeMap<String, usize>,
 }
 
 impl Model {
-    /// A start found this many records, of which none will be lost again.
+    /// Keeps only the first `count` records, which recovery found, and marks them durable.
     pub fn found(&mut self, count: usize) {
         self.log.truncate(count);
         (self.written, self.durable) = (count, count);
     }
-    /// Those that end there or before.
+    /// Marks the records that end at or before offset `end` as written.
     pub fn written_to(&mut self, end: u64) {
         let behind = self.log.iter().rev().take_while(|sent| sent.phy + sent.bytes.len() as u64 > end).count();
         self.written = self.log.len() - behind;
@@ -114,7 +115,7 @@ impl Model {
     pub fn all_durable(&mut self) {
         self.durable = self.written;
     }
-    /// The batch under way was refused.
+    /// Drops the records of a rejected batch.
     pub fn refused(&mut self) {
         self.log.truncate(self.written);
     }
@@ -133,11 +134,11 @@ impl Model {
         let mut of_queue = placed.filter(|((of, _), _)| of == id);
         of_queue.next().map_or(0, |((_, at), count)| at + count as u64)
     }
-    /// Next offsets and entries by queue, of the first `count` records.
+    /// Returns the expected entries of each queue, given the first `count` records.
     pub fn queues(&self, count: usize) -> BTreeMap<QueueId, Vec<Entry>> {
         let mut queues: BTreeMap<QueueId, Vec<Entry>> = BTreeMap::new();
         for (n, sent) in self.log[..count].iter().enumerate() {
-            // That its topic is no more takes nothing out of a light queue.
+            // Deleting a topic does not remove its records from light queues.
             for (id, at) in &sent.lights {
                 let entries = queues.entry(id.clone()).or_default();
                 assert_eq!(entries.len() as u64, *at, "{id:?}: placed with a gap or twice");

@@ -8,26 +8,26 @@ use uringmq_store::io::sim::SimIo;
 use uringmq_store::{Extensions, StoreConfig};
 
 pub const ROOT: &str = "/s";
-/// Topic and number of queues. One is delayed, so that its tag codes depend on store times.
+/// The topics and their queue counts. The schedule topic is included because its tag codes depend on store times.
 pub const TOPICS: [(&str, u32); 5] =
     [("A", 2), ("B", 1), ("%RETRY%group-with-a-long-name", 1), (BATCH_TOPIC, 1), (SCHEDULE_TOPIC, 2)];
-/// Its queues have an entry a record, which may hold many messages.
+/// The topic with batch queues, whose records may hold many messages.
 pub const BATCH_TOPIC: &str = "Batch";
-/// Of them, those that are no system topics.
+/// The non-system topics of `TOPICS`, which a scenario may delete.
 pub const DELETABLE: [&str; 4] = [TOPICS[0].0, TOPICS[1].0, TOPICS[2].0, TOPICS[3].0];
-/// Its records are numbered in no queue.
+/// The topic used for prepared transaction records, which get no consume queue entry.
 pub const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 pub const DELAY_LEVELS_MS: [u64; 2] = [1000, 5000];
 
-/// Light queues, in which records of other topics are, too.
+/// The sets of light queues to which a record may also be dispatched.
 pub const LIGHTS: [&[&str]; 3] = [&["%LMQ%a"], &["%LMQ%b"], &["%LMQ%b", "%LMQ%a"]];
 
-/// Of a topic's queues.
+/// Returns a topic's consume queue type.
 pub fn form_of(topic: &str) -> Form {
     if topic == BATCH_TOPIC { Form::Batch } else { Form::Plain }
 }
 
-/// splitmix64.
+/// A SplitMix64 pseudo-random number generator.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -53,24 +53,25 @@ impl Random {
     }
 }
 
-/// A run's settings.
+/// The settings of one scenario.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub config: StoreConfig,
-    /// SYNC_FLUSH.
+    /// Whether sends wait for a sync, as with `SYNC_FLUSH`.
     pub sync_flush: bool,
     pub yielding: bool,
     pub short_write_every: Option<u64>,
-    /// Errors and full disks happen too.
+    /// Whether to inject I/O errors and full disks.
     pub faults: bool,
-    /// The size of the ring that acknowledges without SYNC_FLUSH, if there is one.
+    /// Size of the shared-memory ring that acknowledges sends under `ASYNC_FLUSH`, if the scenario uses one.
     pub ring_bytes: Option<usize>,
-    /// Before a start, the log may get another directory, and others may become read-only.
+    /// Whether a restart may add a log directory or make one read-only.
     pub spreads: bool,
 }
 
 impl Plan {
-    /// `seed` decides what came later than the seeds that once failed: these go on as they were.
+    /// Draws a scenario's settings. Some come from a second generator based on `seed`, so that the `ONCE_FAILED` seeds
+    /// keep their exact sequence from `random`.
     pub fn new(random: &mut Random, seed: u64) -> Self {
         let mut later = Random::new(seed ^ 0x5EED_01A7);
         let (extended, light_queues) = match ONCE_FAILED.contains(&seed) {
@@ -109,7 +110,7 @@ impl Plan {
         }
     }
 
-    /// An operator changes one setting before a start.
+    /// Changes a random setting, as an operator might before a restart.
     pub fn change(&mut self, random: &mut Random) {
         let config = &mut self.config;
         if self.spreads {
@@ -129,7 +130,7 @@ impl Plan {
             5 => config.queue_file_bytes = random.pick(&[100, 200, 400]),
             6 => config.batch_file_bytes = random.pick(&[92, 230, 460]),
             7 => (config.index_slots, config.index_items) = (random.pick(&[3, 17, 64]), random.pick(&[12, 40])),
-            // As the broker does it: units that were written are still read.
+            // As in the broker, existing extension units are still read after the feature is turned off.
             _ if config.extensions == Extensions::Write => config.extensions = Extensions::Read,
             _ => config.extensions = Extensions::Write,
         }
@@ -145,22 +146,22 @@ pub fn segment_path(io: &SimIo, config: &StoreConfig, at: u64) -> PathBuf {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Place runs, write, acknowledge; with the keeper's and the shards' work beside it.
+    /// Append and acknowledge records, concurrently with log maintenance and queue flushes.
     Send,
-    /// A shard's cursor reads on.
+    /// One shard dispatches more of the log to its queues.
     Dispatch,
     Flush,
     Checkpoint,
     SaveTable,
     Retain,
     Keep,
-    /// An error or a full disk soon; or the end of the full disk.
+    /// Schedule an I/O error or a full disk, or free the disk again.
     Fault,
-    /// A bit of a table, of its backup or of its mark flips.
+    /// Flip a bit in a table, its backup or its checksum file.
     Decay,
-    /// Part of the log below the synced mark goes bad.
+    /// Corrupt part of the synced log.
     Rot,
-    /// A topic is deleted; the next send to it makes it anew.
+    /// Delete a topic. The next send to it recreates it.
     Delete,
     Stop,
     Kill,

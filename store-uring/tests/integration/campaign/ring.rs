@@ -16,7 +16,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Acknowledges a few runs, some of them while a write is in flight. What the ring does not take is sent the ordinary way.
+    /// Acknowledges a few runs of records from the ring, some while a write is in flight. Falls back to an ordinary
+    /// send if the ring accepts none.
     pub async fn send_to_ring(
         &mut self,
         plan: &Plan,
@@ -36,7 +37,7 @@ impl Machine {
         Ok(())
     }
 
-    /// False if the ring took none.
+    /// Generates a few runs of records and copies those that fit into the ring. Returns false if none did.
     fn keep_runs(&mut self, random: &mut Random, model: &Rc<RefCell<Model>>) -> Result<bool, StoreError> {
         let mut shape = Random::new(random.next());
         for n in 0..1 + random.below(4) {
@@ -52,7 +53,7 @@ impl Machine {
         Ok(kept)
     }
 
-    /// Writes what only the ring has.
+    /// Writes the records that are only in the ring to the commit log.
     pub async fn write_behind(&mut self) -> Result<(), StoreError> {
         if self.log.unwritten() == 0 {
             return Ok(());
@@ -66,7 +67,8 @@ impl Machine {
     }
 }
 
-/// A broker that knows no ring runs on the store of a killed one: it recovers without the ring's records, and stores its own in their place.
+/// Simulates a broker without ring support running on a killed broker's store. It recovers without the ring's records,
+/// and appends its own at the same offsets.
 pub async fn run_other_broker(io: &SimIo, plan: &Plan, random: &mut Random, model: &Rc<RefCell<Model>>) {
     let mut other = Machine::open_after(io.clone(), &plan.config, &Replay::NoRing).await.expect("no faults");
     let count = model.borrow().log.partition_point(|sent| sent.phy < other.opened.end.0);

@@ -1,5 +1,5 @@
-//! Simulates corruption of data at rest. In the log, bits flip and blocks become unreadable below the synced offset. Before a start,
-//! consume queue and index files disappear.
+//! Simulates corruption of data at rest. In the log, bits flip and blocks become unreadable below the synced offset.
+//! Before a start, consume queue and index files disappear.
 use super::machine::Machine;
 use super::model::{Model, Sent};
 use super::plan::{ROOT, Random, segment_path};
@@ -11,11 +11,12 @@ use uringmq_store::consume_queue::Form;
 use uringmq_store::io::ALIGN;
 use uringmq_store::io::sim::SimIo;
 
-/// The size and magic fields at the start of a record. Of the remaining bytes, a reader can verify only the body, by its CRC.
+/// The size and magic fields at the start of a record. Of the remaining bytes, a reader can verify only the body, by
+/// its CRC.
 const CHECKED_HEAD_BYTES: u64 = 8;
 
 impl Machine {
-    /// Something of the log goes bad, if there is anything that may.
+    /// Corrupts a random record or block below the checkpoint, if any is eligible.
     pub fn rot(&self, random: &mut Random, model: &RefCell<Model>) {
         let model = &mut model.borrow_mut();
         let synced = PhyOffset(model.checkpointed);
@@ -25,7 +26,7 @@ impl Machine {
         }
     }
 
-    /// A segment, and where in it.
+    /// Returns the segment file that contains log offset `at`, and the position within it.
     fn place_in_log(&self, at: u64) -> (PathBuf, u64) {
         let inside = at % self.config.segment_bytes;
         (segment_path(&self.io, &self.config, at), inside)
@@ -69,8 +70,8 @@ impl Machine {
     }
 }
 
-/// A file of a queue is not there any more, as after a repair of the filesystem. Not the last one: what was the queue's end is known to
-/// nothing else after a crash.
+/// Deletes a random consume queue file, as a file system repair might. Never picks a queue's last file, because after a
+/// crash nothing else records where the queue ended.
 pub fn lose_queue_file(io: &SimIo, random: &mut Random) {
     let queues = Form::ALL.map(|form| Path::new(ROOT).join(form.dir()));
     let of_queue = |path: &PathBuf| queues.iter().any(|dir| path.starts_with(dir));
@@ -82,7 +83,8 @@ pub fn lose_queue_file(io: &SimIo, random: &mut Random) {
     }
 }
 
-/// Whether the record may go bad: it is below the mark, and a later one tells its queue's next number, whatever is lost of it.
+/// Whether record `n` may be corrupted: it is below `synced`, and a later durable record of its queue still determines
+/// the queue's next offset.
 fn may_go(model: &Model, n: usize, synced: PhyOffset) -> bool {
     let sent = &model.log[n];
     let later = |queue: &_| {
@@ -91,7 +93,7 @@ fn may_go(model: &Model, n: usize, synced: PhyOffset) -> bool {
             .filter(|later| !model.bad.contains(&later.phy))
             .any(|later| later.at.as_ref().is_some_and(|(of, _)| of == queue))
     };
-    !model.bad.contains(&sent.phy) // two flips of one bit are none
+    !model.bad.contains(&sent.phy) // A second flip of the same bit would repair the record.
         && sent.phy + sent.bytes.len() as u64 <= synced.0
         && sent.phy >= model.floor
         && sent.at.as_ref().is_none_or(|(queue, _)| later(queue))

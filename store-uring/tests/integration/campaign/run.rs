@@ -1,4 +1,5 @@
-//! Runs one seed: a random sequence of shutdowns, kills, power failures and setting changes, in which every I/O operation is a crash point.
+//! Runs one seed: a random sequence of shutdowns, kills, power failures and setting changes, in which every I/O
+//! operation is a crash point.
 use super::judge::judge;
 use super::machine::Machine;
 use super::model::{Model, TABLES};
@@ -12,18 +13,19 @@ use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
 
 const STEPS: usize = 70;
-/// Of so many crash points one has its recovery crashed at every operation, and another goes on with sends, a clean stop and a start.
+/// At one in this many crash points, recovery itself is crashed at every operation. At one in `GO_ON_EVERY`, the
+/// recovered store continues with sends, a clean shutdown and a restart.
 const AGAIN_EVERY: u64 = 96;
 const GO_ON_EVERY: u64 = 8;
 
-/// What was tried.
+/// Counters that summarize a campaign's coverage.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Totals {
     pub seeds: u64,
     pub steps: u64,
     pub records: u64,
     pub crash_points: u64,
-    /// Operations of a recovery at which it was crashed.
+    /// Number of crashes injected into the recovery from an earlier crash.
     pub recovery_crash_points: u64,
     pub recoveries: u64,
     pub errors_met: u64,
@@ -57,16 +59,16 @@ impl fmt::Display for Totals {
     }
 }
 
-/// Shared with the watcher of the disk.
+/// State shared between a scenario and the disk callback that checks each crash point.
 struct Court {
     plan: RefCell<Plan>,
     model: Rc<RefCell<Model>>,
     totals: RefCell<Totals>,
-    /// What is under way.
+    /// A description of the current step, for failure messages.
     doing: RefCell<String>,
 }
 
-/// Runs a seed to its end; panics at the first fault.
+/// Runs the scenario for `seed`. Panics at the first mismatch with the model.
 pub fn run(seed: u64) -> Totals {
     let mut random = Random::new(seed.wrapping_mul(0x9E37_79B9));
     let plan = Plan::new(&mut random, seed);
@@ -79,7 +81,8 @@ pub fn run(seed: u64) -> Totals {
     let io = SimIo::new(seed, Faults::none());
     io.plant_dir(std::path::Path::new(super::plan::ROOT));
     if plan.spreads {
-        io.plant_dir(&plan.config.commit_log_dir); // it may be read-only from the first start on, and then must exist
+        // This directory may be configured as read-only at the first startup, and must then already exist.
+        io.plant_dir(&plan.config.commit_log_dir);
     }
     let changes = (!super::ONCE_FAILED.contains(&seed)).then(|| Random::new(seed ^ 0xC0A6_6E5E));
     let mut life = Life { court: court.clone(), plan, random, changes, io, armed: false };
@@ -95,7 +98,7 @@ impl Court {
         self.plan.borrow().clone()
     }
 
-    /// A crash in the middle of an operation: what a kill leaves, and what power cuts leave.
+    /// Checks recovery from one crash point, after a process kill and after two different power failures.
     async fn crash(&self, crashed: SimIo) {
         let point = {
             let mut totals = self.totals.borrow_mut();
@@ -127,7 +130,8 @@ impl Court {
         }
     }
 
-    /// Recovers, crashing at each operation, and recovers from that.
+    /// Crashes recovery at each of its operations, and checks that a second recovery succeeds. `by_cut` selects power
+    /// failures rather than kills.
     async fn crash_recovery(&self, left: SimIo, model: &Model, sure: usize, by_cut: bool, what: &str) {
         let copies: Rc<RefCell<Vec<SimIo>>> = Rc::default();
         let seen = copies.clone();
@@ -145,10 +149,10 @@ impl Court {
         }
     }
 
-    /// A recovered store takes sends, stops clean, and has all of it afterwards.
+    /// Checks that a recovered store accepts sends, shuts down cleanly, and still has every record after a restart.
     async fn go_on(&self, mut machine: Machine, before: &Model, what: &str) {
         if before.deleting.is_some() {
-            return; // what its numbers are is not known
+            return; // The queue offsets of a partly deleted topic are undefined.
         }
         let what = format!("{what}, went on");
         let mut model = before.clone();
@@ -177,10 +181,12 @@ struct Life {
     court: Rc<Court>,
     plan: Plan,
     random: Random,
-    /// Decides the changes of settings. The seeds that once failed have none, so that they go on as they were.
+    /// Random source for setting changes between restarts. `None` for the `ONCE_FAILED` seeds, so that they reproduce
+    /// their exact scenarios.
     changes: Option<Random>,
     io: SimIo,
-    /// Errors may come, or follow from those that came: a part whose sync failed takes no more until the next start.
+    /// Whether faults have been injected since the last startup, so errors are expected. A component whose sync failed
+    /// keeps failing until a restart.
     armed: bool,
 }
 
@@ -230,7 +236,8 @@ impl Life {
             Step::Send if self.plan.ring_bytes.is_some() && !self.plan.sync_flush => {
                 machine.send_to_ring(&self.plan, &mut self.random, &model).await
             }
-            // A replay takes damage just before the end of the log for the work of another broker.
+            // Skipped with a ring, because replay would mistake corruption near the log's end for another broker's
+            // writes.
             Step::Rot if self.plan.ring_bytes.is_some() => Ok(()),
             Step::Send => machine.send(&self.plan, &mut self.random, &model).await,
             Step::Dispatch => machine.dispatch(shard).await,
@@ -250,7 +257,7 @@ impl Life {
                 machine.write_behind().await
             }
             Step::Fault if self.fault().await => {
-                // What the refused batch left meets the next one.
+                // Send twice, so that the second batch lands where the rejected one left its bytes.
                 if let Err(e) = machine.send(&self.plan, &mut self.random, &model).await {
                     self.met(e, "a send to a disk that is full for a moment");
                 }
@@ -274,7 +281,7 @@ impl Life {
         }
     }
 
-    /// An error is met only when one was ordered.
+    /// Counts an error, and asserts that a fault was injected to cause it.
     fn met(&self, e: StoreError, what: &str) {
         assert!(self.armed, "{what}: {e}");
         self.court.totals.borrow_mut().errors_met += 1;
@@ -284,7 +291,7 @@ impl Life {
         Faults { yielding: self.plan.yielding, short_write_every: self.plan.short_write_every, ..Faults::none() }
     }
 
-    /// Errors to come, or none any more. True when a batch is to be refused right now.
+    /// Schedules a random fault, or clears all faults. Returns true if the next batch is set up to hit a full disk.
     async fn fault(&mut self) -> bool {
         let mut faults = self.calm();
         if !self.plan.faults || (self.armed && self.random.one_in(2)) {
@@ -331,7 +338,7 @@ impl Life {
         self.start(what).await
     }
 
-    /// Judges what is there, then opens it for good.
+    /// Checks a copy of the disk against the model, then opens the store with crash point checking enabled.
     async fn start(&mut self, what: String) -> Machine {
         self.io.unwatch();
         self.armed = false;

@@ -4,11 +4,11 @@ use std::panic::{catch_unwind, set_hook, take_hook};
 use std::thread;
 use uringmq_store::seeded::{self, Bug};
 
-/// So many are tried for each bug before it counts as missed.
+/// Number of further seeds tried for each bug before it counts as undetected.
 const SEEDS_MAX: u64 = 12;
 pub const THREAD: &str = "seeded bug";
 
-/// A seed that finds it soon; where it is out of date, others do.
+/// Returns a seed known to detect `bug` quickly. If it stops doing so, other seeds are tried.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
         Bug::IndexHeaderBeforeItems => 1,
@@ -23,7 +23,7 @@ fn first_seed(bug: Bug) -> u64 {
     }
 }
 
-/// At which seed the campaign finds the bug.
+/// Runs scenarios with `bug` enabled, and returns the first seed that detects it.
 fn caught(bug: Bug) -> Option<u64> {
     seeded::set(Some(bug));
     let others = if first_seed(bug) < RING_SEEDS { 0 } else { RING_SEEDS };
@@ -42,7 +42,7 @@ fn every_seeded_bug_is_caught() {
     let before = take_hook();
     set_hook(Box::new(move |fault| {
         if thread::current().name() != Some(THREAD) {
-            before(fault); // the others are expected
+            before(fault); // Panics on the seeded-bug threads are expected, so only other panics are printed.
         }
     }));
     let only = std::env::var("BUG").ok();

@@ -1,5 +1,6 @@
-//! A small store on the simulated disk, driven as the broker drives it: records go through the appender, entries and keys go to the derived
-//! files, and checkpoints are written periodically. Tests compare the reopened store with what was acknowledged.
+//! A small store on the simulated disk, driven as the broker drives it: records go through the appender, entries and
+//! keys go to the derived files, and checkpoints are written periodically. Tests compare the reopened store with what
+//! was acknowledged.
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use uringmq_proto::message::java_hash;
@@ -16,7 +17,8 @@ use uringmq_store::{StoreConfig, StoreError, cut, dispatch, queue_ends};
 
 pub const ROOT: &str = "/s";
 
-/// Small enough that everything rolls soon: 16 records of 400 bytes a segment, 10 entries a queue file, 29 keys an index file.
+/// Returns a configuration whose files roll quickly: 8 KiB segments, 10 entries per queue file and 29 keys per index
+/// file.
 pub fn config() -> StoreConfig {
     StoreConfig {
         root: ROOT.into(),
@@ -39,7 +41,7 @@ pub fn config() -> StoreConfig {
     }
 }
 
-/// What was put, by topic and queue: bodies in the order of their offsets.
+/// Message bodies by topic and queue id, in queue offset order.
 pub type Model = BTreeMap<(String, u32), Vec<Vec<u8>>>;
 
 pub struct Store {
@@ -49,7 +51,7 @@ pub struct Store {
     pub queues: BTreeMap<(String, u32), ConsumeQueue<SimIo>>,
     pub index: Index<SimIo>,
     pub opened: Opened,
-    /// Last record placed: start and store time.
+    /// The commit log offset and store time of the last record appended.
     last: (PhyOffset, i64),
 }
 
@@ -88,7 +90,8 @@ impl Store {
         let last = (PhyOffset(0), opened.last_store_timestamp_ms);
         Ok(Store { io, config, log, queues, index, opened, last })
     }
-    /// Places, writes (with sync) and dispatches records of one queue; acknowledged when it returns.
+    /// Appends and dispatches records to one queue, syncing the log if `sync` is set. The records count as acknowledged
+    /// on return.
     pub async fn put(&mut self, topic: &str, queue: u32, bodies: &[Vec<u8>], sync: bool) -> Result<(), StoreError> {
         let (mut bytes, mut lens) = (Vec::new(), Vec::new());
         for body in bodies {
@@ -130,7 +133,7 @@ impl Store {
         self.last = last;
         Ok(())
     }
-    /// Flushes and syncs log, queues and index, then says so in the checkpoint.
+    /// Flushes and syncs the log, queues and index, then advances the checkpoint.
     pub async fn sync(&mut self) -> Result<(), StoreError> {
         self.log.write(true).await?;
         for q in self.queues.values() {
@@ -148,7 +151,7 @@ impl Store {
         }
         Ok(())
     }
-    /// Entries to the page cache only.
+    /// Writes queue entries and index items without syncing them.
     pub async fn flush(&mut self) -> Result<(), StoreError> {
         for q in self.queues.values() {
             q.flush().await?;
@@ -162,11 +165,11 @@ impl Store {
         queue_ends::write(&self.io, &self.config.root, &last, ends).await?;
         checkpoint::mark_clean(&self.io, &self.config.root).await
     }
-    /// A deleted topic: its numbering starts anew.
+    /// Resets a queue's next offset to 0, as deleting its topic does.
     pub fn forget(&mut self, topic: &str, queue: u32) {
         self.log.set_next(key(topic, queue), QueueOffset(0));
     }
-    /// All that can be pulled; nothing in the place of a record that is refused.
+    /// Reads all message bodies of all queues. An unreadable record gives an empty body.
     pub async fn read_all_but_corrupt(&self) -> Model {
         let reader = LogReader::new(self.io.clone(), &self.config);
         let mut model = Model::new();
@@ -185,7 +188,8 @@ impl Store {
         }
         model
     }
-    /// All that can be pulled, and that each record is right: its offsets, its place, found by its unique key.
+    /// Reads all message bodies of all queues, asserting that each record has the right queue and offsets and can be
+    /// found by its unique key.
     pub async fn read_all(&self) -> Model {
         let reader = LogReader::new(self.io.clone(), &self.config);
         let limit = self.log.written();
@@ -237,7 +241,7 @@ pub fn random(state: &mut u64) -> u64 {
     *state >> 33
 }
 
-/// Seeds of a run: a few fixed ones, or as many as SEEDS says.
+/// Returns the seeds to test: `0..few`, unless the `SEEDS` environment variable sets the count.
 pub fn seeds(few: u64) -> std::ops::Range<u64> {
     0..std::env::var("SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(few)
 }

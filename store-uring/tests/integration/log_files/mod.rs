@@ -1,4 +1,5 @@
-//! Shared code for the commit log tests: records, a configuration with small files, and an independent checker that scans the files.
+//! Shared code for the commit log tests: records, a configuration with small files, and an independent checker that
+//! scans the files.
 
 pub mod refusing;
 
@@ -41,7 +42,7 @@ pub fn key(queue: u32) -> QueueKey {
     QueueKey { topic: TopicId(1), queue }
 }
 
-/// A record of exactly `bytes` (at least 92) whose body tells `seed`.
+/// Encodes a record of exactly `bytes` (at least 92), with a body derived from `seed`.
 pub fn record(queue: u32, seed: u64, bytes: usize) -> Vec<u8> {
     let body: Vec<u8> = (0..bytes - 92).map(|at| (seed as usize * 31 + at * 7) as u8 | 1).collect();
     let new = NewRecord {
@@ -64,7 +65,7 @@ pub fn record(queue: u32, seed: u64, bytes: usize) -> Vec<u8> {
     out
 }
 
-/// xorshift64*.
+/// An xorshift64* pseudo-random number generator.
 pub struct Random(u64);
 
 impl Random {
@@ -79,14 +80,14 @@ impl Random {
     }
 }
 
-/// The fixed seeds, or `SEEDS=n` of them.
+/// Returns the seeds to test: 24 of them, unless the `SEEDS` environment variable sets the count.
 pub fn seeds() -> impl Iterator<Item = u64> {
     let count = std::env::var("SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(24);
     1..=count
 }
 
-/// What a log holds from `min` on, found as Apache's recovery does: records and blanks until something else stands there. The CRC
-/// covers the body alone, so a record torn behind its body by a power cut is known by the zeros in its topic.
+/// The result of scanning a log as Apache's recovery does, up to the first bytes that are neither a record nor a blank.
+/// The CRC covers only the body, so a record torn after its body is detected by zeros in its topic.
 pub struct Scan {
     pub records: Vec<(u64, Vec<u8>)>,
     pub end: u64,
@@ -97,7 +98,8 @@ pub struct Scan {
 pub async fn scan<I: Io>(io: I, config: &StoreConfig, min: u64) -> Scan {
     let mut found = Scan { records: Vec::new(), end: min, zeros_behind: true };
     loop {
-        let reader = LogReader::new(io.clone(), config); // its cache would hide changes of bytes behind the end
+        // Use a fresh reader, since a cached block would hide changes past the log's end.
+        let reader = LogReader::new(io.clone(), config);
         let at = found.end;
         let bytes = match reader.read_range(PhyOffset(at), config.segment_bytes as usize, PhyOffset(u64::MAX / 2)).await
         {
@@ -135,7 +137,7 @@ pub fn queue_offset(record: &[u8]) -> u64 {
     }
 }
 
-/// Both, by turns.
+/// Runs two futures concurrently, always polling `a` before `b`.
 pub async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let (mut a_done, mut b_done) = (None, None);

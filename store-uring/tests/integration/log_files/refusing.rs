@@ -8,14 +8,15 @@ use std::task::Poll;
 use uringmq_store::io::sim::SimIo;
 use uringmq_store::io::{File, Io, Metadata, Open, Space};
 
-/// A disk that answers the next writes (after `left` good ones) with an error.
+/// A simulated disk whose writes can be made to fail. With `fault` set to `(n, errno)`, all writes after the next n
+/// fail with `errno`.
 #[derive(Clone)]
 pub struct Refusing {
     pub disk: SimIo,
     pub fault: Rc<Cell<Option<(u32, i32)>>>,
-    /// For how many turns a write of zeros alone (warming) is in flight.
+    /// Number of polls for which an all-zero (warming) write stays in flight.
     pub zeros_take: Rc<Cell<u32>>,
-    /// A directory that is a filesystem of its own.
+    /// A directory that acts as a mount point: renames into or out of it fail.
     pub mount: Option<PathBuf>,
 }
 
@@ -72,7 +73,7 @@ impl Io for Refusing {
     }
 }
 
-/// Pending once.
+/// Yields to other futures once.
 async fn turn() {
     let mut first = true;
     poll_fn(|_| if std::mem::take(&mut first) { Poll::Pending } else { Poll::Ready(()) }).await;
