@@ -1,11 +1,12 @@
-//! Measures filter cost per consume queue entry: tag filters on tag hash codes, SQL92 filters on message properties. Run with
-//! `cargo bench -p uringmq-broker --bench filter`. Under `cargo test` it runs only a few rounds, to check that it still works.
+//! Measures filter cost per consume queue entry: tag filters on tag hash codes, SQL92 filters on message properties.
+//! Run with `cargo bench -p uringmq-broker --bench filter`. Under `cargo test` it runs only a few rounds, to check that
+//! it still works.
 use std::hint::black_box;
 use std::time::Instant;
 use uringmq_broker::snapshot::Subscription;
 use uringmq_proto::message::java_hash;
 
-/// Entries looked at in a pull.
+/// The number of consume queue entries that one simulated pull scans.
 const ENTRIES: usize = 1024;
 
 fn main() {

@@ -1,4 +1,5 @@
-//! The module paths of release 05535dc, for programs outside this crate. Code inside uses the real paths; `./test.sh tree` checks that.
+//! The module paths of release 05535dc, for programs outside this crate. Code inside uses the real paths;
+//! `./test.sh tree` checks that.
 mod components;
 mod figures;
 mod shard_members;
@@ -56,7 +57,7 @@ pub mod requests {
     pub use crate::shard::clients::Origin;
 }
 
-// Modules that still exist take their former members from here, with one `pub use crate::compat::...` line each.
+// Modules that still exist re-export their moved items from here, each with one `pub use crate::compat::...` line.
 
 pub(crate) mod in_base {
     pub use super::waiting::{event, join, progress};

@@ -1,5 +1,6 @@
-//! The broker's configuration. It uses Apache's properties file format, key names and defaults, and adds a few UringMQ keys. All values
-//! are read at startup, validated together and passed down by value. A run-time update is applied to a copy, completely or not at all.
+//! The broker's configuration. It uses Apache's properties file format, key names and defaults, and adds a few UringMQ
+//! keys. All values are read at startup, validated together and passed down by value. A run-time update is applied to a
+//! copy, completely or not at all.
 //!
 //! - `keys.rs` lists the supported keys, and `grpc.rs` those of the gateway.
 //! - `accepted.rs` lists the ignored keys and the rejected values.
@@ -16,7 +17,7 @@ pub(crate) mod memory;
 mod rates;
 mod rules;
 
-/// Most queues of one topic. Routes, pops and statistics list every queue.
+/// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
 pub const QUEUES_MAX: i64 = 65_536;
 
 #[cfg(test)]
@@ -47,7 +48,7 @@ use uringmq_proto::settings::update::{Changes, Update};
 use uringmq_store::Extensions;
 use uringmq_store::commit_log::dirs::LogDirs;
 
-/// What `-m` prints.
+/// The keys that the `-m` flag prints.
 const IMPORTANT: [&str; 15] = [
     "namesrvAddr",
     "listenPort",
@@ -66,12 +67,12 @@ const IMPORTANT: [&str; 15] = [
     "aclEnable",
 ];
 
-/// What a run-time update did.
+/// The outcome of a run-time configuration update.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Updated {
     /// Keys set, in the order given.
     pub set: Vec<(String, Effect)>,
-    /// Keys that nobody knows; they are not kept.
+    /// Unknown keys, which were discarded.
     pub ignored: Vec<String>,
 }
 
@@ -95,7 +96,7 @@ impl Settings for BrokerConfig {
     fn read_from(&mut self, _: &Path, _: impl Fn(&str) -> bool) {}
 
     fn has_data(&self) -> bool {
-        // Apache's broker creates the log's directory only with the first message.
+        // The Apache broker creates the commit log directory only with the first message, so check `config` too.
         let is_inside = self.commit_log_dir == self.store_root.join("commitlog");
         self.log_dirs().all().iter().any(|dir| file::has_entries(dir))
             || (is_inside && file::has_entries(&self.store_root.join("config")))
@@ -108,8 +109,9 @@ impl Settings for BrokerConfig {
 }
 
 impl BrokerConfig {
-    /// Defaults, then the file, then `NAMESRV_ADDR` where the file is silent, then the `-n` flag, which wins wherever it stands on the
-    /// command line (known fault A08). The second value holds warnings, to be logged once each.
+    /// Loads the configuration, and returns it with warnings for the caller to log. The file overrides the defaults.
+    /// `NAMESRV_ADDR` applies if the file names no NameServer. The `-n` flag overrides both, whatever its position on
+    /// the command line.
     pub fn load(
         file: Option<&Path>,
         namesrv_flag: Option<&str>,
@@ -128,13 +130,14 @@ impl BrokerConfig {
         Self::read(Reader::new(machine.cpus), file, &text, namesrv_flag, machine)
     }
 
-    /// As [`BrokerConfig::load`], for tools that work on a store and serve nobody: refused keys do not concern them.
+    /// As [`BrokerConfig::load`], for offline store tools. It accepts the unsupported settings that would stop a
+    /// broker.
     pub fn load_offline(file: Option<&Path>, machine: &Machine) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
         let text = file.map(file::read).transpose()?.unwrap_or_default();
         Self::read(Reader::offline(machine.cpus), file, &text, None, machine).map(Loaded::into_parts)
     }
 
-    /// [`BrokerConfig::load`] with the file's text given.
+    /// As [`BrokerConfig::load`], but parses `text` instead of reading the file.
     pub fn from_text(
         path: Option<&Path>,
         text: &str,
@@ -144,7 +147,8 @@ impl BrokerConfig {
         Self::read(Reader::new(machine.cpus), path, text, namesrv_flag, machine).map(Loaded::into_parts)
     }
 
-    /// As [`BrokerConfig::load_marked`] for a file's text, where `more` sets keys over it or reads which of them it gives.
+    /// As [`BrokerConfig::load_marked`], but parses `text`. The callback `more` then runs, and can override keys or
+    /// inspect which keys are set.
     pub fn load_with(
         path: Option<&Path>,
         text: &str,
@@ -184,7 +188,8 @@ impl BrokerConfig {
         reader.finish(|config, warnings| config.complete(machine, warnings))
     }
 
-    /// Applies the body of UPDATE_BROKER_CONFIG to a copy: all of it or nothing.
+    /// Applies the body of an `UPDATE_BROKER_CONFIG` request to a copy of the configuration. One invalid value fails
+    /// the whole update.
     pub fn update(&self, text: &str) -> Result<(BrokerConfig, Updated), UpdateError> {
         let update = Update::of_request(self, &self.pending, text)?;
         let set = update.set.iter().map(|(key, _, effect)| (key.clone(), *effect)).collect();
@@ -192,7 +197,7 @@ impl BrokerConfig {
         Ok((Self::after(update).0, updated))
     }
 
-    /// The running configuration after an update, and what is to be saved.
+    /// Returns the running configuration after `update`, and the changes to write to the configuration file.
     pub(crate) fn after(update: Update<BrokerConfig>) -> (BrokerConfig, Changes) {
         let changes = update.changes();
         let mut config = update.running;
@@ -201,7 +206,7 @@ impl BrokerConfig {
         (config, changes)
     }
 
-    /// Derives `stamp` from the keys that it is made of.
+    /// Rebuilds `stamp`, the encoded region, trace and cluster properties that are added to sent messages.
     pub(crate) fn restamp(&mut self) {
         self.stamp.clear();
         message::push_property(&mut self.stamp, prop::MSG_REGION, &self.region_id);
@@ -209,31 +214,32 @@ impl BrokerConfig {
         message::push_property(&mut self.stamp, prop::CLUSTER, &self.cluster_name);
     }
 
-    /// Every known key with its value (for a key that waits for a restart, the new one), and the unknown keys of the file; sorted.
+    /// Returns every known key, and the file's unknown keys, with their values, sorted by key. A change that awaits a
+    /// restart shows its new value.
     pub fn effective(&self, cpus: usize) -> Vec<(String, String)> {
         let mut all = self.values(cpus);
         all.extend(self.pending.clone());
         all.into_iter().collect()
     }
 
-    /// One effective value.
+    /// Returns the value that `effective` lists for `key`.
     pub fn get(&self, key: &str, cpus: usize) -> Option<String> {
         self.effective(cpus).into_iter().find(|row| row.0 == key).map(|row| row.1)
     }
 
-    /// [`BrokerConfig::effective`] as `key=value` lines; with `important` what `-m` prints.
+    /// Formats [`BrokerConfig::effective`] as `key=value` lines. `important` selects only the keys that `-m` prints.
     pub fn to_text(&self, cpus: usize, important: bool) -> String {
         let mut rows = self.effective(cpus);
         rows.retain(|row| !important || IMPORTANT.contains(&row.0.as_str()));
         properties::write(&mut rows)
     }
 
-    /// The largest request: Apache's limit, or more where `maxMessageSize` needs it.
+    /// The maximum request frame size in bytes: Apache's limit, or more if `maxMessageSize` requires it.
     pub fn frame_bytes_max(&self) -> usize {
         self.message_bytes_max.saturating_add(HEADER_ROOM_BYTES).clamp(FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX)
     }
 
-    /// The address given to clients and name servers; an IPv6 literal stands in brackets.
+    /// Returns `brokerIP1:port` without resolving the host. An IPv6 literal is enclosed in brackets.
     pub fn broker_addr(&self, port: u16) -> String {
         bracketed(&self.broker_ip1, port)
     }
@@ -243,22 +249,23 @@ impl BrokerConfig {
         bracketed(&self.broker_ip2, self.ha_listen_port)
     }
 
-    /// The name servers as `namesrvAddr` gives them; empty without one.
+    /// The value of `namesrvAddr` as text; empty if no NameServer is configured.
     pub fn to_namesrv_text(&self) -> String {
         self.namesrv_addr.show()
     }
 
-    /// The store host of records, also in offset message ids; `port` is the one that is listened on.
+    /// The store host written to records and offset message ids. `port` is the port that the broker actually listens
+    /// on.
     pub fn store_host(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.store_ip, port)
     }
 
-    /// Where the main listener binds.
+    /// The bind address of the main listener.
     pub fn listen_addr(&self) -> SocketAddr {
         SocketAddr::new(self.bind_ip(), self.listen_port)
     }
 
-    /// Where the fast (VIP) listener binds: the listening port - 2.
+    /// The bind address of the fast (VIP) listener, on `listenPort - 2`.
     pub fn fast_listen_addr(&self) -> SocketAddr {
         SocketAddr::new(self.bind_ip(), self.listen_port.saturating_sub(2))
     }
@@ -267,8 +274,9 @@ impl BrokerConfig {
         self.bind_address.parse().expect("checked when the configuration was read")
     }
 
-    /// Executors to start. With two cores one is left to the kernel's work for network and disk and to whoever else is there: a second
-    /// shard would add a hop to half of the messages, and little else (docs/performance.md).
+    /// The number of shards (executor threads) to start. On two cores the default is one, leaving a core for kernel I/O
+    /// and other processes. A second shard would add a cross-core hop to half of the messages for little gain
+    /// (`docs/performance.md`).
     pub fn shard_count(&self, cpus: usize) -> usize {
         match (self.shards, self.cpu_set.0.len()) {
             (0, 0) => {
@@ -283,17 +291,18 @@ impl BrokerConfig {
         }
     }
 
-    /// Whether messages may be in light queues beside their own.
+    /// Whether light message queues (LMQ) are enabled, so that a message can be dispatched to additional queues.
     pub fn light_queues(&self) -> bool {
         self.lmq && self.multi_dispatch
     }
 
-    /// Whether an acknowledgement waits for slaves, while `in_sync` replicas are in step, the master counted.
+    /// Whether an acknowledgement waits for slaves when `in_sync` replicas, including the master, are in sync.
     pub fn awaits_slaves(&self, in_sync: u32) -> bool {
         self.role == BrokerRole::SyncMaster && (self.copies(in_sync) > 1 || self.all_in_sync())
     }
 
-    /// The number of copies, including the master's, that an acknowledgement waits for when `in_sync` replicas are in sync.
+    /// The number of copies, including the master's, that an acknowledgement waits for when `in_sync` replicas are in
+    /// sync.
     pub fn copies(&self, in_sync: u32) -> u32 {
         match self.auto_in_sync_replicas && self.slave_acting_master && !self.controller_mode {
             true => self.in_sync_replicas.min(in_sync).max(self.min_in_sync_replicas),
@@ -301,7 +310,7 @@ impl BrokerConfig {
         }
     }
 
-    /// Whether nothing is stored with so few.
+    /// Whether writes must be refused because only `in_sync` replicas are in sync.
     pub fn too_few(&self, in_sync: u32) -> bool {
         match self.controller_mode {
             true => in_sync < self.min_in_sync_replicas,
@@ -309,17 +318,17 @@ impl BrokerConfig {
         }
     }
 
-    /// Whether acknowledgements, and what consumers may read, wait for every member of the SyncStateSet.
+    /// Whether a message must reach every member of the SyncStateSet before it is acknowledged or visible to consumers.
     pub fn all_in_sync(&self) -> bool {
         self.controller_mode && self.all_ack_in_sync_state_set
     }
 
-    /// Whether consumers see less than what is stored: up to what the SyncStateSet has.
+    /// Whether consumers can read only up to the confirm offset, which the whole SyncStateSet has reached.
     pub fn confirms(&self) -> bool {
         self.controller_mode && (self.role == BrokerRole::Slave || self.all_ack_in_sync_state_set)
     }
 
-    /// Whether records are acknowledged from the ring.
+    /// Whether sends are acknowledged once they are in the shared-memory ring, before the disk write.
     pub fn uses_ring(&self) -> bool {
         self.flush_disk_type == FlushDiskType::AsyncFlush && self.async_flush_ack == AsyncFlushAck::Memory
     }
@@ -329,12 +338,11 @@ impl BrokerConfig {
         LogDirs::parse(&self.commit_log_dir, &self.read_only_log_dirs)
     }
 
-    /// The configuration in the store's words.
     pub fn to_store_config(&self) -> uringmq_store::StoreConfig {
         // A record ends at least 8 bytes before its segment does.
         let record_bytes_room = usize::try_from(self.segment_bytes - 8).unwrap_or(usize::MAX);
-        // Handlers admit new messages by `maxMessageSize`, which may change at any time. The store also reads and re-appends old
-        // ones (delayed, timer, half, retried), so its limit covers whatever any setting could have admitted.
+        // Handlers limit new messages by `maxMessageSize`, which may change at any time. The store also reads and
+        // re-appends old messages (delayed, timer, half, retried), so its limit must cover any earlier setting.
         uringmq_store::StoreConfig {
             root: self.store_root.clone(),
             commit_log_dir: self.log_dirs().pack(),
@@ -356,7 +364,7 @@ impl BrokerConfig {
         }
     }
 
-    /// Which segments may go; re-made after a run-time update.
+    /// The policy for deleting commit log segments. Call this again after a run-time update.
     pub fn retention_policy(&self) -> uringmq_store::retention::Policy {
         uringmq_store::retention::Policy {
             reserved_ms: i64::from(self.file_reserved_hours) * 3_600_000,

@@ -1,6 +1,7 @@
 //! The broker. It runs as one process with one executor per core and uses no locks.
 //!
-//! The modules are layers, listed from the lowest. A layer imports only those before it; `ARCHITECTURE.md` describes them.
+//! The modules are layers, listed from the lowest. A layer imports only those before it; `ARCHITECTURE.md` describes
+//! them.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
 
@@ -30,7 +31,7 @@ mod compat;
 pub use compat::*;
 pub use server::startup::{BrokerRun, Ended, run, run_with};
 
-/// The io below the broker; the seam ends here.
+/// The store's I/O back end. The store is generic over it, but the broker uses only this type.
 pub type Io = uringmq_store::io::glommio::GlommioIo;
 pub type Log = uringmq_store::commit_log::Appender<Io>;
 pub type Keeper = uringmq_store::commit_log::Keeper<Io>;

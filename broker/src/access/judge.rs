@@ -1,4 +1,5 @@
-//! Checks one user's rights on a name or on a stored message. A topic's name may stand for a group, or for another topic.
+//! Checks one user's rights on a resource name or a stored message. Retry, dead-letter and lite topics are checked
+//! against the group or topic that they belong to.
 use super::Access;
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
@@ -18,13 +19,13 @@ pub struct Judge<'a> {
     peer: IpAddr,
 }
 
-/// The broker's own topics that hold messages of any other topic, or the progress of any group.
+/// Whether `topic` is an internal topic, which may hold the messages of any topic or the progress of any group.
 fn is_carrier(topic: &str) -> bool {
     topic.starts_with(names::SYSTEM_TOPIC_PREFIX) || names::is_send_forbidden(topic)
 }
 
 impl Judge<'_> {
-    /// Runs `check` for a normal user. A super user passes, and a caller without a name does not.
+    /// Runs `check` for a normal user. A super user always passes, and an anonymous caller is always refused.
     pub(super) fn run(
         shard: &Shard,
         caller: Caller<'_>,
@@ -62,7 +63,7 @@ impl Judge<'_> {
         self.verdict(Kind::Cluster, &self.shard.config.borrow().cluster_name, actions)
     }
 
-    /// For a check that a super user alone passes.
+    /// Refuses with a remark that a super user is required. Super users never get here, because `run` lets them pass.
     pub fn super_user(&self) -> Verdict {
         self.refuse(Kind::Cluster, &self.shard.config.borrow().cluster_name, "this needs a super user.")
     }
@@ -75,15 +76,16 @@ impl Judge<'_> {
         self.topic_of(None, name, actions)
     }
 
-    /// A group, and a topic that it consumes.
+    /// Checks `actions` on both the group and a topic that the group consumes.
     pub fn both(&self, group: &str, topic: &str, actions: Actions) -> Verdict {
         self.group(group, actions)?;
         self.topic_of(Some(group), topic, actions)
     }
 
-    /// `group` is the one that the request names, which tells where the name of a POP retry topic splits.
+    /// Checks `actions` on the topic `name`. `group` is the request's consumer group, if any; it is used to split the
+    /// name of a POP retry topic into group and topic.
     fn topic_of(&self, group: Option<&str>, name: &str, actions: Actions) -> Verdict {
-        // Its own consumers write a group's retry and dead-letter topics.
+        // A group's consumers write to its retry and dead-letter topics, so sending to them needs Sub on the group.
         let of_group = if actions == Actions::PUB { Actions::SUB } else { actions };
         if let Some(owner) = name.strip_prefix(names::RETRY_PREFIX) {
             return self.retry_topic(group, owner, of_group);
@@ -98,7 +100,8 @@ impl Judge<'_> {
         self.verdict(Kind::Topic, name, actions)
     }
 
-    /// `owner` is a group, or a group and a topic joined by `+` or `_`. An underscore may split it in several ways, and each of them counts.
+    /// Checks `actions` on a retry topic. `owner` is the name without `%RETRY%`: a group, or a group and a topic joined
+    /// by `+` or `_`. Underscores are ambiguous, so every plausible split must pass.
     fn retry_topic(&self, named_group: Option<&str>, owner: &str, actions: Actions) -> Verdict {
         let popped = |(group, topic): (&str, &str)| {
             self.group(group, actions)?;
@@ -111,7 +114,7 @@ impl Judge<'_> {
         if is_group(owner) || owner.len() > names::TOPIC_BYTES_MAX {
             return self.group(owner, actions);
         }
-        // Without that topic, this is the first heartbeat of a group that has an underscore in its name.
+        // If the retry topic does not exist, this is the first heartbeat of a group with an underscore in its name.
         let exists = self.shard.topic(&names::retry_topic(owner)).is_some();
         let is_real = |(group, topic): &(&str, &str)| {
             named_group == Some(group) || (exists && is_group(group) && self.shard.topic(topic).is_some())
@@ -121,7 +124,8 @@ impl Judge<'_> {
         if splits.peek().is_none() { self.group(owner, actions) } else { splits.try_for_each(popped) }
     }
 
-    /// A pop also reads the retry topic of its group and topic, whose name may be another group's too.
+    /// Checks Sub on the POP retry topic of `group` and `topic`, which a pop also reads. Its name is ambiguous and may
+    /// belong to another group too.
     pub(super) fn pop_retries(&self, group: &str, topic: &str) -> Verdict {
         let name = names::pop_retry_topic(group, topic, false);
         if self.shard.topic(&name).is_some() { self.topic_of(Some(group), &name, Actions::SUB) } else { Ok(()) }
@@ -135,7 +139,8 @@ impl Judge<'_> {
         }
     }
 
-    /// A message that was found by its offset. One that waits in an internal topic counts as one of its real topic.
+    /// Checks `actions` on the topic of a stored record that was looked up by offset. A message that waits in an
+    /// internal topic is checked against its real topic.
     pub fn record(&self, group: Option<&str>, bytes: &[u8], actions: Actions) -> Verdict {
         let Ok(Found::Record(record)) = record::parse(bytes, false) else { return self.super_user() };
         let property = |name| message::property(record.properties, name);
@@ -149,11 +154,12 @@ impl Judge<'_> {
         }
     }
 
-    /// The topic of a send, and what its properties reach beyond that.
+    /// Checks Pub on the topic of a send, and on the light queues and the recalled timer's topic that its properties
+    /// name.
     pub fn send(&self, topic: &str, properties: &str) -> Verdict {
         self.topic(topic, Actions::PUB)?;
-        // Nearly no message has either. Searching is several times cheaper than splitting, and cheaper still for a letter that both
-        // names have and the clients' own properties lack.
+        // Fast path: few messages have either property. A substring search is several times cheaper than parsing. A
+        // search for `M`, which both names contain and the clients' standard properties lack, is cheaper still.
         let has = |name: &str| properties.contains(name);
         if !properties.as_bytes().contains(&b'M') || !(has(prop::INNER_MULTI_DISPATCH) || has(prop::TIMER_DEL_UNIQKEY))
         {
@@ -161,7 +167,7 @@ impl Judge<'_> {
         }
         message::properties(properties).try_for_each(|(name, value)| match name {
             prop::INNER_MULTI_DISPATCH => value.split(',').try_for_each(|queue| self.topic(queue, Actions::PUB)),
-            // Without a topic, the key recalls a timer message of any.
+            // A key without a topic can recall a timer message of any topic.
             prop::TIMER_DEL_UNIQKEY => match value.split_once('+') {
                 Some((recalled, _)) => self.topic(recalled, Actions::PUB),
                 None => self.cluster(Actions::UPDATE),

@@ -1,5 +1,6 @@
-//! Authentication and authorization of requests. The users and the evaluator are in `uringmq-security`; this layer knows what each request
-//! reaches, and ends the connections of a user who has lost a right.
+//! Authentication and authorization of requests. The users and the policy evaluator are in `uringmq-security`. This
+//! layer maps each request to the resources that it accesses, and closes the connections of a user who has lost a
+//! right.
 pub mod judge;
 mod queued;
 pub mod rules;
@@ -26,18 +27,19 @@ use uringmq_store::turn::Turn;
 
 /// A proxy may serve many users over one connection.
 const USERS_A_CONNECTION_MAX: usize = 256;
-/// What Apache's broker puts before a refusal of ACL 1.0.
+/// The prefix that the Apache broker adds to the remark of an ACL 1.0 refusal.
 const PLAIN_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
-/// On every shard.
+/// A shard's access control state. Every shard has an instance.
 pub struct Access {
     pub keeper: Arc<Keeper>,
-    /// The connections on which the broker may deliver something later, and for whom.
+    /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
+    /// them.
     lasting: RefCell<HashMap<ConnId, Lasting>>,
-    /// Shard 0: who signed the last heartbeat of each connection.
+    /// The client id and signer of each connection's last heartbeat. Used only on shard 0.
     clients: RefCell<HashMap<ConnId, Client>>,
     claims: Cell<u64>,
-    /// Shard 0: one call of the keeper at a time.
+    /// An async lock that serializes blocking calls to `keeper`, the user store. Used only on shard 0.
     turn: Turn,
 }
 
@@ -48,13 +50,13 @@ impl Component for Access {
 struct Client {
     sender: Sender,
     id: Box<str>,
-    /// Orders the moments at which connections took their id and user.
+    /// A sequence number, assigned when the connection claimed this client id as this user. Lower is earlier.
     since: u64,
 }
 
 #[derive(Default)]
 struct Lasting {
-    /// As they were when their rights were last checked.
+    /// The connection's users, as of the last check of their rights.
     users: Vec<Arc<User>>,
     by_white_address: bool,
     has_more_users: bool,
@@ -73,7 +75,7 @@ impl Sender {
         Sender { name: cmd.ext.get(ACCESS_KEY).map(Box::from), peer, code: cmd.code }
     }
 
-    /// Runs a check with the sender's present rights, unless the sender needs none.
+    /// Runs `check` with the sender's current rights. Passes if the request code is exempt from authorization.
     pub fn check(
         &self,
         shard: &Shard,
@@ -87,7 +89,8 @@ impl Sender {
         Judge::run(shard, table.caller(self.name.as_deref(), self.peer), self.peer, check)
     }
 
-    /// Whether these bytes may be taken for a message. A normal user may have put an imitation of one inside a message of its own.
+    /// Whether `record`, read at an offset that the sender chose, may be treated as a stored message. A normal user
+    /// could have embedded a forged record in a message body.
     pub async fn may_trust(&self, shard: &Rc<Shard>, record: &[u8]) -> Result<bool, StoreError> {
         let is_checked = shard.get::<Access>().keeper.needs_policy(self.code) && !self.is_super(shard);
         if is_checked { queued::is_in_its_queue(shard, record).await } else { Ok(true) }
@@ -129,7 +132,7 @@ impl Access {
         }
     }
 
-    /// On shard 0, for a heartbeat.
+    /// Records the client id and the signer of a heartbeat. Must run on shard 0.
     pub fn note_client(&self, conn: ConnId, id: &str, sender: impl FnOnce() -> Sender) {
         if !self.keeper.authenticates() {
             return;
@@ -141,14 +144,14 @@ impl Access {
         }
     }
 
-    /// On the connection's shard, and on shard 0.
+    /// Drops the state of a closed connection. Must run both on the connection's shard and on shard 0.
     pub fn forget(&self, conn: ConnId) {
         self.lasting.borrow_mut().remove(&conn);
         self.clients.borrow_mut().remove(&conn);
     }
 
-    /// On shard 0: the last of `conns` whose user owns this client id. Any client can claim any id, so it belongs to the user who has had
-    /// it longest.
+    /// Returns the last of `conns` whose user owns the client id `id`. Any client can claim any id, so the owner is the
+    /// user with the oldest claim. Must run on shard 0.
     pub fn last_of_owner(&self, id: &str, conns: &[ConnId]) -> Option<ConnId> {
         if !self.keeper.authenticates() {
             return conns.last().copied();
@@ -161,7 +164,7 @@ impl Access {
     }
 }
 
-/// Refuses a request unless its sender is who it claims to be and has the rights that `rule` asks for.
+/// Authenticates a request and checks that its sender has the rights that `rule` requires.
 #[inline]
 pub fn admit(shard: &Shard, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), BrokerError> {
     let access = shard.get::<Access>();
@@ -195,7 +198,8 @@ fn admit_checked(
     Ok(())
 }
 
-/// On shard 0: whether the client on this connection may send to the topic. Anyone can join a producer group, so its members may not.
+/// Whether the client on `conn` may send to `topic`. Membership of a producer group proves nothing, because anyone can
+/// join. Must run on shard 0.
 pub fn client_may_send(shard: &Shard, conn: ConnId, topic: &str) -> bool {
     let access = shard.get::<Access>();
     let may_send = |sender: &Sender| {

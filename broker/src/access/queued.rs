@@ -1,11 +1,12 @@
-//! Tells a stored message from bytes inside a message that imitate one. The log has no list of its records' starts, but each queue has.
+//! Distinguishes a stored record from a forged record embedded in a message. The commit log has no index of record
+//! boundaries, so the check uses the consume queue.
 use crate::shard::Shard;
 use std::rc::Rc;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 
-/// Whether the queue entry that a record names points at that record.
+/// Whether the consume queue entry at the record's topic, queue id and queue offset points back at the record.
 pub(super) async fn is_in_its_queue(shard: &Rc<Shard>, bytes: &[u8]) -> Result<bool, StoreError> {
     let Ok(Found::Record(record)) = record::parse(bytes, false) else { return Ok(false) };
     let Some(topic) = shard.topic(record.topic) else { return Ok(false) };

@@ -1,5 +1,6 @@
-//! The access rules that the request table refers to. A rule reads names as the handler does, and refuses a request that lacks one.
-//! Where a request names a message by its offset, the handler checks that message too, with [`Judge::record`].
+//! The access rules that the request table refers to. A rule reads names as the handler does, and refuses a request
+//! that lacks one. Where a request names a message by its offset, the handler checks that message too, with
+//! [`Judge::record`].
 use super::judge::{Judge, Verdict};
 use crate::base::error::BrokerError;
 use serde::de::DeserializeOwned;
@@ -16,12 +17,13 @@ use uringmq_proto::headers::send::SendMessage;
 use uringmq_security::acl::Actions as A;
 
 pub struct Rule {
-    /// What it asks for, as the manual says it.
+    /// The required rights, as worded in the manual's table of request codes.
     pub needs: &'static str,
     pub(super) check: fn(&Judge<'_>, &Command<'_>) -> Verdict,
-    /// The broker may deliver something on the connection later.
+    /// Whether the request can cause a later delivery on its connection, which must then be closed if a right is
+    /// revoked.
     pub(super) is_lasting: bool,
-    /// Where policies are not checked, it needs a super user.
+    /// Whether the request manages users or policies. Such a request needs a super user when policies are not enforced.
     pub(super) concerns_users: bool,
 }
 
@@ -116,7 +118,7 @@ pub const LOCK: Rule = rule("Sub on the group and each topic", |j, cmd| {
 pub const SEND_BACK: Rule =
     rule("Sub on the group and on the message's topic", |j, cmd| j.group(field(cmd, "group")?, A::SUB));
 pub const BATCH_ACK: Rule = rule("Sub on each group and topic", |j, cmd| {
-    // The handler has the response to an empty body.
+    // An empty body passes, so that the handler can return its own error.
     let acks = if cmd.body.is_empty() { Vec::new() } else { body::<BatchAckRequest>(cmd)?.acks };
     acks.iter().try_for_each(|ack| j.both(&ack.consumer_group, &ack.topic, A::SUB))
 });
@@ -187,7 +189,8 @@ pub const DELETE_GROUP: Rule = rule("Delete on the group", |j, cmd| j.group(fiel
 // The cluster.
 pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.cluster(A::GET | A::LIST));
 pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE));
-/// Whoever redirects a node's connections receives its signed requests, and can replay them.
+/// Changing an address needs a super user, because the new peer receives the node's signed requests and can replay
+/// them.
 pub const CONFIGURE: Rule = rule("Update on the cluster; a super user to change an address", |j, cmd| {
     j.cluster(A::UPDATE)?;
     let pairs = uringmq_proto::properties::parse(&String::from_utf8_lossy(cmd.body)).unwrap_or_default();

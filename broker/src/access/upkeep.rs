@@ -1,7 +1,8 @@
-//! Changes the table of users from shard 0, and makes a revocation hold on the connections that are open.
+//! Updates the user table from shard 0, and enforces revocations on open connections.
 //!
-//! Every request is checked when it arrives. What remains is what the broker delivers later: a held pull or pop, a transaction check.
-//! So a connection that has asked for such things is closed when one of its users may have lost a right; its client connects again.
+//! Every request is checked on arrival, but that does not cover deferred deliveries: long-polling pulls and pops, and
+//! transaction checks. A connection that may get such deliveries is therefore closed when one of its users may have
+//! lost a right. The client then reconnects.
 use super::{Access, Lasting};
 use crate::base::aside::aside;
 use crate::shard::Shard;
@@ -15,7 +16,7 @@ use uringmq_security::acl::{Caller, Keeper, Table};
 
 const RELOAD_PERIOD: Duration = Duration::from_secs(1);
 
-/// Runs a blocking call of the keeper on another thread. When it returns, what it changed is in force on every connection.
+/// Runs a blocking call to the user store on another thread. On return, its changes are enforced on every connection.
 pub async fn with_keeper<T: Send + 'static>(shard: &Rc<Shard>, call: impl FnOnce(&Keeper) -> T + Send + 'static) -> T {
     let access = shard.get::<Access>();
     let _turn = access.turn.take().await;
@@ -54,7 +55,7 @@ fn review(shard: &Shard) {
 }
 
 impl Lasting {
-    /// Moves on to the users of `table`. False if one of them may have lost something.
+    /// Replaces the connection's users with their versions in `table`. Returns false if a user may have lost a right.
     fn renew(&mut self, table: &Table, peer: IpAddr) -> bool {
         let is_white = matches!(table.caller(None, peer), Caller::WhiteAddress);
         let are_kept = self.users.iter_mut().all(|old| {

@@ -1,4 +1,4 @@
-//! The released accessors of the traffic statistics, which `History` now keeps.
+//! Deprecated accessors for the traffic statistics. They delegate to `History`.
 use crate::handlers::stats::{Figures, Totals};
 
 impl Figures {

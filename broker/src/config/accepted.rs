@@ -1,9 +1,10 @@
-//! The Apache keys that this broker ignores, with their defaults, and the values that it rejects. They come from the configuration
-//! classes of Apache RocketMQ 5.5.0 (broker, store, server, client, authentication). When a key is implemented, it moves to `keys.rs`.
+//! The Apache keys that this broker ignores, with their defaults, and the values that it rejects. They come from the
+//! configuration classes of Apache RocketMQ 5.5.0 (broker, store, server, client, authentication). When a key is
+//! implemented, it moves to `keys.rs`.
 use uringmq_proto::settings::listed::ByCores;
 use uringmq_proto::settings::refused::Refused;
 
-/// Values whose silence would lose copies or hide stored data.
+/// Unsupported settings that stop startup, because ignoring them would lose replicas or hide stored data.
 pub const REFUSED: &[Refused] = &[
     Refused::unless("configManagerVersion", "v1", uringmq_store::rocksdb_tables::ADVICE),
     Refused::when(
@@ -23,7 +24,7 @@ pub const REFUSED: &[Refused] = &[
     ),
 ];
 
-/// Key and default, sorted.
+/// The ignored Apache keys with their defaults, sorted by key.
 pub const ACCEPTED: &[(&str, &str)] = &[
     ("accessMessageInMemoryHotRatio", "26"),
     ("accountStatsEnable", "true"),
@@ -354,7 +355,7 @@ pub const ACCEPTED: &[(&str, &str)] = &[
     ("writeWithoutMmap", "false"),
 ];
 
-/// Sizes of Java's thread pools, which follow the number of cores.
+/// The ignored keys for Apache's thread pool sizes, whose defaults depend on the number of cores.
 pub const POOLS: &[ByCores] = &[
     ("endTransactionThreadPoolNums", |cpus| (8 + 2 * cpus).max(4 * cpus.min(4))),
     ("heartbeatThreadPoolNums", |cpus| cpus.min(32)),
@@ -366,7 +367,7 @@ pub const POOLS: &[ByCores] = &[
     ("sendMessageThreadPoolNums", |cpus| cpus.min(4)),
 ];
 
-/// Keys of old articles that no release understands, with the right one.
+/// Keys that appear in old tutorials but are not recognized, each paired with the correct key.
 pub const MISSPELT: &[(&str, &str)] = &[
     ("mapedFileSizeCommitLog", "mappedFileSizeCommitLog"),
     ("mapedFileSizeConsumeQueue", "mappedFileSizeConsumeQueue"),

@@ -1,4 +1,4 @@
-//! The URL of the address server, from its two keys.
+//! Builds the address server's URL from `rmqAddressServerDomain` and `rmqAddressServerSubGroup`.
 use super::{BrokerConfig, HostPort};
 use uringmq_proto::settings::listed::Fault;
 

@@ -1,6 +1,7 @@
-//! The table of supported keys. Each entry gives the name, type, default, when a change takes effect, the limit and a description. The
-//! configuration struct, its parsing and printing, run-time updates and `docs/configuration.md` are all generated from this table.
-//! Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says "UringMQ only".
+//! The table of supported keys. Each entry gives the name, type, default, when a change takes effect, the limit and a
+//! description. The configuration struct, its parsing and printing, run-time updates and `docs/configuration.md` are
+//! all generated from this table. Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says
+//! "UringMQ only".
 use super::QUEUES_MAX;
 use super::memory::CACHE_BYTES_DEFAULT;
 use super::rates::Rates;

@@ -1,5 +1,5 @@
-//! The machine information that configuration defaults depend on: host name, home directory, local address, `NAMESRV_ADDR` and name
-//! resolution. It is held in one struct so that tests can substitute their own.
+//! The machine information that configuration defaults depend on: host name, home directory, local address,
+//! `NAMESRV_ADDR` and name resolution. It is held in one struct so that tests can substitute their own.
 use std::ffi::CStr;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
@@ -23,7 +23,7 @@ pub struct Address {
 }
 
 impl Machine {
-    /// This one. Looks at the environment and the interfaces; called before any shard runs.
+    /// Describes the local machine from its environment and network interfaces. Called before the shards start.
     pub fn this() -> Self {
         Machine {
             host_name: host_name(),
@@ -35,8 +35,8 @@ impl Machine {
         }
     }
 
-    /// The address to give to clients when none is configured, and whether it is more than a loopback: IPv4 before IPv6, real
-    /// interfaces before bridges of containers, which other hosts cannot reach.
+    /// The address to advertise when none is configured; `None` if there are only loopback and link-local addresses.
+    /// Container bridges rank last, because other hosts cannot reach them. Otherwise IPv4 is preferred to IPv6.
     pub fn own_address(&self) -> Option<IpAddr> {
         let rank = |address: &&Address| (is_bridge(&address.interface), address.ip.is_ipv6());
         self.addresses.iter().filter(|address| is_global(address.ip)).min_by_key(rank).map(|address| address.ip)
@@ -71,7 +71,7 @@ fn host_name() -> String {
     let failed = unsafe { libc::gethostname(name.as_mut_ptr().cast(), name.len() - 1) } != 0;
     match CStr::from_bytes_until_nul(&name) {
         Ok(name) if !failed && !name.is_empty() => name.to_string_lossy().into_owned(),
-        _ => "DEFAULT_BROKER".to_owned(), // as Apache's broker without a host name
+        _ => "DEFAULT_BROKER".to_owned(), // the Apache broker's fallback name
     }
 }
 
@@ -84,13 +84,14 @@ fn addresses() -> Vec<Address> {
     }
     let mut next = head;
     while !next.is_null() {
-        // SAFETY: `next` is a non-null element of the list that getifaddrs made and nobody has freed.
+        // SAFETY: `next` is a non-null element of the list from `getifaddrs`, which has not been freed yet.
         let entry = unsafe { &*next };
         next = entry.ifa_next;
         if entry.ifa_flags & libc::IFF_UP as libc::c_uint == 0 || entry.ifa_addr.is_null() {
             continue;
         }
-        // SAFETY: `ifa_addr` is non-null and points to a socket address of the family that it states; the name is a C string.
+        // SAFETY: `ifa_addr` is non-null and points to a socket address of the family that it states; the name is a C
+        // string.
         let (ip, interface) = unsafe { (ip_of(entry.ifa_addr), CStr::from_ptr(entry.ifa_name)) };
         if let Some(ip) = ip {
             found.push(Address { interface: interface.to_string_lossy().into_owned(), ip });

@@ -8,26 +8,26 @@ const LIMIT_BYTES_DEFAULT: usize = 1 << 30;
 /// A sequential reader needs a few blocks, however many shards there are.
 const READ_SHARE_BYTES_MIN: usize = 4 << 20;
 
-/// All in bytes, and for the whole process unless they say otherwise.
+/// The memory budgets in bytes. `read_cache_a_shard` is per shard; the others are for the whole process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
     pub(crate) limit: usize,
     pub(crate) tail_cache: usize,
     pub(crate) read_cache_a_shard: usize,
-    /// Frames that are partly read.
+    /// The budget for partly received request frames.
     pub(crate) requests: usize,
-    /// Responses that are being made or sent.
+    /// The budget for responses that are being built or sent.
     pub(crate) responses: usize,
-    /// Messages that wait for the disk or for slaves.
+    /// The budget for messages that wait for the disk or for slaves.
     pub(crate) sends: usize,
-    /// Other requests in progress.
+    /// The budget for in-progress requests other than sends and long polls.
     pub(crate) work: usize,
-    /// Pulls and pops that wait for messages.
+    /// The budget for long-polling pulls and pops.
     pub(crate) held: usize,
 }
 
 impl BrokerConfig {
-    /// For a process that may use `available_bytes` in all.
+    /// Computes the memory budgets for a process that may use `available_bytes` in total.
     pub(crate) fn memory_plan(&self, available_bytes: u64, shards: usize) -> MemoryPlan {
         let half = usize::try_from(available_bytes / 2).unwrap_or(usize::MAX);
         let limit = match self.memory_limit_bytes {
@@ -52,7 +52,7 @@ impl BrokerConfig {
         }
     }
 
-    /// Caches above their default are never cut.
+    /// The total size of the caches that are configured above their default. The memory plan never shrinks such caches.
     fn large_cache_bytes(&self) -> usize {
         let caches = [self.tail_cache_bytes, self.read_cache_bytes].into_iter();
         caches.filter(|bytes| *bytes > CACHE_BYTES_DEFAULT).fold(0, usize::saturating_add)

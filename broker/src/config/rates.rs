@@ -6,7 +6,7 @@ use std::net::{AddrParseError, IpAddr};
 use uringmq_proto::names::{self, NameError};
 use uringmq_proto::settings::ConfigValue;
 
-/// Why a list of rates is invalid. The message follows the name of a key.
+/// An invalid list of rates. The error text is worded to follow the name of the configuration key.
 #[derive(Debug, thiserror::Error)]
 enum RateError {
     #[error("has '{0}', not NAME:RATE with a rate from 1 to {max}", max = u32::MAX)]
@@ -19,11 +19,11 @@ enum RateError {
     Address { name: String, source: AddrParseError },
 }
 
-/// Messages a second by name.
+/// Rate limits in messages per second, by topic name or client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rates<K> {
     named: BTreeMap<K, u32>,
-    /// Of `*`.
+    /// The rate given for `*`, which applies to each name that is not listed.
     others: Option<u32>,
 }
 

@@ -6,7 +6,7 @@ use uringmq_filter::bloom::Bloom;
 use uringmq_proto::settings::listed::Fault;
 use uringmq_store::consume_queue::extension;
 
-/// Bytes of a file offset in Apache's format are a Java int.
+/// The maximum file size. Apache's formats keep file offsets in a Java `int`.
 const FILE_BYTES_MAX: u64 = i32::MAX as u64;
 const PAGE_BYTES: u64 = 4096;
 const QUEUE_ENTRY_BYTES: u64 = 20;
@@ -181,7 +181,7 @@ impl BrokerConfig {
     }
 }
 
-/// Whether two paths name one directory, by their text where they do not exist yet.
+/// Whether two paths name the same directory. The comparison is lexical, because the directories may not exist yet.
 fn same_dir(a: &Path, b: &Path) -> bool {
     let plain = |path: &Path| path.components().collect::<std::path::PathBuf>();
     plain(a) == plain(b)

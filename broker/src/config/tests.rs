@@ -1,7 +1,7 @@
 use super::*;
 use std::path::PathBuf;
 
-/// A machine that never changes under a test.
+/// A fixed machine description, so that tests do not depend on the host.
 fn machine() -> Machine {
     let address = |interface: &str, ip: &str| Address { interface: interface.to_owned(), ip: ip.parse().unwrap() };
     Machine {
@@ -64,7 +64,6 @@ fn paths_names_and_ports_follow_each_other() {
     assert!(refusal("listenPort=65535").contains("haListenPort"));
 }
 
-/// Known fault A05.
 #[test]
 fn blanks_are_trimmed_and_a_value_that_cannot_be_read_stops_the_start() {
     for text in
@@ -136,7 +135,6 @@ fn misspelt_keys_of_old_articles_are_named_and_not_applied() {
     );
 }
 
-/// Known fault A07.
 #[test]
 fn name_server_lists_are_checked_and_the_key_is_named() {
     for bad in ["a:1,b:2", ";a:1", "a", "a:99999", "a:1 # note", "::1:9876"] {
@@ -147,7 +145,7 @@ fn name_server_lists_are_checked_and_the_key_is_named() {
     assert_eq!(load("namesrvAddr=no.such.host:9876;[::1]:9876").namesrv_addr.0.len(), 2);
 }
 
-/// Known fault A08: the order of flags cannot matter, as the flag is applied after the file.
+/// The `-n` flag is applied after the file, so the order of `-n` and `-c` does not matter.
 #[test]
 fn flag_over_file_over_environment() {
     let environment = Machine { namesrv_addr: Some("env:1".to_owned()), ..machine() };
@@ -164,7 +162,6 @@ fn flag_over_file_over_environment() {
     assert_eq!(warned, Vec::<String>::new(), "overriding is no duplicate");
 }
 
-/// Known fault A08.
 #[test]
 fn a_file_that_cannot_be_read_is_named() {
     let load = |path: &Path| BrokerConfig::load(Some(path), None, &machine()).map(|_| ()).map_err(|e| e.to_string());
@@ -176,7 +173,7 @@ fn a_file_that_cannot_be_read_is_named() {
     let empty = dir.join(format!("uringmq-empty-{}.conf", std::process::id()));
     std::fs::write(&empty, "").unwrap();
     assert_eq!(load(&empty), Ok(()));
-    // A comment in another encoding, as old files have; a value must be readable.
+    // Old files have comments in GBK, which are accepted. A value that cannot be decoded is an error.
     std::fs::write(&empty, b"# \xd6\xd0\xce\xc4\nbrokerName=a\n").unwrap();
     assert_eq!(load(&empty), Ok(()));
     std::fs::write(&empty, b"brokerName=\xd6\xd0\n").unwrap();
@@ -184,7 +181,7 @@ fn a_file_that_cannot_be_read_is_named() {
     std::fs::remove_file(&empty).unwrap();
 }
 
-/// Known fault A09.
+/// An advertised address that does not resolve stops startup, and a loopback address causes a warning.
 #[test]
 fn own_address_must_resolve_and_loopback_is_loud() {
     assert!(refusal("brokerIP1=no.such.host").contains("brokerIP1 = 'no.such.host' does not resolve"));

@@ -3,7 +3,7 @@ use std::fmt;
 use std::str::FromStr;
 use uringmq_proto::settings::ConfigValue;
 
-/// Names as Apache spells its enumerations.
+/// Defines a configuration enum whose variants are parsed and printed with Apache's spelling.
 macro_rules! names {
     ($(#[$doc:meta])* $kind:ident { $($(#[$case_doc:meta])* $case:ident = $name:literal),* $(,)? }) => {
         $(#[$doc])*
@@ -28,7 +28,7 @@ macro_rules! names {
 }
 
 names! {
-    /// `brokerRole`.
+    /// The value of `brokerRole`.
     BrokerRole { AsyncMaster = "ASYNC_MASTER", SyncMaster = "SYNC_MASTER", Slave = "SLAVE" }
 }
 names! {
@@ -51,7 +51,7 @@ names! {
     }
 }
 
-/// One `host:port`; `host` is a name, an IPv4 or a bracketed IPv6 literal without its brackets.
+/// A `host:port` pair. `host` is a name, an IPv4 literal, or an IPv6 literal without brackets.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostPort {
     pub host: String,
@@ -67,7 +67,7 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// Why a text is not a [`HostPort`]. The message follows the name of a key.
+/// An invalid [`HostPort`]. The error text is worded to follow the name of the configuration key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HostPortError {
@@ -134,7 +134,7 @@ impl FromStr for HostPort {
     }
 }
 
-/// `namesrvAddr`: `host:port` entries separated by `;`, one `;` at the end tolerated (known fault A07). May be empty.
+/// The value of `namesrvAddr`: zero or more `host:port` entries separated by `;`. A trailing `;` is accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamesrvAddrs(pub Vec<HostPort>);
 
@@ -159,7 +159,7 @@ impl ConfigValue for NamesrvAddrs {
     }
 }
 
-/// `messageDelayLevel`: level 1 first, with the text it was read from.
+/// The value of `messageDelayLevel`: each level's delay in ms, starting at level 1, and the original text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelayLevels {
     pub ms: Vec<u64>,
@@ -250,7 +250,7 @@ impl ConfigValue for TopicNames {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CpuSet(pub Vec<usize>);
 
-/// No machine has more cores than this; a larger number is a slip of the pen, not a list to build.
+/// The upper bound on core numbers, so that a typo in a range cannot allocate a huge list.
 const CPUS_MAX: usize = 4096;
 
 impl ConfigValue for CpuSet {

@@ -12,37 +12,38 @@ use std::sync::Arc;
 use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::codes::response as code;
 
-/// If the log takes no records, a snapshot replaces more events than this.
+/// The maximum number of queued events while the state log cannot be written. Beyond it, a snapshot is requested
+/// instead.
 const EVENTS_MAX: usize = 4096;
 
-/// A change that cannot be read from a table afterwards.
+/// A change that must be queued for the state log, because it cannot be derived from the current tables.
 pub(crate) enum StateEvent {
     Generations(Generations),
-    /// These topics were deleted, with their messages before a log offset.
+    /// The deleted topics, and the commit log offset before which their messages count as deleted.
     TopicsDeleted(Vec<Arc<str>>, u64),
 }
 
-/// The requests to the task that writes the state log. On shard 0.
+/// Pending work for the task that writes the state log. Lives on shard 0.
 #[derive(Default)]
 pub(crate) struct LogQueue {
     pub is_running: Cell<bool>,
     pub events: RefCell<Vec<StateEvent>>,
     pub wants_snapshot: Cell<bool>,
-    /// A record is to be written even if nothing has changed. Its confirmation proves that this broker still leads.
+    /// Requests a record even if nothing has changed. Its replication proves that this broker is still the master.
     pub wants_record: Cell<bool>,
     pub users_changed: Cell<bool>,
     pub bell: Event,
-    /// The last ticket that was issued, and the last that was served.
+    /// The sequence number of the latest write request. `served` is the latest that has been processed.
     pub wanted: Cell<u64>,
     pub served: Progress,
-    /// The last round could not write its records.
+    /// Whether the last attempt to write state log records failed.
     pub is_failing: Cell<bool>,
     /// The log offset that the replicas must reach to have the last record.
     pub logged_to: Cell<u64>,
 }
 
 impl LogQueue {
-    /// Has all changes so far logged soon.
+    /// Wakes the state log task to write all changes so far. Returns the sequence number to wait for on `served`.
     pub fn wake(&self) -> u64 {
         self.wanted.set(self.wanted.get() + 1);
         self.bell.set();
@@ -82,7 +83,8 @@ pub(crate) fn is_needed(shard: &Shard) -> bool {
     shard.logs_state() || !shard.holds_lease()
 }
 
-/// Waits until all changes so far, on every shard, are as safe as a message that got SEND_OK. On any shard.
+/// Waits until all state changes so far, on every shard, are as safe as a message that got `SEND_OK`. May run on any
+/// shard.
 pub(crate) async fn confirm(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     if shard.logs_state() {
         shard.run_on(0, flush_and_wait).await.ok_or_else(stopping)?.map_err(not_replicated)?;
@@ -99,7 +101,7 @@ async fn flush_and_wait(shard: Rc<Shard>) -> Result<(), Unreplicated> {
     await_replicated(&shard, queue.logged_to.get()).await
 }
 
-/// As [`confirm`], for a change that is a record of its own, stored with `wait_durable`.
+/// As [`confirm`], for a change that was appended as its own commit log record, with `wait_durable` set.
 pub(crate) fn check_receipt(shard: &Shard, receipt: Receipt) -> Result<(), BrokerError> {
     if receipt.replicated || !shard.logs_state() { Ok(()) } else { Err(not_replicated(Unreplicated::Timeout)) }
 }

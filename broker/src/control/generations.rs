@@ -1,4 +1,5 @@
-//! Changes the [`Generations`], shows them to every shard and keeps them in `config/generations.json`. On shard 0.
+//! Updates the [`Generations`], which distinguish a deleted topic or group from its recreated successor. Publishes them
+//! to every shard and persists them in `config/generations.json`. Runs on shard 0.
 use super::Control;
 use super::confirm::StateEvent;
 use super::table_file::{self, TableFile};
@@ -16,16 +17,16 @@ use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
 const FILE: &str = "generations.json";
-/// A field of `GET_ALL_CONSUMER_OFFSET`, UringMQ only. A response has the table's version in it, and a request that has
-/// it gets this table instead of the offsets.
+/// A UringMQ-only header field of `GET_ALL_CONSUMER_OFFSET`. In a response, it holds the version of the generations
+/// table. In a request, it selects that table instead of the offsets.
 pub(crate) const FIELD: &str = "generations";
-/// How long an entry outlasts the longest invisible time.
+/// How long a generation entry is kept beyond the longest possible POP invisible time.
 const MARGIN_MS: i64 = 7 * 24 * 3_600_000;
 
 #[derive(Default)]
 pub(super) struct GenerationsFile {
     table: TableFile,
-    /// Held from reading the table until its successor is published.
+    /// An async lock, held from reading the generations table until the updated table is published.
     changing: Turn,
 }
 
@@ -34,7 +35,8 @@ pub(crate) fn next(shard: &Shard) -> Generation {
     Generation { phy: shard.marks.written.load(Ordering::Acquire), ms: shard.now_ms() + 1 }
 }
 
-/// A lite topic has no generation of its own. Lite topics are many, and a timer outlives the expiry of one.
+/// Whether generations are recorded for `topic`. Lite topics are excluded: there are many, and a timer message must
+/// survive the expiry of its lite topic.
 pub(crate) fn is_tracked(topic: &str) -> bool {
     names::lite_parts(topic).is_none()
 }
@@ -48,7 +50,8 @@ pub(crate) async fn encode(shard: &Shard) -> Vec<u8> {
     aside(table.count(), move || serde_json::to_vec(&*table).expect("numbers and texts")).await
 }
 
-/// Every shard sees the change when this returns. The next save of the consumer offsets makes it durable.
+/// Applies `edit` to the generations table. On return, every shard sees the change. The next save of the consumer
+/// offsets makes it durable.
 pub(crate) async fn change(shard: &Rc<Shard>, edit: impl FnOnce(&mut Generations) + Send + 'static) {
     let file = &shard.get::<Control>().generations_file;
     let _turn = file.changing.take().await;
@@ -81,7 +84,7 @@ pub(crate) async fn merge(shard: &Rc<Shard>, patch: Generations) {
     copy(shard, merged.await).await;
 }
 
-/// A slave takes its master's table.
+/// Replaces the generations table with the master's, then publishes and saves it.
 pub(crate) async fn copy(shard: &Rc<Shard>, table: Generations) {
     let file = &shard.get::<Control>().generations_file;
     let _turn = file.changing.take().await;
@@ -100,7 +103,8 @@ async fn publish(shard: &Rc<Shard>, table: Generations) {
     aside(former.count(), move || drop(former)).await;
 }
 
-/// Brings the table's times back to a clock that was set back, or that is behind the former master's.
+/// Lowers timestamps in the generations table that lie in the future. That happens when the clock was set back, or is
+/// behind the former master's.
 pub(crate) async fn follow_clock(shard: &Rc<Shard>) {
     let is_ahead = shard.generations.borrow().version() > shard.now_ms() + 1;
     if is_ahead && !shard.follows() {
@@ -119,7 +123,7 @@ async fn save_or_warn(shard: &Shard) {
     }
 }
 
-/// Before anything is appended to the log.
+/// Loads and publishes the generations table. Must run before anything is appended to the commit log.
 pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let mut table = match table_file::load(&shard.io, &shard.config(), FILE, parse).await? {
         Some(table) => table,
@@ -135,7 +139,8 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Earlier releases recorded only the offsets of deleted topics, for the store's recovery.
+/// Builds the generations table from `deletedTopics.json`, for a store written by an earlier release. That file has
+/// only the commit log offsets at which topics were deleted.
 async fn of_earlier_release(shard: &Shard) -> Result<Generations, StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<BTreeMap<Arc<str>, u64>>(text);
     let deleted = table_file::load_if_readable(&shard.io, &shard.config(), "deletedTopics.json", parse).await?;

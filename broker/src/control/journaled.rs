@@ -1,5 +1,6 @@
-//! Saves the topics and the groups. A small table is saved whole after each change, so its file is always complete for the Apache broker. A
-//! change of a large one goes to its [`journal`], which is folded into the file in the background.
+//! Persists topics and groups. A small table is rewritten after each change, so its file is always complete for the
+//! Apache broker. A change to a large table is appended to its [`journal`], which is merged ("folded") into the file in
+//! the background.
 use crate::Io;
 use crate::base::aside::aside;
 use crate::base::error::BrokerError;
@@ -23,9 +24,10 @@ use uringmq_proto::fastjson;
 use uringmq_store::StoreError;
 use uringmq_store::journal::{self, Journal, Journaled, Patch, Place, Replayed};
 
-/// Up to here, saving a table whole costs little more than its syncs.
+/// Tables up to this size use no journal, because rewriting them costs little more than the syncs.
 const SMALL_ENTRIES: usize = 200;
-/// A larger change is saved with the whole table, off the shard.
+/// The maximum number of entries in one journal append. A larger change rewrites the table, which is encoded off the
+/// shard.
 const PATCH_ENTRIES_MAX: usize = 2000;
 
 trait Table: Journaled + Send + 'static {
@@ -65,7 +67,7 @@ impl Table for SubscriptionGroupWrapper {
     }
 }
 
-/// A table's file with its journal applied.
+/// Reads a table's file and replays its journal.
 pub(super) async fn read<T: Journaled>(
     io: &Io,
     config: &BrokerConfig,
@@ -78,11 +80,11 @@ pub(super) async fn read<T: Journaled>(
 
 pub(super) struct JournaledFile {
     saver: Saver,
-    /// Of the file, without the journal.
+    /// The data version of the table file, excluding changes in the journal.
     version: Cell<DataVersion>,
-    /// The next save is of the whole table.
+    /// Whether the next save must rewrite the whole table.
     whole: Cell<bool>,
-    /// There may be a journal's file.
+    /// Whether a journal file may exist on disk.
     has_journal: Cell<bool>,
 }
 
@@ -114,12 +116,12 @@ impl JournaledFile {
         Ok((table, file))
     }
 
-    /// As [`Saver::want`].
+    /// Requests a save and returns a ticket for `saved`, like [`Saver::want`].
     pub(super) fn want(&self) -> u64 {
         self.saver.want()
     }
 
-    /// As `want`; afterwards there is no journal.
+    /// As `want`, but the save rewrites the whole table and removes the journal.
     pub(super) fn want_whole(&self) -> u64 {
         self.whole.set(true);
         self.saver.want()
@@ -135,7 +137,7 @@ pub(super) fn start(shard: &Rc<Shard>) {
     glommio::spawn_local(run::<SubscriptionGroupWrapper>(shard.clone())).detach();
 }
 
-/// Saves the whole table under `version`, or else under its own.
+/// Rewrites the table's file. `version`, if given, is written in place of the table's current data version.
 async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Result<(), StoreError> {
     let control = shard.get::<Control>();
     let (file, mut written) = (T::file(control), DataVersion::default());
@@ -153,7 +155,7 @@ async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Re
 
 type Fold = (Place, Task<Result<(), StoreError>>);
 
-/// The one task that writes a table's journal.
+/// The state of the only task that writes a table's journal.
 struct Keeper<T> {
     shard: Rc<Shard>,
     journal: Journal<Io, T>,
@@ -218,7 +220,7 @@ impl<T: Table> Keeper<T> {
             }
         }
         if let Some((_, fold)) = self.fold.take() {
-            let _ = fold.await; // the save below replaces what it wrote
+            let _ = fold.await; // the save below overwrites the merge's output
         }
         save_whole::<T>(&self.shard, None).await?;
         if file.has_journal.get() {

@@ -1,5 +1,5 @@
-//! Copies the table of topics or of groups a page at a time, so that the shard serves requests in between. A copy has the data version of its
-//! start, and may have later changes.
+//! Copies the topic or group table page by page, so that the shard can serve requests in between. A copy carries the
+//! data version from when copying began, and may include later changes.
 use crate::base::aside::INLINE_ENTRIES_MAX;
 use crate::control::Control;
 use crate::shard::Shard;
@@ -8,10 +8,10 @@ use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_remoting::turn::yield_to_io;
 
-/// A table with fewer entries is copied without a wait.
+/// The number of entries copied between yields. A smaller table is copied without yielding.
 const STEP_ENTRIES: usize = INLINE_ENTRIES_MAX;
 
-/// Which entries, in the order of their names.
+/// Selects a page of table entries in name order.
 #[derive(Clone, Debug)]
 pub(crate) struct Range {
     pub(crate) after: Option<String>,

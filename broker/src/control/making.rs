@@ -1,8 +1,8 @@
 //! Tracks topics whose creation or deletion is in progress.
 //!
-//! A topic must be on stable storage before any of its messages is acknowledged, and requests on one connection must stay in order
-//! while they wait for that. The files of a deleted topic must be removed before a new topic with the same name creates its own (known
-//! fault F05).
+//! A topic must be on stable storage before any of its messages is acknowledged, and requests on one connection must
+//! stay in order while they wait for that. The files of a deleted topic must be removed before the topic is recreated,
+//! or the new topic would keep stale offsets.
 use crate::base::error::BrokerError;
 use crate::control::confirm::StateEvent;
 use crate::control::{Change, Control, generations, persist};
@@ -27,12 +27,12 @@ pub struct Making {
 }
 
 impl Making {
-    /// The topic is being made from now on, for this request.
+    /// Marks `topic` as being created, and queues the request that triggered the creation.
     pub fn begin(&self, topic: &str, request: Forward) {
         self.waiting.borrow_mut().entry(topic.to_owned()).or_default().push(request);
     }
 
-    /// Queues a request behind those that wait for the topic already; gives it back when none does.
+    /// Queues `request` behind the others that wait for `topic`. Returns it as `Err` if the topic is not being created.
     pub fn join(&self, topic: &str, request: Forward) -> Result<(), Forward> {
         match self.waiting.borrow_mut().get_mut(topic) {
             Some(waiting) => waiting.push(request),
@@ -41,26 +41,26 @@ impl Making {
         Ok(())
     }
 
-    /// Keeps the memory of a waiting request counted until the topic is there.
+    /// Keeps a waiting request charged to the memory budget until the topic is created.
     pub(crate) fn count(&self, topic: &str, charge: Charge) {
         self.charges.borrow_mut().entry_ref(topic).or_default().push(charge);
     }
 
-    /// The topic is there: those that waited, in the order of their coming.
+    /// Ends the creation of `topic` and returns the waiting requests in arrival order.
     pub fn end(&self, topic: &str) -> Vec<Forward> {
         self.charges.borrow_mut().remove(topic);
         self.waiting.borrow_mut().remove(topic).unwrap_or_default()
     }
 }
 
-/// Deletions whose files are not gone on every shard yet.
+/// Tracks topic deletions whose files have not yet been removed on every shard.
 #[derive(Default)]
 pub struct Deletions {
     begun: Cell<u64>,
     ended: Progress,
 }
 
-/// Held by a deletion until its files are gone.
+/// A guard that marks a deletion as in progress. Hold it until the files are removed.
 pub struct Deleting(Rc<Deletions>);
 
 impl Deletions {
@@ -73,7 +73,8 @@ impl Deletions {
         self.ended.at() < self.begun.get()
     }
 
-    /// Resolves when none is under way; a topic made before the next await cannot meet old files.
+    /// Waits until no deletion is in progress. A topic created before the next await cannot find a deleted topic's
+    /// files.
     pub async fn over(&self) {
         while self.pending() {
             self.ended.reached(self.begun.get()).await;
@@ -81,12 +82,14 @@ impl Deletions {
     }
 }
 
-/// Sees the deletion of topics that are out of the table and published so to its end: on return no shard holds a queue, a waiting pull or
-/// an offset of them, and what changed is on stable storage. What is stored under their names from then on is of their next lives, and so
-/// is, on a slave, what was already stored at a topic's `next_life`.
+/// Completes the deletion of the topics in `gone`, whose removal from the table must already be published. On return,
+/// no shard has their queues, held pulls or offsets, and the changes are on stable storage.
+///
+/// Messages stored under these names afterwards belong to the topics' next generation. On a slave, that generation
+/// starts at the commit log offset that `next_life` returns.
 ///
 /// # Errors
-/// When the table cannot be saved.
+/// Fails if the topic table cannot be saved.
 pub async fn bury(
     shard: &Rc<Shard>,
     deleting: Deleting,
@@ -100,7 +103,7 @@ pub async fn bury(
 /// Deleted topics, each with a group that consumed it.
 pub(crate) type Heirs = Vec<(Arc<str>, Arc<str>)>;
 
-/// As [`bury`], for a caller whose deletion goes on afterwards.
+/// As [`bury`], but the caller keeps the `Deleting` guard so that it can do further cleanup.
 pub(crate) async fn purge(
     shard: &Rc<Shard>,
     _: &Deleting,
@@ -109,7 +112,8 @@ pub(crate) async fn purge(
     next_life: impl Fn(&str) -> Option<PhyOffset>,
     heirs: Heirs,
 ) -> Result<(), BrokerError> {
-    // Jobs come after the table that was pushed before them; on this shard only if they go by its lane, too.
+    // Wait until this shard has processed the topic change in its own inbox. Jobs for other shards queue behind the
+    // change, but a local job bypasses the inbox.
     let (taken, told) = flume::bounded(1);
     shard.mesh.push(shard.id, Msg::Run(Box::new(move |_| _ = taken.send(()))));
     let _ = told.recv_async().await; // fails only while the process stops
@@ -129,7 +133,7 @@ pub(crate) async fn purge(
         warn!(error = %e, "failed to record topic deletions; crash recovery may rebuild their queues");
     }
     if !shard.follows() {
-        // A shard that catches up finds queues by name, and would give the old records to a new topic.
+        // A shard that is behind in dispatch looks up queues by name, and would add old records to a recreated topic.
         shard.run_on_all(|s| async move { s.caught_up().await }).await;
     }
     Ok(())
@@ -163,7 +167,8 @@ async fn end_generations(
     generations::change(shard, end).await;
 }
 
-/// So that no restart builds the queues again from the log, or takes its old records for those of a topic made anew.
+/// Persists the deletions, so that recovery neither rebuilds the queues from the commit log nor assigns old records to
+/// a recreated topic.
 async fn note(
     shard: &Rc<Shard>,
     topics: &[Arc<str>],

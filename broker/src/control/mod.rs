@@ -1,6 +1,6 @@
-//! The control role, which runs on shard 0. It is the only code that modifies topics, groups and client membership. It applies a change
-//! to its own tables, then publishes it to every shard, persists the tables and registers the change with the
-//! NameServers.
+//! The control role, which runs on shard 0. It is the only code that modifies topics, groups and client membership. It
+//! applies a change to its own tables, then publishes it to every shard, persists the tables and registers the change
+//! with the NameServers.
 pub(crate) mod confirm;
 pub(crate) mod generations;
 mod journaled;
@@ -65,9 +65,9 @@ use uringmq_store::turn::Turn;
 
 pub use persist::load_offsets;
 
-/// Clients are looked through so often for silent ones.
+/// The interval between scans for expired clients, queue locks and filters.
 const SCAN: Duration = Duration::from_secs(10);
-/// The longest that an answer waits for the NameServers that answered last time.
+/// The longest time that a response waits for a change to be registered with the reachable NameServers.
 pub(crate) const TELL_MAX: Duration = Duration::from_secs(1);
 
 type SaverOf = fn(&Control) -> &Saver;
@@ -80,23 +80,23 @@ pub struct Control {
     pub clients: RefCell<Clients>,
     pub locks: RefCell<Locks<MessageQueue>>,
     pub modes: RefCell<Modes>,
-    /// Of static topics.
+    /// The queue mappings of static topics.
     pub mappings: RefCell<Mappings>,
-    /// What groups filter by, for bit maps.
+    /// The groups' filter expressions, used to compute filter bitmaps.
     pub filters: RefCell<Filters>,
-    /// Rung when that is another now.
+    /// Set when `filters` changes.
     filters_bell: Event,
-    /// Rung on a slave when the log names a topic that no table has.
+    /// Set on a slave when the replicated commit log contains an unknown topic.
     pub new_topic: Event,
-    /// Groups' own thresholds of cold reads.
+    /// Per-group cold read thresholds.
     pub cold: RefCell<Thresholds>,
     pub registration: Registration,
     pub peers: Peers,
     pub making: Making,
     pub deletions: Rc<Deletions>,
-    /// Of whoever notes deleted topics.
+    /// An async lock that serializes writes to the file of deleted topics.
     pub deleted_turn: Turn,
-    /// Of whoever makes a response that lists a large table.
+    /// An async lock, held while building a response that lists a large table.
     pub(crate) listing_turn: Turn,
     pub(crate) resets: resets::Resets,
     pub(crate) log_queue: confirm::LogQueue,
@@ -118,7 +118,7 @@ impl Component for Control {
     const SLOT: Slot = Slot::Control;
 }
 
-/// A change of the topics that was published. Its answer waits by [`Control::settle`].
+/// Tickets for a published topic change. Pass them to [`Control::settle`] to wait until it is saved and registered.
 #[must_use]
 #[derive(Clone, Copy, Debug)]
 pub struct Change {
@@ -127,16 +127,16 @@ pub struct Change {
 }
 
 impl Control {
-    /// Reads the tables of `<root>/config/`. `queues` are those that have files.
+    /// Loads the metadata tables from `<root>/config/`. `queues` are the consume queues found on disk.
     ///
     /// # Errors
-    /// A table that is there but unreadable, as its backup is too: the broker must not start from nothing.
+    /// Fails if a table and its backup are both unreadable, because the broker must not start with empty metadata.
     pub async fn load(io: &Io, config: &BrokerConfig, queues: &[QueueState]) -> Result<Self, StoreError> {
         let now_ms = io.now_ms();
         let (file, topics_file) = JournaledFile::load(io, config, metadata::topics::decode_file).await?;
         let (mut topics, mut topics_made) =
             Topics::load(&names::boot_topics(&boot_names(config)), file, on_disk(queues), now_ms);
-        // The revive topic only grows, so that it tells a later start with a lower reviveQueueNum which queues were in use.
+        // The revive topic never shrinks, so that a restart with a lower `reviveQueueNum` still finds all used queues.
         let revive = topics.get(&names::revive_topic(&config.cluster_name)).expect("a boot topic").config.clone();
         let used = on_disk(queues).find(|(name, ..)| *name == revive.topic_name).map_or(0, |(_, count, _)| count);
         let count = config.revive_queues.max(used) as i32;
@@ -199,7 +199,7 @@ impl Control {
         Ok(control)
     }
 
-    /// Shows all tables to every shard, at the start.
+    /// Publishes all metadata tables to every shard at startup.
     pub fn publish(&self, shard: &Shard) {
         self.topics.borrow_mut().take_changes();
         let topics = self.topics.borrow().snapshot();
@@ -219,7 +219,7 @@ impl Control {
         }
     }
 
-    /// Shows the changes of the topics to every shard; this one sees them at once.
+    /// Publishes pending topic changes to every shard. The calling shard sees them immediately.
     pub fn publish_topics(&self, shard: &Shard) {
         let changes: Arc<[_]> = self.topics.borrow_mut().take_changes().into();
         if changes.is_empty() {
@@ -233,7 +233,7 @@ impl Control {
         });
     }
 
-    /// Shows these groups to every shard; this one sees them at once.
+    /// Publishes the `changed` groups to every shard. The calling shard sees them immediately.
     pub fn publish_groups(&self, shard: &Shard, changed: &[Arc<str>]) {
         let changes: Arc<[_]> = changed.iter().map(|name| (name.clone(), self.group(name))).collect();
         shard.change_groups(&changes);
@@ -243,7 +243,7 @@ impl Control {
         });
     }
 
-    /// As the shards see it.
+    /// Builds the snapshot of a group that is published to the shards.
     fn group(&self, name: &Arc<str>) -> Option<Arc<Group>> {
         let groups = self.groups.borrow();
         let (config, forbidden) = (groups.get(name)?.clone(), groups.unreadable(name));
@@ -251,41 +251,44 @@ impl Control {
         Some(Arc::new(Group { name: name.clone(), config, online, forbidden }))
     }
 
-    /// Topics were made or altered: publishes, saves, and tells the NameServers about these.
+    /// Publishes created or updated topics, and starts saving them and registering them with the NameServers.
     pub fn topics_changed(&self, shard: &Shard, names: &[Arc<str>]) -> Change {
         self.publish_topics(shard);
         self.log_queue.wake();
         Change { saved: self.topics_file.want(), told: self.registration.announce(names) }
     }
 
-    /// Topics were deleted: as [`Control::topics_changed`], but the NameServers get the whole table.
+    /// As [`Control::topics_changed`], for deleted topics. The whole table is registered with the NameServers.
     pub fn topics_deleted(&self, shard: &Shard) -> Change {
         self.publish_topics(shard);
         Change { saved: self.topics_file.want(), told: self.registration.announce_all() }
     }
 
-    /// Topics were made but must not be seen before they are saved; the ticket is for [`Control::topics_saved`].
+    /// Requests a save of new topics that must not be published until they are durable. Returns a ticket for
+    /// [`Control::topics_saved`].
     pub fn topics_made(&self) -> u64 {
         self.topics_file.want()
     }
 
-    /// Also waits for the state log, so that a topic's record precedes its messages.
+    /// Waits until the topic change with `ticket` is saved. Also flushes the state log, so that a topic's record
+    /// precedes its messages.
     pub async fn topics_saved(&self, ticket: u64) -> Result<(), BrokerError> {
         self.log_queue.flush().await;
         self.topics_file.saved(ticket).await
     }
 
-    /// Waits until a change is on stable storage and known to the NameServers that answer; a dead one is not waited for.
+    /// Waits until a topic change is on stable storage and registered with the reachable NameServers.
     ///
     /// # Errors
-    /// When it cannot be saved.
+    /// Fails if the topic table cannot be saved.
     pub async fn settle(&self, change: Change) -> Result<(), BrokerError> {
         self.topics_file.saved(change.saved).await?;
         self.registration.settled(change.told, TELL_MAX).await;
         Ok(())
     }
 
-    /// Groups were made, altered or deleted: publishes and saves; the ticket is for [`Control::groups_saved`].
+    /// Publishes created, updated or deleted groups and requests a save. Returns a ticket for
+    /// [`Control::groups_saved`].
     pub fn groups_changed(&self, shard: &Shard, names: &[Arc<str>]) -> u64 {
         self.publish_groups(shard, names);
         self.log_queue.wake();
@@ -296,13 +299,14 @@ impl Control {
         self.groups_file.saved(ticket).await
     }
 
-    /// A request mode was set: saves, and waits for it.
+    /// Saves the message request modes and waits until they are durable.
     pub async fn modes_changed(&self) -> Result<(), BrokerError> {
         let ticket = self.modes_file.want();
         self.modes_file.saved(ticket).await
     }
 
-    /// Removes the locks, filters and request modes that `is_gone` selects by topic and group, and saves that.
+    /// Removes the queue locks, filters and request modes for which `is_gone(topic, group)` is true, and saves the
+    /// tables.
     pub(crate) async fn forget(&self, is_gone: impl Fn(&str, &str) -> bool) -> Result<(), BrokerError> {
         self.locks.borrow_mut().remove(|queue, group| is_gone(&queue.topic, group));
         let had_filters = self.filters.borrow_mut().remove(|data| is_gone(&data.topic, &data.consumer_group));
@@ -335,14 +339,14 @@ impl Control {
         });
     }
 
-    /// A full heartbeat of a group.
+    /// Updates a group's filters from a heartbeat that includes its subscriptions.
     pub fn filters_heard(&self, said: &ConsumerData, now_ms: i64) {
         if self.filters.borrow_mut().hear(said, now_ms) {
             self.filters_bell.set();
         }
     }
 
-    /// Mappings of static topics changed: every shard is shown them, and they are saved when this returns.
+    /// Publishes the static topic mappings to every shard and waits until they are saved.
     pub async fn mappings_changed(&self, shard: &Shard) -> Result<(), BrokerError> {
         self.mappings_file.saved(self.mappings_copied(shard)).await
     }
@@ -364,12 +368,12 @@ impl Control {
         Ok(())
     }
 
-    /// The request modes are its master's now: they will be saved.
+    /// Requests a save of the request modes after they were copied from the master.
     pub fn modes_copied(&self) {
         self.modes_file.want();
     }
 
-    /// Whether a group consumes orderly just now.
+    /// Whether the group holds an unexpired queue lock, which indicates orderly consumption.
     pub fn is_locked(&self, group: &str, now_ms: i64) -> bool {
         self.locks.borrow().any_live(group, now_ms)
     }
@@ -379,12 +383,12 @@ fn push_to_others(shard: &Shard, make: impl Fn() -> Msg) {
     (0..shard.shards).filter(|to| *to != shard.id).for_each(|to| shard.mesh.push(to, make()));
 }
 
-/// What the configuration says about making topics.
+/// The configured restrictions on creating and updating topics.
 pub fn policy(config: &BrokerConfig) -> Policy {
     Policy { guard_system_topics: config.validate_system_topic, mixed: config.mixed_message_type }
 }
 
-/// Which groups come into being by being asked for.
+/// The configured rules for creating groups on first use.
 pub fn auto_create(config: &BrokerConfig) -> AutoCreate {
     AutoCreate { any: config.auto_create_group, system: config.create_sys_group }
 }
@@ -403,11 +407,11 @@ fn boot_names(config: &BrokerConfig) -> BootNames<'_> {
     }
 }
 
-/// A topic that the broker needs for itself (dead letters and the like), made readable and writable when missing, published and on its
-/// way to the disk and the NameServers. On shard 0.
+/// Returns a topic that the broker itself needs, such as a dead-letter topic. A missing topic is created readable and
+/// writable, and published; it is saved and registered in the background. Must run on shard 0.
 ///
 /// # Errors
-/// A name that no topic may have.
+/// Fails if `name` is not a valid topic name.
 pub fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Result<Arc<Topic>, BrokerError> {
     let control = shard.get::<Control>();
     let ensured = control.topics.borrow_mut().ensure(name, queues, sys_flag, None, shard.now_ms());
@@ -418,8 +422,8 @@ pub fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Re
     Ok(topic)
 }
 
-/// As [`ensure_topic`] with one queue. On return the topic is on stable storage and known to every shard. One that only
-/// exists may not be, and a kill would hide its messages.
+/// As [`ensure_topic`] with one queue, but waits until the topic is durable and visible on every shard. Even an
+/// existing topic may still be unsaved, and a crash would then hide its messages.
 pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<Arc<Topic>, BrokerError> {
     let (control, topic) = (shard.get::<Control>(), ensure_topic(shard, name, 1, 0)?);
     control.topics_saved(control.topics_made()).await?;
@@ -427,7 +431,7 @@ pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<
     Ok(topic)
 }
 
-/// The kinds of the queues of all topics in `topics.json`, for recovery.
+/// Returns the consume queue format of each topic in `topics.json`, for recovery.
 ///
 /// # Errors
 /// As [`Control::load`].
@@ -440,8 +444,8 @@ pub async fn topic_forms(
     Ok(topics.map(|(name, topic)| (name, metadata::attributes::form_of(&topic))).collect())
 }
 
-/// Topics that a slave meets in its master's log before it knows their configuration: their queues are kept from now on, on every shard
-/// when this returns. Name and number of queues seen. On shard 0.
+/// Adds placeholders for topics that a slave finds in the replicated log before it has their configuration. On return,
+/// every shard builds their queues. `names` gives each topic's observed queue count and format. Must run on shard 0.
 pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<String, (u32, Form)>) {
     let control = shard.get::<Control>();
     control.deletions.over().await;
@@ -450,13 +454,13 @@ pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<S
         control.publish_topics(shard);
         control.new_topic.set();
     }
-    shard.run_on_all(|_| async {}).await; // jobs come after the table that was pushed before them
+    shard.run_on_all(|_| async {}).await; // a barrier: each shard applies the topic change before this job
 }
 
-/// Sees that these light queues can be stored in and read, as far as `maxLmqConsumeQueueNum` allows where `enableLmqQuota` is on. On shard 0.
+/// Creates the light queues in `names` that do not exist yet. Must run on shard 0.
 ///
 /// # Errors
-/// That limit, or `maxQueues`.
+/// Fails if that would exceed `maxQueues`, or `maxLmqConsumeQueueNum` when `enableLmqQuota` is on.
 pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
     let (control, config) = (shard.get::<Control>(), shard.config());
     let max = if config.lmq_quota { config.lmq_queues_max } else { usize::MAX };
@@ -488,15 +492,15 @@ pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> R
     }
 }
 
-/// The configuration of a group, made when it is unknown and may come into being. On shard 0.
+/// Returns a group's configuration, creating the group if auto-creation allows it. Must run on shard 0.
 pub fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGroupConfig> {
     try_ensure_group(shard, name).ok().flatten()
 }
 
-/// As [`ensure_group`].
+/// As [`ensure_group`], but reports the group limit as an error.
 ///
 /// # Errors
-/// `maxGroups`.
+/// Fails if a new group would exceed `maxGroups`.
 pub(crate) fn try_ensure_group(shard: &Shard, name: &str) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
     let control = shard.get::<Control>();
     let auto = auto_create(&shard.config.borrow());
@@ -510,7 +514,7 @@ pub(crate) fn try_ensure_group(shard: &Shard, name: &str) -> Result<Option<Subsc
     Ok(Some(config))
 }
 
-/// Topics that have queue files, with the number of queues that their highest id stands for.
+/// Returns each topic that has consume queue files, with its queue count (highest queue id + 1) and format.
 fn on_disk(queues: &[QueueState]) -> impl Iterator<Item = (String, u32, Form)> {
     let mut topics: std::collections::BTreeMap<&str, (u32, Form)> = std::collections::BTreeMap::new();
     for queue in queues {
@@ -525,8 +529,8 @@ pub fn is_stopping(shard: &Shard) -> bool {
     shard.get::<Control>().stopping.get()
 }
 
-/// Starts the savers, the periodic tasks and the registration; on shard 0, once it can be connected to. Returns when the NameServers
-/// that answer know the broker, or after a second.
+/// Starts the save tasks, the periodic tasks and NameServer registration. Returns when the reachable NameServers know
+/// the broker, or after one second. Call on shard 0, once the broker accepts connections.
 pub async fn start(shard: &Rc<Shard>) {
     start_unregistered(shard);
     registration::start(shard);
@@ -548,7 +552,7 @@ pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
     glommio::spawn_local(keep_filters(shard.clone())).detach();
 }
 
-/// Tells the NameServers that the broker leaves and registers no more. Bounded in time.
+/// Unregisters the broker from the NameServers, with a timeout, and stops further registrations.
 pub async fn unregister(shard: &Rc<Shard>) {
     shard.get::<Control>().stopping.set(true);
     shard.get::<Control>().peers.close();
@@ -584,20 +588,21 @@ pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Unregisters and saves, for a caller that does nothing in between.
+/// Unregisters from the NameServers, then saves all metadata and consumer offsets.
 pub async fn stop(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     unregister(shard).await;
     save_all(shard).await
 }
 
-/// A client's connection is gone: it leaves its groups at once, and the others are told. On shard 0.
+/// Removes a closed connection's client from its groups and notifies the remaining members. Must run on shard 0.
 pub fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
     let Some(control) = shard.try_get::<Control>() else { return };
     let left = control.clients.borrow_mut().close(conn);
     members_left(shard, &left, false);
 }
 
-/// Publishes and tells what the leaving of members changed. `asked`: the member unregistered; then the group's own switch counts.
+/// Publishes the groups that lost their last member, and notifies the remaining members of the other groups. `asked`
+/// means that the client unregistered explicitly; the group's own `notifyConsumerIdsChangedEnable` then applies.
 pub fn members_left(shard: &Shard, left: &[Left], asked: bool) {
     if left.is_empty() {
         return;
@@ -613,7 +618,8 @@ pub fn members_left(shard: &Shard, left: &[Left], asked: bool) {
     }
 }
 
-/// Tells every member of a group that its members or subscriptions changed (code 40), unless switched off, or the group broadcasts.
+/// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
+/// broadcasting. The group's own setting applies only if `by_request` is true.
 pub fn notify_members(shard: &Shard, name: &str, by_request: bool) {
     let control = shard.get::<Control>();
     if !shard.config.borrow().notify_consumer_ids_changed {
@@ -631,7 +637,8 @@ pub fn notify_members(shard: &Shard, name: &str, by_request: bool) {
     }
 }
 
-/// Shows the shards what groups filter by whenever it changes, in the order that [`filters`] tells, and saves it.
+/// Saves the group filters and publishes them to the shards whenever they change. [`filters`] explains the order of the
+/// steps.
 async fn keep_filters(shard: Rc<Shard>) {
     let control = shard.get::<Control>();
     while !is_stopping(&shard) {
@@ -647,10 +654,10 @@ async fn keep_filters(shard: Rc<Shard>) {
         if let Some((table, shown)) = to_show {
             let saved = control.filters_file.want();
             if control.filters_file.saved(saved).await.is_err() {
-                continue; // logged there; the shards go on with what they have
+                continue; // the saver logs the error; the shards keep their current filters
             }
             control.publish_filters(&shard, table);
-            // Jobs come after the table that was pushed before them.
+            // Each shard installs the published filters before it runs this job.
             let stored = shard.run_on_all(|s| async move { s.dispatch.last().1 }).await;
             let stored_ms = stored.into_iter().fold(shard.now_ms(), i64::max);
             let table = {
@@ -666,7 +673,8 @@ async fn keep_filters(shard: Rc<Shard>) {
     }
 }
 
-/// Drops clients that were silent for too long and locks that died. Unlike Apache's broker it tells the others.
+/// Periodically removes clients whose heartbeats timed out, and expired queue locks. Unlike the Apache broker, it
+/// notifies the remaining group members.
 async fn scan_periodically(shard: Rc<Shard>) {
     loop {
         Timer::new(SCAN).await;

@@ -5,16 +5,16 @@ use crate::shard::Shard;
 use std::cell::Cell;
 use uringmq_proto::body::topic::DataVersion;
 
-/// What the control role remembers of `consumerOffset.json`.
+/// The save state and data version of `consumerOffset.json`.
 #[derive(Default)]
 pub struct OffsetsFile {
     pub(super) table: TableFile,
     pub(super) version: Cell<DataVersion>,
     /// The version that the file had at startup.
     pub(super) stored_version: Cell<DataVersion>,
-    /// At startup, the file was marked as following the state log.
+    /// Whether the file had the `stateLog` marker at startup, meaning that a broker using the state log saved it last.
     pub(super) was_marked: Cell<bool>,
-    /// Changes counted into the version so far.
+    /// The number of offset commits already accounted for in `version`.
     counted: Cell<u64>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn stored_offsets_version(shard: &Shard) -> DataVersion {
     shard.get::<Control>().offsets_file.stored_version.get()
 }
 
-/// Makes the table newer than all copies of it.
+/// Advances the offset table's data version, so that it is newer than any slave's copy.
 pub(super) fn step_offsets_version(shard: &Shard) {
     let version = &shard.get::<Control>().offsets_file.version;
     version.set(version.get().next(version.get().state_version, shard.now_ms()));

@@ -1,5 +1,5 @@
-//! Sends requests to other brokers in the cluster. This is part of the control role because broker addresses come from the NameServers.
-//! It is used to:
+//! Sends requests to other brokers in the cluster. This is part of the control role because broker addresses come from
+//! the NameServers. It is used to:
 //!
 //! - access the parts of a static topic's logical queue that other brokers hold;
 //! - request queue locks from other brokers in strict lock mode;
@@ -24,7 +24,7 @@ use uringmq_security::Transport;
 
 #[derive(Debug, Error)]
 pub enum PeerError {
-    /// As Apache's says it.
+    /// No address is known for the broker name. The text matches the Apache broker's.
     #[error("cannot find addr for broker {0}")]
     Unknown(String),
     #[error("broker {broker}, {at}: {why}")]
@@ -37,7 +37,7 @@ pub enum PeerError {
     },
 }
 
-/// Connections to them, by their addresses.
+/// Connections to other brokers, keyed by address.
 #[derive(Default)]
 pub struct Peers {
     conns: Rc<Conns>,
@@ -51,10 +51,10 @@ impl Peers {
         peers
     }
 
-    /// Asks the master of that name, and gives what it answers, whatever the code.
+    /// Sends a request to the master of the broker name `broker`, and returns the response whatever its code.
     ///
     /// # Errors
-    /// No NameServer knows it, or it cannot be reached, or does not answer within `timeout`.
+    /// Fails if the master is unknown to the NameServers, is unreachable, or does not respond within `timeout`.
     pub async fn ask(
         &self,
         shard: &Shard,
@@ -69,10 +69,10 @@ impl Peers {
         self.call(broker, &addr, (code, &ext, &[]), timeout).await
     }
 
-    /// Asks the one at `addr`; `broker` is for errors.
+    /// Sends a request to the broker at `addr`. The name `broker` is used only in errors.
     ///
     /// # Errors
-    /// It cannot be reached within `timeout`, or does not answer within it.
+    /// Fails if connecting or the call fails, or if either takes longer than `timeout`.
     pub async fn call(
         &self,
         broker: &str,
@@ -85,10 +85,10 @@ impl Peers {
         conn.call(code, ext, body, timeout).await.map_err(failed)
     }
 
-    /// The open connection to `addr`, made when there is none.
+    /// Returns the open connection to `addr`, connecting if necessary.
     ///
     /// # Errors
-    /// `addr` does not resolve, or none of its addresses can be reached. Each address gets the whole `timeout`.
+    /// Fails if `addr` does not resolve, or none of its addresses is reachable. Each address gets the whole `timeout`.
     pub async fn connect(&self, broker: &str, addr: &str, timeout: Duration) -> Result<Rc<Conn>, PeerError> {
         self.open.borrow_mut().retain(|_, conn| conn.is_open());
         if let Some(conn) = self.open.borrow().get(addr) {

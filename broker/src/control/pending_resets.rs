@@ -1,5 +1,5 @@
-//! Keeps the resets that no consumer has taken yet in `config/pendingResets.json`. Without it, a consumer that outlives
-//! a restart of the broker would commit its old offset over the reset.
+//! Persists, in `config/pendingResets.json`, the offset resets that no consumer has received yet. Otherwise a consumer
+//! that keeps running across a broker restart would overwrite the reset with its old offset.
 use super::Control;
 use super::table_file::{self, TableFile};
 use crate::base::aside::aside;
@@ -23,7 +23,7 @@ fn parse(text: &[u8]) -> Result<Vec<PendingReset>, serde_json::Error> {
     serde_json::from_slice(text)
 }
 
-/// After the offsets are loaded. A row counts only if the group is still at its offset.
+/// Restores each pending reset whose group is still at the reset offset. Call after the consumer offsets are loaded.
 pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
     shard.get::<Control>().pending_resets_file.has_rows.set(!stored.is_empty());
@@ -41,7 +41,7 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Before the offsets that were collected with `resets` are saved.
+/// Saves the pending resets. Call before saving the consumer offsets that were collected together with them.
 pub(super) async fn save(shard: &Shard, resets: Vec<PendingReset>) -> Result<(), StoreError> {
     let file = &shard.get::<Control>().pending_resets_file;
     if file.has_rows.replace(!resets.is_empty()) || !resets.is_empty() {

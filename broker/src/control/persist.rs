@@ -1,6 +1,6 @@
-//! Persists the tables in `<root>/config/` in Apache's JSON formats, each through a [`TableFile`]. Request modes, mappings and filters are saved as soon as they change,
-//! and so are topics and groups (`journaled.rs`).
-//! One save runs at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
+//! Persists the tables in `<root>/config/` in Apache's JSON formats, each through a [`TableFile`]. Request modes,
+//! mappings and filters are saved as soon as they change, and so are topics and groups (`journaled.rs`). One save runs
+//! at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
 //! every `flushConsumerOffsetInterval`.
 #[doc(hidden)]
 pub use crate::compat::errors::in_control_persist::*;
@@ -35,23 +35,25 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
 
-/// After a failed save, even when nothing else changes; also how often a file is compared with what was saved.
+/// The interval at which a failed save is retried, and at which a table file is checked for outside modification.
 pub(super) const RETRY: Duration = Duration::from_secs(5);
-/// Before the first save of offsets (Apache's broker waits as long).
+/// The longest delay before the first periodic save of consumer offsets; the same as in the Apache broker.
 const OFFSETS_FIRST: Duration = Duration::from_secs(10);
-/// A request waits for the save of a group's start while its shard has at most so many offsets, and at most so long.
+/// A request waits for a group's initial offset to be saved only if its shard has at most this many offsets.
+/// `START_WAIT_MAX` limits the wait.
 const START_ROWS_MAX: usize = 4096;
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
-/// An early save follows a pause of so many times the duration of the last save.
+/// The minimum pause before an early save of the offsets, as a multiple of the last save's duration.
 const PAUSE_FACTOR: u32 = 20;
 const OFFSETS_FILE: &str = "consumerOffset.json";
-/// Instead of it where light queues are on; then with the offsets of their groups.
+/// Replaces `OFFSETS_FILE` when light queues are enabled, and also holds the offsets of their groups.
 const LIGHT_OFFSETS_FILE: &str = "lmqConsumerOffset.json";
 
-/// The start of the offsets' file on a broker that uses the state log. Other brokers drop this field when they save.
+/// The first bytes of the offsets file on a broker that uses the state log. Other brokers drop this field when they
+/// save.
 const STATE_LOG_MARK: &[u8] = b"{\n\t\"stateLog\":true,";
 
-/// Whether no broker without the state log has saved the offsets since this one did.
+/// Whether the offsets file found at startup was last saved by a broker that uses the state log.
 pub(crate) fn offsets_follow_state_log(shard: &Shard) -> bool {
     shard.get::<Control>().offsets_file.was_marked.get()
 }
@@ -65,9 +67,9 @@ pub struct Saver {
     file: &'static str,
     pub(super) table: TableFile,
     wanted: Cell<u64>,
-    /// The last change that was saved, or could not be.
+    /// The latest ticket whose save has finished, successfully or not.
     done: Progress,
-    /// What the last save failed of.
+    /// The error of the last save, if it failed.
     failed: RefCell<Option<String>>,
     bell: Event,
 }
@@ -84,7 +86,7 @@ impl Saver {
         }
     }
 
-    /// The table changed; the ticket is for [`Saver::saved`].
+    /// Marks the table as changed and requests a save. Returns a ticket for [`Saver::saved`].
     pub fn want(&self) -> u64 {
         self.wanted.set(self.wanted.get() + 1);
         self.table.mark_changed();
@@ -92,10 +94,10 @@ impl Saver {
         self.wanted.get()
     }
 
-    /// Resolves when the change is on stable storage.
+    /// Waits until the change with `ticket` is on stable storage.
     ///
     /// # Errors
-    /// When it could not be saved; it stays changed in memory and is tried again.
+    /// Fails if the save failed. The change stays in memory, and the save is retried.
     pub async fn saved(&self, ticket: u64) -> Result<(), BrokerError> {
         self.done.reached(ticket).await;
         match &*self.failed.borrow() {
@@ -107,7 +109,7 @@ impl Saver {
         }
     }
 
-    /// Of the last change.
+    /// Returns the ticket of the latest change, without requesting a save.
     pub(super) fn ticket(&self) -> u64 {
         self.wanted.get()
     }
@@ -145,7 +147,8 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
     }
 }
 
-/// Reads `consumerOffset.json` and gives every shard its part. On shard 0, before anything is served.
+/// Loads `consumerOffset.json` and gives each shard the offsets of its queues. Call on shard 0, before serving
+/// requests.
 pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
     let (config, name) = (shard.config(), offsets_file(&shard.config()));
@@ -155,7 +158,7 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
         parse(text)
     };
     let own = table_file::load(&shard.io, &config, name, parse_own).await?;
-    // Light queues may have been switched on or off since it was written.
+    // Light queues may have been enabled or disabled since the last save, so read both offset files.
     let other_name = if name == OFFSETS_FILE { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE };
     let stored = match own {
         None => table_file::load(&shard.io, &config, other_name, parse).await?.unwrap_or_default(),
@@ -166,7 +169,7 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     file.version.set(stored.data_version);
     step_offsets_version(shard);
     if config.light_queues() {
-        // One without a message has no files, and its offsets count all the same.
+        // An empty light queue has no files, so recreate it here to keep its consumer offsets.
         let topics = stored.rows().filter_map(|(name, ..)| Some(names::split_topic_group(name)?.0));
         if let Err(e) = make_lights(shard, topics) {
             warn!(error = %e, "light queue limit reached; some consumer offsets stay inactive until there are fewer queues");
@@ -191,7 +194,8 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     slave_commits::load(shard).await
 }
 
-/// The table that was written later. Each start gives its table a new timestamp. Rows of light queues are kept from both.
+/// Returns the more recently written table; each startup updates the timestamp. Light queue offsets that only `own` has
+/// are kept.
 fn newer(own: ConsumerOffsetTable, other: Option<ConsumerOffsetTable>) -> ConsumerOffsetTable {
     let Some(mut other) = other.filter(|other| other.data_version.timestamp > own.data_version.timestamp) else {
         return own;
@@ -201,8 +205,8 @@ fn newer(own: ConsumerOffsetTable, other: Option<ConsumerOffsetTable>) -> Consum
     other
 }
 
-/// Saves the consumer offsets of all shards if any changed. Saves never overlap: a call waits for the one under way and then does its
-/// own, so what was committed before the call is saved when it returns.
+/// Saves the consumer offsets of all shards if any changed. A call first waits for a save in progress, so every offset
+/// committed before the call is durable on return.
 pub async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let file = &shard.get::<Control>().offsets_file;
     let name = offsets_file(&shard.config());
@@ -224,7 +228,8 @@ pub async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Collects the offsets of all shards. `counts` gets the number of entries and of commits.
+/// Collects the offsets of all shards and encodes the file's contents. Sets `counts` to the numbers of entries and
+/// commits.
 async fn offsets_text(
     shard: &Rc<Shard>,
     file: &OffsetsFile,
@@ -252,7 +257,8 @@ async fn offsets_text(
     Ok(with_table(parts, file.version.get(), name == LIGHT_OFFSETS_FILE, encode).await)
 }
 
-/// Makes the stored form of the shards' rows and gives it to `then`, off the shard if they are many.
+/// Builds the offset table from the shards' rows and passes it to `then`. For a large table, both run on another
+/// thread.
 async fn with_table<T: Send + 'static>(
     parts: Vec<Rows>,
     version: DataVersion,
@@ -263,7 +269,7 @@ async fn with_table<T: Send + 'static>(
     aside(count, move || then(table_of(version, parts.into_iter().flat_map(Rows::into_named), light))).await
 }
 
-/// The stored form.
+/// Builds the table in Apache's file format from `(topic@group, queue id, offset)` rows.
 fn table_of(
     version: DataVersion,
     rows: impl IntoIterator<Item = (String, u32, i64)>,
@@ -291,12 +297,12 @@ fn table_of(
     table
 }
 
-/// The table as it stands.
+/// Returns the current consumer offsets of all shards.
 pub async fn offsets_table(shard: &Rc<Shard>) -> ConsumerOffsetTable {
     with_offsets_table(shard, |table| table).await
 }
 
-/// What `then` makes of the table as it stands, off the shard if that is large.
+/// Calls `then` with the current consumer offsets of all shards, on another thread if the table is large.
 pub(crate) async fn with_offsets_table<T: Send + 'static>(
     shard: &Rc<Shard>,
     then: impl FnOnce(ConsumerOffsetTable) -> T + Send + 'static,
@@ -305,11 +311,12 @@ pub(crate) async fn with_offsets_table<T: Send + 'static>(
     with_table(parts, shard.get::<Control>().offsets_file.version.get(), shard.config().light_queues(), then).await
 }
 
-/// Saves a group's first offset on a queue of this shard. Losing a later offset repeats messages, but losing the first
-/// lets the group start again at the queue's end. A large table is saved early, without waiting for it.
+/// Persists a group's initial offset on a queue of this shard. Losing a later offset only repeats messages, but losing
+/// the initial offset restarts the group at the queue's end. For a large table, this schedules an early save and does
+/// not wait.
 pub(crate) async fn save_start(shard: &Rc<Shard>) {
     if shard.logs_state() {
-        // The record then precedes every later message.
+        // After the flush, the offset's state log record precedes every later message.
         shard.run_on(0, |first| async move { first.get::<Control>().log_queue.flush().await }).await;
         return;
     }
@@ -330,7 +337,7 @@ async fn save_or_warn(shard: &Rc<Shard>) {
     }
 }
 
-/// Saves offsets now and then, until the broker stops.
+/// Saves the consumer offsets every `flushConsumerOffsetInterval`, or earlier on request, until shutdown.
 pub async fn save_offsets_periodically(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1));
     let (mut shortest, mut longest) = (Duration::ZERO, OFFSETS_FIRST.min(period));
@@ -384,7 +391,7 @@ mod tests {
             let ticket = saver.want();
             assert!(poll_once(saver.due()).await.is_some());
             saver.finish(ticket, Ok(()));
-            saver.bell.wait().await; // the ring of `want` is still there
+            saver.bell.wait().await; // consume the notification left by `want`
             assert!(poll_once(saver.due()).await.is_none());
         });
     }

@@ -1,9 +1,9 @@
-//! Registers this broker's topics with the NameServers, as part of the control role. The broker sends the full table at startup and
-//! every `registerNameServerPeriod`, sends changes immediately, and unregisters at shutdown.
+//! Registers this broker's topics with the NameServers, as part of the control role. The broker sends the full table at
+//! startup and every `registerNameServerPeriod`, sends changes immediately, and unregisters at shutdown.
 //!
-//! Each NameServer has its own task ([`server`]), so an unreachable one delays neither the others nor any client (known fault N06). A
-//! change is sent incrementally. A NameServer that missed one, because it was down or rejected it, gets the full table next time. A
-//! NameServer in the same process is contacted by its address like any other.
+//! Each NameServer has its own task ([`server`]), so an unreachable NameServer delays neither the others nor any
+//! client. Changes are sent incrementally. A NameServer that missed a change, because it was down or rejected it, gets
+//! the full table next time. A NameServer in the same process is contacted by its address like any other.
 mod address_server;
 pub(crate) mod discovery;
 mod off_shard;
@@ -40,52 +40,53 @@ use uringmq_remoting::connection::{Conn, Conns};
 
 const PERIOD_MIN_MS: u64 = 10_000;
 const PERIOD_MAX_MS: u64 = 60_000;
-/// In place of the period on a slave that knows no master; it doubles.
+/// The initial registration interval of a slave that does not know its master yet. It doubles up to the normal period.
 const MASTER_PAUSE_FIRST: Duration = Duration::from_millis(500);
-/// How long a stop waits for the NameServers.
+/// How long shutdown waits for the responses to `UNREGISTER_BROKER`.
 const GOODBYE_MAX: Duration = Duration::from_secs(1);
-/// How long a route from a NameServer is good.
+/// How long a topic route from a NameServer is cached.
 const ROUTE_LIFE: Duration = Duration::from_secs(30);
-/// And the addresses of the cluster's brokers.
+/// How long the addresses of the cluster's brokers are cached.
 const CLUSTER_LIFE: Duration = Duration::from_secs(5);
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A topic's route as it was asked for last, and when; `None` when there was none.
+/// A cached topic route with its fetch time; `None` if the NameServer had no route.
 type RouteSeen = (Instant, Option<Rc<TopicRouteData>>);
 
-/// All NameServers in use.
+/// The registration state for all NameServers in use, and caches of their responses.
 #[derive(Default)]
 pub struct Registration {
     servers: RefCell<Vec<Rc<Server>>>,
     discovery: Discovery,
-    /// The NameServers are looked up, so an empty list means that none is known yet.
+    /// Whether NameServers are discovered by DNS or an address server. An empty list then means that none was found
+    /// yet.
     is_looked_up: Cell<bool>,
     /// Nothing is registered before [`start`].
     has_started: Cell<bool>,
-    /// How long the start has waited for NameServers before that.
+    /// The time that startup already spent waiting for NameServers before the first registration.
     waited: Cell<Duration>,
     conns: Rc<Conns>,
-    /// The previous start's connections. They keep its routes until this start has registered.
+    /// NameServer sockets inherited across a role change. They keep the broker's routes alive until it registers again.
     pub(crate) former: RefCell<Vec<OwnedFd>>,
-    /// Number of the last thing there was to tell.
+    /// The sequence number of the latest change to register.
     ticket: Cell<u64>,
-    /// Of a slave: its master, as a NameServer said when this broker registered there last.
+    /// On a slave, the master's last known addresses.
     master: RefCell<Option<Master>>,
     routes: RefCell<HashMap<String, RouteSeen>>,
     cluster: RefCell<Option<(Instant, ClusterInfo)>>,
 }
 
-/// Where a slave finds its master.
+/// The addresses at which a slave reaches its master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
-    /// For the log: brokerIP2:haListenPort.
+    /// The replication address, `brokerIP2:haListenPort`.
     pub ha: String,
-    /// For requests.
+    /// The address for remoting requests.
     pub broker: String,
 }
 
 impl Registration {
-    /// The sockets on which this broker's routes may depend.
+    /// Returns the NameServer sockets that must stay open to keep this broker's routes alive.
     pub(super) fn sockets(&self) -> Vec<OwnedFd> {
         let own = Vec::from_iter(self.servers.borrow().iter().filter_map(|server| server.open_conn()?.duplicate()));
         if self.up().0 > 0 { own } else { self.former.take().into_iter().chain(own).collect() }
@@ -95,12 +96,12 @@ impl Registration {
         self.master.borrow().clone()
     }
 
-    /// The controller's word, which goes before what NameServers say.
+    /// Sets the master's addresses in controller mode, where the NameServers' view is ignored.
     pub fn set_master(&self, master: Master) {
         *self.master.borrow_mut() = Some(master);
     }
 
-    /// What a NameServer, or the master itself, says to a slave; nothing unless it has both addresses.
+    /// Records the master's addresses as reported by a NameServer or the master. Does nothing unless both are given.
     pub fn take_master(&self, ha: Option<&str>, broker: Option<&str>) {
         let [Some(ha), Some(broker)] = [ha, broker].map(|given| given.filter(|text| !text.is_empty())) else { return };
         let master = Some(Master { ha: ha.to_owned(), broker: broker.to_owned() });
@@ -113,22 +114,22 @@ impl Registration {
         self.master().map(|master| master.ha)
     }
 
-    /// Has these topics told to every NameServer; the ticket is for [`Registration::settled`].
+    /// Schedules the registration of `topics` with every NameServer. Returns a ticket for [`Registration::settled`].
     pub fn announce(&self, topics: &[Arc<str>]) -> u64 {
         self.ticket.set(self.ticket.get() + 1);
         self.servers.borrow().iter().for_each(|server| server.tell(topics));
         self.ticket.get()
     }
 
-    /// Has the whole table told to every NameServer.
+    /// Schedules the registration of all topics with every NameServer. Returns a ticket for `settled`.
     pub fn announce_all(&self) -> u64 {
         self.ticket.set(self.ticket.get() + 1);
         self.servers.borrow().iter().for_each(|server| server.tell_everything());
         self.ticket.get()
     }
 
-    /// Waits until every NameServer that answered last time was told, at most `limit`. One that takes longer is not waited for again
-    /// until it has answered.
+    /// Waits up to `limit` until the change with `ticket` was sent to every healthy NameServer. A slower NameServer is
+    /// marked down, and is not waited for again until a registration with it succeeds.
     pub async fn settled(&self, ticket: u64, limit: Duration) {
         let up = |server: &&Rc<Server>| server.health.get() == Health::Up;
         let waited: Vec<Rc<Server>> = self.servers.borrow().iter().filter(up).cloned().collect();
@@ -144,19 +145,21 @@ impl Registration {
         wait_for(&all, self.ticket.get(), limit).await;
     }
 
-    /// NameServers that answered last time, and all of them. A lookup that has found none counts as one that is down.
+    /// Returns the numbers of healthy and of all NameServers. Discovery without a result counts as one NameServer that
+    /// is down.
     pub fn up(&self) -> (usize, usize) {
         let servers = self.servers.borrow();
         let all = servers.len().max(self.is_looked_up.get().into());
         (servers.iter().filter(|server| server.health.get() == Health::Up).count(), all)
     }
 
-    /// Where the master of that name is, as a NameServer said in the last few seconds. `None` when none answers, or knows it.
+    /// Returns the master's address for a broker name, cached for a few seconds. `None` if no NameServer responds or
+    /// the master is unknown.
     pub async fn master_of(&self, broker: &str) -> Option<String> {
         self.replicas_of(broker).await?.remove(&0)
     }
 
-    /// The brokers of one name by their numbers, as `master_of`.
+    /// Returns the addresses of the replicas of a broker name, by broker id. The result is cached for `CLUSTER_LIFE`.
     pub async fn replicas_of(&self, broker: &str) -> Option<BTreeMap<i64, String>> {
         let fresh = self.cluster.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < CLUSTER_LIFE);
         if !fresh {
@@ -169,12 +172,12 @@ impl Registration {
         Some(cluster.broker_addr_table.get(broker)?.broker_addrs.0.clone())
     }
 
-    /// The route of a topic as a NameServer knows it, at most 30 s old. `None` when none answers, or it has no such route.
+    /// Returns a topic's route, cached for up to 30 s. `None` if no NameServer responds or the topic has no route.
     pub async fn route(&self, topic: &str) -> Option<Rc<TopicRouteData>> {
         self.route_within(topic, ROUTE_LIFE).await
     }
 
-    /// The same, at most `life` old.
+    /// As `route`, but uses a cached route only if it is younger than `life`.
     pub async fn route_within(&self, topic: &str, life: Duration) -> Option<Rc<TopicRouteData>> {
         if let Some((at, route)) = self.routes.borrow().get(topic)
             && at.elapsed() < life
@@ -193,7 +196,7 @@ impl Registration {
         route
     }
 
-    /// Who of a broker name is alive, by every NameServer that answers (901).
+    /// Returns each responding NameServer's list of the live replicas of a broker name.
     pub async fn groups(&self, cluster: &str, broker: &str) -> Vec<BrokerMemberGroup> {
         let ext = [("clusterName", Value::from(cluster)), ("brokerName", Value::from(broker))];
         let servers = self.servers.borrow().clone();
@@ -212,8 +215,8 @@ impl Registration {
         groups
     }
 
-    /// The first answer of a NameServer. One that took a registration last time is asked before one that did not; one that gives no answer
-    /// is asked last from then on, until it takes a registration again.
+    /// Tries the NameServers in turn, healthy ones first, and returns the first response. A NameServer that does not
+    /// respond is marked down until its next successful registration.
     async fn ask(&self, code: i32, ext: &[(&'static str, Value<'static>)]) -> Option<OwnedCommand> {
         let mut servers = self.servers.borrow().clone();
         servers.sort_by_key(|server| server.health.get() != Health::Up);
@@ -243,7 +246,8 @@ async fn wait_for(servers: &[Rc<Server>], ticket: u64, limit: Duration) {
     .await;
 }
 
-/// Starts a task for each NameServer, and those that follow changes of the list and of the addresses. On shard 0.
+/// Starts a registration task for each NameServer, and the tasks that track changes of their list and addresses. Must
+/// run on shard 0.
 pub fn start(shard: &Rc<Shard>) {
     shard.get::<Control>().registration.has_started.set(true);
     discovery::start(shard);
@@ -254,7 +258,7 @@ pub fn start(shard: &Rc<Shard>) {
             Timer::new(resolve_period(&shard.config())).await;
             follow_list(&shard);
             let servers = shard.get::<Control>().registration.servers.borrow().clone();
-            // All at once: a name that the resolver is long about holds up no other.
+            // Resolve concurrently, so that one slow lookup does not delay the others.
             let check = |server: Rc<Server>| glommio::spawn_local(async move { server.check_address().await });
             let checks: Vec<_> = servers.into_iter().map(check).collect();
             for check in checks {
@@ -265,7 +269,8 @@ pub fn start(shard: &Rc<Shard>) {
     .detach();
 }
 
-/// Waits until the NameServers are known and each was tried once. The whole start waits at most `limit` for NameServers.
+/// Waits until the NameServers are known and each was tried once. Time that startup already spent waiting for them
+/// counts against `limit`.
 pub(super) async fn wait_for_first(shard: &Rc<Shard>, limit: Duration) {
     let registration = &shard.get::<Control>().registration;
     let tried = async {
@@ -279,7 +284,7 @@ fn resolve_period(config: &BrokerConfig) -> Duration {
     Duration::from_millis(config.namesrv_resolve_ms.max(1_000))
 }
 
-/// The configuration, with the NameServers in use as its `namesrvAddr`. On shard 0.
+/// Returns the configuration with `namesrvAddr` set to the NameServers in use. Must run on shard 0.
 pub fn config_in_use(shard: &Shard) -> Arc<BrokerConfig> {
     let mut config = shard.config();
     if discovery::is_on(&config) {
@@ -323,13 +328,13 @@ fn follow_list(shard: &Rc<Shard>) {
     }
 }
 
-/// The broker's own permission changed: the topics' permissions are another now as the NameServers see them.
+/// Registers all topics again after a change of the broker's permission, which masks the registered topic permissions.
 pub fn permission_changed(shard: &Rc<Shard>) {
     shard.get::<Control>().topics.borrow_mut().step_version(shard.now_ms());
     shard.get::<Control>().registration.announce_all();
 }
 
-/// Tells the NameServers that the broker leaves; at most a second.
+/// Unregisters the broker from the NameServers, waiting at most one second.
 pub async fn stop(shard: &Rc<Shard>) {
     let registration = &shard.get::<Control>().registration;
     let conns: Vec<Rc<Conn>> = registration.servers.borrow().iter().filter_map(|server| server.open_conn()).collect();
@@ -358,14 +363,14 @@ fn period(config: &BrokerConfig) -> Duration {
     Duration::from_millis(config.register_period_ms.clamp(PERIOD_MIN_MS, PERIOD_MAX_MS))
 }
 
-/// A slave learns its master's address from the response to a registration.
+/// Whether this is a slave that still has to learn its master's address from a registration response.
 fn lacks_master(shard: &Shard) -> bool {
     let config = shard.config.borrow();
     let needs_one = shard.follows() && !config.controller_mode && config.ha_master_address.is_empty();
     needs_one && shard.get::<Control>().registration.master.borrow().is_none()
 }
 
-/// One NameServer's task.
+/// Keeps the broker registered with one NameServer, until shutdown or until that NameServer leaves the list.
 async fn keep_told(shard: Rc<Shard>, server: Rc<Server>) {
     let registration = &shard.get::<Control>().registration;
     let (mut due, mut master_pause) = (Instant::now(), MASTER_PAUSE_FIRST);
@@ -423,7 +428,8 @@ async fn keep_told(shard: Rc<Shard>, server: Rc<Server>) {
     }
 }
 
-/// Signs of life (904) to one NameServer, which forgets a broker that was to give some and gave none for brokerNotActiveTimeoutMillis.
+/// Sends `BROKER_HEARTBEAT` to one NameServer periodically. With `enableSlaveActingMaster`, the NameServer drops a
+/// broker after `brokerNotActiveTimeoutMillis` without a heartbeat.
 async fn keep_alive(shard: Rc<Shard>, server: Rc<Server>) {
     while !is_stopping(&shard) && !server.is_removed() {
         Timer::new(Duration::from_millis(shard.config().broker_heartbeat_ms)).await;
@@ -435,7 +441,8 @@ async fn keep_alive(shard: Rc<Shard>, server: Rc<Server>) {
     }
 }
 
-/// Tells one NameServer. A change of some topics that it refuses (it does not know the broker) is followed by the whole table.
+/// Registers pending changes with one NameServer. If it rejects an incremental registration, as it does for an unknown
+/// broker, the whole table is sent.
 async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: News) -> Result<(), LinkError> {
     let config = shard.config();
     let registration = &shard.get::<Control>().registration;
@@ -500,7 +507,7 @@ async fn register_part(
     Ok(())
 }
 
-/// Whether the NameServer knows another version of the topics than ours (code 322).
+/// Whether the NameServer's data version for this broker's topics differs from the local version.
 async fn is_changed(shard: &Rc<Shard>, conn: &Conn, timeout: Duration) -> Result<bool, LinkError> {
     let version: DataVersion = shard.get::<Control>().topics.borrow().version();
     let body = fastjson::to_vec(&version);
@@ -515,7 +522,7 @@ fn expect_ok(answer: OwnedCommand) -> Result<OwnedCommand, LinkError> {
     }
 }
 
-/// The fields that name this broker.
+/// The request header fields that identify this broker.
 fn identity(shard: &Shard) -> Vec<(&'static str, Value<'static>)> {
     let config = shard.config();
     vec![
@@ -530,7 +537,8 @@ fn ha_addr(config: &BrokerConfig) -> String {
     HostPort { host: config.broker_ip2.clone(), port: config.ha_listen_port }.to_string()
 }
 
-/// The NameServer's order configuration: those topics that we have are ordered ones. What is unreadable is skipped (known fault A04).
+/// Marks local topics as ordered if the NameServer's order topic configuration lists them. A malformed body is ignored,
+/// so that it cannot fail the registration.
 fn take_order_config(shard: &Rc<Shard>, body: &[u8]) {
     let table = match fastjson::from_slice::<KvTable>(body) {
         Ok(table) => table.table,
@@ -542,7 +550,7 @@ fn take_order_config(shard: &Rc<Shard>, body: &[u8]) {
     if !changed.is_empty() {
         let names: Vec<Arc<str>> = changed.iter().map(|topic| topic.name.clone()).collect();
         info!(topics = ?names, "topics marked as ordered by the NameServer's configuration");
-        // Told and saved in its own time: who registers now must not wait for itself.
+        // Do not wait for the change to be registered: this is the registration task, which would wait for itself.
         let _ = control.topics_changed(shard, &names);
     }
 }

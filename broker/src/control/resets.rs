@@ -1,5 +1,5 @@
-//! The resets of consumer offsets that a master's slaves may not have copied yet, in `config/offsetResets.json`. Without this record, a master
-//! that restarts would take a slave's older and larger offset for progress.
+//! Persists, in `config/offsetResets.json`, the consumer offset resets that slaves may not have copied yet. Otherwise a
+//! restarting master would mistake a slave's older, larger offset for progress.
 use super::Control;
 use super::offsets_file::step_offsets_version;
 use super::table_file::{self, TableFile};
@@ -13,19 +13,19 @@ use uringmq_store::StoreError;
 const FILE: &str = "offsetResets.json";
 /// How long a reset is kept while a slave is connected. An Apache slave copies offsets every 60 s.
 const KEPT: Duration = Duration::from_secs(120);
-/// Beyond this, the oldest is dropped.
+/// The maximum number of recorded resets. Beyond it, the oldest is dropped.
 const RESETS_MAX: usize = 1000;
 
 #[derive(Default)]
 pub(crate) struct Resets {
-    /// By `topic@group`, or `@group` for all topics.
+    /// The time of each reset, keyed by `topic@group`, or by `@group` for all topics.
     times: RefCell<BTreeMap<String, Instant>>,
-    /// When no slave was connected last.
+    /// The last time at which no slave was connected.
     alone_at: Cell<Option<Instant>>,
     file: TableFile,
 }
 
-/// A copy for other shards.
+/// A snapshot of the keys of recent resets, which can be sent to other shards.
 #[derive(Clone)]
 pub(crate) struct Recent(BTreeSet<String>);
 
@@ -53,7 +53,7 @@ impl Resets {
         }
     }
 
-    /// Returns whether any has expired.
+    /// Drops the resets after which a slave has been connected for `KEPT`. Returns whether any was dropped.
     fn expire(&self, has_slaves: bool, now: Instant) -> bool {
         if !has_slaves {
             self.alone_at.set(Some(now));
@@ -65,7 +65,8 @@ impl Resets {
     }
 }
 
-/// Records a reset of a group on a topic, or on all. The next save of the offsets persists it. On shard 0.
+/// Records a reset of `group` on `topic`, or on all topics for `None`. The next save of the offsets persists it. Must
+/// run on shard 0.
 pub(crate) fn record(shard: &Shard, topic: Option<&str>, group: &str) {
     let is_valid = shard.get::<Control>().groups.borrow().check_name(group).is_ok();
     if is_valid && !shard.follows() && !shard.config().controller_mode {

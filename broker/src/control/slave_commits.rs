@@ -1,5 +1,5 @@
-//! The consumer offsets that were committed at a slave and that its master may lack. The slave keeps them in `config/slaveCommits.json`, and
-//! gives the same text to a master that starts.
+//! Tracks consumer offsets that were committed on a slave and that its master may lack. The slave persists them in
+//! `config/slaveCommits.json`, and returns the same JSON to a starting master.
 use super::Control;
 use super::table_file::{self, TableFile};
 use crate::base::aside::aside;
@@ -24,30 +24,31 @@ pub(crate) struct Commit {
     pub basis: Basis,
 }
 
-/// What is known about the origin of a slave's offset.
+/// The origin of a slave's consumer offset, as far as it is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Basis {
-    /// It was committed at the slave, over this offset of the master, or over none (-1).
+    /// The offset was committed on the slave. The value is the master's offset that it replaced, or -1 for none.
     Copied(i64),
-    /// An Apache slave lists it, and the group has pulled the queue there.
+    /// The offset comes from an Apache slave, from which the group has pulled this queue.
     Pulled,
-    /// An Apache slave lists it. Such a slave also keeps the offsets of deleted groups and topics.
+    /// The offset comes from an Apache slave, with no sign of a pull. It may belong to a deleted group or topic.
     Listed,
 }
 
 impl Commit {
-    /// Its key, if this shard owns its queue.
+    /// Returns the key of the commit's queue, if `shard` owns that queue.
     pub fn key_on(&self, shard: &Shard) -> Option<QueueKey> {
         let key = QueueKey { topic: shard.topics.borrow().get(&self.topic)?.id, queue: self.queue };
         (shard.owner(key) == shard.id).then_some(key)
     }
 
-    /// Whether it replaces the master's offset (-1: none). `was_reset`: that offset may come from a reset which the slave has not
-    /// copied. In doubt the master's offset stays, which at worst repeats messages.
+    /// Whether this commit should replace the master's offset `at_master` (-1 for none). `was_reset` means that
+    /// `at_master` may come from a reset that the slave has not copied. In doubt the master's offset stays, which at
+    /// worst repeats messages.
     pub fn replaces(&self, at_master: i64, was_reset: bool) -> bool {
         match self.basis {
-            // Reset at the slave.
+            // A lower offset means a reset on the slave. It wins unless the group has since advanced on the master.
             Basis::Copied(copied) if self.offset < at_master => at_master <= copied,
             _ if self.offset <= at_master => false,
             Basis::Copied(copied) => copied == at_master || !was_reset,
@@ -57,12 +58,13 @@ impl Commit {
     }
 }
 
-/// Whether this broker records them. In controller mode a slave becomes the master, with all its offsets.
+/// Whether this broker tracks offsets committed on it as a slave. Controller mode does not need that, because a slave
+/// is promoted with all its offsets.
 pub(crate) fn are_recorded(shard: &Shard) -> bool {
     shard.follows() && !shard.config.borrow().controller_mode
 }
 
-/// Of all shards.
+/// Collects the offsets committed on this slave from all shards.
 pub(crate) async fn gather(shard: &Rc<Shard>) -> Vec<Commit> {
     let of_shard = |owner: Rc<Shard>| async move {
         let mut commits = Vec::new();
@@ -92,7 +94,8 @@ pub(super) struct CommitsFile {
     has_rows: Cell<bool>,
 }
 
-/// After the offsets are loaded. A broker that is no longer a slave empties the file.
+/// Loads the slave's own commits; call after the consumer offsets are loaded. A broker that is no longer a slave
+/// empties the file.
 pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
     shard.get::<Control>().commits_file.has_rows.set(!stored.is_empty());
@@ -112,7 +115,8 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Before the offsets are saved, so that a stored commit never passes for a copy.
+/// Saves the slave's own commits. Call before saving the consumer offsets, so that a local commit is never mistaken for
+/// a copy from the master.
 pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let (file, commits) = (&shard.get::<Control>().commits_file, gather(shard).await);
     if file.has_rows.replace(!commits.is_empty()) || !commits.is_empty() {
@@ -126,7 +130,7 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
 mod tests {
     use super::*;
 
-    /// Without and with a reset at the master.
+    /// Returns `Commit::replaces` without and with a reset on the master.
     fn replaces(offset: i64, basis: Basis, at_master: i64) -> [bool; 2] {
         let commit = Commit { topic: "T".into(), group: "g".into(), queue: 0, offset, basis };
         [false, true].map(|was_reset| commit.replaces(at_master, was_reset))

@@ -11,7 +11,6 @@ use uringmq_store::io::Io as _;
 use uringmq_store::json_table::{self, Broken};
 use uringmq_store::turn::Turn;
 
-/// The path of a table.
 pub fn path(store_root: &Path, file: &str) -> PathBuf {
     store_root.join("config").join(file)
 }
@@ -47,7 +46,7 @@ pub(crate) async fn load_if_readable<T, E: Display>(
 /// on this store by mistake rewrites tables, and empties some, even when it is refused the store.
 #[derive(Default)]
 pub struct Watch {
-    /// Time and length of the file; `None` where there is none.
+    /// The file's modification time in ms and size in bytes; `None` if the file does not exist.
     seen: Cell<Option<(i64, u64)>>,
 }
 
@@ -57,12 +56,12 @@ impl Watch {
         Some((meta.modified_ms, meta.bytes))
     }
 
-    /// Records the file's current state as the broker's own.
+    /// Records the file's modification time and size as the baseline for `is_foreign`.
     pub async fn note(&self, shard: &Shard, file: &str) {
         self.seen.set(Watch::look(shard, file).await);
     }
 
-    /// Whether it has to be written again.
+    /// Whether another process has modified the file since the last call of `note`. Logs a warning if so.
     pub async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
         let foreign = Watch::look(shard, file).await != self.seen.get();
         if foreign {
@@ -72,19 +71,19 @@ impl Watch {
     }
 }
 
-/// The file of one table. Saves never overlap, a failed save is repeated by the next, and a file that another process
-/// rewrote is restored.
+/// The file of one metadata table. Saves never overlap, the next save retries a failed one, and a file that another
+/// process rewrote is restored.
 #[derive(Default)]
 pub(crate) struct TableFile {
     turn: Turn,
     changed: Cell<bool>,
     watch: Watch,
-    /// The file was loaded or saved, so `watch` knows it.
+    /// Whether the file was loaded or saved, so that `watch` has a baseline.
     watched: Cell<bool>,
 }
 
 impl TableFile {
-    /// Records the file's current state as the broker's own.
+    /// Records the file's modification time and size as the baseline for `is_foreign`.
     pub(crate) async fn note(&self, shard: &Shard, file: &str) {
         self.watch.note(shard, file).await;
         self.watched.set(true);
@@ -94,7 +93,7 @@ impl TableFile {
         self.changed.set(true);
     }
 
-    /// Whether another process rewrote it.
+    /// Whether another process has modified the file since it was loaded or saved.
     pub(super) async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
         self.watched.get() && self.watch.is_foreign(shard, file).await
     }

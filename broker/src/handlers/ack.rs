@@ -1,8 +1,8 @@
-//! Acknowledges popped messages or changes their invisible time: ACK_MESSAGE (200051), BATCH_ACK_MESSAGE (200151),
-//! CHANGE_MESSAGE_INVISIBLETIME (200053). Checked against Apache's broker 5.5.0.
+//! Acknowledges popped messages or changes their invisible time: `ACK_MESSAGE`, `BATCH_ACK_MESSAGE` and
+//! `CHANGE_MESSAGE_INVISIBLETIME`. Checked against the Apache broker 5.5.0.
 //!
-//! UringMQ's gateway adds two fields. With `strict=true`, a handle that has expired by the broker's clock settles
-//! nothing. `renews` marks a change as a renewal; see [`Change`].
+//! UringMQ's gateway adds two header fields. With `strict=true`, a receipt handle that has expired by the broker's
+//! clock is rejected. `renews` marks a change as a renewal; see [`Change`].
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
 use crate::delivery::lite;
@@ -26,21 +26,22 @@ use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Receipt, ReceiptError, Source};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{body, names};
 
-/// Bits of one batch acknowledgement at most; a pop has 32 messages.
+/// The maximum size of one bit set in a batch acknowledgement. A pop returns at most 32 messages.
 const BITS_MAX: usize = 1024;
 /// The response field of a strict acknowledgement that lists expired handles, and its value if there are none.
 const EXPIRED: &str = "expired";
 const NONE_EXPIRED: &str = "-";
-/// The list ends there, so that it fits a frame.
+/// The maximum number of expired handles listed in a response, so that it fits in a frame.
 const EXPIRED_MAX: usize = 65_536;
-/// The parts of a batch that an owner applies at a time.
+/// The number of batch entries that are sent to the queues' owner shards in one round.
 const PARTS_MAX: usize = 256;
 
 fn bad_handle(e: ReceiptError) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, e.to_string())
 }
 
-/// The queue whose message it is. Clients name a retried message's retry topic, or, with their handle's mark, the topic that it was sent to.
+/// The queue that holds a popped message. For a retried message, a client names either the retry topic, or the original
+/// topic with a retry marker in the receipt handle.
 struct Place {
     topic: Arc<Topic>,
     queue_id: i32,
@@ -56,7 +57,7 @@ impl Place {
         Ok(Place { topic: shard.topic(&retry).ok_or(BrokerError::NoTopic(retry))?, queue_id })
     }
 
-    /// The queue of its lite topic, where one is named.
+    /// Returns the lite topic's queue if the request names a lite topic, and `self` otherwise.
     fn or_lite(self, shard: &Shard, origin: Origin, lite: Option<&str>, handle: &str) -> Result<Self, BrokerError> {
         let Some(lite) = lite else { return Ok(self) };
         self.check_queue(origin)?;
@@ -86,7 +87,7 @@ impl Place {
         }
     }
 
-    /// For a negative id, a queue that no topic has.
+    /// Returns the queue's key without validation. A negative id maps to a queue that no topic has.
     fn key(&self) -> QueueKey {
         QueueKey { topic: self.topic.id, queue: self.queue_id as u32 }
     }
@@ -111,12 +112,12 @@ fn is_strict(req: &Request<'_>) -> bool {
     req.cmd.ext.get("strict") == Some("true")
 }
 
-/// The one message that a request names.
+/// The message that an acknowledgement or a change of invisible time refers to.
 struct Named {
     place: Place,
     origin: Origin,
     offset: i64,
-    /// A bad queue or offset is reported before a bad handle.
+    /// The parsed receipt handle. Its error is deferred, so that an invalid queue or offset is reported first.
     handle: Result<Handle, ReceiptError>,
     is_strict: bool,
 }
@@ -131,8 +132,8 @@ impl Named {
         Ok(Named { place, origin: req.origin, offset: h.offset, handle, is_strict: is_strict(req) })
     }
 
-    /// On the queue's owner. A message in flight passes even if it has expired or its topic has shrunk. `allows_end`
-    /// accepts the offset behind the queue's last message.
+    /// Validates the queue, offset and receipt handle on the queue's owner shard. An in-flight message passes even if
+    /// retention removed it or its topic has shrunk. `allows_end` also accepts the queue's max offset.
     fn check(self, owner: &Shard, allows_end: bool) -> Result<Handle, BrokerError> {
         let Named { place, offset, .. } = self;
         let (key, (min, max)) = (place.key(), bounds(owner, place.key()));
@@ -154,7 +155,7 @@ impl Named {
     }
 }
 
-/// 200051: answered when the acknowledgement is stored.
+/// Handles `ACK_MESSAGE`. Responds once the acknowledgement is stored.
 pub async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = AckMessage::decode(req.cmd)?;
     if h.lite_topic.is_some() && shard.topic(h.topic).is_some() {
@@ -176,10 +177,10 @@ fn acknowledged(req: &Request<'_>, expired: &[String]) -> Response {
     }
 }
 
-/// A part of a batch: its index, its handle and the offsets of its messages.
+/// One entry of a batch acknowledgement: its index, its receipt handle and the queue offsets of its messages.
 type Part = (usize, Handle, Vec<i64>);
 
-/// 200151: answered when all acknowledgements are stored.
+/// Handles `BATCH_ACK_MESSAGE`. Responds once all acknowledgements are stored.
 pub async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let nothing = || BrokerError::refused(code::NO_MESSAGE, "no acknowledgements");
     if req.cmd.body.is_empty() {
@@ -207,7 +208,7 @@ pub async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response,
     Ok(acknowledged(req, &expired))
 }
 
-/// `None` for an unknown topic, which has no checkpoint either.
+/// Builds the receipt handle of a batch entry. `None` for an unknown topic, which has no checkpoint to acknowledge.
 fn handle_of(shard: &Shard, ack: &BatchAck, broker_name: &str) -> Option<Handle> {
     let receipt = Receipt {
         start_offset: ack.start_offset,
@@ -223,7 +224,8 @@ fn handle_of(shard: &Shard, ack: &BatchAck, broker_name: &str) -> Option<Handle>
     Some(place.handle(&ack.consumer_group, &receipt))
 }
 
-/// On the queues' owner. Returns `INDEX:OFFSET` for each message that was left out because its handle has expired.
+/// Acknowledges batch entries on their queues' owner shard. Returns `INDEX:OFFSET` for each message that was skipped
+/// because its receipt handle has expired.
 async fn ack_parts(owner: Rc<Shard>, parts: Vec<Part>, is_strict: bool) -> Result<Vec<String>, BrokerError> {
     let (mut acks, mut expired) = (Vec::with_capacity(parts.len()), Vec::new());
     for (index, handle, mut offsets) in parts {
@@ -236,7 +238,7 @@ async fn ack_parts(owner: Rc<Shard>, parts: Vec<Part>, is_strict: bool) -> Resul
     settle::acknowledge(&owner, &acks).await.map(|()| expired)
 }
 
-/// The offsets whose bits are set.
+/// Decodes a batch entry's bit set into queue offsets.
 fn offsets_of(ack: &BatchAck) -> Result<Vec<i64>, BrokerError> {
     let bad = |what: String| BrokerError::Body(format!("the bit set of {}@{} {what}", ack.topic, ack.queue_id));
     let bytes = ack.bits().ok_or_else(|| bad("is missing or not valid base64".into()))?;
@@ -251,7 +253,8 @@ fn offsets_of(ack: &BatchAck) -> Result<Vec<i64>, BrokerError> {
     }
 }
 
-/// 200053: a new check point for the one message, then the acknowledgement of the old one; answered when both are stored.
+/// Handles `CHANGE_MESSAGE_INVISIBLETIME`. Stores a new checkpoint for the message, then acknowledges the old
+/// checkpoint, and responds once both are stored.
 pub async fn change_invisible_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ChangeInvisibleTime::decode(req.cmd)?;
     let changed = change(shard, req, &h).await;

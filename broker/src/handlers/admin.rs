@@ -1,5 +1,5 @@
-//! Broker administration: configuration (25, 26), runtime information (28), cleanup (306, 316, 329), delay offsets (45) and replication
-//! status (907, 908, 1007). See known fault X01 for the settings that may not be changed at run time.
+//! Broker administration requests: configuration, runtime information, cleanup, delay offsets and replication status.
+//! Keys in `configBlackList` cannot be changed at run time.
 use crate::base::error::{BrokerError, stopping};
 use crate::config::{BrokerConfig, HostPort, UpdateError};
 use crate::control::{Control, making, registration};
@@ -32,11 +32,12 @@ use uringmq_proto::types::QueueKey;
 use uringmq_store::commit_log::places;
 use uringmq_store::io::{Io as _, Space};
 
-/// What [`VERSION`] is called.
+/// Apache's name for the protocol version [`VERSION`].
 const VERSION_NAME: &str = "V5_5_0";
 const GIB: f64 = (1u64 << 30) as f64;
 
-/// 25, on control: all of it or nothing. Values that count from the next start on are checked and written too.
+/// Handles `UPDATE_BROKER_CONFIG` on shard 0. Either all values are applied or none. Values that need a restart are
+/// also validated and written to the file.
 pub async fn update_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let text = std::str::from_utf8(req.cmd.body)
         .map_err(|_| BrokerError::refused(code::SYSTEM_ERROR, UpdateError::Syntax.to_string()))?;
@@ -95,11 +96,11 @@ async fn update_template(shard: &Shard, old: &BrokerConfig, new: &BrokerConfig) 
     };
     let template = control.topics.borrow_mut().store(template, shard.now_ms());
     let change = control.topics_changed(shard, std::slice::from_ref(&template.name));
-    let _ = control.settle(change).await; // a table that cannot be saved is logged and tried again
+    let _ = control.settle(change).await; // a failed save is logged and retried
 }
 
-/// What a start checks besides the table: that the broker's own addresses resolve, that its ports and cores exist, and that
-/// the log keeps its layout.
+/// Rejects updates that would make the next startup fail: addresses that do not resolve, ports or cores that do not
+/// exist, or a different commit log segment size.
 async fn check_next_start(update: &Update<BrokerConfig>) -> Result<(), UpdateError> {
     for (key, value, _) in &update.set {
         let why = match key.as_str() {
@@ -126,7 +127,7 @@ fn refused_update(e: UpdateError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
 }
 
-/// Every shard takes the new configuration; this one at once.
+/// Publishes the new configuration to every shard. The calling shard sees it immediately.
 fn publish_config(shard: &Shard, config: &Arc<BrokerConfig>) {
     *shard.config.borrow_mut() = config.clone();
     shard.mesh.push_all(|| {
@@ -135,7 +136,7 @@ fn publish_config(shard: &Shard, config: &Arc<BrokerConfig>) {
     });
 }
 
-/// 26, on control: the running values.
+/// Handles `GET_BROKER_CONFIG` on shard 0, returning the running values.
 pub fn get_config(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let version = fastjson::to_vec(&shard.get::<Figures>().config_version.get());
     let version = String::from_utf8(version).expect("JSON is UTF-8");
@@ -143,7 +144,7 @@ pub fn get_config(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerEr
     Ok(update::show(&*config, &config.pending, shard.shards as usize).with("version", version).into())
 }
 
-/// 306: every queue forgets what lies below the log's first byte.
+/// Handles `CLEAN_EXPIRED_CONSUMEQUEUE`: drops consume queue entries below the commit log's minimum offset.
 pub async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let min = shard.marks.min();
     let trimmed = shard.run_on_all(move |owner| async move {
@@ -156,7 +157,7 @@ pub async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<
     Ok(Response::ok())
 }
 
-/// 316, on control: queue files of topics that are in no table go.
+/// Handles `CLEAN_UNUSED_TOPIC` on shard 0: deletes the queue files of topics that are not in the topic table.
 pub async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
     let deleting = control.deletions.begin();
@@ -169,7 +170,7 @@ pub async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<R
     Ok(Response::ok())
 }
 
-/// 329: expired segments go when retention looks next, whatever the hour.
+/// Handles `DELETE_EXPIRED_COMMITLOG`: the next retention run deletes expired segments regardless of `deleteWhen`.
 pub async fn delete_expired_log(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let asked = shard.run_on(shard.writer_shard, |s| async move {
         s.get::<Writer>().clean_now.set(true);
@@ -178,24 +179,24 @@ pub async fn delete_expired_log(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Re
     Ok(Response::ok())
 }
 
-/// 907: who copies from here, or how it stands with the master.
+/// Handles `GET_BROKER_HA_STATUS`. A master reports its slaves, and a slave reports its connection to the master.
 pub async fn ha_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let status = |s: Rc<Shard>| async move { s.get::<Replication>().status(&s) };
     let body = shard.run_on(shard.ha_shard, status).await.ok_or_else(stopping)?;
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
-/// 908, for slaves only: a master has nobody to follow.
+/// Handles `RESET_MASTER_FLUSH_OFFSET`. The request is validated and has no effect.
 pub fn reset_master_flush_offset(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     ResetMasterFlushOffset::decode(req.cmd)?;
     Ok(Response::ok().into())
 }
 
-/// 45, on control: how far the delay levels are.
-/// With the field `handOver` (ours) a master that starts asks for all that this slave did in its place.
+/// Handles `GET_ALL_DELAY_OFFSET` on shard 0, returning each delay level's progress. With the UringMQ-only field
+/// `handOver`, a starting master gets all the progress that this slave made while acting as master.
 pub async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     if !shard.get::<Delay>().is_loaded() {
-        // A slave would copy the empty table over what it has yet to hand over.
+        // A slave would copy the empty table and overwrite progress that it has not yet returned to the master.
         return Err(BrokerError::Busy("the broker is starting: delay offsets are not loaded yet".into()));
     }
     let body = match req.cmd.ext.get(hand_over::FIELD) {
@@ -205,7 +206,8 @@ pub async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
     Ok(Response::ok().body(body))
 }
 
-/// 28, on control. With the field `resetStages=true` (ours) the stages' figures begin anew after this answer.
+/// Handles `GET_BROKER_RUNTIME_INFO` on shard 0. The UringMQ-only field `resetStages=true` resets the per-stage latency
+/// histograms after reading them.
 pub async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let mut table = BTreeMap::new();
     let totals = stats::totals(shard).await;
@@ -246,13 +248,13 @@ fn add_process(table: &mut Table, shard: &Shard) {
     put(table, "startAcceptSendRequestTimeStamp", config.accept_sends_from_ms);
 }
 
-/// The ceiling, and what counts against it beside the caches.
+/// Adds the memory limit and the usage of each memory pool other than the caches.
 fn add_memory(table: &mut Table, shard: &Shard) {
     put(table, "memory.limitBytes", shard.memory.limit_bytes);
     shard.memory_used().into_iter().for_each(|(pool, bytes)| put(table, &format!("memory.{pool}Bytes"), bytes));
 }
 
-/// As Java writes it.
+/// Formats an uptime as the Apache broker does.
 fn up_time(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     format!("[ {days} days, {} hours, {} minutes, {} seconds ]", hours % 24, minutes % 60, seconds % 60)
@@ -277,12 +279,12 @@ fn add_counts(table: &mut Table, shard: &Shard, totals: &Totals) {
     put(table, "getMissTps", samples.rates(|t| t.get_missed));
     put(table, "getTotalTps", samples.rates(|t| t.get_messages + t.get_missed));
     put(table, "getTransferredTps", samples.rates(|t| t.get_messages));
-    // Ours.
+    // UringMQ only.
     put(table, "filterBitsExcluded", totals.bits_excluded);
 }
 
 fn add_times(table: &mut Table, history: &History) {
-    /// Apache's classes, each with the millisecond at which it ends.
+    /// Apache's latency buckets, each with its exclusive upper bound in ms.
     const CLASSES: [(&str, u64); 13] = [
         ("<=0ms", 1),
         ("0~10ms", 10),
@@ -357,10 +359,11 @@ async fn add_delay(table: &mut Table, shard: &Rc<Shard>) {
     }
 }
 
-/// There are no thread pools here: their queues are empty, their capacities as configured.
+/// Adds Apache's thread pool statistics. UringMQ has no such pools, so it reports empty queues with the configured
+/// capacities.
 fn add_pools(table: &mut Table, shard: &Shard) {
     let config = shard.config();
-    let cpus = shard.shards as usize; // what the sizes of Apache's pools hang on
+    let cpus = shard.shards as usize; // Apache's default pool sizes depend on the core count
     for pool in ["send", "pull", "litePull", "query", "ack"] {
         put(table, &format!("{pool}ThreadPoolQueueSize"), 0);
         put(table, &format!("{pool}ThreadPoolQueueHeadWaitTimeMills"), 0);
@@ -380,7 +383,7 @@ async fn add_timers(table: &mut Table, shard: &Rc<Shard>) {
     let (enqueue, dequeue) = timers.rates();
     put(table, "timerEnqueueTps", format!("{enqueue:?}"));
     put(table, "timerDequeueTps", format!("{dequeue:?}"));
-    // Ours.
+    // UringMQ only.
     put(table, "timerSkipped", timers.skipped.get());
     put(table, "timerStartWalked", timers.walked.get());
 }
@@ -395,7 +398,7 @@ mod tests {
         assert_eq!(up_time(2 * 86_400 + 3 * 3600 + 4 * 60 + 5), "[ 2 days, 3 hours, 4 minutes, 5 seconds ]");
     }
 
-    /// Known fault X01.
+    /// Updating a blacklisted key returns `NO_PERMISSION`; other failures return `SYSTEM_ERROR`.
     #[test]
     fn a_refused_update_has_its_own_code() {
         let code_of = |e| match refused_update(e) {

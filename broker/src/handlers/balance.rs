@@ -1,5 +1,5 @@
-//! Broker-side load balancing: QUERY_ASSIGNMENT (400), SET_MESSAGE_REQUEST_MODE (401), GET_ALL_MESSAGE_REQUEST_MODE (402). Runs on the
-//! control shard.
+//! Broker-side load balancing: QUERY_ASSIGNMENT (400), SET_MESSAGE_REQUEST_MODE (401), GET_ALL_MESSAGE_REQUEST_MODE
+//! (402). Runs on the control shard.
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
 use crate::handlers::client::{body, json_answer, not_blank};
@@ -18,7 +18,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, perm};
 
-/// 400. No assignments at all makes the client keep what it has.
+/// Handles `QUERY_ASSIGNMENT`. A response without an assignment list makes the client keep its current queues.
 pub async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask: QueryAssignmentRequest = body(req)?;
     not_blank("topic", &ask.topic)?;
@@ -34,8 +34,8 @@ pub async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     Ok(Response::ok().body(fastjson::to_vec(&QueryAssignmentResponse { message_queue_assignments })))
 }
 
-/// All queues of a topic that may be read, on all its brokers as the NameServers know them, or else on this one; sorted. `None` for an
-/// unknown topic.
+/// Returns a topic's readable queues on all brokers, sorted. Without a route from a NameServer, returns only this
+/// broker's queues. `None` for an unknown topic.
 async fn queues_of(shard: &Rc<Shard>, topic: &str) -> Option<Vec<MessageQueue>> {
     if let Some(route) = shard.get::<Control>().registration.route(topic).await {
         return Some(queues_of_route(topic, &route, perm::READ));
@@ -49,7 +49,7 @@ fn queues_on(topic: &str, broker: &str, count: i32) -> impl Iterator<Item = Mess
     (0..count).map(move |queue_id| MessageQueue { broker_name: broker.to_owned(), queue_id, topic: topic.to_owned() })
 }
 
-/// Those that may be read, or written (`access`); sorted.
+/// Returns the route's queues that allow `access` (`perm::READ` or `perm::WRITE`), sorted.
 pub fn queues_of_route(topic: &str, route: &TopicRouteData, access: i32) -> Vec<MessageQueue> {
     let mut all = Vec::new();
     for queues in route.queue_datas.iter().filter(|queues| queues.perm & access != 0) {
@@ -60,7 +60,7 @@ pub fn queues_of_route(topic: &str, route: &TopicRouteData, access: i32) -> Vec<
     all
 }
 
-/// What the asking client gets.
+/// Returns the queues assigned to the requesting client. `None` if the topic, group or strategy is unknown.
 fn share(
     ask: &QueryAssignmentRequest,
     queues: Option<Vec<MessageQueue>>,
@@ -88,7 +88,7 @@ fn share(
     })
 }
 
-/// 401.
+/// Handles `SET_MESSAGE_REQUEST_MODE`.
 pub async fn set_request_mode(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let mode: SetMessageRequestMode = body(req)?;
     if mode.topic.starts_with(names::RETRY_PREFIX) {
@@ -106,7 +106,7 @@ pub async fn set_request_mode(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     Ok(Response::ok())
 }
 
-/// 402.
+/// Handles `GET_ALL_MESSAGE_REQUEST_MODE`.
 pub fn all_request_modes(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(json_answer(shard.get::<Control>().modes.borrow().table()))
 }

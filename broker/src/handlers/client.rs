@@ -1,5 +1,5 @@
-//! Clients and their groups: heartbeats (34), unregistration (35), member lists (38), subscription validation (46) and connection lists
-//! (203, 204, 328). Runs on the control shard. See known faults N05, P06.
+//! Requests about clients and their groups: heartbeats, unregistration, member lists, subscription validation and
+//! connection lists. Runs on the control shard.
 use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
@@ -19,13 +19,13 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::client::{ConsumerGroupOnly, ProducerGroupOnly, UnregisterClient};
 use uringmq_proto::{fastjson, names};
 
-/// The request's body, which must be a JSON object (known fault P06).
+/// Parses the request body, which must be a JSON object.
 pub fn body<T: DeserializeOwned>(req: &Request<'_>) -> Result<T, BrokerError> {
     uringmq_proto::body::parse_request(req.cmd.body)
         .map_err(|e| BrokerError::refused(code::SYSTEM_ERROR, e.to_string()))
 }
 
-/// Refuses a blank member of a body.
+/// Fails if `text`, the value of the JSON body field `member`, is blank.
 pub fn not_blank(member: &str, text: &str) -> Result<(), BrokerError> {
     match text.trim().is_empty() {
         true => Err(BrokerError::refused(code::SYSTEM_ERROR, format!("the request body's {member} is blank"))),
@@ -33,23 +33,24 @@ pub fn not_blank(member: &str, text: &str) -> Result<(), BrokerError> {
     }
 }
 
-/// An object as the answer's body.
+/// Returns a success response with `value` as its JSON body.
 pub fn json_answer<T: serde::Serialize>(value: &T) -> Answer {
     Response::ok().body(fastjson::to_vec(value)).into()
 }
 
-/// What the parts of one heartbeat changed.
+/// The changes accumulated while processing one heartbeat.
 #[derive(Default)]
 struct Changes {
     topics: Vec<Arc<str>>,
     groups: Vec<Arc<str>>,
     notify: Vec<Arc<str>>,
     send_all: bool,
-    /// A limit kept a part from being heard.
+    /// The error to return if a limit prevented part of the heartbeat from being registered.
     refused: Option<BrokerError>,
 }
 
-/// 34. Answered at once: neither the disk nor a NameServer delays it (known fault N06).
+/// Handles `HEART_BEAT`. The response waits for neither the disk nor the NameServers, so an unresponsive NameServer
+/// cannot delay it.
 pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let data: HeartbeatData = body(req)?;
     not_blank("clientID", &data.client_id)?;
@@ -94,14 +95,14 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     Ok(Response::ok().with("IS_SUPPORT_HEART_BEAT_V2", true).with("IS_SUB_CHANGE", sub_change).into())
 }
 
-/// One consumer of a heartbeat. A group that may not come into being is skipped.
+/// Registers one consumer of a heartbeat. An unknown group that cannot be auto-created is skipped.
 fn hear_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, said: &ConsumerData, changes: &mut Changes) {
     let control = shard.get::<Control>();
     let found = control::try_ensure_group(shard, &said.group_name).map_err(|e| changes.refused = Some(e));
     let Ok(Some(config)) = found else { return };
     let now_ms = shard.now_ms();
     let ordered = |topic: &str| control.topics.borrow().get(topic).is_some_and(|topic| topic.config.order);
-    // A light heartbeat names no topics: it says nothing about order.
+    // A heartbeat without subscriptions names no topics, so it leaves the retry topic's order flag unchanged.
     let order = (!beat.without_sub).then(|| said.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
     let flag = if said.unit_mode { topics::UNIT_SUB } else { 0 };
     let retry_topic = names::retry_topic(&said.group_name);
@@ -129,7 +130,7 @@ fn hear_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, said: &ConsumerData, change
     }
 }
 
-/// 35. Whoever is not registered, or was unregistered before, succeeds as well (known fault N05).
+/// Handles `UNREGISTER_CLIENT`. Succeeds even if the client is not registered.
 pub fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = UnregisterClient::decode(req.cmd)?;
     let control = shard.get::<Control>();
@@ -143,7 +144,7 @@ pub fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
     Ok(Response::ok().into())
 }
 
-/// 38.
+/// Handles `GET_CONSUMER_LIST_BY_GROUP`.
 pub fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerGroupOnly::decode(req.cmd)?;
     let clients = shard.get::<Control>().clients.borrow();
@@ -154,7 +155,8 @@ pub fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Bro
     Ok(json_answer(&ConsumerIdList { consumer_id_list: group.client_ids() }))
 }
 
-/// 46. Tags are always served, expressions where they are enabled and compile (known fault L03).
+/// Handles `CHECK_CLIENT_CONFIG`. Tag filters always pass. An SQL92 filter needs `enablePropertyFilter` and must
+/// compile.
 pub fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let request: CheckClientRequest = body(req)?;
     let Some(sub) = request.subscription_data.filter(|sub| !sub.is_tag()) else { return Ok(Response::ok().into()) };
@@ -171,7 +173,7 @@ pub fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answe
     Ok(Response::ok().into())
 }
 
-/// 203.
+/// Handles `GET_CONSUMER_CONNECTION_LIST`.
 pub fn consumer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerGroupOnly::decode(req.cmd)?;
     let clients = shard.get::<Control>().clients.borrow();
@@ -188,7 +190,7 @@ pub fn consumer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answ
     }))
 }
 
-/// 204.
+/// Handles `GET_PRODUCER_CONNECTION_LIST`.
 pub fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ProducerGroupOnly::decode(req.cmd)?;
     let clients = shard.get::<Control>().clients.borrow();
@@ -199,7 +201,7 @@ pub fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answ
     Ok(json_answer(&ProducerConnection { connection_set: members.map(|client| client.connection()).collect() }))
 }
 
-/// 328.
+/// Handles `GET_ALL_PRODUCER_INFO`.
 pub fn all_producers(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(json_answer(&ProducerTable { data: shard.get::<Control>().clients.borrow().producer_infos() }))
 }

@@ -1,6 +1,6 @@
-//! Cold read settings: per-group thresholds (2001 to 2003) and the commit log's read-ahead mode (2004). Runs on the control shard. The
-//! settings are stored and reported but limit nothing, because cold reads cannot push the newest messages out of their cache. Checked
-//! against Apache's broker 5.5.0, which also keeps the thresholds in memory only.
+//! Cold read settings: per-group thresholds and the commit log's read-ahead mode. Runs on the control shard. The
+//! thresholds are stored and reported but limit nothing, because cold reads cannot evict the newest messages from their
+//! cache. Checked against the Apache broker 5.5.0, which also keeps the thresholds in memory only.
 use crate::base::error::BrokerError;
 use crate::control::Control;
 use crate::handlers::request::{Answer, Request};
@@ -15,12 +15,12 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::{fastjson, properties};
 
-/// Groups with a threshold of their own, at most: what one broker would ever have.
+/// The maximum number of groups with their own cold read threshold.
 const GROUPS_MAX: usize = 100_000;
-/// The header field of 2004, with its sign.
+/// The header field of `SET_COMMITLOG_READ_MODE`.
 const READ_AHEAD_MODE: &str = "READ_AHEAD_MODE";
 
-/// The body of 2003.
+/// The response body of `GET_COLD_DATA_FLOW_CTR_INFO`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Info<'a> {
@@ -35,7 +35,8 @@ fn text<'a>(req: &Request<'a>) -> Result<&'a str, BrokerError> {
     std::str::from_utf8(req.cmd.body).map_err(|e| BrokerError::Body(e.to_string()))
 }
 
-/// 2001: `group=bytes` lines. One whose value is no number is passed over.
+/// Handles `UPDATE_COLD_DATA_FLOW_CTR_CONFIG`. The body has `group=bytes` lines; a line with a non-numeric value is
+/// skipped.
 pub fn update_thresholds(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let pairs = properties::parse(text(req)?).map_err(|e| BrokerError::Body(e.to_string()))?;
     let mut table = shard.get::<Control>().cold.borrow_mut();
@@ -51,7 +52,7 @@ pub fn update_thresholds(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
     Ok(Response::ok().into())
 }
 
-/// 2002: the body is a group's name. One without a threshold is success.
+/// Handles `REMOVE_COLD_DATA_FLOW_CTR_CONFIG`. The body is a group name. Succeeds even if the group has no threshold.
 pub fn remove_threshold(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let group = text(req)?;
     if shard.get::<Control>().cold.borrow_mut().remove(group).is_some() {
@@ -60,7 +61,7 @@ pub fn remove_threshold(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
     Ok(Response::ok().into())
 }
 
-/// 2003.
+/// Handles `GET_COLD_DATA_FLOW_CTR_INFO`.
 pub fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let (config, table) = (shard.config(), shard.get::<Control>().cold.borrow());
     let info = Info {
@@ -73,7 +74,8 @@ pub fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerEr
     Ok(Response::ok().body(fastjson::to_vec(&info)).into())
 }
 
-/// 2004: both modes are accepted; the broker chooses its read-ahead by itself.
+/// Handles `SET_COMMITLOG_READ_MODE`. Both modes are accepted and ignored, because the broker manages read-ahead
+/// itself.
 pub fn set_read_ahead_mode(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     const WHAT: &str = "set commitlog readahead mode";
     let refused = |code: i32, what: String| Err(BrokerError::refused(code, format!("{WHAT} {what}")));

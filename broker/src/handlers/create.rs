@@ -1,5 +1,6 @@
-//! Creates what a request on a connection's shard needs but only the control shard can create: a topic based on the default topic that the
-//! request names, a group, or a retry topic. Also makes the decisions about sends to retry topics that need the control shard's state.
+//! Auto-creates the topics, groups and retry topics that a request needs. Only the control shard can create them, so
+//! the connection's shard forwards the request there. Also decides whether a send to a retry topic becomes a dead
+//! letter, which depends on the control shard's state.
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::{self, Control};
@@ -28,14 +29,14 @@ use uringmq_proto::headers::send::{ConsumerSendMsgBack, SendMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 
-/// Clients older than this (3.4.9) do not mean what their maxReconsumeTimes says.
+/// Client version 3.4.9. The `maxReconsumeTimes` of older clients is ignored.
 const OWN_LIMIT_FROM_VERSION: i32 = 121;
 
-/// Makes what the request lacks and has it run again where it came in; at once, or (a new topic) when it is on stable storage and
-/// told to the NameServers that answer.
+/// Creates the missing topic, group or light queues, and has the request retried on its connection's shard. For a new
+/// topic, the retry waits until the topic is saved and registered with the reachable NameServers.
 ///
 /// # Errors
-/// What the client is told when it may not be made.
+/// Returns the error for the client if creation is not allowed.
 pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     match req.cmd.code {
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
@@ -100,7 +101,8 @@ fn forward_of(req: &Request<'_>) -> Forward {
     Forward { frame: req.frame.to_vec(), origin: req.origin }
 }
 
-/// While files of deleted topics are left nothing is made: true when the request comes to control again after that.
+/// Defers the request while the files of deleted topics are being removed. Returns true if it was deferred; the control
+/// shard then receives it again afterwards.
 fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
     let pending = shard.get::<Control>().deletions.pending();
     if pending {
@@ -115,7 +117,7 @@ fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
     pending
 }
 
-/// A send to a topic that its connection's shard does not know.
+/// Auto-creates the topic of a send, if the topic does not exist yet.
 fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Result<Answer, BrokerError> {
     if shard.get::<Control>().topics.borrow().get(h.topic).is_none() {
         ranges::check_new_topic(&shard.config(), h.topic)?;
@@ -141,7 +143,8 @@ fn topic_for_retries(
     })
 }
 
-/// Has the request run again once the topic that `make` gives is there.
+/// Creates the topic with `make` unless it exists or is being created, and has the request retried once the topic is
+/// ready.
 fn with_topic(
     shard: &Rc<Shard>,
     req: &Request<'_>,
@@ -168,12 +171,12 @@ fn with_topic(
     let (saved, shard) = (control.topics_made(), shard.clone());
     glommio::spawn_local(async move {
         let control = shard.get::<Control>();
-        // A table that cannot be saved does not stop the sends: it stays changed, and is tried again.
+        // A failed save does not block the sends: the topic stays in memory, and the save is retried.
         if let Err(e) = control.topics_saved(saved).await {
             warn!(topic = %topic.name, error = %e, "failed to save new topic; will retry");
         }
         let change = control.topics_changed(&shard, std::slice::from_ref(&topic.name));
-        let _ = control.settle(change).await; // as above
+        let _ = control.settle(change).await; // a failed save is retried
         for waiting in control.making.end(&topic.name) {
             shard.mesh.push(waiting.origin.conn.shard, Msg::Retry(Box::new(waiting)));
         }
@@ -194,7 +197,8 @@ fn retry_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, rest: &
     topic_for_retries(shard, req, h.topic, 1, h.unit_mode)
 }
 
-/// Stores a message that was tried too often, or of a group that consumes orderly just now, as a dead letter.
+/// Stores a message in the group's dead-letter topic. Used when its retries are exhausted, or the group is consuming
+/// orderly.
 fn bury(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, group: &str) -> Result<Answer, BrokerError> {
     let max = shard.config.borrow().message_bytes_max;
     if req.cmd.body.is_empty() || req.cmd.body.len() > max {
@@ -271,7 +275,7 @@ impl DeadLetter {
     }
 }
 
-/// Asks control to make what a request lacks (topic, group) and to send it back.
+/// Passes a request to the control shard, which creates the missing topic or group and returns the request for a retry.
 pub fn ask_control(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if shard.id == 0 {
         return match make_missing(shard, req)? {

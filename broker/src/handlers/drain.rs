@@ -19,7 +19,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::DrainBroker;
 use uringmq_proto::names::{DRAIN_TOPIC, perm};
 
-/// On control.
+/// Handles `DRAIN_BROKER` on shard 0.
 pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DrainBroker::decode(req.cmd)?;
     if shard.follows() {
@@ -29,7 +29,7 @@ pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         info!(draining, by = %req.origin.peer, "drain requested");
         replicated::change(shard, set(shard, draining)).await?;
     }
-    // In the order in which messages move on.
+    // Count the stages in the order in which messages pass through them, so that no message is missed.
     let appending =
         shard.run_on_all(|each| async move { each.appends.sends_in_flight() }).await.into_iter().sum::<u64>();
     shard.run_on_all(|each| async move { each.caught_up().await }).await;
@@ -50,7 +50,7 @@ pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
 async fn set(shard: &Rc<Shard>, draining: bool) -> Result<Response, BrokerError> {
     let (control, perm) = (shard.get::<Control>(), if draining { perm::READ } else { perm::READ | perm::WRITE });
     control.topics.borrow_mut().store(TopicConfig { perm, ..TopicConfig::new(DRAIN_TOPIC, 1) }, shard.now_ms());
-    // The permissions of all routes change.
+    // Draining changes the registered write permission of every topic.
     control.registration.announce_all();
     control.settle(control.topics_changed(shard, &[DRAIN_TOPIC.into()])).await?;
     shard.taken_by_all().await;

@@ -1,5 +1,5 @@
-//! Subscription groups: create and update (200, 225), delete (207), read (201, 352), and forbid access to a topic (353). Runs on the
-//! control shard. See known fault P06.
+//! Requests that create, update, delete and read subscription groups, or forbid a group to read a topic. Runs on the
+//! control shard.
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
 use crate::handlers::client::{body, json_answer};
@@ -24,13 +24,13 @@ fn refused(e: GroupError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
 }
 
-/// 200. Answered when the change is on stable storage.
+/// Handles `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP`. Responds once the change is on stable storage.
 pub async fn create_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let config: SubscriptionGroupConfig = body(req)?;
     create_all(shard, req, vec![config]).await
 }
 
-/// 225. One that is refused refuses all.
+/// Handles `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST`. One invalid group fails the whole request.
 pub async fn create_groups(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: SubscriptionGroupList = body(req)?;
     create_all(shard, req, list.group_config_list).await
@@ -68,7 +68,7 @@ async fn create_all(
     Ok(Response::ok())
 }
 
-/// 207. An unknown group is success.
+/// Handles `DELETE_SUBSCRIPTIONGROUP`. Succeeds even if the group does not exist.
 pub async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DeleteSubscriptionGroup::decode(req.cmd)?;
     let existed = lifecycle::delete_group(shard, h.group_name, h.clean_offset).await;
@@ -78,7 +78,7 @@ pub async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     Ok(Response::ok())
 }
 
-/// 352. A group that may come into being does so by this.
+/// Handles `GET_SUBSCRIPTIONGROUP_CONFIG`. Creates the group if auto-creation allows it.
 pub fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
     match control::try_ensure_group(shard, h.group)? {
@@ -87,7 +87,7 @@ pub fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     }
 }
 
-/// 353. Without `readable` it only asks.
+/// Handles `UPDATE_AND_GET_GROUP_FORBIDDEN`. Without the `readable` field, it only returns the current setting.
 pub async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GroupForbidden::decode(req.cmd)?;
     let control = shard.get::<Control>();

@@ -1,7 +1,8 @@
-//! The one path by which a deletion or an offset reset reaches all state. Runs on shard 0.
+//! Applies topic deletions, group deletions and offset resets to all affected state. All of them go through this
+//! module, on shard 0.
 //!
-//! State in tables is removed here. State in the log is voided by a [generation](crate::metadata::generations). Both
-//! are durable before the response.
+//! State in tables is removed here. State in the commit log is invalidated by a new
+//! [generation](crate::metadata::generations). Both changes are durable before the response.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::making::{self, Deleting};
 use crate::control::{Control, generations, persist, resets};
@@ -19,10 +20,10 @@ use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
-/// As the time of a reset: the end of the queue.
+/// The reset timestamp that means the end of the queue.
 const END: i64 = -1;
 
-/// Deletes a topic with its lite topics and POP retries. Returns the names that went.
+/// Deletes a topic with its lite topics and POP retries. Returns the names of the deleted topics.
 pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Arc<str>>, BrokerError> {
     let control = shard.get::<Control>();
     control.deletions.over().await;
@@ -47,7 +48,7 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
     if removed.as_ref().is_ok_and(Vec::is_empty) {
         return removed;
     }
-    // A failed save does not keep the rest from being done in memory.
+    // Finish the in-memory cleanup even if a save fails.
     let mut done = control.forget(|topic, _| topic == name).await;
     for (retry, group) in shared {
         done = done.and(skip(shard, group, None, vec![retry], END).await);
@@ -62,7 +63,7 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
     let (control, group) = (shard.get::<Control>(), Arc::<str>::from(name));
     control.deletions.over().await;
     let deleting = control.deletions.begin();
-    // The generation comes first, because a running consumer creates the group again at once.
+    // End the group's generation first, because a running consumer recreates the group immediately.
     let is_known = control.groups.borrow().get(name).is_some();
     if is_known {
         let (group, next) = (group.clone(), generations::next(shard));
@@ -129,13 +130,13 @@ async fn remove_topics(
     state_log::with_intent(shard, names, deletion).await
 }
 
-/// A group's POP retry topics for a topic, in both namings.
+/// Returns a group's existing POP retry topics for `topic`, in both the V1 and V2 name formats.
 fn pop_retry_topics(shard: &Shard, topic: &str, group: &str) -> Vec<Arc<Topic>> {
     [false, true].into_iter().filter_map(|v2| shard.topic(&names::pop_retry_topic(group, topic, v2))).collect()
 }
 
-/// Whether another group may have retries in this retry topic of `group`. `%RETRY%shop_eu_orders` is that of `shop` on
-/// `eu_orders`, of `shop_eu` on `orders`, and of a pulling group `shop_eu_orders`.
+/// Whether another group may use the same retry topic as `group`. For example, `%RETRY%shop_eu_orders` belongs to group
+/// `shop` on topic `eu_orders`, to `shop_eu` on `orders`, and to a pull consumer group `shop_eu_orders`.
 fn is_shared(shard: &Shard, retry: &str, group: &str) -> bool {
     let rest = retry.strip_prefix(names::RETRY_PREFIX).unwrap_or(retry);
     let is_other = |name: &str| name != group && shard.groups.borrow().get(name).is_some();
@@ -143,8 +144,8 @@ fn is_shared(shard: &Shard, retry: &str, group: &str) -> bool {
     is_other(rest) || rest.match_indices('_').any(|(at, _)| is_pair(at))
 }
 
-/// Drops a group's pops and POP retries of a topic from before a time, or all if that is negative. The caller then
-/// resets the topic's own queues.
+/// Drops a group's unacknowledged pops and POP retries of `topic` from before `time_ms`, or all of them if it is
+/// negative. The caller then resets the offsets of the topic itself.
 pub(super) async fn skip_retries(
     shard: &Rc<Shard>,
     topic: &Arc<Topic>,
@@ -155,7 +156,8 @@ pub(super) async fn skip_retries(
     skip(shard, group, origin, pop_retry_topics(shard, &topic.name, group), time_ms).await
 }
 
-/// Voids the group's pops of `origin` and `retries` before a time, and moves it forward to that time in `retries`.
+/// Invalidates the group's pops on `origin` and `retries` from before `time_ms`, and advances its offsets in `retries`
+/// to that time.
 async fn skip(
     shard: &Rc<Shard>,
     group: &Arc<str>,
@@ -194,8 +196,8 @@ async fn move_forward(owner: Rc<Shard>, key: QueueKey, group: Arc<str>, time_ms:
     Ok(())
 }
 
-/// Makes the offsets durable that an operator has just set for a group on these topics. Neither the checkpoints of
-/// earlier pops nor a slave's older copy undo them after a restart.
+/// Persists the offsets that an operator has just set for `group` on `topics`, so that after a restart neither earlier
+/// POP checkpoints nor a slave's older copy undo them.
 pub(super) async fn settle_reset(
     shard: &Rc<Shard>,
     mut topics: Vec<Arc<str>>,

@@ -1,5 +1,6 @@
-//! Responses that list a table: GET_ALL_TOPIC_CONFIG (21), GET_ALL_CONSUMER_OFFSET (43) and GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201). A
-//! large one is made off the shard, one at a time, and in a shorter form if it would not fit a frame.
+//! Requests that list a whole table: `GET_ALL_TOPIC_CONFIG`, `GET_ALL_CONSUMER_OFFSET` and
+//! `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`. Large responses are encoded on another thread, one at a time, and in a compact
+//! form if they would not fit in a frame.
 use crate::base::aside::{INLINE_ENTRIES_MAX, aside};
 use crate::base::error::BrokerError;
 use crate::base::responses;
@@ -21,9 +22,10 @@ use uringmq_proto::headers::admin::GetAllSubscriptionGroup;
 use uringmq_proto::headers::topic::GetAllTopicConfig;
 
 const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
-/// About what a topic or a group takes in a response.
+/// The approximate encoded size of one topic or group.
 const ENTRY_BYTES: usize = 512;
-/// Reserved for the offsets, whose number only the shards know.
+/// The memory reserved for a response that lists offsets. It is a fixed estimate, because only the other shards know
+/// their counts.
 const OFFSETS_BYTES: usize = 1 << 20;
 
 fn range_of(req: &Request<'_>, seq: Option<i32>, max: Option<i32>) -> Range {
@@ -34,7 +36,7 @@ fn range_of(req: &Request<'_>, seq: Option<i32>, max: Option<i32>) -> Range {
     }
 }
 
-/// `text`, or else its shorter form.
+/// Returns a response with `text` as its body, or with `shorter()` if `text` does not fit in a frame.
 fn fitting(text: Vec<u8>, shorter: impl FnOnce() -> Vec<u8>) -> Result<Response, BrokerError> {
     let text = Some(text).filter(|text| text.len() <= BODY_BYTES_MAX).unwrap_or_else(shorter);
     if text.len() <= BODY_BYTES_MAX {
@@ -45,7 +47,8 @@ fn fitting(text: Vec<u8>, shorter: impl FnOnce() -> Vec<u8>) -> Result<Response,
     Err(BrokerError::refused(code::SYSTEM_ERROR, remark))
 }
 
-/// Responds with what `make` gives for `range` of a table that has `total` entries, named in the field `total_field`.
+/// Responds with the page `range` of a table, as encoded by `make`. The table's entry count `total` goes in the header
+/// field `total_field`.
 fn answer(
     shard: &Rc<Shard>,
     req: &Request<'_>,
@@ -77,7 +80,7 @@ fn answer(
     Ok(Answer::Later)
 }
 
-/// 21.
+/// Handles `GET_ALL_TOPIC_CONFIG`.
 pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetAllTopicConfig::decode(req.cmd)?;
     let (range, total) = (range_of(req, h.topic_seq, h.max_topic_num), shard.get::<Control>().topics.borrow().count());
@@ -100,7 +103,7 @@ pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
     })
 }
 
-/// 201.
+/// Handles `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
 pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetAllSubscriptionGroup::decode(req.cmd)?;
     let total = shard.get::<Control>().groups.borrow().listed_count();
@@ -117,7 +120,8 @@ pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
     })
 }
 
-/// 43. The shorter form lacks the map from groups to topics, which follows from the offsets.
+/// Handles `GET_ALL_CONSUMER_OFFSET`. An oversized response omits `groupTopicMap`, which can be derived from the
+/// offsets.
 pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let may_compress = req.cmd.ext.get(COMPRESSED) == Some("true");
     let _reserved = shard.reserve_response(req.origin, OFFSETS_BYTES).await?;

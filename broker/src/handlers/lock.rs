@@ -17,11 +17,12 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::fastjson;
 
-/// For each of the other brokers of this name, which are asked at the same time.
+/// The timeout of a lock request to another replica. All replicas are called concurrently.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// 41, on control. What could not be locked is just missing from the answer. In strict mode a queue is locked when more than half of
-/// `totalReplicas` say so; where they do not, this broker's lock stays until it expires, as with Apache's.
+/// Handles `LOCK_BATCH_MQ` on shard 0. Queues that could not be locked are omitted from the response. In strict mode, a
+/// lock needs a majority of `totalReplicas`. Without a majority, the local lock still stays until it expires, as in the
+/// Apache broker.
 pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask = asked(shard, req)?;
     let LockBatchRequest { client_id, consumer_group, mq_set, .. } = &ask;
@@ -43,7 +44,8 @@ pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
     Ok(Response::ok().body(fastjson::to_vec(&LockBatchResponse { lock_ok_mq_set: locked })))
 }
 
-/// Keeps the locks that the next master will know. A renewal needs only this master's lease.
+/// Keeps in `locked` only the locks that are replicated, and so survive a failover. A renewal needs only this master's
+/// lease.
 async fn keep_confirmed(shard: &Rc<Shard>, ask: &LockBatchRequest, locked: &mut Vec<MessageQueue>) {
     let is_confirmed = |queue: &MessageQueue, is_replicated| {
         shard.get::<Control>().locks.borrow_mut().confirm(&ask.consumer_group, &ask.client_id, queue, is_replicated)
@@ -53,7 +55,7 @@ async fn keep_confirmed(shard: &Rc<Shard>, ask: &LockBatchRequest, locked: &mut 
     locked.retain(|queue| is_confirmed(queue, is_replicated) && shard.holds_lease());
 }
 
-/// 42, on control; in strict mode at the other brokers of this name, too.
+/// Handles `UNLOCK_BATCH_MQ` on shard 0. In strict mode, it also unlocks on the other replicas.
 pub async fn unlock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask = asked(shard, req)?;
     shard.get::<Control>().locks.borrow_mut().unlock(&ask.consumer_group, &ask.client_id, &ask.mq_set);
@@ -77,7 +79,7 @@ fn is_strict(shard: &Shard, ask: &LockBatchRequest) -> bool {
     shard.config().lock_in_strict_mode && !ask.only_this_broker
 }
 
-/// What the other brokers of this name answer, those that do in time.
+/// Sends the request to the other replicas of this broker name, and returns the responses that arrive in time.
 async fn of_replicas(shard: &Rc<Shard>, code: i32, mut ask: LockBatchRequest) -> Vec<OwnedCommand> {
     ask.only_this_broker = true;
     let (control, config, body) = (shard.get::<Control>(), shard.config(), fastjson::to_vec(&ask));

@@ -1,7 +1,8 @@
-//! Consumer offsets and queue bounds (14, 15, 29 to 32), and requests that change or compare the offsets of whole groups (222, 308, 314,
-//! and `cleanOffset` of 207). See known faults F01, F03, F05, F06, S16.
+//! Requests for consumer offsets and queue bounds, and requests that reset, clone, compare or delete the offsets of a
+//! whole group.
 //!
-//! Querying a queue that was never written to does not create it. It is reported as empty, with minimum and maximum offset 0.
+//! Querying a queue that was never written to does not create it. It is reported as empty, with minimum and maximum
+//! offset 0.
 use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::base::error::stopping;
@@ -37,7 +38,7 @@ use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
 
-/// The queue on its owner shard; `None` when it is empty, or none.
+/// Looks up a queue on its owner shard. `None` if the queue is unknown or was never written to.
 fn find_queue(shard: &Shard, topic: &str, queue_id: i32) -> Option<Rc<Queue>> {
     shard.queues.get(queue_key(shard, topic, queue_id)?)
 }
@@ -46,11 +47,11 @@ fn offset_answer(offset: u64) -> Response {
     Response::ok().with("offset", offset)
 }
 
-/// 14, on the owner.
+/// Handles `QUERY_CONSUMER_OFFSET` on the queue's owner shard.
 ///
-/// Where nothing is stored, 0 is answered as long as message 0 is there: a new group on a young queue starts at the beginning
-/// whatever its start mode, as clients of Apache's broker know it (known fault F06, by design). Apache's broker asks whether the
-/// message is in the page cache, and takes it for granted where it cannot tell; here every message that exists counts.
+/// A group without a stored offset gets 0 as long as message 0 has not expired. So a new group on a young queue starts
+/// at the beginning whatever its `consumeFromWhere`, which deliberately matches the Apache broker. Apache also requires
+/// the message to be in the page cache, and assumes so when it cannot tell; UringMQ only requires it to exist.
 pub fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = QueryConsumerOffset::decode(req.cmd)?;
     let key = queue_key(shard, h.topic, h.queue_id);
@@ -69,7 +70,8 @@ pub fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Ans
     Err(BrokerError::refused(code::QUERY_NOT_FOUND, remark))
 }
 
-/// The start of a group in a recreated topic. Once the group has asked for it, its offsets are not taken for stale.
+/// Returns the start offset in a recreated topic for a group that consumed the deleted topic. Records the query, so
+/// that the group's later offsets are not treated as stale.
 fn report_inherited_start(shard: &Shard, key: QueueKey, group: &str) -> Option<u64> {
     let start = shard.inherited_start(key, group).filter(|_| check_queue(shard, key).is_ok())?;
     if shard.owner(key) == shard.id && !shard.offsets.knows(key, group) {
@@ -82,7 +84,7 @@ fn report_inherited_start(shard: &Shard, key: QueueKey, group: &str) -> Option<u
 /// offset would ask for the queue's end next, and skip the messages sent in between.
 fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
     match shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0)) {
-        // A slave may only lack the queue's messages.
+        // On a slave, an empty queue may just not be replicated yet.
         (_, 0) if shard.follows() => false,
         (_, 0) => shard
             .topics
@@ -93,7 +95,7 @@ fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
     }
 }
 
-/// 15, on the owner.
+/// Handles `UPDATE_CONSUMER_OFFSET` on the queue's owner shard.
 pub fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = UpdateConsumerOffset::decode(req.cmd).map_err(bad_update)?;
     replicated::refuse_on_slave(shard)?;
@@ -140,13 +142,14 @@ pub fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
     Ok(response.into())
 }
 
-/// Clients commit -1 for a queue that they have not read yet; it changes nothing.
+/// Validates a committed offset. Negative values pass, because clients commit -1 for a queue that they have not read
+/// yet.
 fn check_commit(offset: i64) -> Result<(), BrokerError> {
     ranges::check("commitOffset", offset.max(0), 0..=ranges::OFFSET_MAX)
 }
 
-/// Waits for the replicas, and for the save of a group's start. A request that was translated for a static topic
-/// cannot wait here.
+/// Responds once the commit is replicated and, if it is the group's first offset (`is_start`), saved. A request
+/// translated for a static topic cannot be deferred, so its response is returned immediately.
 fn respond_when_safe(shard: &Rc<Shard>, req: &Request<'_>, response: Response, is_start: bool) -> Answer {
     let (answer, later) = if req.retried { (response.into(), None) } else { (Answer::Later, Some(response)) };
     let (shard, origin, task) = (shard.clone(), req.origin, shard.memory.task(req.frame.len()));
@@ -167,7 +170,8 @@ async fn confirmed(shard: &Rc<Shard>, response: Response) -> Response {
     confirm::confirm(shard).await.map_or_else(|error| responses::of_error(&error), |()| response)
 }
 
-/// Refuses a queue that its topic does not have. One that a shrunk topic has left behind counts while it has messages. On the owner.
+/// Fails if the queue id is out of range for its topic. A queue removed by shrinking the topic passes if it has had
+/// messages. Runs on the queue's owner shard.
 fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
     let topics = shard.topics.borrow();
     let count =
@@ -178,7 +182,7 @@ fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
     }
 }
 
-/// A commit for a light queue that is not there yet.
+/// Creates a light queue that does not exist yet, then commits the offset.
 fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>) -> Answer {
     let (shard, topic, group, offset) =
         (shard.clone(), h.topic.to_owned(), h.consumer_group.to_owned(), h.commit_offset);
@@ -203,7 +207,7 @@ fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>)
     Answer::Later
 }
 
-/// Without queue or offset it is an invalid parameter.
+/// Maps a missing `queueId` or `commitOffset` to `INVALID_PARAMETER`.
 fn bad_update(e: HeaderError) -> BrokerError {
     match &e {
         HeaderError::Missing("queueId" | "commitOffset") => {
@@ -213,21 +217,22 @@ fn bad_update(e: HeaderError) -> BrokerError {
     }
 }
 
-/// 30, on the owner. What is not dispatched yet cannot be read either, so `committed` makes no difference.
+/// Handles `GET_MAX_OFFSET` on the queue's owner shard. The `committed` field is ignored, because undispatched messages
+/// cannot be read.
 pub fn max_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetMaxOffset::decode(req.cmd)?;
     let max = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.cq.max().0);
     Ok(offset_answer(max).into())
 }
 
-/// 31, on the owner.
+/// Handles `GET_MIN_OFFSET` on the queue's owner shard.
 pub fn min_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetMinOffset::decode(req.cmd)?;
     let min = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.min());
     Ok(offset_answer(min).into())
 }
 
-/// 32, on the owner: store time of the queue's first message, -1 when there is none.
+/// Handles `GET_EARLIEST_MSG_STORETIME` on the queue's owner shard. Returns -1 for an empty queue.
 pub async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetEarliestMsgStoretime::decode(req.cmd)?;
     let mut time_ms = -1;
@@ -237,7 +242,8 @@ pub async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     Ok(Response::ok().with("timestamp", time_ms))
 }
 
-/// 29, on the owner; a lite topic's may be another than its parent's.
+/// Handles `SEARCH_OFFSET_BY_TIMESTAMP`. The request is routed by its parent topic, so a lite topic's search may run on
+/// another shard.
 pub async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = SearchOffset::decode(req.cmd)?;
     let boundary = Boundary::of(h.boundary_type)?;
@@ -258,21 +264,21 @@ pub async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
 
 pub use super::replicas::all_consumer_offsets;
 
-/// Where a reset is to lead.
+/// The position to which an offset reset moves a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
     Offset(u64),
-    /// Negative means the queue's end.
+    /// A store timestamp in ms. A negative value means the end of the queue.
     Time(i64),
 }
 
-/// What a reset of one queue came to.
+/// The result of resetting one queue: the new offset, or an error remark.
 enum Reset {
     To(u64),
     Refused(String),
 }
 
-/// 222, on control.
+/// Handles `INVOKE_BROKER_TO_RESET_OFFSET` on shard 0.
 pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ResetConsumerOffset::decode(req.cmd)?;
     let topic = shard
@@ -313,7 +319,8 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     Ok(Response::ok().body(reset_body(shard, &topic, &reset)))
 }
 
-/// The queues beyond the readable ones that have had messages. They still count in a group's lag.
+/// Returns the ids, from `readable` up, of queues that have had messages. Although the topic was shrunk, they still
+/// count in a group's lag.
 async fn removed_queues(shard: &Rc<Shard>, topic: TopicId, readable: u32) -> Vec<u32> {
     let of_shard = move |owner: Rc<Shard>| async move {
         owner.caught_up().await;
@@ -358,13 +365,13 @@ async fn reset_queue(owner: Rc<Shard>, key: QueueKey, group: Arc<str>, target: T
     };
     owner.offsets.reset(key, &group, offset as i64);
     if let Some(queue) = owner.queues.get(key) {
-        owner.release_held(&queue); // their next pulls find the reset
+        owner.release_held(&queue); // end long polls, so that the clients' next pulls see the reset
         owner.events.queue_changed(&owner, &queue);
     }
     Ok(Reset::To(offset))
 }
 
-/// One queue's part of a [`correct`]ion: its first offset and the offsets that groups committed on it.
+/// An input row for [`correct`]: one group's committed offset on a queue, with the queue's min offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Committed {
     queue: u32,
@@ -373,7 +380,8 @@ struct Committed {
     offset: i64,
 }
 
-/// 308, on control. It only asks: the offsets of `filterGroups` are left out of the minimum and stay (known fault F01).
+/// Handles `QUERY_CORRECTION_OFFSET` on shard 0. The offsets of `filterGroups` are excluded from the minimum, but must
+/// not be erased.
 pub async fn query_correction_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryCorrectionOffset::decode(req.cmd)?;
     let filtered: Vec<&str> =
@@ -398,8 +406,8 @@ async fn committed_on(shard: &Rc<Shard>, topic: TopicId) -> Vec<Committed> {
     gathered.await.into_iter().flatten().collect()
 }
 
-/// Per queue the smallest committed offset that is not below the queue's first, over all groups but `filtered`; `i64::MAX` where that
-/// is above what `compare` committed itself.
+/// Returns, per queue, the smallest unexpired offset committed by a group not in `filtered`. The value is `i64::MAX` if
+/// that offset is above the offset of group `compare`.
 fn correct(committed: &[Committed], filtered: &[&str], compare: &str) -> BTreeMap<i32, i64> {
     let mut smallest: BTreeMap<i32, i64> = BTreeMap::new();
     let counts = |c: &&Committed| !filtered.contains(&&*c.group) && c.offset >= c.min as i64;
@@ -416,7 +424,8 @@ fn correct(committed: &[Committed], filtered: &[&str], compare: &str) -> BTreeMa
     smallest
 }
 
-/// 314, on control. Topics that a live source group does not subscribe to are left out, unless it is said to be offline.
+/// Handles `CLONE_GROUP_OFFSET` on shard 0. Skips topics that an online source group does not subscribe to, unless the
+/// request sets `offline`.
 pub async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = CloneGroupOffset::decode(req.cmd)?;
     let checked = shard.get::<Control>().groups.borrow().check_name(h.dest_group);
@@ -453,13 +462,13 @@ pub async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     Ok(Response::ok())
 }
 
-/// cleanOffset of 207: forgets a group's offsets on every queue.
+/// Removes a group's offsets on every queue, as `DELETE_SUBSCRIPTIONGROUP` does with `cleanOffset`.
 pub async fn clean_group(shard: &Rc<Shard>, group: &str) {
     let group: Arc<str> = group.into();
     shard.run_on(0, move |first| async move { lifecycle::remove_offsets(&first, &group).await }).await;
 }
 
-/// What a group committed on one topic, by queue, on all shards.
+/// Returns a group's committed offsets on one topic, by queue id.
 pub async fn committed_by(shard: &Rc<Shard>, topic: TopicId, group: &str) -> HashMap<u32, i64> {
     let rows = committed_on(shard, topic).await.into_iter().filter(|c| &*c.group == group);
     rows.map(|c| (c.queue, c.offset)).collect()
@@ -469,7 +478,7 @@ pub async fn committed_by(shard: &Rc<Shard>, topic: TopicId, group: &str) -> Has
 mod tests {
     use super::*;
 
-    /// Known fault F01: what is asked about stays out of the answer, and only of that.
+    /// Filtered groups are excluded from the result, and their offsets stay intact.
     #[test]
     fn correction_is_the_smallest_of_the_others_unless_above_the_compared() {
         let row = |queue, min, group: &str, offset| Committed { queue, min, group: group.into(), offset };

@@ -1,5 +1,5 @@
-//! POP_MESSAGE (200050), PEEK_MESSAGE (200052), NOTIFICATION (200054) and POLLING_INFO (200055): validates the request before it goes to
-//! the shards that own the queues. The order of the checks was compared with Apache's broker 5.5.0. See known fault O01.
+//! Validates `POP_MESSAGE`, `PEEK_MESSAGE`, `NOTIFICATION` and `POLLING_INFO` requests before they go to the shards
+//! that own the queues. The order of the checks was compared with the Apache broker 5.5.0.
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::delivery::pop::ask::{Job, no_pop};
@@ -20,12 +20,12 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pop::{Notification, PeekMessage, PollingInfo, PopMessage};
 use uringmq_proto::names::{self, perm};
 
-/// Messages of one pop at most: a check point has a bit for each.
+/// The maximum number of messages per pop. A checkpoint has one bit for each.
 pub const MESSAGES_MAX: i32 = 32;
-/// A request that is later than its own waiting time by more than this is not worth an answer.
+/// A pop that arrives more than this after its polling deadline gets `POLLING_TIMEOUT`.
 const LATE_MS: i64 = 500;
 
-/// What a request of this family names.
+/// The fields shared by pop, peek and notification requests. `what` names the request in error remarks.
 struct Named<'a> {
     what: &'static str,
     topic: &'a str,
@@ -35,11 +35,11 @@ struct Named<'a> {
 
 enum Found {
     Both(Arc<Topic>, Arc<Group>),
-    /// Control makes the group.
+    /// The group is unknown, so the request was passed to the control shard to create it.
     Asked(Answer),
 }
 
-/// Topic and group, both readable, and a queue that may be.
+/// Looks up the request's topic and group, and checks their permissions and the queue id.
 fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &Named<'_>) -> Result<Found, BrokerError> {
     let Named { what, topic: name, group: group_name, queue_id } = *named;
     let forbidden = |remark: String| Err(BrokerError::refused(code::NO_PERMISSION, remark));
@@ -66,15 +66,15 @@ fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &Named<'_>) -> Result<Found
     Ok(Found::Both(topic, group))
 }
 
-/// When a request began. 0 means on arrival, and so does the time of a client whose clock is ahead.
+/// Returns a request's start time: `born_ms`, or `now_ms` if `born_ms` is 0 or the client's clock is ahead.
 fn begun_ms(born_ms: i64, now_ms: i64) -> i64 {
     if born_ms == 0 { now_ms } else { born_ms.min(now_ms) }
 }
 
-/// Until when a pop may wait.
+/// Returns a pop's long-polling deadline, in ms since the epoch.
 ///
 /// # Errors
-/// That is long past.
+/// `POLLING_TIMEOUT` if the deadline passed more than `LATE_MS` ago.
 pub fn until_ms(shard: &Shard, what: &str, born_ms: i64, poll_ms: i64) -> Result<i64, BrokerError> {
     let now_ms = shard.now_ms();
     let until_ms = poll_ms.saturating_add(begun_ms(born_ms, now_ms));
@@ -85,8 +85,10 @@ pub fn until_ms(shard: &Shard, what: &str, born_ms: i64, poll_ms: i64) -> Result
     Ok(until_ms)
 }
 
+/// Checks the broker's read permission. `what` names the request in the error remark.
+///
 /// # Errors
-/// `brokerPermission` forbids reading.
+/// Fails if `brokerPermission` forbids reading.
 pub fn readable(shard: &Shard, what: &str) -> Result<(), BrokerError> {
     let config = shard.config.borrow();
     match config.broker_permission as i32 & perm::READ {
@@ -98,7 +100,7 @@ pub fn readable(shard: &Shard, what: &str) -> Result<(), BrokerError> {
     }
 }
 
-/// What is wanted of the messages; everything where nothing is said.
+/// Parses a pop's filter expression. A missing or empty expression matches all messages.
 fn filter_of(
     shard: &Shard,
     expression: Option<&str>,
@@ -117,10 +119,10 @@ fn filter_of(
     Ok((Arc::new(parsed), by_properties))
 }
 
-/// 200050.
+/// Handles `POP_MESSAGE`.
 pub fn pop_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = PopMessage::decode(req.cmd)?;
-    // The fields that clients unbox without a look.
+    // Error responses need the POP header fields too, because clients unbox them without a null check.
     try_pop(shard, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
 }
 
@@ -191,7 +193,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
     Ok(Answer::Later)
 }
 
-/// 200052.
+/// Handles `PEEK_MESSAGE`.
 pub fn peek_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = PeekMessage::decode(req.cmd)?;
     try_peek(shard, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
@@ -236,7 +238,7 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
     Ok(Answer::Later)
 }
 
-/// 200054.
+/// Handles `NOTIFICATION`.
 pub fn notification(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = Notification::decode(req.cmd)?;
     let refused = |e: BrokerError| responses::of_error(&e).with("hasMsg", false).with("pollingFull", false);
@@ -283,7 +285,7 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
     Ok(Answer::Later)
 }
 
-/// 200055: how many wait, on all shards.
+/// Handles `POLLING_INFO`: counts the long-polling requests for a topic, group and queue on all shards.
 pub async fn polling_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PollingInfo::decode(req.cmd)?;
     let found = readable(shard, "polling info").and_then(|()| {

@@ -1,5 +1,5 @@
-//! PULL_MESSAGE (11) and LITE_PULL_MESSAGE (361): validates the request before it goes to the shard that owns the queue. Checks run in the
-//! same order as in Apache's `PullMessageProcessor`.
+//! PULL_MESSAGE (11) and LITE_PULL_MESSAGE (361): validates the request before it goes to the shard that owns the
+//! queue. Checks run in the same order as in Apache's `PullMessageProcessor`.
 use crate::base::error::BrokerError;
 use crate::delivery::pop::{handover, retry};
 use crate::handlers::request::{Answer, Request};
@@ -20,7 +20,8 @@ use uringmq_proto::message;
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::types::{QueueKey, TopicId};
 
-/// A held pull outlives its connection, so its time is limited. Clients ask for 15 to 20 s.
+/// The maximum long-polling time. It is limited because a held pull stays after its connection closes. Clients request
+/// 15 to 20 s.
 const SUSPEND_MS_MAX: u64 = 300_000;
 
 pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
@@ -114,8 +115,9 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     Ok(Answer::Later)
 }
 
-/// The topic whose rules count, and the one that is read: its lite topic, where one is named. `None` when the pull has
-/// to go through control first, which creates a light queue, and may just have created the topic.
+/// Returns the requested topic, whose permissions apply, and the id of the topic to read, which differs for a lite
+/// topic. `None` means that the pull must first go to the control shard, which creates missing light queues and may
+/// have just created the topic.
 fn find_topic(
     shard: &Shard,
     req: &Request<'_>,
@@ -134,8 +136,8 @@ fn find_topic(
     Ok(read.map(|read| (topic, read)))
 }
 
-/// The filter of a pull: its own subscription, or the one that the group's heartbeats brought. The inner error is a refusal with
-/// its `forbiddenType`.
+/// Returns a pull's filter: the subscription in the request, or else the one registered by the group's heartbeats. The
+/// inner error is a `NO_PERMISSION` remark with its `forbiddenType`.
 #[allow(clippy::type_complexity)]
 fn subscription_of(
     shard: &Shard,
@@ -147,7 +149,8 @@ fn subscription_of(
         let mut parsed = parsed.ok_or_else(|| {
             BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, "parse the consumer's subscription failed")
         })?;
-        // Apache's broker delivers every message where the text does not compile or its type is unknown.
+        // Reject an expression that does not compile or has an unknown type. The Apache broker delivers every message
+        // instead.
         if parsed.expression_type != EXPRESSION_TAG
             && parsed.expression != SUB_ALL
             && shard.config.borrow().property_filter
@@ -198,8 +201,8 @@ fn subscription_of(
     Ok(Ok(subscription.clone()))
 }
 
-/// A subscription from its text; `None` when a TAG text has separators but no tag. Every other expression type matches all tags, and
-/// nothing is compiled here.
+/// Parses a subscription expression. Returns `None` for a TAG expression with separators but no tag. Other expression
+/// types match all tags, and are not compiled here.
 pub fn parse(expression: &str, expression_type: &str, version: i64) -> Option<Subscription> {
     let tag = expression_type.is_empty() || expression_type == "TAG";
     let all = !tag || expression.is_empty() || expression == "*";

@@ -1,4 +1,5 @@
-//! Message lookup by offset id (33) and by key (12), and listing of consume queue entries (321). See known faults S01, S03, S04, S05.
+//! Message lookup by offset id (`VIEW_MESSAGE_BY_ID`) and by key (`QUERY_MESSAGE`), and listing of consume queue
+//! entries (`QUERY_CONSUME_QUEUE`).
 use crate::access::Sender;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::placement;
@@ -26,21 +27,23 @@ use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Most bytes of messages in one answer, well below the largest frame; the first one goes whatever its size.
+/// The maximum total size of the messages in one response, well below the frame limit. One message is returned whatever
+/// its size.
 const ANSWER_BYTES_MAX: usize = 12 << 20;
-/// The index keeps times cut to seconds, so that an item may seem to be older by as much.
+/// The key index truncates timestamps to seconds, so an entry may appear up to this much older.
 const INDEX_STEP_MS: i64 = 1000;
-/// Entries that one 321 may ask for.
+/// The maximum number of entries that one `QUERY_CONSUME_QUEUE` returns.
 const ENTRIES_MAX: u64 = 1000;
-/// The protocol version that the first release of UringMQ states.
+/// The protocol version sent by the first release of UringMQ.
 const REPLICA_VERSION_MIN: i32 = 513;
 
-/// 33, on the connection's shard. The log holds no list of its records' starts, so what is found must say that it stands there.
+/// Handles `VIEW_MESSAGE_BY_ID` on the connection's shard. The commit log has no index of record boundaries, so the
+/// record's own physical offset must match the requested offset.
 pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewMessage::decode(req.cmd)?;
     let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
-    // Replicas compare their logs by this request, so they must see the records of deleted topics too. They name no
-    // topic, which clients of their protocol version do.
+    // Replicas compare their logs with this request, so they must also see the records of deleted topics. They omit
+    // `topic`, which clients of the same protocol version send.
     let is_replica = req.cmd.ext.get("topic").is_none() && req.origin.version >= REPLICA_VERSION_MIN;
     let found = match is_replica && h.offset >= shard.marks.min().0 as i64 {
         true => read_for(shard, &req.sender(), h.offset).await?,
@@ -57,13 +60,14 @@ pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     }
 }
 
-/// As [`read_for`], without messages that are gone.
+/// As [`read_for`], but returns `None` for a message that has expired or whose topic was deleted.
 pub(super) async fn look_up(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     let exists = |bytes: &[u8]| matches!(record::parse(bytes, false), Ok(Found::Record(r)) if !is_gone(shard, &r));
     Ok(read_for(shard, sender, offset).await?.filter(|bytes| exists(bytes)))
 }
 
-/// A topic's records below this offset have expired or were deleted with it. A cache or the log may still hold them.
+/// Returns the commit log offset below which a topic's records are expired or deleted. A cache or the log may still
+/// hold them.
 fn first_valid(shard: &Shard, topic: &str) -> PhyOffset {
     shard.marks.min().max(PhyOffset(shard.generations.borrow().topic(topic).phy))
 }
@@ -74,7 +78,7 @@ fn is_gone(shard: &Shard, record: &Record<'_>) -> bool {
     PhyOffset(record.phy_offset as u64) < first_valid(shard, real.unwrap_or(record.topic))
 }
 
-/// As [`read_at`], for an offset that a client has named.
+/// As [`read_at`], for an untrusted offset from a client. Returns `None` if the record may be forged.
 pub(super) async fn read_for(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     let Some(bytes) = read_at(shard, offset).await? else { return Ok(None) };
     Ok(sender.may_trust(shard, &bytes).await?.then_some(bytes))
@@ -90,10 +94,10 @@ pub async fn read_at(shard: &Shard, offset: i64) -> Result<Option<Vec<u8>>, Stor
     }
 }
 
-/// Which of a message's texts a key query is about. The letters are those of header field `indexType`.
+/// The message property that a key query matches. The letters below are values of the header field `indexType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KeyKind {
-    /// `K`, or nothing: a word of KEYS, or the unique key. The index tells them apart no more than Apache's does.
+    /// `K`, the default: a word of `KEYS`, or the unique key. As in Apache, the index does not distinguish them.
     Key,
     /// `U`: the unique key.
     Unique,
@@ -122,7 +126,7 @@ impl KeyKind {
         }
     }
 
-    /// Whether the record really has this key: equal hashes are not enough (known fault S01).
+    /// Whether the record really has this topic and key. The index matches only hashes, which can collide.
     fn matches(self, record: &Record<'_>, topic: &str, key: &str) -> bool {
         let has = |name| message::property(record.properties, name);
         let unique = || has(prop::UNIQ_KEY) == Some(key);
@@ -135,7 +139,7 @@ impl KeyKind {
     }
 }
 
-/// Most results: what was asked for, in 0..=cap; a unique key always gets its own default.
+/// Returns the result limit: `max_num`, or `default` for a unique key query, clamped to `0..=cap`.
 fn wanted(max_num: i32, kind: KeyKind, cap: u32, default: u32) -> usize {
     let asked = if kind == KeyKind::Unique { default } else { max_num.max(0) as u32 };
     asked.min(cap) as usize
@@ -158,7 +162,7 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     let (found, (last_ms, last_phy)) =
         shard.run_on(placement::indexer(shard.shards), search).await.ok_or_else(stopping)??;
     let body = found.concat();
-    // As Apache's, which looks no further when the index has nothing.
+    // As in the Apache broker, an empty result reports 0 for the index's last update.
     let (answer, last_ms, last_phy) = match body.is_empty() {
         true => {
             let remark = "can not find message, maybe time range not correct";
@@ -182,7 +186,8 @@ async fn find(
 ) -> Result<Vec<Vec<u8>>, StoreError> {
     let Some(index) = shard.index.as_ref().filter(|_| most > 0 && !key.is_empty()) else { return Ok(Vec::new()) };
     let hash = kind.hash(topic, key);
-    // The index holds seconds, hashes and repeated words: more is asked for until enough is found, or there is no more.
+    // The index can return false matches (coarse times, hash collisions, repeated keys), so widen the query until there
+    // are enough results or no more candidates.
     let mut candidates = most.saturating_mul(2);
     loop {
         let mut offsets = index.query(hash, candidates, begin_ms.saturating_sub(INDEX_STEP_MS), end_ms).await?;
@@ -236,7 +241,7 @@ async fn read_match(
     }
 }
 
-/// 321, on the owner.
+/// Handles `QUERY_CONSUME_QUEUE` on the queue's owner shard.
 pub async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryConsumeQueue::decode(req.cmd)?;
     let queue = queue_key(shard, h.topic, h.queue_id).and_then(|key| shard.queues.get(key));
@@ -256,7 +261,7 @@ pub async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result
         let (had, from) = (entries.len(), entries.last().map_or(index, Entry::end));
         queue.cq.read(QueueOffset(from), count - had, &mut entries).await?;
         if entries.len() == had {
-            break; // trimmed meanwhile
+            break; // retention removed the entries during the read
         }
     }
     let group = h.consumer_group.and_then(|group| shard.groups.borrow().get(group).cloned());
@@ -275,7 +280,7 @@ pub async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result
         .await?;
     let body = QueryConsumeQueueBody {
         subscription_data: subscription.map(|s| subscription_data(h.topic, s)),
-        // Of the group that was named; none is said in Java's way.
+        // The requested group's filter. A missing filter is shown as the text `null`, as Java prints it.
         filter_data: h.consumer_group.map(|group| match (subscription, filter) {
             (Some(_), Some(filter)) => String::from_utf8_lossy(&fastjson::to_vec(&filter.data)).into_owned(),
             (Some(_), None) => "null".to_owned(),
@@ -299,8 +304,8 @@ fn shown(entry: &Entry, subscription: Option<&Arc<Subscription>>) -> ConsumeQueu
     }
 }
 
-/// Adds an entry's unit, in the form of Apache's: the bytes of the map as Java's signed ones, and its bits, the highest first, in lines of eight
-/// bytes (checked on 5.5.0, `BitsArray.toString`).
+/// Adds an entry's consume queue extension data in Apache's format. The bitmap appears both as signed bytes and as
+/// bits, highest first, eight bytes per line (checked against `BitsArray.toString` of 5.5.0).
 fn show_unit(data: &mut ConsumeQueueData, stored_ms: i64, map: &[u8]) {
     let signed: Vec<String> = map.iter().map(|byte| (*byte as i8).to_string()).collect();
     let bytes = if map.is_empty() { String::new() } else { format!("\"filterBitMap\":[{}],", signed.join(",")) };
@@ -339,7 +344,7 @@ mod tests {
         }
     }
 
-    /// Known fault S01: the crossed pairs have equal hashes.
+    /// `Aa` and `BB` have the same Java hash code, so a query must not match by hash alone.
     #[test]
     fn equal_hashes_do_not_match() {
         let first = record("AaTopic", "KEYS\u{1}Aa\u{2}");
@@ -350,7 +355,7 @@ mod tests {
         assert!(!matches(KeyKind::Key, &first, "BBTopic", "Aa"));
     }
 
-    /// Known fault S04.
+    /// Each space-separated word of `KEYS` is a key, even with extra spaces or repeats.
     #[test]
     fn keys_are_words_and_kinds_are_apart() {
         let bytes = record("T", "KEYS\u{1} k1  k2 k1 \u{2}UNIQ_KEY\u{1}u1\u{2}TAGS\u{1}a || b\u{2}");
@@ -386,7 +391,7 @@ mod tests {
         assert!(KeyKind::of(Some("X"), false).is_err());
     }
 
-    /// Known fault S03.
+    /// An extreme `maxNum` is clamped instead of failing the query.
     #[test]
     fn counts_stay_between_nothing_and_the_cap() {
         for (asked, want) in [(-1, 0), (i32::MIN, 0), (0, 0), (1, 1), (64, 64), (65, 64), (i32::MAX, 64)] {

@@ -1,5 +1,5 @@
-//! Requests that the broker relays to clients: running information (307), consuming one message directly (309), consumer status (223,
-//! relayed as 221), and the legacy offset reset, which notifies every client (220). Runs on the control shard, which tracks the clients.
+//! Requests that the broker relays to clients: running information, consuming one message directly, consumer status,
+//! and the legacy offset reset, which notifies every client. Runs on the control shard, which tracks the clients.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::Control;
 use crate::handlers::query;
@@ -27,14 +27,14 @@ use uringmq_security::acl::Actions;
 
 const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-/// 3.1.8-SNAPSHOT: the first client that answers 307 and 309.
+/// 3.1.8-SNAPSHOT: the first client that supports `GET_CONSUMER_RUNNING_INFO` and `CONSUME_MESSAGE_DIRECTLY`.
 const RELAY_FROM_VERSION: i32 = 62;
-/// 3.0.7-SNAPSHOT: the first client that understands 220 and 221.
+/// 3.0.7-SNAPSHOT: the first client that supports `RESET_CONSUMER_CLIENT_OFFSET` and `GET_CONSUMER_STATUS_FROM_CLIENT`.
 const RESET_FROM_VERSION: i32 = 28;
-/// Language code of clients that take the list form of 220.
+/// The language code of C++ clients, which expect the offsets of `RESET_CONSUMER_CLIENT_OFFSET` as a list.
 const LANGUAGE_CPP: u8 = 1;
 
-/// A member of a consumer group, as much as a relay needs.
+/// A consumer group member to which a request can be relayed.
 #[derive(Clone, Debug)]
 struct Member {
     client_id: Arc<str>,
@@ -48,7 +48,7 @@ fn members(shard: &Shard, group: &str) -> Vec<Member> {
     members.map(|c| Member { client_id: c.client_id.clone(), conn: c.conn, version: c.version }).collect()
 }
 
-/// The newest connection of one client, or of any when none is named.
+/// Returns the newest connection of `client_id`, or of any group member if no id is given.
 fn find_member(shard: &Shard, group: &str, client_id: Option<&str>) -> Result<Member, BrokerError> {
     let wanted = |member: &Member| client_id.is_none_or(|id| *member.client_id == *id);
     let found = members(shard, group).into_iter().filter(wanted).max_by_key(|member| member.conn.serial);
@@ -65,7 +65,7 @@ fn find_member(shard: &Shard, group: &str, client_id: Option<&str>) -> Result<Me
     Ok(member)
 }
 
-/// Fields that outlive the request they come from.
+/// Copies header fields so that they no longer borrow from the request.
 fn owned(ext: Vec<(&'static str, Value<'_>)>) -> Vec<(&'static str, Value<'static>)> {
     let own = |value| match value {
         Value::Str(text) => Value::Str(text.into_owned().into()),
@@ -76,7 +76,7 @@ fn owned(ext: Vec<(&'static str, Value<'_>)>) -> Vec<(&'static str, Value<'stati
     ext.into_iter().map(|(key, value)| (key, own(value))).collect()
 }
 
-/// The client's answer for the asker, unchanged.
+/// Converts a peer's response into the response to the original requester, unchanged.
 pub fn passed_on(answer: OwnedCommand) -> Response {
     let ext = answer.ext.into_iter().map(|(key, value)| (key.into(), Value::from(value))).collect();
     Response { code: answer.code, remark: answer.remark.map(Into::into), ext, body: answer.body }
@@ -102,14 +102,14 @@ async fn relay(
     }
 }
 
-/// 307.
+/// Relays `GET_CONSUMER_RUNNING_INFO` to the named client.
 pub async fn consumer_running_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumerRunningInfo::decode(req.cmd)?;
     let member = find_member(shard, h.consumer_group, Some(h.client_id))?;
     relay(shard, (h.consumer_group, member), request::GET_CONSUMER_RUNNING_INFO, h.ext(), Vec::new()).await
 }
 
-/// 309: the client gets the stored bytes of the message that `msgId` (an offset id) names.
+/// Relays `CONSUME_MESSAGE_DIRECTLY` to a client, with the stored message that `msgId` (an offset id) identifies.
 pub async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let mut h = ConsumeMessageDirectly::decode(req.cmd)?;
     let member = find_member(shard, h.consumer_group, h.client_id)?;
@@ -131,7 +131,8 @@ pub async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     relay(shard, (h.consumer_group, member), request::CONSUME_MESSAGE_DIRECTLY, h.ext(), body).await
 }
 
-/// 223: asks the members (one of them when it is named) how far they are on a topic.
+/// Handles `INVOKE_BROKER_TO_GET_CONSUMER_STATUS`: collects the offsets on a topic from all group members, or from the
+/// named member.
 pub async fn consumer_status(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumerStatus::decode(req.cmd)?;
     let members = members(shard, h.group);
@@ -147,7 +148,7 @@ pub async fn consumer_status(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
         let ext = owned(vec![("topic", Value::from(h.topic)), ("group", Value::from(h.group))]);
         let code = request::GET_CONSUMER_STATUS_FROM_CLIENT;
         let answer = shard.call_client(member.conn, code, ext, Vec::new(), STATUS_TIMEOUT).await;
-        // One that does not answer is left out, as Apache's broker does.
+        // A client that does not respond is omitted, as in the Apache broker.
         let answer = answer.ok().filter(|answer| answer.code == code::SUCCESS && !answer.body.is_empty());
         if let Some(said) = answer.and_then(|a| uringmq_proto::body::parse_request::<ConsumerStatusBody>(&a.body).ok())
         {
@@ -162,12 +163,14 @@ fn too_old(member: &Member) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, remark)
 }
 
-/// Where one queue is told to go the old way: never ahead of where the group is, unless forced.
+/// Returns a queue's target offset for a client-side reset. Unless `force` is set, it never exceeds the committed
+/// offset.
 fn old_target(by_time: u64, committed: i64, force: bool) -> u64 {
     if force { by_time } else { by_time.min(committed.max(0) as u64) }
 }
 
-/// 222 with useServerSideResetOffset off: every member is told (220) where to go on.
+/// Resets offsets when `useServerSideResetOffset` is off, by sending `RESET_CONSUMER_CLIENT_OFFSET` to every group
+/// member.
 pub async fn reset_by_clients(
     shard: &Rc<Shard>,
     topic: &Arc<Topic>,

@@ -19,7 +19,7 @@ use uringmq_proto::fastjson;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::{ExchangeHaInfo, ReadCommitLog};
 
-/// Reserved for a slave's own commits, whose number only the shards know.
+/// The memory reserved for a response that lists a slave's own offset commits. Their number is not known in advance.
 const COMMITS_BYTES: usize = 1 << 20;
 
 pub(crate) fn check_controller_mode(shard: &Shard) -> Result<(), BrokerError> {
@@ -29,13 +29,14 @@ pub(crate) fn check_controller_mode(shard: &Shard) -> Result<(), BrokerError> {
         .ok_or(BrokerError::refused(code::SYSTEM_ERROR, "this request only for controllerMode"))
 }
 
-/// Applies `nodeAddresses`.
+/// Fails if the `nodeAddresses` setting does not allow the sender's IP address.
 pub(crate) fn check_node(shard: &Shard, req: &Request<'_>) -> Result<(), BrokerError> {
     let checked = shard.config().transport.check_address(req.origin.peer.ip());
     checked.map_err(|error| BrokerError::refused(code::NO_PERMISSION, error.to_string()))
 }
 
-/// 43, on control. With the field `handOver` (UringMQ only), a starting master asks a slave for what was committed there.
+/// Handles `GET_ALL_CONSUMER_OFFSET` on shard 0. With the UringMQ-only field `handOver`, a starting master gets the
+/// offsets that were committed on this slave.
 pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
     if req.cmd.ext.get(generations::FIELD).is_some() {
@@ -43,7 +44,7 @@ pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     }
     if req.cmd.ext.get(hand_over::FIELD).is_none() || !slave_commits::are_recorded(shard) {
         let response = super::listing::all_consumer_offsets(shard, req).await?;
-        // Only UringMQ's slaves and tools send that field.
+        // Only UringMQ's slaves and tools send `COMPRESSED`, so other callers get no extra fields.
         if req.cmd.ext.get(COMPRESSED).is_none() {
             return Ok(response);
         }
@@ -66,7 +67,7 @@ async fn all_generations(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     Ok(Response::ok().with(COMPRESSED, true).body(aside(count, move || large::compress(&text)).await))
 }
 
-/// 1007: who wrote which part of this log.
+/// Handles `GET_BROKER_EPOCH_CACHE`: lists the commit log range of each master epoch.
 pub async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     check_controller_mode(shard)?;
     let epochs = shard.run_on(shard.ha_shard, |s| async move {
@@ -86,7 +87,7 @@ pub async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, Brok
     Ok(Response::ok().body(fastjson::to_vec(&cache)))
 }
 
-/// The last one ends with the log.
+/// Converts the epochs to offset ranges. The last range ends at `end`, the end of the commit log.
 fn listed(epochs: &Epochs, end: u64) -> Vec<EpochEntry> {
     let entries = epochs.entries();
     let end_of = |index: usize| entries.get(index + 1).map_or(end, |next| next.start);
@@ -98,7 +99,8 @@ fn listed(epochs: &Epochs, end: u64) -> Vec<EpochEntry> {
     entries.iter().enumerate().map(entry).collect()
 }
 
-/// 1008: there is another master. What it is, is asked of the controller itself: anybody can send this. Without a controller nothing follows from it.
+/// Handles `NOTIFY_BROKER_ROLE_CHANGED`. Anyone can send it, so its contents are ignored and the broker queries the
+/// controller. Has no effect outside controller mode.
 pub fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     if let Some(replicas) = shard.try_get::<Replicas>() {
         replicas.look();
@@ -106,14 +108,16 @@ pub fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, Broker
     Ok(Response::ok().into())
 }
 
-/// 905, on control: a NameServer has another smallest id for the group. Whether this slave acts is asked of all of them, at once.
+/// Handles `NOTIFY_MIN_BROKER_ID_CHANGE` on shard 0. The slave immediately queries all NameServers to decide whether to
+/// act as master.
 pub fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     shard.get::<Escape>().news.set();
     Ok(Response::ok().into())
 }
 
-/// 906, on control: a master says where its log is copied from. A slave that may act is told so: Apache's master registers at no NameServer
-/// before its slaves follow it again.
+/// Handles `EXCHANGE_BROKER_HA_INFO` on shard 0. A master returns its replication address. A slave that may act as
+/// master records the addresses in the request, because a restarted Apache master does not register with the
+/// NameServers until its slaves have reconnected.
 pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if shard.follows() {
         let told = ExchangeHaInfo::decode(req.cmd)?;
@@ -128,12 +132,12 @@ pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
     Ok(response.with("masterAddress", shard.store_host.to_string()).into())
 }
 
-/// 31001, on control.
+/// Handles `FOLLOW_STATE_LOG` (UringMQ only) on shard 0.
 pub(crate) async fn follow_state_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     state_log::join::serve(shard, req.cmd).await
 }
 
-/// 31005, on control.
+/// Handles `READ_COMMIT_LOG` (UringMQ only) on shard 0. Replicas use it to compare and repair their logs.
 pub(crate) async fn read_commit_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ReadCommitLog::decode(req.cmd)?;
     check_node(shard, req)?;

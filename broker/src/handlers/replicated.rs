@@ -1,4 +1,4 @@
-//! Runs the requests that change replicated state, so that a success means what SEND_OK means.
+//! Runs the requests that change replicated state, so that success gives the same guarantee as `SEND_OK`.
 use crate::base::error::BrokerError;
 use crate::control::{Control, confirm};
 use crate::replication::state_log::StateLog;
@@ -7,7 +7,8 @@ use std::rc::Rc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 
-/// In controller mode clients reach a slave by an old route, and take it for the master.
+/// Refuses a change on a slave in controller mode, where a client with a stale route may mistake the slave for the
+/// master.
 pub(super) fn refuse_on_slave(shard: &Shard) -> Result<(), BrokerError> {
     if shard.has_state_log.get() && shard.follows() && shard.config.borrow().controller_mode {
         let remark = "this broker is a slave, and only its master can make this change";
@@ -16,7 +17,7 @@ pub(super) fn refuse_on_slave(shard: &Shard) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Runs an operator's change on shard 0.
+/// Runs the handler of an administrative change on shard 0, and waits until the change is replicated.
 pub(crate) async fn change(
     shard: &Rc<Shard>,
     handler: impl Future<Output = Result<Response, BrokerError>>,
@@ -25,7 +26,8 @@ pub(crate) async fn change(
     settle(shard, handler.await?).await
 }
 
-/// Completes the response to a change that was made on this broker.
+/// Waits until a successful change is replicated, then returns `response`. On a slave, adds `replicated=false` instead
+/// of waiting.
 pub(super) async fn settle(shard: &Rc<Shard>, response: Response) -> Result<Response, BrokerError> {
     if response.code != code::SUCCESS {
         return Ok(response);

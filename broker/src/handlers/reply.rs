@@ -1,6 +1,6 @@
-//! Replies in request-reply messaging: SEND_REPLY_MESSAGE (324) and its compact form (325). The reply is pushed to the requesting client
-//! (326). With `storeReplyMessageEnable` it is also stored, whether or not the push succeeded. Runs on the control shard, which tracks the
-//! clients.
+//! Replies in request-reply messaging. A reply is pushed to the requesting client with `PUSH_REPLY_MESSAGE_TO_CLIENT`.
+//! With `storeReplyMessageEnable` it is also stored, whether or not the push succeeded. Runs on the control shard,
+//! which tracks the clients.
 use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
@@ -21,10 +21,10 @@ use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_remoting::connection::CallError;
 
-/// How long the client that asked may take to take its reply.
+/// The timeout for pushing a reply to the requesting client.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// 324, 325.
+/// Handles `SEND_REPLY_MESSAGE` and `SEND_REPLY_MESSAGE_V2`.
 pub async fn send_reply(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let answer = try_send(shard, req).await.unwrap_or_else(|e| responses::of_error(&e));
     Ok(with_region(shard, answer))

@@ -6,29 +6,30 @@ use crate::shard::clients::Origin;
 use std::rc::Rc;
 use uringmq_proto::command::{Command, Response};
 
-/// A request on its home shard.
+/// A decoded request, on the shard that handles it.
 pub struct Request<'a> {
     pub cmd: &'a Command<'a>,
-    /// The whole frame, for passing on.
+    /// The encoded frame, kept so that the request can be forwarded.
     pub frame: &'a [u8],
     pub origin: Origin,
-    /// Control already made what was missing once; a second miss is final.
+    /// Whether the control shard has already tried to create the missing topic or group. If so, a failed lookup is an
+    /// error.
     pub retried: bool,
 }
 
 impl Request<'_> {
-    /// Who sent it, for a check of the message that it names.
+    /// Returns the sender's identity, for access checks that the handler performs itself.
     pub(crate) fn sender(&self) -> Sender {
         Sender::of(self.cmd, self.origin.peer.ip())
     }
 }
 
-/// What a sync handler leaves behind.
+/// The outcome of a synchronous handler.
 pub enum Answer {
     Now(Response),
-    /// The handler kept the origin and will call `Shard::respond`, or nobody is to be answered.
+    /// The handler will call `Shard::respond` later, or no response is needed.
     Later,
-    /// Control handlers only: the missing thing was made and published; run the request again where it came in.
+    /// The control shard has created and published what was missing; rerun the request on its connection's shard.
     Retry,
 }
 
@@ -45,7 +46,7 @@ pub enum Home {
     Owner,
 }
 
-/// Only `Write` is refused on a slave.
+/// The class of a request, which determines how a slave treats it. Only `Write` requests are refused there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Write,
@@ -57,7 +58,7 @@ pub type SyncHandler = fn(&Rc<Shard>, &Request<'_>) -> Result<Answer, BrokerErro
 
 pub type TaskFuture = std::pin::Pin<Box<dyn std::future::Future<Output = Result<Response, BrokerError>>>>;
 
-/// `frame` is the request's own copy.
+/// An async handler. The second argument is its own copy of the request frame.
 pub type TaskHandler = fn(Rc<Shard>, Rc<Vec<u8>>, Origin) -> TaskFuture;
 
 #[derive(Clone, Copy)]
@@ -72,6 +73,6 @@ pub struct Row {
     pub home: Home,
     pub lane: Lane,
     pub handler: Handler,
-    /// Served on the fast port too.
+    /// Whether the request is also served on the fast (VIP) port.
     pub fast: bool,
 }

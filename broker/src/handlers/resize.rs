@@ -1,4 +1,4 @@
-//! What a change of `readQueueNums` means for the groups that consume the topic. Runs on shard 0.
+//! Applies a change of `readQueueNums` to the groups that consume the topic. Runs on shard 0.
 use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -37,7 +37,7 @@ pub(super) async fn follow(shard: &Rc<Shard>, old: &Topic, new: &Topic) -> bool 
     after > before && !groups.is_empty()
 }
 
-/// Returns the number of offsets that it set.
+/// Sets the group's offset to the queue's minimum if it has none. Returns 1 if it did, and 0 otherwise.
 fn start(owner: &Shard, key: QueueKey, group: &str) -> u64 {
     let is_new = owner.offsets.get(key, group).is_none();
     if is_new {

@@ -1,6 +1,6 @@
-//! Requests that tools send to brokers that keep their tables in RocksDB (354, 355, 200056). UringMQ does not use RocksDB, so there is
-//! nothing to compare, and the tables to export as JSON are already JSON. Runs on the control shard. Checked against Apache's broker 5.5.0
-//! with its default store.
+//! Requests that tools send to brokers that keep their tables in RocksDB. UringMQ does not use RocksDB, so there is
+//! nothing to compare, and the tables to export as JSON are already JSON. Runs on the control shard. Checked against
+//! the Apache broker 5.5.0 with its default store.
 use crate::base::error::BrokerError;
 use crate::control::persist;
 use crate::handlers::request::{Answer, Request};
@@ -9,17 +9,18 @@ use std::rc::Rc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 
-/// The body of 354 where consume queues are plain files: the check was not made.
+/// The response body of `CHECK_ROCKSDB_CQ_WRITE_PROGRESS`. No check is made, because consume queues are plain files.
 const NOT_CHECKED: &[u8] = b"{\"checkStatus\":2}";
-/// The tables that 355 names, with `;` between them.
+/// The table names that `EXPORT_ROCKSDB_CONFIG_TO_JSON` accepts in `configType`, separated by `;`.
 const TABLES: [&str; 3] = ["topics", "subscriptionGroups", "consumerOffsets"];
 
-/// 354.
+/// Handles `CHECK_ROCKSDB_CQ_WRITE_PROGRESS`.
 pub fn check_progress(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(Response::ok().body(NOT_CHECKED.to_vec()).into())
 }
 
-/// 355: answered when the tables are in their files as they are now. Topics and groups are saved as they change.
+/// Handles `EXPORT_ROCKSDB_CONFIG_TO_JSON`. Only consumer offsets need saving, because topics and groups are saved on
+/// every change.
 pub async fn export_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let wanted = req.cmd.ext.get("configType").ok_or_else(|| {
         BrokerError::refused(code::SYSTEM_ERROR, format!("header field configType is missing, one of {TABLES:?}"))
@@ -40,7 +41,7 @@ pub async fn export_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     Ok(Response { remark: Some("export done.".into()), ..Response::ok() })
 }
 
-/// 200056: every pop that is under way has its check point in the revive topic already.
+/// Handles `POP_ROLLBACK` as a no-op, because every in-flight pop already has its checkpoint in the revive topic.
 pub fn roll_back_pops(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(Response::ok().into())
 }

@@ -1,5 +1,5 @@
-//! SEND_MESSAGE, SEND_MESSAGE_V2 and SEND_BATCH_MESSAGE. A send is admitted here, gets its `destination`, and goes to
-//! `store`. Checks run in the same order as in Apache's `SendMessageProcessor`.
+//! Handles `SEND_MESSAGE`, `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`. This module validates a send, `destination`
+//! selects its queue, and `store` encodes it. Checks run in the same order as in Apache's `SendMessageProcessor`.
 mod destination;
 mod properties;
 mod store;
@@ -69,14 +69,14 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
     let now = shard.turn_ms();
     let logical = match static_topic::for_send(shard, req.cmd, h.topic, h.queue_id, now as usize) {
         Ok(logical) => logical,
-        // Before anything else is looked at, so it tells no region.
+        // The static topic check precedes all others, so its error response has no region fields.
         Err(e) => return Ok(Answer::Now(responses::of_error(&e))),
     };
     if let Some((_, place)) = logical {
         h.queue_id = i32::try_from(place.queue).unwrap_or(i32::MAX);
     }
     admit(shard, h.topic, now)?;
-    // A retry belongs to a message that is here already.
+    // A draining broker still accepts retries, because they belong to messages that it already stores.
     if shard.is_draining.get() && !h.topic.starts_with(names::RETRY_PREFIX) {
         return Err(BrokerError::refused(code::SERVICE_NOT_AVAILABLE, "[REJECTREQUEST]this broker group is draining"));
     }
@@ -84,13 +84,14 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
         let messages = if h.batch { message::batch_items(req.cmd.body).map_while(Result::ok).count() } else { 1 };
         send_rate::admit(&config, h.topic, req.origin.peer.ip(), messages)?;
     }
-    // Borrowed, not cloned: a counter that all cores touch would cost more than the rest of the checks.
+    // Borrow instead of cloning the `Arc`: its reference count is shared by all cores, and would cost more than the
+    // remaining checks.
     let topics = shard.topics.borrow();
     let to_control = h.topic.starts_with(names::RETRY_PREFIX);
     let topic = match topics.get(h.topic) {
         Some(topic) if !to_control || req.retried => topic,
         _ if req.retried => return Err(BrokerError::NoTopic(h.topic.to_owned())),
-        // Retry topics need the group's locks and limits, which control knows.
+        // The control shard creates missing topics, and has the queue locks and retry limits that retry topics need.
         _ => {
             drop(topics);
             return create::ask_control(shard, req);
@@ -161,7 +162,8 @@ fn illegal(max: usize) -> BrokerError {
     BrokerError::refused(code::MESSAGE_ILLEGAL, remark)
 }
 
-/// Responds to a send whose flush is overdue. Its place in the log is not known yet.
+/// Responds with `FLUSH_DISK_TIMEOUT` to a send whose flush is overdue. The offsets are placeholders, because they are
+/// not known yet.
 pub(crate) fn answer_overdue(shard: &Shard, send: &PendingSend) {
     let mut id = String::new();
     message::write_offset_id(&mut id, shard.store_host, u64::MAX);
@@ -172,7 +174,7 @@ pub(crate) fn answer_overdue(shard: &Shard, send: &PendingSend) {
     send.conn.respond(send.opaque, &with_region(shard, response));
 }
 
-/// The writer's word on a send: the client's answer.
+/// Writes the response to a send, given the log writer's result.
 pub fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, Refusal>) {
     send.conn.release(send.held_bytes);
     if send.oneway {

@@ -1,5 +1,5 @@
-//! CONSUMER_SEND_MSG_BACK (36): a message that a consumer failed to process is redelivered later from the group's retry topic, or is moved
-//! to the group's dead-letter topic. See known faults R01, R03.
+//! `CONSUMER_SEND_MSG_BACK`: a message that a consumer failed to process is redelivered later from the group's retry
+//! topic, or is moved to the group's dead-letter topic.
 use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::base::responses;
@@ -24,12 +24,13 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 
-/// Clients older than this (3.4.9) do not mean what their maxReconsumeTimes says.
+/// Client version 3.4.9. The `maxReconsumeTimes` of older clients is ignored.
 const OWN_LIMIT_FROM_VERSION: i32 = 121;
-/// First level of a message that failed for the first time.
+/// The delay level of a message's first retry.
 const FIRST_LEVEL: i32 = 3;
 
-/// On the connection's shard. What is missing (group, retry topic) is made by control, which sends the request back here.
+/// Handles `CONSUMER_SEND_MSG_BACK` on the connection's shard. The control shard creates a missing group or retry topic
+/// and returns the request.
 pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerSendMsgBack::decode(req.cmd)?;
     let group = shard.groups.borrow().get(h.group).cloned();
@@ -80,31 +81,31 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
     Ok(Answer::Later)
 }
 
-/// How often a message of the group may be tried again.
+/// Returns the retry limit: the client's `maxReconsumeTimes` if its version supports that, or else the group's.
 fn limit(asked: Option<i32>, group: &Group, version: i32) -> i32 {
     asked.filter(|_| version >= OWN_LIMIT_FROM_VERSION).unwrap_or(group.config.retry_max_times)
 }
 
-/// One message on its way back.
+/// A validated request to retry or dead-letter one message.
 struct Back {
     sender: Sender,
-    /// Where it was read from the log.
+    /// The message's commit log offset.
     phy: i64,
-    /// The topic that the client names for it.
+    /// The message's topic according to the client (`originTopic`).
     topic: Option<Arc<Topic>>,
-    /// As the client asked: 0 leaves it to the broker, negative means no further try.
+    /// The requested delay level. 0 lets the broker choose, and a negative value means no more retries.
     level: i32,
     limit: i32,
     group: Arc<Group>,
     retry_topic: Arc<Topic>,
 }
 
-/// Where a message goes.
+/// The destination of a message that was sent back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// To the dead letters, at once and for good (known fault R01).
+    /// The dead-letter topic, without a further delay.
     Dead,
-    /// To the retry topic, by this delay level.
+    /// The retry topic, after this delay level.
     Retry(i32),
 }
 
@@ -123,7 +124,8 @@ fn first_topic<'r>(record: &Record<'r>) -> &'r str {
     property(prop::RETRY_TOPIC).or_else(popped).unwrap_or(record.topic)
 }
 
-/// The properties of the copy: those of the message, with where it came from and its first id, which later tries keep.
+/// Returns the properties for a message's retry or dead-letter copy. Adds the original topic and message id, which
+/// later retries preserve.
 fn properties_of(record: &Record<'_>) -> String {
     let mut text = message::without(record.properties, &[prop::WAIT, prop::DELAY, prop::CRC32]);
     if message::property(&text, prop::RETRY_TOPIC).is_none() {
@@ -156,7 +158,7 @@ impl Back {
         let stored = bytes.as_deref().unwrap_or_default();
         self.sender.check(shard, |judge| judge.record(Some(&self.group.name), stored, Actions::SUB))?;
         if (self.phy as u64) < shard.generations.borrow().topic(record.topic).phy {
-            return Ok(()); // its topic was deleted
+            return Ok(()); // the message's topic was deleted
         }
         let text = properties_of(&record);
         match fate(record.reconsume_times, self.level, self.limit) {
@@ -176,7 +178,7 @@ impl Back {
                 put(shard, &record, &schedule, level_queue, &text).await?;
             }
         }
-        // A message that fails again still counts for the topic that it came from.
+        // Repeated failures are counted under the original topic, not the retry topic.
         if let Some(topic) = shard.topic(first_topic(&record)) {
             shard.count_sent_back(topic.id, &self.group.name, stored.len());
         }
@@ -184,7 +186,7 @@ impl Back {
     }
 }
 
-/// Some queue of the retry topic, spread over all of them.
+/// Picks a random queue of the retry topic.
 fn pick_queue(queues: i32) -> u32 {
     fastrand::u32(..queues.max(1) as u32)
 }
@@ -208,7 +210,7 @@ async fn put(
     }
 }
 
-/// The name that Apache's broker gives to a failed put; consumers log it and send the message by themselves.
+/// Returns Apache's `PutMessageStatus` name for a store error. Consumers log it and then resend the message themselves.
 fn put_status(e: &StoreError) -> &'static str {
     match e {
         StoreError::TooLarge { .. } => "MESSAGE_ILLEGAL",
@@ -230,7 +232,7 @@ mod tests {
     use uringmq_proto::body::group::SubscriptionGroupConfig;
     use uringmq_proto::record::NewRecord;
 
-    /// Known fault R01.
+    /// After its last failure, a message is dead-lettered without another delay.
     #[test]
     fn the_last_failure_is_dead_at_once() {
         for (times, level, limit, want) in [

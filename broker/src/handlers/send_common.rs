@@ -1,4 +1,4 @@
-//! The parts that sends share with replies and with sends that control handles.
+//! Helpers shared by ordinary sends, reply messages and the sends that the control shard handles.
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
 use std::cell::RefCell;

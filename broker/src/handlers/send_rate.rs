@@ -1,5 +1,6 @@
-//! `sendRateByTopic` and `sendRateByClient`, by the generic cell rate algorithm: a limited name has one number, the time at which its
-//! messages so far are paid off. It may be one second ahead, which is the burst. All shards share a fixed table of these numbers.
+//! Enforces `sendRateByTopic` and `sendRateByClient` with the generic cell rate algorithm (GCRA). Each limited topic or
+//! client has a theoretical arrival time, `paid_ns`, which every message advances. It may run one second ahead, which
+//! allows a burst. All shards share a fixed-size table of these times.
 use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 const SLOTS: usize = 1 << 17;
-/// A name takes the first of so many neighbouring slots that is its own or paid off.
+/// The number of adjacent slots probed for a name. A new name takes the least busy of them.
 const WAYS: usize = 8;
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -21,7 +22,8 @@ struct Slot {
 static TABLE: [Slot; SLOTS] = [const { Slot { name: AtomicU64::new(0), paid_ns: AtomicU64::new(0) } }; SLOTS];
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// A changed rate starts anew.
+/// Returns the theoretical arrival time of `name`, in ns. The rate is part of the key, so changing it resets the
+/// limiter.
 fn slot_of(name: impl Hash, rate: u32, now_ns: u64) -> &'static AtomicU64 {
     let mut hasher = DefaultHasher::new();
     (name, rate).hash(&mut hasher);
@@ -38,7 +40,7 @@ fn slot_of(name: impl Hash, rate: u32, now_ns: u64) -> &'static AtomicU64 {
 /// Counts `messages` that `client` sends to `topic`.
 ///
 /// # Errors
-/// One of the two is over its rate; nothing is counted then.
+/// Fails, without counting the messages, if the topic or the client is over its rate limit.
 pub(super) fn admit(config: &BrokerConfig, topic: &str, client: IpAddr, messages: usize) -> Result<(), BrokerError> {
     admit_at(config, topic, client, messages as u64, EPOCH.elapsed().as_nanos() as u64)
 }

@@ -1,8 +1,9 @@
-//! Static topics: accepts a mapping (513), translates requests from a logical queue to the physical one, and translates the responses back.
-//! The header field `lo=false` means that a request already names a physical queue. Pops, statistics and offset resets use physical queues.
+//! Static topics: stores mappings, translates requests from a logical queue to the physical queue, and translates the
+//! responses back. The header field `lo=false` means that a request already names a physical queue. Pops, statistics
+//! and offset resets use physical queues.
 //!
-//! The leader of a logical queue serves all of it, and queries other brokers for the older parts that they hold. A broker that is not the
-//! leader responds with code 501. Checked against Apache's broker 5.5.0.
+//! The leader of a logical queue serves all of it, and queries other brokers for the older parts that they hold. A
+//! broker that is not the leader responds with `NOT_LEADER_FOR_QUEUE`. Checked against the Apache broker 5.5.0.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
 use crate::control::{Control, confirm};
@@ -31,7 +32,8 @@ fn refused(e: MappingError) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, e.to_string())
 }
 
-/// 513. Without a body it is as 17. A mapping that is refused makes no topic.
+/// Handles `UPDATE_AND_CREATE_STATIC_TOPIC`. Without a body it acts like `UPDATE_AND_CREATE_TOPIC`. An invalid mapping
+/// creates no topic.
 pub async fn create(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = CreateTopic::decode(req.cmd)?;
     let config = config_of_header(&h).map_err(topic::refused)?;
@@ -43,13 +45,13 @@ pub async fn create(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     }
     let made = topic::create_all(shard, req, vec![config]).await?;
     let Some(detail) = detail else { return Ok(made) };
-    // Another one may have come meanwhile.
+    // Check again, because another request may have changed the mapping during the await.
     control.mappings.borrow().check(h.topic, &detail, h.force).map_err(refused)?;
     info!(topic = h.topic, epoch = detail.epoch, queues = detail.total_queues, by = %req.origin.peer, "static topic mapping updated");
     control.mappings.borrow_mut().put(detail, shard.now_ms());
     control.topics.borrow_mut().unlogged.add(|| h.topic.into());
     control.mappings_changed(shard).await?;
-    // NameServers take a mapping with a newer table only.
+    // NameServers accept a mapping only if the topic table's data version has changed.
     control.topics.borrow_mut().step_version(shard.now_ms());
     let change = control.topics_changed(shard, &[h.topic.into()]);
     control.settle(change).await?;
@@ -69,10 +71,11 @@ fn not_here(shard: &Shard, topic: &str, queue: i32) -> BrokerError {
     BrokerError::refused(code::NOT_LEADER_FOR_QUEUE, remark)
 }
 
-/// Where a message for a logical queue goes, and the logical queue; `None` for a topic that is not static. A queue below 0 is any.
+/// Returns the logical queue id and the physical queue for a send; `None` if the topic is not static. If `queue` is
+/// negative, `turn` selects among the queues that this broker leads.
 ///
 /// # Errors
-/// 501: another broker leads that queue.
+/// `NOT_LEADER_FOR_QUEUE` if this broker does not lead the queue.
 pub fn for_send(
     shard: &Shard,
     cmd: &Command<'_>,
@@ -95,17 +98,18 @@ pub fn for_send(
     found.map(Some).ok_or_else(|| not_here(shard, topic, queue))
 }
 
-/// Where a pull looks.
+/// The location that a pull reads from: this broker or another.
 pub enum PullPlace {
-    /// `None` for a topic that is not static.
+    /// A physical queue on this broker; `None` if the topic is not static.
     Here(Option<Place>),
     Elsewhere(Part),
 }
 
-/// Where a pull of this queue and offset looks.
+/// Locates the physical queue that holds `offset` of a logical queue.
 ///
 /// # Errors
-/// The answer: 501 when another broker has that part of the queue and leads it, 21 between two of its parts.
+/// Returns the response for the client: `NOT_LEADER_FOR_QUEUE` if this broker neither holds the offset nor leads the
+/// queue, or `PULL_OFFSET_MOVED` if the offset lies between two parts of the queue.
 pub fn for_pull(
     shard: &Shard,
     cmd: &Command<'_>,
@@ -131,7 +135,7 @@ pub fn for_pull(
     }
 }
 
-/// Has the broker that has this part of the queue answer a pull. It is not held there, and commits nothing.
+/// Forwards a pull to the broker that holds `part` of the logical queue, without long polling or an offset commit.
 pub fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMessage<'_>) {
     let place = part.place;
     let left = part.end.map_or(i64::from(h.max_msg_nums), |end| end.saturating_sub(h.queue_offset));
@@ -155,7 +159,7 @@ pub fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMe
     .detach();
 }
 
-/// What another broker answers to a request about a physical queue of its own.
+/// Sends another broker a request about one of its physical queues, and returns the response.
 async fn ask_peer(
     shard: &Rc<Shard>,
     broker: String,
@@ -171,7 +175,7 @@ async fn ask_peer(
     asked.await.unwrap_or_else(|| Err(stopping().into())).map(relay::passed_on)
 }
 
-/// An answer to a pull by physical offsets, as one of the logical queue.
+/// Converts the physical offsets in a pull response to logical offsets.
 fn pull_translated(mut response: Response, place: Place) -> Response {
     for (name, value) in &mut response.ext {
         if let ("nextBeginOffset" | "minOffset" | "maxOffset", Value::Str(text)) = (&**name, &*value)
@@ -184,7 +188,7 @@ fn pull_translated(mut response: Response, place: Place) -> Response {
     response.with("offsetDelta", place.delta)
 }
 
-/// Takes a request about a queue's offsets if it names a logical one; then it is answered from here.
+/// Intercepts and serves an offset request that names a logical queue. Returns `None` for any other request.
 pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<Result<Answer, BrokerError>> {
     if row.home != Home::Owner || shard.mappings.borrow().is_empty() {
         return None;
@@ -198,7 +202,8 @@ pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<R
         Err(e) => return Some(Err(e)),
     };
     let mut tries: Vec<_> = places.into_iter().map(|part| (rewritten_ext(req.cmd, part.place), part)).collect();
-    // The oldest part is asked for a group's offset last, and gives a new group its start as a plain queue does.
+    // Only the oldest part, which is queried last, gets the client's `setZeroIfNotFound`. A new group then starts as on
+    // an ordinary queue.
     if let Some((ext, _)) = tries.last_mut() {
         ext.retain(|(name, _)| name != SET_ZERO);
         ext.extend(req.cmd.ext.get(SET_ZERO).map(|value| (SET_ZERO.to_owned(), value.to_owned())));
@@ -208,11 +213,11 @@ pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<R
     Some(Ok(Answer::Later))
 }
 
-/// The physical queues that a request is about: the first that knows an answer gives it.
+/// Returns the parts of a logical queue to query, in order. The first part with a result supplies the response.
 fn places_of(shard: &Shard, cmd: &Command<'_>, (topic, queue): (&str, i32)) -> Result<Vec<Part>, BrokerError> {
     let mappings = shard.mappings.borrow();
     let mapping = &mappings[topic];
-    // Who does not lead a queue says nothing of it.
+    // Only the leader of a logical queue serves its offset requests.
     let place = mapping.leader(queue).ok_or_else(|| not_here(shard, topic, queue))?;
     let leader = || vec![Part { broker: None, place, end: None }];
     Ok(match cmd.code {
@@ -230,14 +235,14 @@ fn places_of(shard: &Shard, cmd: &Command<'_>, (topic, queue): (&str, i32)) -> R
     })
 }
 
-/// The fields of the request as it is for the physical queue.
+/// Returns the request's header fields, rewritten for the physical queue.
 fn rewritten_ext(cmd: &Command<'_>, place: Place) -> Vec<(String, String)> {
     let mut ext: Vec<(String, String)> = Vec::with_capacity(cmd.ext.0.len() + 2);
     for (name, value) in &cmd.ext.0 {
         let value = match &**name {
             "lo" | SET_ZERO => continue,
             "queueId" => place.queue.to_string(),
-            // What lies before its beginning is its beginning.
+            // An offset before the start of this part is clamped to its start.
             "commitOffset" => match value.trim().parse::<i64>() {
                 Ok(offset) => offset.saturating_sub(place.delta).max(0).to_string(),
                 Err(_) => value.to_string(),
@@ -246,7 +251,8 @@ fn rewritten_ext(cmd: &Command<'_>, place: Place) -> Vec<(String, String)> {
         };
         ext.push((name.to_string(), value));
     }
-    // A part without an offset of the group must say so, since an older part may have one.
+    // A part without an offset for the group must report "not found" instead of 0, because an older part may have the
+    // offset.
     ext.extend(["lo", SET_ZERO].map(|name| (name.to_owned(), "false".to_owned())));
     ext
 }
@@ -270,7 +276,7 @@ async fn answer(shard: Rc<Shard>, asked: Asked, tries: Vec<(Vec<(String, String)
         match answered {
             Ok(response) if response.code == code::SUCCESS => {
                 let response = translated(response, part.place);
-                // Nothing of this part is as late as what is searched for: the next one tells.
+                // If all messages of this part are older than the timestamp, continue with the next part.
                 let passed = asked.code == request::SEARCH_OFFSET_BY_TIMESTAMP
                     && part.end.is_some_and(|end| offset_of(&response).is_none_or(|offset| offset >= end));
                 if !passed {
@@ -281,7 +287,7 @@ async fn answer(shard: Rc<Shard>, asked: Asked, tries: Vec<(Vec<(String, String)
             Ok(_) => {}
             Err(e) => {
                 let response = responses::of_error(&e);
-                // What a part that cannot be asked would have said is not to be passed over.
+                // Report the failure instead of skipping the part, which may hold the result.
                 if response.code != code::QUERY_NOT_FOUND {
                     return shard.respond(asked.origin, response);
                 }
@@ -297,7 +303,7 @@ fn offset_of(response: &Response) -> Option<i64> {
     if let Value::I64(offset) = found.1 { Some(offset) } else { None }
 }
 
-/// Has the owner of the physical queue handle the request.
+/// Runs the request's handler on the shard that owns the physical queue.
 async fn ask(
     shard: &Rc<Shard>,
     asked: &Asked,
@@ -337,7 +343,7 @@ fn translated(mut response: Response, place: Place) -> Response {
         let offset = match value {
             Value::I64(offset) => *offset,
             Value::U64(offset) => i64::try_from(*offset).unwrap_or(i64::MAX),
-            // Another broker's.
+            // Header values in another broker's response are strings.
             Value::Str(text) if name == "offset" => match text.parse() {
                 Ok(offset) => offset,
                 Err(_) => continue,

@@ -1,4 +1,4 @@
-//! Topic and group statistics for operators (202, 208, 300, 303, 315, 317, 343, 345). See known faults F05, S16.
+//! Topic and group statistics for operators. Querying an unknown topic or queue never creates it.
 mod backlog;
 mod expired;
 mod expiring;
@@ -49,7 +49,7 @@ use uringmq_proto::names::split_topic_group;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
-/// Asks the owners about queues `0..queues` of a topic; in the order of queues.
+/// Collects offsets and store times for queues `0..queues` of a topic from their owner shards, in queue order.
 async fn gather(
     shard: &Rc<Shard>,
     topic: &Topic,
@@ -69,7 +69,7 @@ fn find_topic(shard: &Shard, name: &str) -> Result<Arc<Topic>, BrokerError> {
     shard.topic(name).ok_or_else(|| BrokerError::NoTopic(name.to_owned()))
 }
 
-/// 202.
+/// Handles `GET_TOPIC_STATS_INFO`.
 pub async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
@@ -82,8 +82,8 @@ pub async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
-/// A group's row of 208. A commit beyond the queue's end (of an older topic of that name) is shown as the end: lag is never negative
-/// (known fault F05). Expired messages are no lag.
+/// Builds one queue's row of `GET_CONSUME_STATS`. A committed offset beyond the queue's end, left by a deleted topic of
+/// the same name, is clamped so that lag is never negative. Expired messages do not count as lag.
 pub fn lag(facts: &Facts) -> OffsetWrapper {
     let broker_offset = facts.max as i64;
     let consumer_offset = facts.committed.unwrap_or(0).max(facts.min as i64).min(broker_offset);
@@ -95,7 +95,8 @@ pub fn lag(facts: &Facts) -> OffsetWrapper {
     }
 }
 
-/// A group's rows for this shard's queues of a topic. A queue that consumers cannot see is listed while it has a lag.
+/// Returns a group's offsets for this shard's queues of a topic. A queue beyond `readQueueNums` is included while it
+/// has lag.
 async fn own_lags(
     owner: Rc<Shard>,
     group: Arc<str>,
@@ -109,14 +110,14 @@ async fn own_lags(
         let facts = queue_info::facts(&owner, key, Some(&group), Wanted { before: true, ..Wanted::default() }).await?;
         if i64::from(key.queue) < i64::from(topic.config.read_queue_nums) || at.consumed < facts.max {
             let (committed, pulled) = (Some(at.consumed as i64), Some(at.delivered as i64));
-            // The position allows for expiry already.
+            // Pass `min: 0`, because `backlog::position` already accounts for expired messages.
             rows.push((key.queue, lag(&Facts { committed, pulled, min: 0, ..facts })));
         }
     }
     Ok(rows)
 }
 
-/// Adds a group's rows and its rate on one topic.
+/// Adds a group's per-queue offsets and consumption rate on `topic` to `stats`.
 async fn add_lag(
     shard: &Rc<Shard>,
     group: &str,
@@ -139,7 +140,7 @@ fn find_group(shard: &Shard, name: &str) -> Option<Arc<Group>> {
     shard.groups.borrow().get(name).cloned()
 }
 
-/// Topics that a group has offsets on, has inherited or subscribes now.
+/// Returns the topics that a group has offsets on, subscribes to, or consumed before they were recreated.
 async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
     let topics = shard.topics.borrow().clone();
     let with_offsets = topics_of_group(shard, group).await;
@@ -154,7 +155,7 @@ async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
     names.iter().filter_map(|name| topics.get(name).cloned()).collect()
 }
 
-/// 208.
+/// Handles `GET_CONSUME_STATS`.
 pub async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumeStats::decode(req.cmd)?;
     let listed = h.topic_list.map(|list| list.split(';').map(str::trim).filter(|t| !t.is_empty()).collect::<Vec<_>>());
@@ -173,7 +174,7 @@ pub async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     Ok(Response::ok().body(fastjson::to_vec(&stats)))
 }
 
-/// 317.
+/// Handles `GET_BROKER_CONSUME_STATS`.
 pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetBrokerConsumeStats::decode(req.cmd)?;
     let groups = shard.groups.borrow().clone();
@@ -205,12 +206,12 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
-/// The address that this broker registers with.
+/// This broker's client address: `brokerIP1` and the listening port.
 pub fn broker_addr(shard: &Shard) -> String {
     shard.config().broker_addr(shard.store_host.port())
 }
 
-/// A group's row of 303.
+/// Builds one queue's row of `QUERY_CONSUME_TIME_SPAN`.
 fn time_span(queue: MessageQueue, facts: &Facts, now_ms: i64) -> ConsumeTimeSpan {
     const UNKNOWN: i64 = -1;
     let consumed = facts.committed.unwrap_or(0);
@@ -225,7 +226,7 @@ fn time_span(queue: MessageQueue, facts: &Facts, now_ms: i64) -> ConsumeTimeSpan
     }
 }
 
-/// 303.
+/// Handles `QUERY_CONSUME_TIME_SPAN`.
 pub async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicAndGroup::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
@@ -236,7 +237,7 @@ pub async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
     Ok(Response::ok().body(fastjson::to_vec(&ConsumeTimeSpanBody { consume_time_span_set: spans.collect() })))
 }
 
-/// 300: groups that subscribe the topic now, and groups that have offsets on it.
+/// Handles `QUERY_TOPIC_CONSUME_BY_WHO`: lists the groups that subscribe to the topic or have offsets on it.
 pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     let groups = shard.groups.borrow().clone();
@@ -250,7 +251,7 @@ pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     Ok(Response::ok().body(fastjson::to_vec(&GroupList { group_list })))
 }
 
-/// 343: topics that a group has offsets on.
+/// Handles `QUERY_TOPICS_BY_CONSUMER`: lists the topics that a group has offsets on.
 pub async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
     let ids = topics_of_group(shard, h.group).await;
@@ -261,7 +262,7 @@ pub async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
-/// 345: a group's live subscription on a topic.
+/// Handles `QUERY_SUBSCRIPTION_BY_CONSUMER`: returns an online group's subscription to a topic.
 pub async fn subscription_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicAndGroup::decode(req.cmd)?;
     let group = find_group(shard, h.group);
@@ -275,7 +276,7 @@ pub async fn subscription_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> R
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
-/// A subscription in the shape of heartbeats.
+/// Converts a subscription to the wire format used in heartbeats.
 pub fn subscription_data(topic: &str, subscription: &Subscription) -> SubscriptionData {
     let tags = subscription.expression.split("||").map(str::trim).filter(|tag| !tag.is_empty());
     SubscriptionData {
@@ -289,7 +290,8 @@ pub fn subscription_data(topic: &str, subscription: &Subscription) -> Subscripti
     }
 }
 
-/// 315, on control: the counts of the last minute, hour and day. A name or key without traffic does "not exist", which tools expect.
+/// Handles `VIEW_BROKER_STATS_DATA` on shard 0: returns counts for the last minute, hour and day. A name or key without
+/// traffic gets a "not exist" error, which tools expect.
 pub async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewBrokerStats::decode(req.cmd)?;
     let history = shard.get::<History>();
@@ -330,7 +332,7 @@ mod tests {
     use super::*;
     use uringmq_proto::types::TopicId;
 
-    /// Known fault F05: a commit of an older topic of that name.
+    /// An offset left by a deleted topic of the same name may lie beyond the queue's end.
     #[test]
     fn lag_is_never_negative() {
         let facts = |committed, pulled| Facts { min: 0, max: 10, committed, pulled, ..Facts::default() };

@@ -8,12 +8,12 @@ use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 
-/// Which message a search by time is for.
+/// The `boundaryType` of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Boundary {
-    /// The first one stored at that time or later; behind the last when all are older.
+    /// The first message stored at or after the timestamp; the queue's max offset if all messages are older.
     Lower,
-    /// The last one stored at that time or earlier; the first when all are newer.
+    /// The last message stored at or before the timestamp; the first message if all are newer.
     Upper,
 }
 
@@ -57,7 +57,7 @@ pub async fn search<E>(
     boundary: Boundary,
     time_at: impl AsyncFn(u64) -> Result<Option<i64>, E>,
 ) -> Result<u64, E> {
-    // `low` ends behind the last message that is older (Lower) or not newer (Upper).
+    // `low` ends just past the last message that is older (`Lower`) or not newer (`Upper`).
     let (mut low, mut high) = (min, max);
     let mut below_is_gone = true;
     while low < high {
@@ -96,14 +96,15 @@ mod tests {
     use super::*;
     use futures_lite::future::block_on;
 
-    /// Offsets from 10 on; `None` is gone.
+    /// Searches a queue that starts at offset 10 and has these store times. `None` marks an expired message.
     fn found(times: &[Option<i64>], timestamp_ms: i64, boundary: Boundary) -> u64 {
         let max = 10 + times.len() as u64;
         let time_at = async |offset: u64| Ok::<_, ()>(times[(offset - 10) as usize]);
         block_on(search(10, max, timestamp_ms, boundary, time_at)).expect("no error is made here")
     }
 
-    /// Known fault F03, against a plain walk.
+    /// Compares the binary search with a linear scan. A time after the last message must give the queue's end for
+    /// `Lower`.
     #[test]
     fn search_by_time_agrees_with_a_walk() {
         let tables: [&[i64]; 5] = [&[], &[100], &[100, 200, 300], &[100, 100, 200, 200, 200, 300], &[5; 7]];

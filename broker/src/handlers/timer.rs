@@ -27,19 +27,19 @@ fn no_timer() -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, "The timer message store is null")
 }
 
-/// 60, on control.
+/// Handles `GET_TIMER_CHECK_POINT` on shard 0.
 pub fn check_point(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let check = shard.get::<Timers>().check().ok_or_else(no_timer)?;
     Ok(Response::ok().body(check.encode().to_vec()).into())
 }
 
-/// 61, on control.
+/// Handles `GET_TIMER_METRICS` on shard 0.
 pub fn metrics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     shard.get::<Timers>().check().ok_or_else(no_timer)?;
     Ok(Response::ok().body(fastjson::to_vec(&shard.get::<Timers>().metrics())).into())
 }
 
-/// 370.
+/// Handles `RECALL_MESSAGE`, which cancels a timer message.
 pub async fn recall_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let outcome = try_recall(shard, req).await;
     let response = outcome.unwrap_or_else(|e| responses::of_error(&e));
@@ -92,7 +92,7 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     }
 }
 
-/// Stores the message that takes the other back, on the way to its slot.
+/// Stores a timer deletion marker, scheduled for the same timer wheel slot as the recalled message.
 async fn store_deletion(
     shard: &Rc<Shard>,
     req: &Request<'_>,
@@ -101,7 +101,7 @@ async fn store_deletion(
 ) -> Result<(), BrokerError> {
     let config = shard.config();
     let now_ms = shard.now_ms();
-    // A key without a topic would recall a message of any.
+    // With authorization on, always include the topic: a bare key could recall a message of any topic.
     let delete_key = match config.timer_delete_key_with_topic || shard.get::<Access>().keeper.authorizes() {
         true => format!("{}+{}", recall.topic, recall.uniq_key),
         false => recall.uniq_key.clone(),

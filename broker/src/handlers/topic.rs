@@ -1,5 +1,4 @@
-//! Topic administration: UPDATE_AND_CREATE_TOPIC (17) and its list form (18), DELETE_TOPIC_IN_BROKER (215), and topic queries (21, 305,
-//! 351). Runs on the control shard. See known faults A01, F05, P06.
+//! Requests that create, update, delete and query topics. Runs on the control shard.
 use crate::base::error::BrokerError;
 use crate::control::{self, Control, persist};
 use crate::handlers::client::{body, json_answer};
@@ -24,14 +23,15 @@ pub(super) fn refused(e: TopicError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
 }
 
-/// 17. Answered when the change is on stable storage and known to the NameServers that answer.
+/// Handles `UPDATE_AND_CREATE_TOPIC`. Responds once the change is on stable storage and registered with the reachable
+/// NameServers.
 pub async fn create_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = CreateTopic::decode(req.cmd)?;
     let config = config_of_header(&h).map_err(refused)?;
     create_all(shard, req, vec![config]).await
 }
 
-/// 18. One that is refused refuses all.
+/// Handles `UPDATE_AND_CREATE_TOPIC_LIST`. One invalid topic fails the whole request.
 pub async fn create_topics(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: CreateTopicList = body(req)?;
     create_all(shard, req, list.topic_config_list).await
@@ -68,7 +68,7 @@ pub(super) async fn create_all(
     };
     if !changed.is_empty() {
         info!(topics = ?changed, by = %req.origin.peer, "topics created or updated");
-        // The groups get their offsets before consumers see the added queues.
+        // Set the groups' start offsets before consumers can see the added queues.
         let mut has_new_offsets = false;
         for (old, new) in &updated {
             has_new_offsets |= resize::follow(shard, old, new).await;
@@ -83,8 +83,8 @@ pub(super) async fn create_all(
     Ok(Response::ok())
 }
 
-/// Code 215. An unknown topic is success. Answered when no shard holds a queue, a waiting pull or an offset of it any more and the table is
-/// on stable storage, so that a topic made anew under its name begins at 0 (known fault F05).
+/// Handles `DELETE_TOPIC_IN_BROKER`. Succeeds even if the topic does not exist. Responds once the table is saved and no
+/// shard has the topic's queues, held pulls or offsets, so that a recreated topic starts at offset 0.
 pub async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     let control = shard.get::<Control>();
@@ -97,12 +97,12 @@ pub async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     Ok(Response::ok())
 }
 
-/// 351.
+/// Handles `GET_TOPIC_CONFIG`.
 pub fn topic_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetTopicConfig::decode(req.cmd)?;
     let config = match shard.topic(h.topic) {
         Some(topic) => topic.config.clone(),
-        // In no table, and as good as there.
+        // Light queues are created on first use, so report any light queue name as existing.
         None if shard.config().light_queues() && names::is_light_queue(h.topic) => TopicConfig::new(h.topic, 1),
         None => return Err(BrokerError::NoTopic(h.topic.to_owned())),
     };
@@ -110,7 +110,7 @@ pub fn topic_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     Ok(json_answer(&TopicConfigAndMapping { mapping_detail, config }))
 }
 
-/// 305.
+/// Handles `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`.
 pub fn system_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let topic_list = shard.get::<Control>().topics.borrow().system_names();
     Ok(json_answer(&TopicList { topic_list, ..TopicList::default() }))

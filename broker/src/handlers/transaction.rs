@@ -24,7 +24,8 @@ use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_security::acl::Actions;
 
-/// What an end names, besides the group: it outlives the request.
+/// The `END_TRANSACTION` fields that identify the half message, copied for the async task. `phy` is its commit log
+/// offset.
 #[derive(Clone, Copy, Debug)]
 struct Named {
     half_offset: i64,
@@ -36,7 +37,7 @@ fn failed(remark: impl Into<String>) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, remark.into())
 }
 
-/// 37.
+/// Handles `END_TRANSACTION`: commits or rolls back a half message.
 pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = EndTransaction::decode(req.cmd)?;
     if shard.follows() {
@@ -44,7 +45,8 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
         return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, remark));
     }
     let commit = match h.commit_or_rollback {
-        // The producer does not know yet: a check will ask. Nobody waits for an answer, and Apache's gives none.
+        // The outcome is unknown, so a transaction check will resolve it. No response is expected, and Apache sends
+        // none.
         sys_flag::TRANSACTION_NONE => return Ok(Answer::Later),
         sys_flag::TRANSACTION_COMMIT => true,
         sys_flag::TRANSACTION_ROLLBACK => false,
@@ -90,7 +92,7 @@ async fn end(
     sender.check(shard, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
     let timeout_ms = shard.config.borrow().transaction_timeout_ms as i64;
     check(&half, group, named, shard.now_ms(), timeout_ms)?;
-    // Until the commit is gathered, this makes further ends wait for room.
+    // Count the message against the append budget while it is claimed, so that concurrent requests wait for memory.
     let charge = shard.appends.memory.pool().charge(half.bytes);
     let ending = match Ending::claim(shard, &half).await? {
         Ok(ending) => ending,
@@ -110,7 +112,8 @@ async fn end(
     Ok(Response::ok())
 }
 
-/// The named record, or the copy that has replaced it because its segment has expired.
+/// Reads the half message, or its re-appended copy if the original's segment has expired. Returns it with its current
+/// offsets.
 async fn read_half(shard: &Rc<Shard>, sender: &Sender, named: Named) -> Result<(Named, Option<Vec<u8>>), BrokerError> {
     let original = read_for(shard, sender, named.phy).await?;
     if original.is_some() && named.phy >= shard.marks.min().0 as i64 {
@@ -137,7 +140,8 @@ fn refuse_orphan(shard: &Shard, half: &Record<'_>) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Whether the half is the one that the producer means, and the producer may end it now.
+/// Checks that the half message matches the request's group and offsets. Once its immunity time has passed, only the
+/// response to a transaction check may end it.
 fn check(half: &Record<'_>, group: &str, named: Named, now_ms: i64, timeout_ms: i64) -> Result<(), BrokerError> {
     let property = |name| message::property(half.properties, name);
     if let Some(text) = property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS).filter(|_| !named.from_check) {
@@ -161,8 +165,8 @@ fn check(half: &Record<'_>, group: &str, named: Named, now_ms: i64, timeout_ms: 
     Ok(())
 }
 
-/// Shard 0 stores a message that is for a light queue or is to be delayed. Only it creates light queues, counts timers,
-/// and can order a waiting copy before the deletion of its topic.
+/// Stores the committed message. Delayed and light queue messages are stored by shard 0, because only that shard
+/// creates light queues, counts timers, and can order a delayed copy before the deletion of its topic.
 async fn commit_half(shard: &Rc<Shard>, half: &Record<'_>, stored: &[u8]) -> Result<(), BrokerError> {
     let is_delayed = message::property(half.properties, prop::DELAY).is_some() || Wish::of(half.properties).is_timer();
     if !is_delayed && !light_queues::are_named_in(shard, stored) {
@@ -175,7 +179,7 @@ async fn commit_half(shard: &Rc<Shard>, half: &Record<'_>, stored: &[u8]) -> Res
     Box::pin(shard.run_on(0, store)).await.ok_or_else(stopping)?
 }
 
-/// Stores the message that the half stands for, under its real topic or, where it is to be delayed, on its way there.
+/// Appends the committed copy of a half message to its real topic, or to the schedule or timer topic if it is delayed.
 async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), BrokerError> {
     let property = |name| message::property(half.properties, name);
     let real_topic = property(prop::REAL_TOPIC).ok_or_else(|| failed("the half message has no REAL_TOPIC"))?;
@@ -218,7 +222,8 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
     Ok(())
 }
 
-/// 323: an operator wants a half that was set aside to be checked again. `msgId` is the offset id of the copy that was set aside.
+/// Handles `RESUME_CHECK_HALF_MESSAGE`: restarts checks for a half message that reached `transactionCheckMax`. `msgId`
+/// is the offset id of its copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
 pub async fn resume_check(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ResumeCheckHalfMessage::decode(req.cmd)?;
     let id = h.msg_id.unwrap_or_default();
@@ -276,7 +281,7 @@ mod tests {
         for (seconds, now_ms, want) in [
             ("10", 10_001, code::SUCCESS),
             ("10", 10_002, code::ILLEGAL_OPERATION),
-            ("1", 6001, code::SUCCESS), // not below the general limit
+            ("1", 6001, code::SUCCESS), // the immunity time is at least `transactionTimeOut`
             ("1", 6002, code::ILLEGAL_OPERATION),
             ("x", 6002, code::ILLEGAL_OPERATION),
         ] {

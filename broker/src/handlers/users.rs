@@ -1,4 +1,4 @@
-//! Users and policies (3001 to 3010), and the accounts of ACL 1.0 (50 to 53). Runs on the control shard.
+//! Requests that manage ACL 2.0 users and policies (`AUTH_*`) and ACL 1.0 accounts. Runs on the control shard.
 use crate::access::upkeep::with_keeper;
 use crate::base::error::BrokerError;
 use crate::control::Control;
@@ -11,14 +11,16 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_security::signature::ACCESS_KEY;
 
-/// 3004, 3005, 3009, 3010.
+/// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`. `change` also uses it to execute
+/// updates.
 pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let (cmd, is_slave) = (OwnedCommand::from(req.cmd), shard.follows());
     let by_super = req.sender().is_super(shard);
     Ok(with_keeper(shard, move |keeper| keeper.manage(&cmd, by_super, is_slave)).await)
 }
 
-/// 3001 to 3003, and 3006 to 3008. A slave accepts them too, because mqadmin sends them to every broker.
+/// Handles the `AUTH_*` requests that create, update or delete users and ACLs. A slave accepts them too, because
+/// `mqadmin` sends them to every broker.
 pub async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let response = read(shard, req).await?;
     log_change(req, &response);
@@ -28,7 +30,7 @@ pub async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     replicated::settle(shard, response).await
 }
 
-/// 50, 51, 53.
+/// Handles `UPDATE_AND_CREATE_ACL_CONFIG`, `DELETE_ACL_CONFIG` and `UPDATE_GLOBAL_WHITE_ADDRS_CONFIG`.
 pub async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
     let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;
@@ -36,7 +38,7 @@ pub async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
     Ok(response)
 }
 
-/// 52.
+/// Handles `GET_BROKER_CLUSTER_ACL_INFO`.
 pub async fn account_versions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let (cmd, config) = (OwnedCommand::from(req.cmd), shard.config());
     let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;

@@ -1,17 +1,17 @@
-//! Assigns queues to the members of a consumer group for broker-side rebalancing (`QUERY_ASSIGNMENT`). The functions are pure. Callers
-//! pass members and queues sorted, so every broker computes the same assignment.
+//! Assigns queues to the members of a consumer group for broker-side rebalancing (`QUERY_ASSIGNMENT`). The functions
+//! are pure. Callers pass members and queues sorted, so every broker computes the same assignment.
 
-/// How queues are dealt.
+/// A strategy for allocating queues to group members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strategy {
-    /// Neighbouring queues; the first members get one more.
+    /// Each member gets a contiguous range. If the queues do not divide evenly, the first members get one extra.
     Avg,
-    /// One after the other in turn.
+    /// Queues are allocated round-robin.
     AvgByCircle,
 }
 
 impl Strategy {
-    /// The strategy of a client's name for it; `None` for those that only clients know.
+    /// Parses the strategy name sent by a client. `None` if the broker does not implement it.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "AVG" => Some(Strategy::Avg),
@@ -20,7 +20,8 @@ impl Strategy {
         }
     }
 
-    /// Indexes of the queues of member `index` out of `members`; empty when there are more members than queues and it is a late one.
+    /// Returns the indexes of the queues allocated to member `index`. With more members than queues, the last members
+    /// get none.
     pub fn share(self, queues: usize, members: usize, index: usize) -> Vec<usize> {
         if index >= members {
             return Vec::new();
@@ -37,7 +38,8 @@ impl Strategy {
     }
 }
 
-/// Pop consumption: what one member asks. `None` stands for "any queue of each broker" (queue id -1 on the wire).
+/// Returns the indexes of the queues that member `index` may pop, given `popShareQueueNum` as `share_with`. `None`
+/// means all queues of each broker (queue id -1 on the wire).
 pub fn pop_share(
     strategy: Strategy,
     queues: usize,

@@ -1,5 +1,5 @@
-//! Parses and validates topic and group attributes: the `+key=value,-key` syntax, the supported keys, and which of them may be changed.
-//! The functions are pure. The prefixes of the error messages are part of the compatibility contract.
+//! Parses and validates topic and group attributes: the `+key=value,-key` syntax, the supported keys, and which of them
+//! may be changed. The functions are pure. The prefixes of the error messages are part of the compatibility contract.
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_attributes::*;
 
@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig};
 use uringmq_store::consume_queue::Form;
 
-/// What a topic carries besides its numbers; the key without its sign.
+/// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.
 pub type Attributes = BTreeMap<String, String>;
 
-/// Why a change of attributes is refused. The text is the remark.
+/// An invalid attribute change. The error text becomes the response remark.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AttributeError {
@@ -38,17 +38,17 @@ pub enum AttributeError {
     OutOfRange { min: i64, max: i64, value: String },
 }
 
-/// What a key's value may be.
+/// The allowed values of an attribute.
 enum Kind {
     OneOf(&'static [&'static str]),
-    /// A whole number of this range, both ends included.
+    /// An integer in this inclusive range.
     Long(i64, i64),
-    /// true or false, in any case.
+    /// `true` or `false`, case-insensitive.
     Switch,
     Text,
 }
 
-/// One known key.
+/// The definition of a supported attribute.
 struct Rule {
     key: &'static str,
     changeable: bool,
@@ -61,7 +61,7 @@ pub const MIXED: &str = "MIXED";
 pub const PRIORITY: &str = "PRIORITY";
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACTION: &str = "COMPACTION";
-/// Of a hundred pops of a priority topic, how many look at its queues in the order of their priority.
+/// The percentage of a group's pops that read a priority topic's queues in priority order.
 const PRIORITY_FACTOR: &str = "priority.factor";
 const PRIORITY_FACTOR_DEFAULT: u32 = 100;
 const LITE: &str = "LITE";
@@ -85,7 +85,8 @@ const TOPIC_RULES: &[Rule] = &[
     Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Long(-1, i64::MAX) },
 ];
 
-/// The two `lite.sub.client.` are only kept: the quota is a proxy's to enforce, and there is no list of events to limit.
+/// The supported group attributes. The two `lite.sub.client.*` keys are stored but unused: the quota is enforced by a
+/// proxy, and there is no event list to limit.
 const GROUP_RULES: &[Rule] = &[
     Rule { key: PRIORITY_FACTOR, changeable: true, kind: Kind::Long(0, 100) },
     Rule { key: LITE_PARENT, changeable: true, kind: Kind::Text },
@@ -97,27 +98,27 @@ const GROUP_RULES: &[Rule] = &[
     Rule { key: LITE_WILDCARD, changeable: true, kind: Kind::Text },
 ];
 
-/// Whether its messages are to be popped in the order of their queues.
+/// Whether this is a priority topic, where each queue is a priority level.
 pub fn is_priority(topic: &TopicConfig) -> bool {
     topic.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == PRIORITY)
 }
 
-/// Whether of each key only the newest message is wanted: its messages must have one.
+/// Whether the topic is compacted, keeping only the newest message per key. Its messages must have a key.
 pub fn is_compaction(topic: &TopicConfig) -> bool {
     topic.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACTION)
 }
 
-/// The group's share of pops by priority, of a hundred.
+/// The percentage of the group's pops that read queues in priority order.
 pub fn priority_factor(group: &Attributes) -> u32 {
     group.get(PRIORITY_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(PRIORITY_FACTOR_DEFAULT)
 }
 
-/// Whether it is a parent of lite topics.
+/// Whether the topic is a parent of lite topics.
 pub fn is_lite(topic: &TopicConfig) -> bool {
     topic.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == LITE)
 }
 
-/// How long its lite topics last without a message; for ever unless above 0.
+/// The minutes without a message after which the topic's lite topics expire. 0 or less means never.
 pub fn lite_minutes(topic: &TopicConfig) -> i32 {
     topic.attributes.get(LITE_EXPIRATION).and_then(|text| text.parse().ok()).unwrap_or(-1)
 }
@@ -127,21 +128,21 @@ pub fn lite_parent(group: &Attributes) -> Option<&str> {
     group.get(LITE_PARENT).map(String::as_str)
 }
 
-/// How a group subscribes lite topics.
+/// A group's settings for lite topic subscriptions.
 #[derive(Clone, Copy)]
 pub struct LiteRules {
-    /// A new subscriber takes a lite topic from the former one.
+    /// A new subscriber evicts the lite topic's previous subscriber.
     pub exclusive: bool,
-    /// And begins at its first message.
+    /// An eviction resets the group's offset to the lite topic's first message.
     pub reset_on_eviction: bool,
-    /// Unsubscribing leads back to the first message.
+    /// Unsubscribing resets the group's offset to the lite topic's first message.
     pub reset_on_leaving: bool,
-    /// The group gets all lite topics of its parent.
+    /// The group subscribes to all lite topics of its parent topic.
     pub wildcard: bool,
 }
 
 impl LiteRules {
-    /// As a group's attributes say.
+    /// Reads the settings from a group's attributes.
     pub fn of(group: &Attributes) -> Self {
         let is = |key: &str, value| group.get(key).is_some_and(|text| text.eq_ignore_ascii_case(value));
         LiteRules {
@@ -153,7 +154,7 @@ impl LiteRules {
     }
 }
 
-/// Which kind of queues a topic with these attributes has.
+/// Returns the topic's consume queue format, from its `queue.type` attribute.
 pub fn form_of(topic: &TopicConfig) -> Form {
     match topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH) {
         true => Form::Batch,
@@ -161,13 +162,14 @@ pub fn form_of(topic: &TopicConfig) -> Form {
     }
 }
 
-/// Splits the header's text into signed keys and values: `+a=b,-c` gives `+a` -> `b`, `-c` -> ``. Blank text gives nothing.
+/// Parses attribute changes, keeping each key's prefix: `+a=b,-c` maps `+a` to `b` and `-c` to an empty string. Blank
+/// text gives an empty map.
 ///
 /// # Errors
-/// A piece that is neither `+key=value` nor `-key`, or a key that stands twice.
+/// Fails if an item is neither `+key=value` nor `-key`, or if a key appears twice.
 pub fn parse_changes(text: &str) -> Result<Attributes, AttributeError> {
     let mut signed = Attributes::new();
-    // As Java splits: empty pieces at the end are none.
+    // Trailing empty items are ignored, as in Java's `String.split`.
     for piece in text.trim_end_matches(',').split(',').filter(|_| !text.trim_end_matches(',').trim().is_empty()) {
         let (key, value) = match piece.split_once('=') {
             Some((key, value)) if key.starts_with('+') => (key, value),
@@ -187,7 +189,8 @@ pub fn parse_changes(text: &str) -> Result<Attributes, AttributeError> {
     Ok(signed)
 }
 
-/// The attributes of a topic after `signed` was applied to `current` (`None`: it is being created).
+/// Returns a topic's attributes after applying the `+key` and `-key` changes in `signed`. `current` is `None` for a new
+/// topic.
 pub fn apply_to_topic(current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, AttributeError> {
     alter(TOPIC_RULES, current, signed)
 }
@@ -240,7 +243,7 @@ fn check_value(rule: &Rule, value: &str) -> Result<(), AttributeError> {
     }
 }
 
-/// The message.type that `signed` asks for.
+/// Whether the changes set `message.type` to `MIXED`.
 pub fn asks_mixed(signed: &Attributes) -> bool {
     ["+message.type", MESSAGE_TYPE].iter().any(|key| signed.get(*key).is_some_and(|value| value == MIXED))
 }

@@ -1,5 +1,6 @@
-//! Tracks connected producers and consumers by group and connection, and each consumer group's subscriptions. The control role owns
-//! this state and passes in the current time. This module sends nothing; it reports which groups changed.
+//! Tracks connected producers and consumers by group and connection, and each consumer group's subscriptions. The
+//! control role owns this state and passes in the current time. This module sends nothing; it reports which groups
+//! changed.
 use crate::metadata::snapshot::{OnlineGroup, Sql, Subscription};
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +18,7 @@ use uringmq_proto::message;
 use uringmq_proto::names::RETRY_PREFIX;
 use uringmq_remoting::ConnId;
 
-/// One client as one group sees it.
+/// One client connection's membership in a producer or consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
     pub client_id: Arc<str>,
@@ -53,16 +54,16 @@ impl Client {
 #[derive(Debug)]
 pub struct ConsumerGroup {
     members: BTreeMap<ConnId, Client>,
-    /// What each member subscribes, as text.
+    /// A summary of each member's subscriptions, for reports.
     subscribes: HashMap<ConnId, Arc<str>>,
     pub consume_type: ConsumeType,
     pub model: MessageModel,
     pub from_where: ConsumeFromWhere,
-    /// By topic.
+    /// The group's subscriptions, keyed by topic.
     pub subscriptions: BTreeMap<String, SubscriptionData>,
-    /// How the broker filters for each of them, compiled once.
+    /// The compiled filter of each subscription, keyed by topic.
     filters: HashMap<String, Arc<Subscription>>,
-    /// Of the last v2 heartbeat; 0 before the first.
+    /// The fingerprint of the last v2 heartbeat; 0 if there was none.
     fingerprint: i32,
 }
 
@@ -75,7 +76,8 @@ impl ConsumerGroup {
         self.subscribes.get(&member).cloned().unwrap_or_default()
     }
 
-    /// Sorted, each once: a client that comes again on a new connection while the old one is not closed yet is one client.
+    /// Returns the members' client ids, sorted and deduplicated. A reconnecting client may briefly have two
+    /// connections.
     pub fn client_ids(&self) -> Vec<String> {
         let mut ids: Vec<String> = self.members().map(|client| client.client_id.to_string()).collect();
         ids.sort_unstable();
@@ -88,7 +90,7 @@ impl ConsumerGroup {
         self.members().filter(|client| &*client.client_id == client_id).max_by_key(|client| client.conn.serial)
     }
 
-    /// What the shards need of it to filter pulls.
+    /// Builds the snapshot that the shards use to validate and filter this group's pulls.
     pub fn online(&self) -> OnlineGroup {
         let subscriptions = self.filters.iter().map(|(topic, filter)| (topic.as_str().into(), filter.clone()));
         OnlineGroup {
@@ -98,8 +100,11 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes what a full heartbeat says. Entries are replaced by newer ones only and topics that it does not name go. Whether the set
-    /// of topics or an expression is another now, and whether anything is (a newer version, which pulls are checked against).
+    /// Applies the subscriptions of a full heartbeat. Only a newer version replaces an entry, and omitted topics are
+    /// removed.
+    ///
+    /// Returns two flags: whether the topics or an expression changed, and whether anything changed, including the
+    /// versions that pulls are checked against.
     fn subscribe(&mut self, said: &[SubscriptionData]) -> (bool, bool) {
         let (mut changed, mut renewed) = (false, false);
         for new in said {
@@ -132,7 +137,7 @@ impl ConsumerGroup {
     }
 }
 
-/// A short text that is the same for members that subscribe the same.
+/// Summarizes subscriptions in a short text. Equal subscriptions give equal texts.
 fn describe(said: &[SubscriptionData]) -> Arc<str> {
     const CHARS_MAX: usize = 300;
     let own = said.iter().filter(|sub| !sub.topic.starts_with(RETRY_PREFIX));
@@ -145,9 +150,9 @@ fn describe(said: &[SubscriptionData]) -> Arc<str> {
     }
 }
 
-/// How the broker filters for a subscription: by tag hashes, by properties (`old` is the expression before this one), or not at all.
-/// Retried messages carry the tags of their first topic, and their group asked for them already: nothing of a retry topic is filtered
-/// (known fault R03).
+/// Compiles a subscription into a tag or SQL92 filter. `old`, the previous SQL92 expression, is kept if the new text
+/// does not compile. Retry topics get no tag filter, which could drop messages that the group has already accepted from
+/// their original topic.
 fn filter_of(said: &SubscriptionData, old: Option<Sql>) -> Subscription {
     let sql = match said.expression_type == EXPRESSION_SQL92 {
         true => match Expression::parse(&said.sub_string) {
@@ -184,7 +189,7 @@ fn filter_of(said: &SubscriptionData, old: Option<Sql>) -> Subscription {
     }
 }
 
-/// What one heartbeat is about besides the groups.
+/// The client-level fields of a heartbeat, shared by all its groups.
 #[derive(Clone, Copy, Debug)]
 pub struct Beat<'a> {
     pub client_id: &'a str,
@@ -192,31 +197,31 @@ pub struct Beat<'a> {
     pub peer: SocketAddr,
     pub language: u8,
     pub version: i32,
-    /// 0 for an ordinary heartbeat.
+    /// The fingerprint of a v2 heartbeat; 0 for a v1 heartbeat.
     pub fingerprint: i32,
-    /// Subscriptions were left out.
+    /// Whether this is a v2 heartbeat that omits its subscriptions.
     pub without_sub: bool,
 }
 
-/// What a consumer's part of a heartbeat changed.
+/// The actions required after registering one consumer of a heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
-    /// The members are to be told (a new connection, another set of subscriptions).
+    /// Notify the group's members, because a connection joined or the subscriptions changed.
     pub notify: bool,
-    /// What the shards see of the group is another now.
+    /// Publish the group to the shards, because its snapshot changed.
     pub visible: bool,
-    /// The client is to send its subscriptions (v2 only).
+    /// Ask the client to resend its subscriptions (v2 heartbeats only).
     pub send_all: bool,
 }
 
-/// Which groups a connection is in.
+/// The groups that a connection belongs to.
 #[derive(Debug, Default)]
 struct Memberships {
     consumer: BTreeSet<Arc<str>>,
     producer: BTreeSet<Arc<str>>,
 }
 
-/// Consumer groups that lost a member, and whether they are gone with it.
+/// A consumer group that lost a member. `gone` means that it has no members left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     pub group: Arc<str>,
@@ -240,7 +245,7 @@ impl Clients {
         self.consumers.iter()
     }
 
-    /// Groups that subscribe a topic now, sorted (code 300).
+    /// Returns the online groups that subscribe to `topic`, sorted.
     pub fn groups_on(&self, topic: &str) -> Vec<Arc<str>> {
         let on = self.consumers.iter().filter(|(_, group)| group.subscriptions.contains_key(topic));
         let mut names: Vec<Arc<str>> = on.map(|(name, _)| name.clone()).collect();
@@ -248,12 +253,12 @@ impl Clients {
         names
     }
 
-    /// The producers of a group; `None` when nobody is there.
+    /// Returns the members of a producer group; `None` if none is connected.
     pub fn producers(&self, group: &str) -> Option<impl Iterator<Item = &Client>> {
         self.producers.get(group).map(BTreeMap::values)
     }
 
-    /// The name of the producer group that follows one, for a walk in steps.
+    /// Returns the next producer group name after `name`, so that a caller can iterate without holding a borrow.
     pub(crate) fn producer_group_after(&self, name: &str) -> Option<Arc<str>> {
         self.producers.range::<str, _>((Bound::Excluded(name), Bound::Unbounded)).next().map(|(name, _)| name.clone())
     }
@@ -262,7 +267,7 @@ impl Clients {
         self.producers.len()
     }
 
-    /// A producer by its client id, in whatever group (code 326).
+    /// Returns the newest connection of the producer with `client_id`, in any group.
     pub fn find_producer(&self, client_id: &str) -> Option<&Client> {
         let all = self.producers.values().flat_map(BTreeMap::values);
         all.filter(|client| &*client.client_id == client_id).max_by_key(|client| client.conn.serial)
@@ -276,13 +281,13 @@ impl Clients {
         conns
     }
 
-    /// Body of code 328.
+    /// Returns all producers by group, for `GET_ALL_PRODUCER_INFO`.
     pub fn producer_infos(&self) -> BTreeMap<String, Vec<ProducerInfo>> {
         let infos = |members: &BTreeMap<ConnId, Client>| members.values().map(Client::producer_info).collect();
         self.producers.iter().map(|(group, members)| (group.to_string(), infos(members))).collect()
     }
 
-    /// A consumer's part of a heartbeat.
+    /// Registers or refreshes one consumer of a heartbeat.
     pub fn hear_consumer(&mut self, beat: &Beat<'_>, said: &ConsumerData, now_ms: i64) -> Heard {
         let name = self.consumers.get_key_value(said.group_name.as_str()).map(|(name, _)| name.clone());
         let known = name.is_some();
@@ -315,7 +320,7 @@ impl Clients {
         };
         if beat.fingerprint != 0 {
             let stored = std::mem::replace(&mut group.fingerprint, beat.fingerprint);
-            // After a restart nothing is known of the group: it must not stay without subscriptions.
+            // A restarted broker has no subscriptions for the group, so it must request a full heartbeat.
             let knows_nothing = beat.without_sub && group.subscriptions.is_empty();
             heard.send_all = (stored != 0 && stored != beat.fingerprint) || knows_nothing;
         }
@@ -323,14 +328,14 @@ impl Clients {
         heard
     }
 
-    /// A producer's part of a heartbeat.
+    /// Registers or refreshes one producer of a heartbeat.
     pub fn hear_producer(&mut self, beat: &Beat<'_>, group: &str, now_ms: i64) {
         let name = self.producers.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone());
         join(self.producers.entry(name.clone()).or_default(), beat, now_ms);
         self.by_conn.entry(beat.conn).or_default().producer.insert(name);
     }
 
-    /// Takes a client out of a consumer group (code 35); `None` when it is not in it (known fault N05).
+    /// Removes a connection from a consumer group. Returns `None` if it was not a member.
     pub fn leave_consumer(&mut self, conn: ConnId, group: &str) -> Option<Left> {
         let left = self.remove_member(conn, group)?;
         self.forget(conn, |of_conn| _ = of_conn.consumer.remove(group));
@@ -342,14 +347,15 @@ impl Clients {
         self.forget(conn, |of_conn| _ = of_conn.producer.remove(group));
     }
 
-    /// A connection is gone: out of all its groups.
+    /// Removes a closed connection from all its groups, and returns the affected consumer groups.
     pub fn close(&mut self, conn: ConnId) -> Vec<Left> {
         let Some(of_conn) = self.by_conn.remove(&conn) else { return Vec::new() };
         of_conn.producer.iter().for_each(|group| self.remove_producer(conn, group));
         of_conn.consumer.iter().filter_map(|group| self.remove_member(conn, group)).collect()
     }
 
-    /// Takes out all clients that were not heard of for longer than `expiry_ms`; their connections are to be closed.
+    /// Removes clients without a heartbeat for more than `expiry_ms`. Returns the affected consumer groups and the
+    /// connections to close.
     pub fn expire(&mut self, expiry_ms: i64, now_ms: i64) -> (Vec<Left>, Vec<ConnId>) {
         let old = |client: &&Client| now_ms.saturating_sub(client.last_beat_ms) > expiry_ms;
         let consumers = self.consumers.iter().flat_map(|(name, group)| {
@@ -404,7 +410,7 @@ impl Clients {
     }
 }
 
-/// Notes a heartbeat of a member; true when its connection is new, or now another client's.
+/// Records a member's heartbeat. Returns true if the connection is new or its client id changed.
 fn join(members: &mut BTreeMap<ConnId, Client>, beat: &Beat<'_>, now_ms: i64) -> bool {
     if let Some(client) = members.get_mut(&beat.conn) {
         client.last_beat_ms = now_ms;
@@ -519,7 +525,7 @@ mod tests {
         assert_eq!(clients.expire(120_000, 120_004).0.len(), 1, "it counted as a sign of life");
     }
 
-    /// Known fault N05: unregistering twice, or as a stranger, is harmless.
+    /// Unregistering twice, or without having registered, has no effect.
     #[test]
     fn leaving_twice_is_harmless() {
         let mut clients = Clients::default();
@@ -554,7 +560,7 @@ mod tests {
         let plain = filter_of(&sub("t", "Aa || C", 3));
         assert!(!plain.all && plain.matches(i64::from(message::java_hash("BB", 0))), "the same hash as Aa");
         assert!(!plain.matches(0));
-        // Known fault R03.
+        // A tag filter must not drop the group's retried messages.
         assert!(filter_of(&sub("%RETRY%g", "Aa", 3)).matches(0));
         assert!(filter_of(&sub("t", "*", 3)).all && filter_of(&SubscriptionData::default()).all);
         let sql = SubscriptionData { expression_type: "SQL92".into(), sub_string: "a > 5".into(), ..sub("t", "*", 3) };

@@ -1,14 +1,14 @@
-//! Tracks the groups' message property filters for the bitmaps in consume queue extensions: which group has had a filter since when,
-//! and the filter's bit positions. The control role owns this state, passes in the current time and persists it in
-//! `consumerFilter.json`. Checked against the Apache broker 5.5.0 (`ConsumerFilterManager`).
+//! Tracks the groups' message property filters for the bitmaps in consume queue extensions: which group has had a
+//! filter since when, and the filter's bit positions. The control role owns this state, passes in the current time and
+//! persists it in `consumerFilter.json`. Checked against the Apache broker 5.5.0 (`ConsumerFilterManager`).
 //!
-//! A message's bitmap is valid for a filter only if every shard knew the filter when the message was dispatched. A filter is therefore
-//! *unborn* until all shards have received it. Its born time is then set no earlier than the store time of any message already
-//! dispatched.
+//! A message's bitmap is valid for a filter only if every shard knew the filter when the message was dispatched. A
+//! filter is therefore *unborn* until all shards have received it. Its born time is then set no earlier than the store
+//! time of any message already dispatched.
 //!
-//! The file must never list a filter as born once the shards have its replacement. It is therefore saved without the changed filters
-//! before the change is published to the shards. The Apache broker saves up to 10 s later, so a kill in that interval can make a group
-//! miss messages.
+//! The file must never list a filter as born once the shards have its replacement. It is therefore saved without the
+//! changed filters before the change is published to the shards. The Apache broker saves up to 10 s later, so a kill in
+//! that interval can make a group miss messages.
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_filters::*;
 
@@ -24,30 +24,31 @@ use uringmq_proto::body::filter::{BloomFilterData, ConsumerFilterData, ConsumerF
 use uringmq_proto::body::heartbeat::{ConsumerData, EXPRESSION_SQL92, SubscriptionData};
 use uringmq_proto::fastjson;
 
-/// Whoever was there when the broker stopped counts as gone so long before its start.
+/// A filter that was live at shutdown is treated as inactive since this long before startup.
 const GONE_BEFORE_START_MS: i64 = 30_000;
 
 #[derive(Debug)]
 struct Filter {
-    /// `born_time` is [`UNBORN_MS`] until it is born.
+    /// `born_time` is [`UNBORN_MS`] until every shard has the filter.
     data: ConsumerFilterData,
     expression: Arc<Expression>,
-    /// Of the change that made it.
+    /// The value of `Filters::changes` when this filter was created.
     change: u64,
 }
 
-/// No message is stored later.
+/// The born time of a filter that not all shards have yet. It is later than any store time, so no bitmap applies to the
+/// filter.
 pub const UNBORN_MS: i64 = i64::MAX;
 
 #[derive(Debug)]
 pub struct Filters {
     bloom: Bloom,
-    /// Topic, group.
+    /// The filters, keyed by topic and then by group.
     all: BTreeMap<String, BTreeMap<String, Filter>>,
-    /// Counts what the shards have to be shown.
+    /// The sequence number of the latest change. `shown` is the latest that all shards have received.
     changes: u64,
     shown: u64,
-    /// Something else is to be saved.
+    /// Whether there are unsaved changes that need no publishing, such as timestamps.
     unsaved: bool,
 }
 
@@ -57,7 +58,8 @@ pub fn decode_file(text: &[u8]) -> Result<ConsumerFilterFile, BodyError> {
 }
 
 impl Filters {
-    /// Takes over a file whose filters have their places in maps of the same length; otherwise none of them counts, as with Apache's.
+    /// Loads the saved filters. If any was built for a different bitmap size, all are discarded, as in the Apache
+    /// broker.
     pub fn load(bloom: Bloom, file: Option<ConsumerFilterFile>, now_ms: i64) -> Self {
         let mut filters = Filters { bloom, all: BTreeMap::new(), changes: 0, shown: 0, unsaved: false };
         let stored = file.unwrap_or_default().filter_data_by_topic;
@@ -88,7 +90,7 @@ impl Filters {
         self.all.entry(topic).or_default().insert(group, filter);
     }
 
-    /// The file's text: the filters that are born.
+    /// Encodes `consumerFilter.json`, omitting the filters that not all shards have yet.
     pub fn file_text(&self) -> Vec<u8> {
         let mut file = ConsumerFilterFile::default();
         for (topic, groups) in &self.all {
@@ -104,12 +106,12 @@ impl Filters {
         self.all.is_empty()
     }
 
-    /// What is to be shown to the shards, with its number for [`Filters::born`]; `None` when they know it.
+    /// Returns the table to publish and its sequence number for [`Filters::born`]; `None` if the shards are up to date.
     pub fn to_show(&self) -> Option<(FilterTable, u64)> {
         (self.changes > self.shown).then(|| (self.table(), self.changes))
     }
 
-    /// As it stands.
+    /// Returns a snapshot of all current filters.
     pub fn table(&self) -> FilterTable {
         let mut by_topic: HashMap<Arc<str>, HashMap<Arc<str>, Arc<GroupFilter>>> = HashMap::new();
         for (topic, groups) in &self.all {
@@ -121,7 +123,8 @@ impl Filters {
         FilterTable { map_bytes: self.bloom.map_bytes(), by_topic }
     }
 
-    /// Every shard has what [`Filters::to_show`] gave with this number, and what they dispatched before was stored by `stored_ms`.
+    /// Sets the born time of new filters, once every shard has the table numbered `shown` by [`Filters::to_show`].
+    /// `stored_ms` must be at least the store time of every message dispatched before then.
     pub fn born(&mut self, shown: u64, stored_ms: i64) {
         self.shown = self.shown.max(shown);
         for filter in self.all.values_mut().flat_map(BTreeMap::values_mut) {
@@ -135,7 +138,7 @@ impl Filters {
         self.unsaved = true;
     }
 
-    /// A full heartbeat of a group. True when the shards have something to be shown.
+    /// Updates a group's filters from a full heartbeat. Returns true if there are changes to publish to the shards.
     pub fn hear(&mut self, said: &ConsumerData, now_ms: i64) -> bool {
         let before = self.changes;
         for sub in &said.subscription_data_set {
@@ -168,7 +171,7 @@ impl Filters {
             }
         }
         let Ok(expression) = Expression::parse(&sub.sub_string) else {
-            // The shards' expression stays what it was; its bits say nothing of what is asked for now, and are not asked.
+            // Keep the previous filter. Its bitmap bits do not describe the new subscription, and are not used for it.
             return;
         };
         let places = self.bloom.places(group, &sub.topic);
@@ -187,7 +190,7 @@ impl Filters {
         self.put(data, Arc::new(expression));
     }
 
-    /// Nobody of the group is there any more.
+    /// Marks a group's filters as inactive after its last member has left.
     pub fn left(&mut self, group: &str, now_ms: i64) {
         for groups in self.all.values_mut() {
             if let Some(filter) = groups.get_mut(group) {
@@ -196,12 +199,12 @@ impl Filters {
         }
     }
 
-    /// Takes out the filters of groups that are gone for so long (`filterDataCleanTimeSpan`).
+    /// Removes filters that have been inactive for at least `keep_ms` (`filterDataCleanTimeSpan`).
     pub fn clean(&mut self, keep_ms: i64, now_ms: i64) {
         self.remove(|data| data.dead && now_ms.saturating_sub(data.dead_time) >= keep_ms);
     }
 
-    /// Takes out the filters that `is_gone` selects. Returns whether there were any.
+    /// Removes the filters that `is_gone` selects. Returns whether there were any.
     pub(crate) fn remove(&mut self, is_gone: impl Fn(&ConsumerFilterData) -> bool) -> bool {
         let mut gone = false;
         self.all.retain(|_, groups| {
@@ -214,7 +217,7 @@ impl Filters {
         gone
     }
 
-    /// Whether there is something to save that no change is waiting for; it counts as saved then.
+    /// Returns whether there are changes that need saving but no publishing, and clears that flag.
     pub fn take_unsaved(&mut self) -> bool {
         std::mem::take(&mut self.unsaved)
     }

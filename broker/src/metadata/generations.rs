@@ -1,5 +1,6 @@
-//! Generations tell a topic or group from a deleted one of the same name. What waits in the log, such as a timer or a
-//! checkpoint, names its owners only by name and cannot be removed. It is checked against this table when it comes up.
+//! Generations distinguish a topic or group from a deleted predecessor of the same name. Pending records in the commit
+//! log, such as timer messages and POP checkpoints, refer to topics and groups only by name and cannot be removed. They
+//! are checked against this table when they become due.
 mod patch;
 
 use serde::{Deserialize, Serialize};
@@ -11,18 +12,18 @@ use uringmq_proto::types::{PhyOffset, TopicId};
 
 type ByName<T> = BTreeMap<Arc<str>, T>;
 
-/// Where the current generation of a name begins: at its last deletion, or at zero.
+/// The start of a topic's or group's current generation: its last deletion, or zero if it was never deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Generation {
     /// Records below this commit log offset belong to an older generation.
     #[serde(rename = "offset")]
     pub phy: u64,
-    /// So do pops before this time. A receipt handle carries a time, but no log offset.
+    /// Pops before this timestamp belong to an older generation. A receipt handle carries a time, but no log offset.
     #[serde(rename = "time")]
     pub ms: i64,
 }
 
-/// The last resets of a group on a topic.
+/// The cutoff times, in ms, of a group's last offset reset and last backlog skip on a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Reset {
@@ -30,7 +31,7 @@ struct Reset {
     skipped_before: i64,
 }
 
-/// Names the state in memory that a deletion or a skip ends.
+/// Selects the in-memory state to discard after a deletion or a backlog skip.
 #[derive(Clone, Debug)]
 pub(crate) enum Ended {
     /// Topics were deleted, and no shard has their ids any more.
@@ -42,17 +43,17 @@ pub(crate) enum Ended {
     },
 }
 
-/// The table, in the form of `generations.json`.
+/// The generations of all deleted topics and groups, and recent offset resets, as stored in `generations.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Generations {
-    /// The time of the last change. It differs after each.
+    /// The time of the last change in ms, adjusted so that consecutive changes have different versions.
     version: i64,
     topics: ByName<Generation>,
     groups: ByName<Generation>,
     /// By topic, the groups that consumed an older generation.
     heirs: ByName<BTreeSet<Arc<str>>>,
-    /// By topic and group.
+    /// The last offset resets, keyed by topic and then by group.
     resets: ByName<ByName<Reset>>,
 }
 
@@ -70,7 +71,8 @@ impl Generations {
         self.topics.get(name).copied().unwrap_or_default()
     }
 
-    /// The log offset before which records belong to no queue of this name. A lite topic ends with its parent.
+    /// Returns the commit log offset below which records of this topic are deleted. A lite topic uses its parent's
+    /// generation.
     pub fn queue_begins(&self, name: &str) -> u64 {
         self.topic(names::lite_parts(name).map_or(name, |(parent, _)| parent)).phy
     }
@@ -83,8 +85,8 @@ impl Generations {
         self.resets.get(topic).and_then(|groups| groups.get(group)).copied().unwrap_or_default()
     }
 
-    /// Whether an owner of the record at `phy`, which waits to be delivered to `real_topic`, has been deleted since.
-    /// A retry also belongs to its group and to the topic that it came from.
+    /// Whether `real_topic` was deleted after the pending record at `phy` was stored. For a retry, deleting its group
+    /// or its original topic also counts.
     pub fn is_orphan(&self, real_topic: &str, properties: &str, phy: PhyOffset) -> bool {
         let is_older = |generation: Generation| phy.0 < generation.phy;
         let is_orphaned_retry = |group| {
@@ -94,12 +96,13 @@ impl Generations {
         is_older(self.topic(real_topic)) || real_topic.strip_prefix(names::RETRY_PREFIX).is_some_and(is_orphaned_retry)
     }
 
-    /// Earlier pops are never retried: their topic or group was deleted, or their messages were skipped.
+    /// Returns the time before which pops are never retried, because the topic or group was deleted or the backlog was
+    /// skipped.
     pub fn void_before_ms(&self, topic: &str, group: &str) -> i64 {
         self.topic(topic).ms.max(self.group(group).ms).max(self.reset(topic, group).skipped_before)
     }
 
-    /// Earlier pops say nothing about the group's offsets.
+    /// Returns the time before which pops must not affect the group's offsets, because of a reset or deletion.
     pub fn moved_before_ms(&self, topic: &str, group: &str) -> i64 {
         self.void_before_ms(topic, group).max(self.reset(topic, group).moved_before)
     }
@@ -108,7 +111,8 @@ impl Generations {
         !self.heirs.is_empty()
     }
 
-    /// Whether the group consumed an older generation of the topic. It is then owed all of the current one.
+    /// Whether the group consumed a deleted topic of this name. If so, it consumes the recreated topic from the
+    /// beginning.
     pub fn inherits(&self, topic: &str, group: &str) -> bool {
         self.heirs.get(topic).is_some_and(|groups| groups.contains(group))
     }
@@ -134,7 +138,8 @@ impl Generations {
         self.groups.insert(name, next);
     }
 
-    /// An inheritance stands for the group's offsets on a deleted topic, so it goes with the group's other offsets.
+    /// Forgets that `group` consumed deleted topics. These entries stand in for offsets, so they are removed with the
+    /// group's offsets.
     pub fn remove_heir(&mut self, group: &str) {
         self.heirs.values_mut().for_each(|groups| _ = groups.remove(group));
     }
@@ -148,8 +153,8 @@ impl Generations {
         reset.skipped_before = reset.skipped_before.max(before_ms);
     }
 
-    /// If the log has lost its end, the next records still belong to the current generations. Returns whether any
-    /// generation began beyond `end`.
+    /// Clamps each generation's start to `end` after the commit log lost its tail, so that new records belong to the
+    /// current generation. Returns whether any start was lowered.
     pub fn lower_to(&mut self, end: PhyOffset) -> bool {
         let mut lowered = false;
         for generation in self.topics.values_mut().chain(self.groups.values_mut()) {
@@ -159,8 +164,8 @@ impl Generations {
         lowered
     }
 
-    /// Completes a change. An entry is dropped once the log has passed it and it is older than `keep_ms`. No time stays
-    /// ahead of the clock, where it would void new pops.
+    /// Completes a change and advances the version. Drops entries that are older than `keep_ms` and not above
+    /// `log_min`. Clamps future timestamps, which would invalidate new pops.
     pub fn seal(&mut self, log_min: PhyOffset, now_ms: i64, keep_ms: i64) {
         let is_recent = |ms: &mut i64| {
             *ms = (*ms).min(now_ms + 1);

@@ -15,10 +15,10 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::journal::Patch;
 
-/// The bit of the forbidden table that takes reading away.
+/// The bit in `forbiddenTable` that denies reading.
 const FORBID_READ: i32 = 1 << 2;
 
-/// Why a group is not made or changed; nothing was changed.
+/// An invalid request to create or update a group. The table is left unchanged.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum GroupError {
     #[error("{0}")]
@@ -42,24 +42,25 @@ impl GroupError {
     }
 }
 
-/// Who may come into being by being asked for.
+/// The settings for creating groups on first use.
 #[derive(Clone, Copy, Debug)]
 pub struct AutoCreate {
-    /// `autoCreateSubscriptionGroup`.
+    /// Whether any group may be auto-created (`autoCreateSubscriptionGroup`).
     pub any: bool,
-    /// `enableCreateSysGroup`: names beginning `CID_RMQ_SYS_`.
+    /// Whether `CID_RMQ_SYS_*` groups may be auto-created (`enableCreateSysGroup`).
     pub system: bool,
 }
 
 #[derive(Debug)]
 pub struct Groups {
     configs: BTreeMap<Arc<str>, SubscriptionGroupConfig>,
-    /// Group to topic to forbidden bits.
+    /// The forbidden permission bits, keyed by group and then by topic.
     forbidden: BTreeMap<String, BTreeMap<String, i32>>,
     version: DataVersion,
-    /// Groups with names of light queues come into being without a trace.
+    /// Whether light queues are enabled. `%LMQ%` groups are then created on first use, and are neither saved nor
+    /// listed.
     light: bool,
-    /// What changed since the table was saved.
+    /// The groups changed since the last save.
     unsaved: BTreeSet<Arc<str>>,
     pub(crate) unlogged: Unlogged<Arc<str>>,
 }
@@ -79,8 +80,8 @@ pub fn decode_file(text: &[u8]) -> Result<SubscriptionGroupWrapper, DecodeError>
 }
 
 impl Groups {
-    /// The groups of a broker that starts: the built-in ones, over them what the file held. The second value says whether the file
-    /// is to be written.
+    /// Builds the table from the saved file, adding missing built-in groups. The returned flag is true if the file
+    /// needs saving.
     pub fn load(file: Option<SubscriptionGroupWrapper>, now_ms: i64) -> (Self, bool) {
         let fresh = DataVersion { counter: 0, state_version: 0, timestamp: now_ms };
         let (mut version, forbidden, stored) = match file {
@@ -114,7 +115,7 @@ impl Groups {
         )
     }
 
-    /// From now on a group with a light queue's name is known as soon as it is asked for, and in no table (`enableLmq`).
+    /// Enables light queue groups (`enableLmq`), which are created on first use, and are neither saved nor listed.
     pub fn show_lights(&mut self) {
         self.light = true;
     }
@@ -135,25 +136,25 @@ impl Groups {
         self.light && names::is_light_queue(name)
     }
 
-    /// A light group is named by the rule of light queues.
+    /// Validates a group name. Light queue groups follow the looser rule for light queue names.
     pub(crate) fn check_name(&self, name: &str) -> Result<(), names::NameError> {
         if self.is_light(name) { Ok(()) } else { names::check_group(name) }
     }
 
-    /// The groups that tables list, from behind a name on.
+    /// Iterates in name order over the groups after `name`, skipping light queue groups.
     pub(crate) fn after(&self, name: Option<&str>) -> impl Iterator<Item = (&Arc<str>, &SubscriptionGroupConfig)> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         self.configs.range::<str, _>((from, Bound::Unbounded)).filter(|(name, _)| !self.is_light(name))
     }
 
-    /// How many groups tables list.
+    /// The number of groups, excluding light queue groups.
     pub(crate) fn listed_count(&self) -> usize {
         let from = self.configs.range::<str, _>((Bound::Included(names::LMQ_PREFIX), Bound::Unbounded));
         let lights = from.take_while(|(name, _)| name.starts_with(names::LMQ_PREFIX));
         self.count() - lights.filter(|(name, _)| self.is_light(name)).count()
     }
 
-    /// What has not been saved; `None` if it is more than `most` groups.
+    /// Takes the unsaved changes as a journal patch. Returns `None` if more than `most` groups changed.
     pub(crate) fn take_patch(&mut self, most: usize) -> Option<Patch<SubscriptionGroupWrapper>> {
         let names = Some(std::mem::take(&mut self.unsaved)).filter(|names| names.len() <= most)?;
         let names: Vec<String> = names.iter().map(|name| name.to_string()).collect();
@@ -176,7 +177,7 @@ impl Groups {
         fastjson::to_vec_pretty(&self.wrapper(self.configs.iter()))
     }
 
-    /// A table of some groups with the version and the forbidden topics of all.
+    /// Wraps `groups` in Apache's table format, with the whole table's data version and forbidden topics.
     pub fn wrapper<'a>(
         &self,
         groups: impl Iterator<Item = (&'a Arc<str>, &'a SubscriptionGroupConfig)>,
@@ -191,10 +192,10 @@ impl Groups {
         }
     }
 
-    /// What `wanted` would be stored as. Its attributes carry signed keys.
+    /// Validates `wanted`, applies its `+key` and `-key` attribute changes, and returns the configuration to store.
     ///
     /// # Errors
-    /// [`GroupError`].
+    /// [`GroupError`] for an invalid name or attribute.
     pub fn check(&self, mut wanted: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, GroupError> {
         self.check_name(&wanted.group_name)?;
         let current = self.configs.get(wanted.group_name.as_str()).map(|config| &config.attributes);
@@ -202,7 +203,7 @@ impl Groups {
         Ok(wanted)
     }
 
-    /// Makes or replaces a group. False when it is like that already.
+    /// Creates or updates a group. Returns false if nothing changed.
     pub fn put(&mut self, wanted: SubscriptionGroupConfig, now_ms: i64) -> Result<bool, GroupError> {
         let config = self.check(wanted)?;
         if self.configs.get(config.group_name.as_str()) == Some(&config) {
@@ -213,7 +214,7 @@ impl Groups {
         Ok(true)
     }
 
-    /// The group, made with the defaults when it is unknown and may come into being: then the second value is true.
+    /// Returns the group, creating it with defaults if `auto` allows that. The flag is true if it was created.
     pub fn find_or_make(
         &mut self,
         name: &str,
@@ -235,7 +236,7 @@ impl Groups {
         self.configs.get(name).map(|config| (config, !known))
     }
 
-    /// Takes a group and its forbidden topics out; false when it was not there.
+    /// Removes a group and its forbidden topics. Returns false if neither existed.
     pub fn delete(&mut self, name: &str, now_ms: i64) -> bool {
         let gone = self.configs.remove(name).is_some() | self.forbidden.remove(name).is_some();
         if gone {
@@ -254,7 +255,7 @@ impl Groups {
         topics.filter(|(_, bits)| **bits & FORBID_READ != 0).map(|(topic, _)| topic.clone()).collect()
     }
 
-    /// Allows or forbids a group to read a topic. False when it is so already.
+    /// Allows or forbids a group to read a topic. Returns false if nothing changed.
     pub fn set_readable(&mut self, group: &str, topic: &str, readable: bool, now_ms: i64) -> bool {
         if self.may_read(group, topic) == readable {
             return false;
@@ -270,7 +271,7 @@ impl Groups {
         true
     }
 
-    /// Makes the table its master's, version included: the names that changed, came or went.
+    /// Replaces the table and its version with the master's. Returns the names of added, changed and removed groups.
     pub fn copy(&mut self, table: SubscriptionGroupWrapper) -> Vec<Arc<str>> {
         let configs: BTreeMap<Arc<str>, SubscriptionGroupConfig> =
             table.subscription_group_table.into_iter().map(|(name, config)| (name.into(), config)).collect();

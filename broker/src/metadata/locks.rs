@@ -1,6 +1,6 @@
-//! Queue locks for orderly consumers (`LOCK_BATCH_MQ`, `UNLOCK_BATCH_MQ`), stored as group -> queue -> holder and lock time. The
-//! control role owns this state and passes in the current time. A lock expires unless it is renewed; a client crash does not release
-//! it.
+//! Queue locks for orderly consumers (`LOCK_BATCH_MQ`, `UNLOCK_BATCH_MQ`), stored as group -> queue -> holder and lock
+//! time. The control role owns this state and passes in the current time. A lock expires unless it is renewed; a client
+//! crash does not release it.
 use crate::base::unlogged::Unlogged;
 use hashbrown::{HashMap, HashSet};
 use std::hash::Hash;
@@ -14,7 +14,7 @@ pub const LOCK_LIVE_MS: i64 = 60_000;
 pub struct Locks<Q> {
     groups: HashMap<Arc<str>, HashMap<Q, Lock>>,
     count: usize,
-    /// By group and queue. A renewal is not a change.
+    /// The `(group, queue)` locks whose changes are not yet in the state log. Renewals are not logged.
     pub(crate) unlogged: Unlogged<(Arc<str>, Q)>,
 }
 
@@ -47,7 +47,8 @@ impl Lock {
 }
 
 impl<Q: Clone + Eq + Hash> Locks<Q> {
-    /// Takes or renews what is free, expired or already the client's; returns those of `queues` that are the client's now.
+    /// Acquires or renews the locks on `queues` that are free, expired or already the client's. Returns the queues that
+    /// the client then holds.
     pub fn lock(&mut self, group: &str, client_id: &str, queues: &[Q], now_ms: i64) -> Vec<Q> {
         if queues.is_empty() {
             return Vec::new();
@@ -75,14 +76,14 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         mine
     }
 
-    /// How many locks there would be after a `lock`, and how many of them would be new.
+    /// Returns the total number of locks if `queues` were locked, and how many of them would be new.
     pub(crate) fn count_with(&self, group: &str, queues: &[Q]) -> (usize, usize) {
         let held = self.groups.get(group);
         let new = queues.iter().filter(|queue| held.is_none_or(|held| !held.contains_key(*queue))).count();
         (self.count + new, new)
     }
 
-    /// Releases those of `queues` that are the client's.
+    /// Releases the client's locks on `queues`. Other clients' locks are left alone.
     pub fn unlock(&mut self, group: &str, client_id: &str, queues: &[Q]) {
         let Some(held) = self.groups.get_mut(group) else { return };
         for queue in queues {
@@ -97,7 +98,8 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         }
     }
 
-    /// Whether the group consumes orderly just now: its failed messages then go to the dead-letter queue at once.
+    /// Whether the group holds an unexpired lock, and so is consuming orderly. Its failed messages then go straight to
+    /// the dead-letter queue.
     pub fn any_live(&self, group: &str, now_ms: i64) -> bool {
         self.groups.get(group).is_some_and(|held| held.values().any(|lock| lock.is_live(now_ms)))
     }
@@ -108,7 +110,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         Some((lock.client_id.clone(), lock.renewed_ms + LOCK_LIVE_MS - now_ms))
     }
 
-    /// Forgets dead locks; called now and then so that groups that are gone take no memory.
+    /// Removes expired locks, except those replicated from the master. Called periodically to free memory.
     pub fn drop_dead(&mut self, now_ms: i64) {
         self.retain(|_, _, lock| lock.is_live(now_ms) || lock.state == LockState::Copied);
     }
@@ -129,7 +131,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
     }
 }
 
-/// For the state log.
+/// Methods for replicating locks through the state log.
 impl<Q: Clone + Eq + Hash> Locks<Q> {
     pub(crate) fn keys(&self) -> Vec<(Arc<str>, Q)> {
         self.groups.iter().flat_map(|(group, held)| held.keys().map(|queue| (group.clone(), queue.clone()))).collect()
@@ -160,17 +162,19 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         self.groups.values_mut().flat_map(HashMap::values_mut).filter(|lock| lock.state == LockState::Copied)
     }
 
-    /// On a slave whose master is alive, and takes the renewals.
+    /// Renews the locks replicated from the master. A slave calls this while its master is alive, because renewals are
+    /// not replicated.
     pub(crate) fn renew_copies(&mut self, now_ms: i64) {
         self.copies().for_each(|lock| lock.renewed_ms = now_ms);
     }
 
-    /// Renews the master's locks, and lets them expire here from now on.
+    /// Converts the locks replicated from the master into freshly renewed local locks, which expire normally.
     pub(crate) fn own_copies(&mut self, now_ms: i64) {
         self.copies().for_each(|lock| (lock.renewed_ms, lock.state) = (now_ms, LockState::Granted));
     }
 
-    /// Whether the client holds a lock that the replicas know. `is_replicated`: they have just confirmed all grants.
+    /// Whether the client holds the lock and the replicas have it too. Pass `is_replicated` to record that they have
+    /// just confirmed all grants.
     pub(crate) fn confirm(&mut self, group: &str, client_id: &str, queue: &Q, is_replicated: bool) -> bool {
         let lock = self.groups.get_mut(group).and_then(|held| held.get_mut(queue));
         lock.filter(|lock| lock.client_id == client_id).is_some_and(|lock| {

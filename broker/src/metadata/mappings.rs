@@ -1,6 +1,6 @@
-//! Queue mappings of static topics. Clients see logical queues. A mapping lists, in order, the physical queues and brokers that make up
-//! each logical queue; writes go to the last one. The control role owns this state and persists it in `topicQueueMapping.json`. Checked
-//! against the Apache broker 5.5.0.
+//! Queue mappings of static topics. Clients see logical queues. A mapping lists, in order, the physical queues and
+//! brokers that make up each logical queue; writes go to the last one. The control role owns this state and persists it
+//! in `topicQueueMapping.json`. Checked against the Apache broker 5.5.0.
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_mappings::*;
 
@@ -15,7 +15,7 @@ use uringmq_proto::body::mapping::{
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::fastjson;
 
-/// Why a mapping is not taken.
+/// An invalid or outdated static topic mapping.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum MappingError {
     #[error("the mapping is for topic {found}, but the request is for topic {wanted}")]
@@ -34,42 +34,42 @@ pub enum MappingError {
     Negative { queue: i32, physical: i32 },
 }
 
-/// Where messages of a logical queue are on this broker.
+/// A physical queue that backs a logical queue, with its offset translation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub queue: u32,
-    /// What the logical offsets are more than the physical ones.
+    /// The logical offset minus the physical offset.
     pub delta: i64,
 }
 
-/// A physical queue that a logical one is made of.
+/// One range of a logical queue, stored in a single physical queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// `None`: this one.
+    /// The name of the broker that holds this part; `None` for this broker.
     pub broker: Option<String>,
     pub place: Place,
-    /// Behind its last message, as a logical offset; `None` while it grows.
+    /// The exclusive logical end offset; `None` while the part is still being written.
     pub end: Option<i64>,
 }
 
-/// Where an offset of a logical queue is.
+/// The location of a logical offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     Here(Place),
-    /// Between two of its queues: nothing is there; it goes on at this offset.
+    /// The offset lies in a gap between two parts. The value is the logical offset at which the next part starts.
     Behind(i64),
-    /// With another broker.
+    /// The offset is in a part on another broker.
     Elsewhere(Part),
 }
 
-/// One topic's, as every shard sees it.
+/// One static topic's queue mapping, as published to the shards.
 #[derive(Clone, Debug)]
 pub struct Mapping {
     queues: BareMap<i32, Vec<LogicQueueMappingItem>>,
     broker: String,
 }
 
-/// By topic. Empty on a broker without static topics.
+/// The mappings of all static topics, keyed by topic name.
 pub type MappingTable = HashMap<String, Mapping>;
 
 impl Mapping {
@@ -78,12 +78,12 @@ impl Mapping {
         Some(Place { queue, delta: item.delta() })
     }
 
-    /// Where a logical queue is written to; `None` when not here.
+    /// Returns the physical queue that takes a logical queue's writes; `None` if this broker is not its leader.
     pub fn leader(&self, queue: i32) -> Option<Place> {
         self.place(self.queues.get(&queue)?.last()?)
     }
 
-    /// The logical queues that are written to here.
+    /// Returns the logical queues that this broker leads, with their current physical queues.
     pub fn led(&self) -> impl Iterator<Item = (i32, Place)> {
         self.queues.iter().filter_map(|(queue, items)| Some((*queue, self.place(items.last()?)?)))
     }
@@ -94,12 +94,12 @@ impl Mapping {
         Some(Part { broker, place, end: item.end() })
     }
 
-    /// What a logical queue is made of, the oldest first.
+    /// Returns the parts of a logical queue, oldest first.
     pub fn parts(&self, queue: i32) -> impl DoubleEndedIterator<Item = Part> {
         self.queues.get(&queue).into_iter().flatten().filter_map(|item| self.part(item))
     }
 
-    /// Where an offset of a logical queue is; `None` when there is no such queue.
+    /// Locates an offset of a logical queue; `None` if the queue is not in the mapping.
     pub fn at(&self, queue: i32, offset: i64) -> Option<Found> {
         let items = self.queues.get(&queue)?;
         let index = items.iter().rposition(|item| item.logic_offset <= offset).unwrap_or(0);
@@ -147,8 +147,10 @@ impl Mappings {
         &self.file.topic_queue_mapping_info_map
     }
 
+    /// Validates a new mapping for `topic`.
+    ///
     /// # Errors
-    /// [`MappingError`]; an older epoch unless it is forced.
+    /// [`MappingError`] if the mapping is inconsistent, or has an older epoch and `force` is not set.
     pub fn check(&self, topic: &str, detail: &TopicQueueMappingDetail, force: bool) -> Result<(), MappingError> {
         if detail.topic != topic {
             return Err(MappingError::Topic { wanted: topic.to_owned(), found: detail.topic.clone() });
@@ -162,13 +164,13 @@ impl Mappings {
         Ok(())
     }
 
-    /// Takes a mapping that was checked.
+    /// Stores a mapping that has passed `check`.
     pub fn put(&mut self, detail: TopicQueueMappingDetail, now_ms: i64) {
         self.file.topic_queue_mapping_info_map.insert(detail.topic.clone(), detail);
         self.step(now_ms);
     }
 
-    /// Takes a master's, as Apache's slave does, whole and by its version; whether that was another one.
+    /// Replaces all mappings with the master's if the version differs, as an Apache slave does. Returns whether it did.
     pub fn copy(&mut self, version: DataVersion, details: BTreeMap<String, TopicQueueMappingDetail>) -> bool {
         if self.file.data_version == version {
             return false;
@@ -178,7 +180,7 @@ impl Mappings {
         true
     }
 
-    /// The topics are gone; whether one of them was static.
+    /// Removes the mappings of deleted topics. Returns whether there were any.
     pub fn remove<'a>(&mut self, topics: impl Iterator<Item = &'a str>, now_ms: i64) -> bool {
         let table = &mut self.file.topic_queue_mapping_info_map;
         let removed = topics.filter(|topic| table.remove(*topic).is_some()).count() > 0;
@@ -203,7 +205,7 @@ impl Mappings {
         *version = version.next(version.state_version, now_ms);
     }
 
-    /// What every shard gets to see.
+    /// Builds the table that is published to the shards. `broker` is this broker's name.
     pub fn snapshot(&self, broker: &str) -> MappingTable {
         let mapping = |detail: &TopicQueueMappingDetail| Mapping {
             queues: detail.hosted_queues.clone(),
@@ -212,7 +214,8 @@ impl Mappings {
         self.all().iter().map(|(topic, detail)| (topic.clone(), mapping(detail))).collect()
     }
 
-    /// What a NameServer is told of a topic: where its logical queues are written to on this broker.
+    /// Returns a topic's mapping for NameServer registration: the physical queue of each logical queue that `broker`
+    /// leads.
     pub fn info(&self, topic: &str, broker: &str) -> Option<TopicQueueMappingInfo> {
         let detail = self.get(topic)?;
         let led = detail.hosted_queues.iter().filter_map(|(queue, items)| {

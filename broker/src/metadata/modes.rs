@@ -1,5 +1,5 @@
-//! The request mode (pull or pop) of each group on each topic, set by `SET_MESSAGE_REQUEST_MODE` and returned by `QUERY_ASSIGNMENT`.
-//! The control role persists this state in `messageRequestMode.json`.
+//! The request mode (pull or pop) of each group on each topic, set by `SET_MESSAGE_REQUEST_MODE` and returned by
+//! `QUERY_ASSIGNMENT`. The control role persists this state in `messageRequestMode.json`.
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_modes::*;
 
@@ -12,7 +12,7 @@ use uringmq_proto::names::RETRY_PREFIX;
 #[derive(Debug, Default)]
 pub struct Modes {
     table: MessageRequestModeTable,
-    /// By topic and group.
+    /// The `(topic, group)` entries whose changes are not yet in the state log.
     pub(crate) unlogged: Unlogged<(String, String)>,
 }
 
@@ -34,7 +34,7 @@ impl Modes {
         fastjson::to_vec_pretty(&self.table)
     }
 
-    /// Makes the table its master's; whether anything changed.
+    /// Replaces the table with the master's. Returns whether anything changed.
     pub fn copy(&mut self, table: MessageRequestModeTable) -> bool {
         let changed = self.table != table;
         self.table = table;

@@ -1,5 +1,5 @@
-//! Limits on the numbers and names that a request may store. Tables already on disk are not checked against these limits, so existing
-//! data still loads.
+//! Limits on the numbers and names that a request may store. Tables already on disk are not checked against these
+//! limits, so existing data still loads.
 use crate::base::error::BrokerError;
 use crate::config::{BrokerConfig, QUEUES_MAX};
 use crate::metadata::topics::{Topics, queues_of};
@@ -9,11 +9,11 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
 
-/// No consume queue gets further: the position of its 20-byte entry must fit 63 bits.
+/// The largest queue offset. The byte position of its 20-byte consume queue entry must fit in an `i64`.
 pub const OFFSET_MAX: i64 = i64::MAX / 20;
 const ANY_INT: i64 = i32::MAX as i64;
 const LOCKS_MAX: u64 = 1_000_000;
-/// Of names that have no rule of their own, such as client ids.
+/// The length limit for names without a rule of their own, such as client ids.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Refuses a number outside its range.
@@ -32,7 +32,8 @@ pub fn check_topic(topic: &TopicConfig) -> Result<(), BrokerError> {
     check("perm", topic.perm, 0..=15)
 }
 
-/// Refuses a name beyond `maxTopicLength`. Names that are made of a group's have that group's limit instead.
+/// Refuses a name longer than `maxTopicLength`. Retry topics, dead-letter topics and light queues have their own
+/// limits.
 pub fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), BrokerError> {
     let is_derived = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
     let is_light = config.light_queues() && names::is_light_queue(name);
@@ -48,7 +49,8 @@ pub fn check_length(field: &str, name: &str) -> Result<(), BrokerError> {
     check(&format!("the length of {field}"), name.len() as i64, 0..=NAME_BYTES_MAX as i64)
 }
 
-/// Refuses `more` entries that would make `total` of them. A table that is over its limit already can still be changed.
+/// Fails if adding `more` entries gives a `total` above `most`. Changes that add nothing pass, even if the table is
+/// already over its limit.
 fn check_count(what: &str, (total, more): (u64, u64), (most, key): (u64, &str)) -> Result<(), BrokerError> {
     if more == 0 || total <= most {
         return Ok(());
@@ -63,17 +65,17 @@ pub fn check_lock_count((total, new): (usize, usize)) -> Result<(), BrokerError>
     check_count("queue locks", (total as u64, new as u64), (LOCKS_MAX, ""))
 }
 
-/// `maxGroups`, for `new` groups beside `count`.
+/// Fails if adding `new` groups to the existing `count` would exceed `maxGroups`.
 pub fn check_group_count(config: &BrokerConfig, count: usize, new: usize) -> Result<(), BrokerError> {
     check_count("groups", ((count + new) as u64, new as u64), (config.groups_max as u64, " (maxGroups)"))
 }
 
-/// `maxQueues`, for `more` queues.
+/// Fails if adding `more` queues would exceed `maxQueues`.
 pub fn check_queue_count(config: &BrokerConfig, topics: &Topics, more: u64) -> Result<(), BrokerError> {
     check_count("queues", (topics.queue_count() + more, more), (config.queues_max, " (maxQueues)"))
 }
 
-/// `maxTopics` and `maxQueues`, for topics that are to have so many queues.
+/// Fails if creating or resizing the `(topic, queue count)` pairs in `wanted` would exceed `maxTopics` or `maxQueues`.
 pub fn check_topic_count<'a>(
     config: &BrokerConfig,
     topics: &Topics,

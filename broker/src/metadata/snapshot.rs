@@ -1,5 +1,5 @@
-//! The tables that the control role publishes to every shard. Entries are immutable and shared. Each shard has its own index of topics and
-//! groups, which it patches in place unless a task still holds it as a snapshot.
+//! The tables that the control role publishes to every shard. Entries are immutable and shared. Each shard has its own
+//! index of topics and groups, which it patches in place unless a task still holds it as a snapshot.
 use crate::metadata::attributes;
 use hashbrown::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::types::TopicId;
 use uringmq_store::consume_queue::Form;
 
-/// One topic as every shard sees it.
+/// An immutable snapshot of one topic, shared by all shards.
 #[derive(Debug)]
 pub struct Topic {
     pub id: TopicId,
@@ -19,35 +19,37 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// Which kind of queues it has.
+    /// The topic's consume queue format: plain or batch.
     pub fn form(&self) -> Form {
         attributes::form_of(&self.config)
     }
 }
 
-/// All topics. A topic deleted and made again has another id.
+/// A shard's index of all topics. A deleted and recreated topic gets a new id.
 #[derive(Clone, Debug, Default)]
 pub struct TopicTable {
     pub by_name: HashMap<Arc<str>, Arc<Topic>>,
-    /// Topics of which only queue files were found at the start: they do not exist for clients, but their queues are kept.
+    /// Topics that have queues but no configuration. Their queues are kept, but clients see only the light queues among
+    /// them.
     pub unlisted: HashMap<Arc<str>, Arc<Topic>>,
-    /// Index = id; `None` for deleted ones.
+    /// The topics, indexed by id; `None` for a deleted topic.
     pub by_id: Vec<Option<Arc<Topic>>>,
 }
 
-/// What an id stands for from now on.
+/// The new state of one topic id, to be applied to each shard's table.
 #[derive(Debug)]
 pub(crate) struct TopicChange {
     pub(crate) id: TopicId,
-    /// `None`: it is deleted.
+    /// The updated topic; `None` if it was deleted.
     pub(crate) topic: Option<Arc<Topic>>,
-    /// Whether it is in `by_name`, and in `unlisted`.
+    /// Whether clients can see the topic, so that it belongs in `TopicTable::by_name`.
     pub(crate) visible: bool,
     pub(crate) unlisted: bool,
 }
 
 impl TopicTable {
-    /// Returns what the id stood for. Changes must come in the order of their ids, so that a name is freed before it is taken again.
+    /// Applies a change and returns the id's previous topic. Changes must be applied in id order, so that a name is
+    /// freed before it is reused.
     pub(crate) fn change(&mut self, change: &TopicChange) -> Option<Arc<Topic>> {
         let at = change.id.0 as usize;
         self.by_id.resize(self.by_id.len().max(at + 1), None);
@@ -61,7 +63,7 @@ impl TopicTable {
     pub fn get(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name)
     }
-    /// As the store knows it: a topic that exists, or one of which only queue files are left.
+    /// Looks up a topic, including unlisted topics, which have queues but no configuration.
     pub fn stored(&self, name: &str) -> Option<&Arc<Topic>> {
         self.get(name).or_else(|| self.unlisted.get(name))
     }
@@ -70,7 +72,7 @@ impl TopicTable {
     }
 }
 
-/// What one group subscribes on one topic.
+/// A group's compiled subscription to one topic.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     pub version: i64,
@@ -79,9 +81,9 @@ pub struct Subscription {
     pub expression: String,
     /// Tag hashes; empty with `all` unset matches nothing.
     pub codes: Vec<i32>,
-    /// The tag says nothing: `*`, empty or absent expression, or another type than `TAG`.
+    /// Whether every tag matches: the expression is `*`, empty or absent, or its type is not `TAG`.
     pub all: bool,
-    /// Of type SQL92, where its text compiles.
+    /// The compiled expression of a valid SQL92 subscription.
     pub sql: Option<Sql>,
 }
 
@@ -89,7 +91,8 @@ pub struct Subscription {
 #[derive(Clone, Debug)]
 pub struct Sql {
     pub expression: Arc<Expression>,
-    /// The subscription's version when it was compiled. A newer text that does not compile leaves the older expression in place.
+    /// The subscription's version when it was compiled. A newer text that does not compile leaves the older expression
+    /// in place.
     pub version: i64,
 }
 
@@ -104,17 +107,17 @@ impl Subscription {
             sql: None,
         }
     }
-    /// Whether an entry with this tagsCode may go to the client, who compares the text again.
+    /// Whether a consume queue entry's tag hash matches. Hashes can collide, so the client compares the tag text too.
     pub fn matches(&self, tags_code: i64) -> bool {
         self.all || self.codes.contains(&(tags_code as i32))
     }
 }
 
-/// What groups filter by, for the bit maps of messages.
+/// The groups' SQL92 filters, used to compute each message's filter bitmap.
 #[derive(Debug, Default)]
 pub struct FilterTable {
     pub map_bytes: usize,
-    /// Topic, group.
+    /// The filters, keyed by topic and then by group.
     pub by_topic: HashMap<Arc<str>, HashMap<Arc<str>, Arc<GroupFilter>>>,
 }
 
@@ -128,7 +131,7 @@ impl FilterTable {
     pub fn get(&self, topic: &str, group: &str) -> Option<&Arc<GroupFilter>> {
         self.by_topic.get(topic)?.get(group)
     }
-    /// The bit map of a message with these properties; empty where nobody filters its topic.
+    /// Computes the filter bitmap of a message with these properties. It is empty if no group filters the topic.
     pub fn map_of<'m>(&self, topic: &str, property: impl Fn(&str) -> Option<&'m str>) -> Box<[u8]> {
         let Some(groups) = self.by_topic.get(topic) else { return Box::default() };
         let mut map = vec![0; self.map_bytes];
@@ -140,8 +143,8 @@ impl FilterTable {
 }
 
 impl GroupFilter {
-    /// Whether a message that was stored at `stored_ms` and has this bit map cannot match. False where the map does not tell: an empty one, one of
-    /// another length, one from before the filter.
+    /// Whether the bitmap proves that a message stored at `stored_ms` does not match. False if the bitmap is empty, has
+    /// a different length, or predates the filter.
     pub fn excludes(&self, stored_ms: i64, map: &[u8]) -> bool {
         let bits = &self.data.bloom_filter_data;
         stored_ms > self.data.born_time && map.len() * 8 == bits.bit_num as usize && !bloom::is_set(map, &bits.bit_pos)
@@ -152,16 +155,16 @@ impl GroupFilter {
 pub struct Group {
     pub name: Arc<str>,
     pub config: SubscriptionGroupConfig,
-    /// Some when at least one consumer of the group was heard of (heartbeat).
+    /// The group's live state; `Some` while at least one consumer is registered by heartbeat.
     pub online: Option<OnlineGroup>,
-    /// Topics on which code 353 forbade reading.
+    /// The topics that the group may not read, as set by `UPDATE_AND_GET_GROUP_FORBIDDEN`.
     pub forbidden: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
 pub struct OnlineGroup {
     pub broadcasting: bool,
-    /// CONSUME_ACTIVELY.
+    /// Whether the members are pull consumers (`CONSUME_ACTIVELY`).
     pub pulling: bool,
     pub subscriptions: HashMap<Arc<str>, Arc<Subscription>>,
 }

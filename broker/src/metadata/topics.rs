@@ -1,9 +1,9 @@
-//! The topic table: the existing topics, their ids and the operations allowed on them. The control role owns this state. This module
-//! does no file or network I/O and does not communicate with other cores.
+//! The topic table: the existing topics, their ids and the operations allowed on them. The control role owns this
+//! state. This module does no file or network I/O and does not communicate with other cores.
 //!
-//! An id is never reused while the process runs. A topic that has queue files but no configuration at startup is *unlisted*. It has an
-//! id, so that its queues are loaded and kept, but clients cannot see it and it is not written to any table file. If the topic is
-//! recreated, it gets the same id and therefore its old queues.
+//! An id is never reused while the process runs. A topic that has queue files but no configuration at startup is
+//! *unlisted*. It has an id, so that its queues are loaded and kept, but clients cannot see it and it is not written to
+//! any table file. If the topic is recreated, it gets the same id and therefore its old queues.
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_topics::*;
 
@@ -32,7 +32,7 @@ pub const UNIT_SUB: i32 = 2;
 pub const UNIT: i32 = 1;
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
-/// Why a topic is not made, changed or deleted; nothing was changed.
+/// An invalid request to create, update or delete a topic. The table is left unchanged.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum TopicError {
     #[error("{0}")]
@@ -67,41 +67,41 @@ impl TopicError {
     }
 }
 
-/// What the configuration says about making topics.
+/// The configured restrictions on creating, updating and deleting topics.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// `validateSystemTopicWhenUpdateTopic`.
+    /// Whether changes to system topics are refused (`validateSystemTopicWhenUpdateTopic`).
     pub guard_system_topics: bool,
-    /// `enableMixedMessageType`.
+    /// Whether `message.type=MIXED` is allowed (`enableMixedMessageType`).
     pub mixed: bool,
 }
 
-/// The template of an auto-created topic, as a send names it.
+/// The parameters for auto-creating the topic of a send.
 #[derive(Clone, Copy, Debug)]
 pub struct Template<'a> {
     pub default_topic: &'a str,
     /// `defaultTopicQueueNums` of the client.
     pub queues: i32,
     pub unit: bool,
-    /// `autoCreateTopicEnable`.
+    /// The broker's `autoCreateTopicEnable` setting.
     pub enabled: bool,
 }
 
 #[derive(Debug)]
 pub struct Topics {
-    /// By name, as lists are asked for in pages.
+    /// The configured topics, sorted by name to support paged listing.
     listed: BTreeMap<Arc<str>, Arc<Topic>>,
     unlisted: BTreeMap<Arc<str>, Arc<Topic>>,
     by_id: Vec<Option<Arc<Topic>>>,
     version: DataVersion,
-    /// Names that this broker made at its start.
+    /// The names of the built-in topics that the broker creates at startup.
     boot: HashSet<String>,
     /// Clients may read light queues.
     light: bool,
-    /// Of all ids: their queues, and those that are light queues.
+    /// The total number of queues, including those of unlisted topics. `lights` counts the light queues.
     queues: u64,
     lights: usize,
-    /// What changed since the shards were told, and since the table was saved.
+    /// The topics changed since the last publication to the shards.
     unpublished: BTreeSet<TopicId>,
     unsaved: BTreeSet<Arc<str>>,
     pub(crate) unlogged: Unlogged<Arc<str>>,
@@ -127,8 +127,8 @@ pub fn decode_file(text: &[u8]) -> Result<TopicConfigSerializeWrapper, DecodeErr
 }
 
 impl Topics {
-    /// The topics of a broker that starts: the built-in ones, over them what `topics.json` held, and as unlisted what has queue files
-    /// only (`on_disk`: name and number of queues). The second value says whether the file is to be written.
+    /// Builds the table from `topics.json`, adding missing built-in topics. Topics found only in `on_disk` (name, queue
+    /// count, format) become unlisted. The returned flag is true if the file needs saving.
     pub fn load(
         boot: &[BootTopic],
         file: Option<TopicConfigSerializeWrapper>,
@@ -169,7 +169,7 @@ impl Topics {
         (topics, made)
     }
 
-    /// From now on light queues are shown to clients (`enableLmq`).
+    /// Makes light queues visible to clients (`enableLmq`).
     pub fn show_lights(&mut self) {
         self.light = true;
     }
@@ -182,12 +182,12 @@ impl Topics {
         self.listed.len()
     }
 
-    /// In the order of names.
+    /// Iterates over the configured topics in name order.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.listed.values()
     }
 
-    /// As `all`, from behind a name on.
+    /// As `all`, but starts after `name`.
     pub(crate) fn after(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<Topic>> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         self.listed.range::<str, _>((from, Bound::Unbounded)).map(|(_, topic)| topic)
@@ -197,7 +197,7 @@ impl Topics {
         self.queues
     }
 
-    /// What the shards have not been told, in the order of ids.
+    /// Takes the changes not yet published to the shards, in id order.
     pub(crate) fn take_changes(&mut self) -> Vec<TopicChange> {
         let ids = std::mem::take(&mut self.unpublished);
         let change = |id: TopicId| {
@@ -210,14 +210,15 @@ impl Topics {
         ids.into_iter().map(change).collect()
     }
 
-    /// What has not been saved; `None` if it is more than `most` topics.
+    /// Takes the unsaved changes as a journal patch. Returns `None` if more than `most` topics changed.
     pub(crate) fn take_patch(&mut self, most: usize) -> Option<Patch<TopicConfigSerializeWrapper>> {
         let names = Some(std::mem::take(&mut self.unsaved)).filter(|names| names.len() <= most)?;
         let table = self.wrapper(names.iter().filter_map(|name| self.listed.get(name)));
         Some(Patch { names: names.iter().map(|name| name.to_string()).collect(), table })
     }
 
-    /// Every change of a topic passes here.
+    /// Sets or clears the topic with `id`, updates the queue counts and marks it for publishing. Every topic change
+    /// must use this.
     fn set(&mut self, id: TopicId, topic: Option<Arc<Topic>>) {
         let counts = |topic: &Option<Arc<Topic>>| {
             topic
@@ -234,7 +235,7 @@ impl Topics {
         self.version
     }
 
-    /// A name that this broker made at its start, or that every broker knows as its own.
+    /// Whether `name` is a well-known system topic or one of this broker's built-in topics.
     pub fn is_system(&self, name: &str) -> bool {
         names::is_system_topic(name) || self.boot.contains(name)
     }
@@ -244,10 +245,10 @@ impl Topics {
             || [names::STATE_LOG_TOPIC, names::DRAIN_TOPIC].contains(&name)
     }
 
-    /// The system topics, sorted (code 305).
+    /// Returns the sorted names for `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`.
     pub fn system_names(&self) -> Vec<String> {
         let mut names: Vec<String> = self.boot.iter().cloned().collect();
-        // Those that are not made yet too, as Apache's list (checked on 5.5.0).
+        // Include system topics that do not exist yet, as Apache 5.5.0 does.
         names.extend(names::SYSTEM_TOPICS.iter().map(ToString::to_string));
         names.extend(self.listed.keys().filter(|name| names::is_system_topic(name)).map(|name| name.to_string()));
         names.sort_unstable();
@@ -255,7 +256,7 @@ impl Topics {
         names
     }
 
-    /// What every shard gets to see.
+    /// Builds the full table that is published to the shards.
     pub fn snapshot(&self) -> Arc<TopicTable> {
         let by_name = |table: &BTreeMap<Arc<str>, Arc<Topic>>| -> HashMap<Arc<str>, Arc<Topic>> {
             table.values().map(|t| (t.name.clone(), t.clone())).collect()
@@ -272,7 +273,7 @@ impl Topics {
         fastjson::to_vec_pretty(&self.wrapper(self.listed.values()))
     }
 
-    /// A table of some topics with the version of all.
+    /// Wraps `topics` in Apache's table format, with the whole table's data version.
     pub fn wrapper<'a>(&self, topics: impl Iterator<Item = &'a Arc<Topic>>) -> TopicConfigSerializeWrapper {
         TopicConfigSerializeWrapper {
             data_version: self.version,
@@ -281,14 +282,15 @@ impl Topics {
         }
     }
 
-    /// Makes or changes a topic (codes 17 and 18). `wanted.attributes` carries signed keys. `None` when it is like that already.
+    /// Creates or updates a topic. `wanted.attributes` holds `+key` and `-key` changes. Returns `None` if nothing
+    /// changed.
     ///
     /// # Errors
-    /// [`TopicError`].
+    /// [`TopicError`] if the configuration is invalid or `policy` forbids it.
     pub fn put(&mut self, wanted: TopicConfig, policy: Policy, now_ms: i64) -> Result<Option<Arc<Topic>>, TopicError> {
         let config = self.check(wanted, policy)?;
         if self.light && names::is_light_queue(&config.topic_name) {
-            return Ok(None); // light queues are in no table
+            return Ok(None); // light queues have no stored configuration
         }
         if self.listed.get(config.topic_name.as_str()).is_some_and(|topic| topic.config == config) {
             return Ok(None);
@@ -296,7 +298,7 @@ impl Topics {
         Ok(Some(self.store(config, now_ms)))
     }
 
-    /// What `wanted` would be stored as; the one rule for names is also that of sends (known fault A01).
+    /// Validates `wanted` and returns the configuration to store. Names are checked by the same rule as in sends.
     pub fn check(&self, mut wanted: TopicConfig, policy: Policy) -> Result<TopicConfig, TopicError> {
         let name = &wanted.topic_name;
         if !(self.light && names::is_light_queue(name)) {
@@ -318,10 +320,11 @@ impl Topics {
         Ok(wanted)
     }
 
-    /// Makes the topic that a send names, from the default topic it names. `None` when that is not allowed.
+    /// Creates the topic of a send from the default topic that the send names. Returns `None` if auto-creation is not
+    /// allowed.
     ///
     /// # Errors
-    /// The name, or a queue count from which no usable topic could be made.
+    /// Fails if the name is invalid or the requested queue count is not positive.
     pub fn auto_create(
         &mut self,
         name: &str,
@@ -333,7 +336,7 @@ impl Topics {
             return Ok(Some(topic.clone()));
         }
         let Some(default) = self.listed.get(template.default_topic) else { return Ok(None) };
-        // The templates that the broker itself creates follow autoCreateTopicEnable. An operator's own do not.
+        // `autoCreateTopicEnable` applies only to built-in templates, not to templates that an operator created.
         let is_built_in = &*default.name == names::AUTO_CREATE_TOPIC || self.boot.contains(&*default.name);
         if (is_built_in && !template.enabled) || default.config.perm & perm::INHERIT == 0 {
             return Ok(None);
@@ -351,8 +354,9 @@ impl Topics {
         Ok(Some(self.store(config, now_ms)))
     }
 
-    /// A topic that the broker itself needs (retry, dead letters, ...): made readable and writable when missing; when there, only its
-    /// order flag is brought up to `order`, if given. The second value says whether anything changed.
+    /// Returns a topic that the broker itself needs, such as a retry or dead-letter topic, and whether anything
+    /// changed. A missing topic is created readable and writable. For an existing topic, only the order flag is
+    /// updated, if `order` is given.
     pub fn ensure(
         &mut self,
         name: &str,
@@ -374,7 +378,7 @@ impl Topics {
         Ok((self.store(config, now_ms), true))
     }
 
-    /// Sets the order flag on those of `names` that exist, and clears none. The changed ones.
+    /// Sets the order flag on the existing topics in `names`, and never clears it. Returns the changed topics.
     pub fn set_order<'a>(&mut self, names: impl Iterator<Item = &'a str>, now_ms: i64) -> Vec<Arc<Topic>> {
         let unordered = names.filter_map(|name| self.listed.get(name).filter(|topic| !topic.config.order).cloned());
         let unordered: Vec<Arc<Topic>> = unordered.collect();
@@ -382,7 +386,7 @@ impl Topics {
         changed.map(|config| self.store(config, now_ms)).collect()
     }
 
-    /// Whether a client may delete it; a blank name and a system topic may not.
+    /// Refuses the deletion of a blank name or a protected system topic.
     pub fn check_delete(&self, name: &str, policy: Policy) -> Result<(), TopicError> {
         if name.trim().is_empty() {
             return Err(names::NameError::Blank("topic").into());
@@ -393,7 +397,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Takes topics out of the table; their ids are spent. Names not in it are skipped. The topics that went.
+    /// Removes the named topics and returns them. Unknown names are skipped, and the ids are never reused.
     pub fn delete<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, now_ms: i64) -> Vec<Arc<Topic>> {
         let light = self.light;
         let take = |name: &str| match light && names::is_light_queue(name) {
@@ -404,14 +408,14 @@ impl Topics {
         gone.iter().for_each(|topic| self.set(topic.id, None));
         let listed = gone.iter().filter(|topic| !(light && names::is_light_queue(&topic.name)));
         self.unsaved.extend(listed.map(|topic| topic.name.clone()));
-        // Light queues are in no table that has a version.
+        // Light queues are not saved or registered, so deleting them leaves the data version unchanged.
         if gone.iter().any(|topic| !(light && names::is_light_queue(&topic.name))) {
             self.step_version(now_ms);
         }
         gone
     }
 
-    /// Takes a topic out of the table, but keeps its id. Returns whether it was listed.
+    /// Removes a topic's configuration, but keeps its id and queues. Returns whether the topic was listed.
     pub(crate) fn unlist(&mut self, name: &str, now_ms: i64) -> bool {
         let Some((name, listed)) = self.listed.remove_entry(name) else { return false };
         let config = unlisted_config(&name, 0, listed.form());
@@ -427,7 +431,8 @@ impl Topics {
         self.unlogged.track(self.listed.keys().cloned());
     }
 
-    /// Gives up the unlisted topics (code 316) but light queues and the state log: their queue files go with their ids. Which there were.
+    /// Removes the unlisted topics, except light queues and the state log, and returns their names. Publishing the
+    /// change deletes their queue files. Used by `CLEAN_UNUSED_TOPIC`.
     pub fn delete_unlisted(&mut self) -> Vec<Arc<str>> {
         let (kept, gone): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.unlisted)
             .into_iter()
@@ -437,8 +442,8 @@ impl Topics {
         gone.into_keys().collect()
     }
 
-    /// The pop retry topics of `topic` for `groups`. The older form `%RETRY%<group>_<topic>` is also the ordinary retry topic of a
-    /// group named so: such a one is left alone.
+    /// Returns the existing POP retry topics of `topic` for `groups`. The V1 name `%RETRY%<group>_<topic>` is skipped
+    /// if a group `<group>_<topic>` exists, because it is also that group's ordinary retry topic.
     pub fn pop_retry_topics(
         &self,
         topic: &str,
@@ -458,7 +463,8 @@ impl Topics {
         found
     }
 
-    /// The topics that may hold retries of a group, in every naming.
+    /// Returns the topics that may hold a group's retries: its ordinary retry topic, and its V1 and V2 POP retry
+    /// topics.
     pub(crate) fn retry_topics_of(&self, group: &str) -> Vec<Arc<Topic>> {
         let pulled = names::retry_topic(group);
         let is_popped = |name: &str| {
@@ -469,12 +475,13 @@ impl Topics {
         longer.filter(|topic| is_popped(&topic.name)).chain(self.get(&pulled)).cloned().collect()
     }
 
-    /// Marks all topics as changed (the broker's own permission did).
+    /// Advances the table's data version, so that NameServers treat the topics as changed.
     pub fn step_version(&mut self, now_ms: i64) {
         self.version = self.version.next(self.version.state_version, now_ms);
     }
 
-    /// Under a new master epoch the table is newer than any of an earlier one, whoever tells it to the NameServers.
+    /// Sets the state version to a new master epoch, so that NameServers prefer this table to any from an earlier
+    /// epoch.
     pub fn begin_epoch(&mut self, epoch: i32, now_ms: i64) {
         if self.version.state_version != i64::from(epoch) {
             self.version = self.version.next(epoch.into(), now_ms);
@@ -489,7 +496,7 @@ impl Topics {
         self.listed[&name].clone()
     }
 
-    /// Into the listed ones, with the id that the name has or had at the start.
+    /// Adds or replaces a configured topic, reusing the id of a listed or unlisted topic of the same name.
     fn insert(&mut self, config: TopicConfig) {
         let known = self.listed.get_key_value(config.topic_name.as_str());
         let known = known.map(|(name, topic)| (name.clone(), topic.id));
@@ -506,7 +513,8 @@ impl Topics {
         self.listed.insert(name, topic);
     }
 
-    /// Makes the table its master's, version included: the names that changed or came, and those that went.
+    /// Replaces the table and its version with the master's. Returns the names of added or changed topics, and of
+    /// removed topics.
     pub fn copy(&mut self, table: TopicConfigSerializeWrapper) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
         let gone = self.listed.keys().filter(|name| !table.topic_config_table.contains_key(&***name)).cloned();
         let mut gone: Vec<Arc<str>> = gone.collect();
@@ -528,15 +536,15 @@ impl Topics {
         (changed, gone)
     }
 
-    /// Sees that each of these names has an id; one that is new is unlisted until its configuration comes. True when there was one.
+    /// Adds each unknown topic as unlisted, until its configuration arrives. Returns whether any was added.
     pub fn adopt(&mut self, names: impl IntoIterator<Item = (String, u32, Form)>) -> bool {
         let before = self.by_id.len();
         names.into_iter().for_each(|(name, queues, form)| self.insert_unlisted(&name, queues, form));
         self.by_id.len() > before
     }
 
-    /// Sees that a light queue has an id, which is all that it needs: it is in no table. True when it is new. Nothing, and false, when there are
-    /// `max` of them already.
+    /// Creates a light queue by assigning it an id; it has no stored configuration. Returns false if it exists, the
+    /// name is invalid, or there are already `max` light queues.
     pub fn make_light(&mut self, name: &str, max: usize) -> bool {
         if self.unlisted.contains_key(name) || !names::is_light_queue(name) || self.lights >= max {
             return false;
@@ -566,7 +574,7 @@ impl Topics {
         TopicId(self.by_id.len() as u32)
     }
 
-    /// The queues, older than `before`, of lite topics whose parent is unlisted.
+    /// Returns the lite topic queues with an id below `before` whose parent topic is unlisted.
     pub fn orphans(&self, before: TopicId) -> Vec<Arc<str>> {
         let parents = self.unlisted.keys().filter(|name| !names::is_light_queue(name));
         let queues = parents.flat_map(|parent| self.lites_of(parent)).filter(|queue| self.light && queue.id < before);
@@ -593,8 +601,8 @@ fn unlisted_config(name: &str, queues: u32, form: Form) -> TopicConfig {
     config
 }
 
-/// One page of a table in the order of names, as callers of codes 21 and 201 ask for it: how many entries to skip and to take.
-/// Without `seq` all; else at most `max` (the server's 2000 when absent or larger) from index `seq`.
+/// Converts the paging fields of a topic or group listing to `(skip, take)`. Without `seq`, selects all entries.
+/// Otherwise selects up to `max` entries from index `seq`; `max` defaults to, and is capped at, 2000.
 pub fn page_range(seq: Option<i32>, max: Option<i32>) -> (usize, usize) {
     const PAGE_MAX: usize = 2000;
     match seq {
@@ -606,10 +614,10 @@ pub fn page_range(seq: Option<i32>, max: Option<i32>) -> (usize, usize) {
     }
 }
 
-/// A topic configuration from the header of code 17.
+/// Builds a topic configuration from an `UPDATE_AND_CREATE_TOPIC` header.
 ///
 /// # Errors
-/// The filter type, or the attributes' text.
+/// Fails if the filter type is unknown or the attributes are malformed.
 pub fn config_of_header(h: &uringmq_proto::headers::topic::CreateTopic<'_>) -> Result<TopicConfig, TopicError> {
     let filter = TopicFilterType::from_name(h.topic_filter_type);
     let attributes: Attributes = attributes::parse_changes(h.attributes.unwrap_or_default())?;

@@ -7,17 +7,17 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use tracing::info;
 
 pub struct Cores {
-    /// By shard.
+    /// The CPU of each shard, indexed by shard id.
     pub cpus: Vec<usize>,
     pub writer: ShardId,
-    /// Tells other brokers of this machine where the writer is, until it is dropped or the process ends.
+    /// Reserves the writer's core against other brokers on this machine, until it is dropped or the process ends.
     _claim: Option<UnixDatagram>,
 }
 
 impl Cores {
-    /// The writer goes to the core that takes the disk's interrupt: there it makes room for the kernel's completion worker whenever it
-    /// waits, while a busy stranger would delay that worker by a scheduler tick. If another broker's writer is there, it takes a core
-    /// that has none. `writerCpu` goes before both.
+    /// Assigns the cores. The writer prefers the core that handles the disk's interrupts: whenever it waits, the
+    /// kernel's completion worker can run, whereas another busy thread would delay that worker by a scheduler tick. If
+    /// another broker's writer has that core, an unclaimed core is used. `writerCpu` overrides both rules.
     pub fn place(config: &BrokerConfig, allowed: &[usize], shards: usize) -> Cores {
         let wish = match usize::try_from(config.writer_cpu) {
             Ok(cpu) => Wish::Told(cpu),
@@ -54,7 +54,8 @@ enum Wish {
     Interrupt(Option<usize>),
 }
 
-/// An abstract socket's name: it needs no directory, and kill -9 frees it. Each network namespace has its own.
+/// Claims `cpu` by binding an abstract Unix socket; `None` if that fails. Such a socket needs no directory and is
+/// released even by `kill -9`. Claims are visible only within a network namespace.
 fn claim(claims: &str, cpu: usize) -> Option<UnixDatagram> {
     UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("{claims}/{cpu}")).ok()?).ok()
 }

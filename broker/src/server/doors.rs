@@ -1,4 +1,4 @@
-//! Opens a broker's security settings at its start, and tells what they leave unprotected.
+//! Loads the TLS and access control settings at startup, and warns about what they leave unprotected.
 use crate::config::BrokerConfig;
 use crate::server::error::RunError;
 use std::path::PathBuf;

@@ -12,7 +12,7 @@ use uringmq_security::acl::AclError;
 use uringmq_security::tls::TlsError;
 use uringmq_store::StoreError;
 
-/// Why the broker did not start, or did not stop in order.
+/// A failure to start the broker or to shut it down cleanly.
 #[derive(Debug, Error)]
 pub(super) enum RunError {
     #[error("{key} {why}")]

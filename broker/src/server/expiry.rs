@@ -1,6 +1,6 @@
-//! The rule for every segment that retention deletes: whatever waits inside the broker is carried forward first, and
-//! only a full disk drops it. A slave cannot write, so it keeps such a segment until it has its master's copies.
-//! Runs on shard 0.
+//! Preserves pending messages (timer, delayed, half and popped) when retention deletes their segment. They are first
+//! re-appended to the commit log ("carried forward"), and only a full disk drops them. A slave cannot append, so it
+//! keeps the segment until it has replicated the master's copies. Runs on shard 0.
 use crate::control::Control;
 use crate::delivery::carry::{Expiring, Kind, Mode, Tally, wait_until};
 use crate::delivery::{delay, pop, timer, transaction};
@@ -15,10 +15,11 @@ use tracing::{debug, error, info, warn};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// Consumers may pop from the segment during a sync, so the services are asked again after it, at most so often.
+/// The maximum number of passes that re-append a segment's pending messages. Consumers may pop more from the segment
+/// during the sync after each pass.
 const ROUNDS: usize = 4;
 
-/// Why a segment must stay.
+/// The reason why a segment cannot be deleted yet.
 #[derive(Debug, thiserror::Error)]
 enum Kept {
     #[error("{} messages cannot be carried forward now", .0.name())]
@@ -70,7 +71,7 @@ async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) ->
     let segment = Expiring { end: notice.end, mode: if notice.may_copy { Mode::Copy } else { Mode::Look } };
     for round in 0..ROUNDS {
         let (mut carried, mut outcome) = (0, Ok(()));
-        // A service that fails does not stop the others, since a full disk may delete the segment all the same.
+        // Continue with the other message kinds after a failure, because a full disk may force the deletion anyway.
         for kind in Kind::ALL {
             let mut tally = Tally::default();
             let asked = ask(shard, kind, segment, &mut tally).await;
@@ -96,7 +97,7 @@ async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) ->
     Ok(())
 }
 
-/// Makes the copies and the recent deliveries durable, and then the progress that depends on them.
+/// Syncs the re-appended and recently delivered messages, then saves the timer and delay progress that depends on them.
 async fn persist(shard: &Rc<Shard>) -> Result<(), StoreError> {
     timer::save_after(shard, sync_log(shard)).await?;
     delay::save(shard).await

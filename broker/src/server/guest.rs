@@ -1,4 +1,4 @@
-//! Lets a service on other threads of the process, the gRPC gateway, be a client of the shards.
+//! Lets an in-process service with its own threads (a "guest", such as the gRPC gateway) act as a client of the shards.
 use crate::base::aside::aside_at;
 use crate::base::stop_signal::StopHandle;
 use crate::config::BrokerConfig;
@@ -20,28 +20,30 @@ use uringmq_security::Transport;
 use uringmq_security::acl::Keeper;
 
 const CONFIG_PERIOD: Duration = Duration::from_secs(1);
-/// Longer than a slave lacks a master in an ordinary election.
+/// How long a slave must be without a master to count as cut off. An ordinary election is shorter.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
-/// Called once the shards serve, before the broker says that it is ready. It may block. An error ends the start.
+/// Starts an in-process service. Called once the shards are serving, before the broker reports ready. It may block, and
+/// an error aborts startup.
 pub type Guest = Box<dyn FnOnce(Host) -> Result<(), String> + Send>;
 
-/// What a broker shares with its guest.
+/// The broker's resources that an in-process service, such as the gRPC gateway, may use.
 #[non_exhaustive]
 pub struct Host {
     pub entrance: Entrance,
-    /// As routes have it.
+    /// The broker's client address: `brokerIP1` and the listening port.
     pub address: String,
-    /// Follows changes at run time within a second. Its `namesrv_addr` has the NameServers in use, also where they are looked up.
+    /// The broker's configuration, refreshed every second. Its `namesrv_addr` lists the NameServers in use, including
+    /// discovered ones.
     pub config: Arc<ArcSwap<BrokerConfig>>,
     pub transport: Arc<Transport>,
     pub users: Arc<Keeper>,
-    /// The cores for the guest's threads: all but the writer's, unless there is no other.
+    /// The cores for the service's threads: all but the writer's, unless that is the only core.
     pub cpus: Vec<usize>,
-    /// The parts of the memory ceiling for requests that arrive, responses that leave, and consumers that wait.
+    /// The memory pools for incoming requests, outgoing responses and long polls, in that order.
     pub pools: [Arc<Pool>; 3],
     pub(super) shard_zero: flume::Sender<Msg>,
-    /// Requested when the shards are about to close their connections.
+    /// Signalled when the shards are about to close their connections.
     pub leaving: StopHandle,
     pub(super) ports: Ports,
     pub(super) cut_off: Arc<AtomicBool>,
@@ -58,7 +60,7 @@ impl Host {
         self.ports.listen(addr, || listener::bind(addr))
     }
 
-    /// Has shard 0 run `job`, which must not block. This is how a program that embeds the broker reaches a [`Shard`].
+    /// Runs `job`, which must not block, on shard 0. This is how a program that embeds the broker accesses a [`Shard`].
     /// Blocks while the shard's inbox is full, and returns false if the broker has stopped.
     pub fn with_shard(&self, job: impl FnOnce(Rc<Shard>) + Send + 'static) -> bool {
         self.shard_zero.send(Msg::Run(Box::new(job))).is_ok()
@@ -70,10 +72,10 @@ pub(super) fn cpus_beside(writer: usize, allowed: &[usize]) -> Vec<usize> {
     if others.is_empty() { allowed.to_vec() } else { others }
 }
 
-/// On shard 0.
+/// Starts the in-process service, and a task that refreshes its configuration and cut-off flag. Must run on shard 0.
 pub(super) async fn welcome(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), RunError> {
     let (watched, config, cut_off) = (shard.clone(), Arc::downgrade(&host.config), host.cut_off.clone());
-    // The guest's threads inherit the priority.
+    // Keep the normal thread priority, because the service's threads inherit it.
     aside_at(|| (), usize::MAX, move || guest(host)).await.map_err(RunError::EmbeddedServer)?;
     glommio::spawn_local(async move {
         let mut connected = Instant::now();

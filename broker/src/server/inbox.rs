@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 
-/// The receive loop's body.
+/// Handles one message from the shard's inbox.
 pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
     shard.take_quiet_hints();
     match msg {
@@ -41,8 +41,8 @@ pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
     }
 }
 
-/// With SYNC_FLUSH: responds to sends that are not durable within `syncFlushTimeout`. A task of its own, since the shard's timer waits for
-/// the disk too.
+/// Responds to `SYNC_FLUSH` sends that are not durable within `syncFlushTimeout`. This is a separate task, because a
+/// stalled disk also blocks the shard's periodic task.
 pub(crate) async fn watch_flushes(shard: Rc<Shard>) {
     let overdue = crate::base::quiet::Quiet::default();
     while !shard.gate.is_closed() {

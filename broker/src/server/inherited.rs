@@ -1,5 +1,5 @@
-//! The sockets that outlive a restart within the process. Their list, and the requests that wait on them, travel in an
-//! anonymous file. Both sides are the same binary, so that file has no version.
+//! Passes sockets across the `exec` by which the broker restarts itself. The socket list and the pending requests are
+//! written to a memfd. Both sides are the same binary, so the format has no version.
 use crate::replication::controller::Kept;
 use crate::replication::controller::kept::{adopt, bequeath};
 use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
@@ -11,35 +11,35 @@ use std::os::fd::{OwnedFd, RawFd};
 use tracing::warn;
 use uringmq_remoting::listener::Bound;
 
-/// Precedes the file's descriptor at the end of [`Kept::VARIABLE`].
+/// The prefix of the memfd's descriptor number, at the end of the environment variable [`Kept::VARIABLE`].
 const ENTRY: &str = ",sockets=";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Kind {
-    /// By its configured address.
+    /// A listening socket, identified by its configured address.
     Listener(SocketAddr),
     Client {
         peer: SocketAddr,
         fast: bool,
     },
-    /// It stays open because a NameServer drops the routes of a closed connection.
+    /// A NameServer connection, kept open because the NameServer drops a broker's routes when it closes.
     NameServer,
 }
 
 pub(super) struct Socket {
     pub kind: Kind,
     pub fd: OwnedFd,
-    /// Whole frames that were read from it and not served.
+    /// Complete frames that were read from the socket but not yet handled.
     pub unread: Vec<u8>,
 }
 
-/// Collects the sockets for the next start, from any thread.
+/// A channel that collects, from any thread, the sockets to keep across a restart.
 pub(super) type Estate = flume::Sender<Socket>;
 
-/// Opens listeners, or takes them from the previous start.
+/// Opens listeners, or reuses those inherited across a restart.
 pub(super) struct Ports {
     pub inherited: Vec<Socket>,
-    /// Only in controller mode.
+    /// Receives a duplicate of each listener for the next restart. `None` outside controller mode.
     pub estate: Option<Estate>,
 }
 
@@ -52,14 +52,14 @@ impl Ports {
             None => bind()?.into_socket(),
         };
         if let Some(estate) = &self.estate {
-            // The receiver lasts as long as the broker.
+            // The send cannot fail, because the receiver lives as long as the broker.
             let _ = estate.send(Socket { kind, fd: listener.try_clone()?.into(), unread: Vec::new() });
         }
         Bound::from_socket(listener)
     }
 }
 
-/// Leaves the sockets open for the next program. Returns the text to append to [`Kept::VARIABLE`].
+/// Keeps the sockets open across `exec`. Returns the text to append to [`Kept::VARIABLE`].
 pub(super) fn hand_on(sockets: Vec<Socket>) -> String {
     match write(sockets) {
         Ok(fd) => format!("{ENTRY}{fd}"),
@@ -82,7 +82,7 @@ fn write(sockets: Vec<Socket>) -> io::Result<RawFd> {
     bequeath(out.into_inner()?.into())
 }
 
-/// What the previous program has left. Call it once.
+/// Takes ownership of the sockets inherited across `exec`. Call it only once.
 pub(super) fn take_over() -> Vec<Socket> {
     let variable = std::env::var(Kept::VARIABLE).unwrap_or_default();
     let Some(file) = variable.rsplit_once(ENTRY).and_then(|(_, fd)| adopt(fd.parse().ok()?)) else { return Vec::new() };

@@ -1,5 +1,5 @@
-//! Passes each request from its connection to its handler: looks it up in the request table, applies admission control, and routes it to
-//! its home shard.
+//! Passes each request from its connection to its handler: looks it up in the request table, applies admission control,
+//! and routes it to its home shard.
 use crate::access::{self, Access};
 use crate::base::error::BrokerError;
 use crate::base::responses;
@@ -84,7 +84,8 @@ fn with_frame<T>(bytes: &[u8], f: impl FnOnce(&Command<'_>) -> T) -> Option<T> {
     }
 }
 
-/// Serves the frame in the body of `wrapper`, which only says how to respond. The access rules apply to that frame.
+/// Serves the request inside a `FORWARDED_REQUEST`. The wrapper only determines how to respond; access rules apply to
+/// the inner request.
 fn unwrap_request(shard: &Rc<Shard>, conn: &Rc<Conn>, wrapper: &Request<'_>) {
     let frame = wrapper.cmd.body;
     let taken = with_frame(frame, |cmd| {
@@ -102,7 +103,8 @@ pub(super) fn take_held(shard: &Rc<Shard>, conn: &Conn, frame: &[u8], origin: Or
     with_frame(frame, |cmd| take_request(shard, conn, &Request { cmd, frame, origin, retried: false }, |_| false));
 }
 
-/// A request as its connection's shard sees it: admission, then its home.
+/// Applies overload, access and role checks on the connection's shard, then routes the request to the shard that
+/// handles it.
 fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl FnOnce(&Row) -> bool) {
     let (row, rule) = match requests::row_and_rule(req.cmd.code) {
         Some(found) if found.0.fast || !req.origin.fast => found,
@@ -136,8 +138,9 @@ fn reads_at_home(row: &Row) -> bool {
         && !matches!(row.code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::UPDATE_CONSUMER_OFFSET)
 }
 
-/// A send on another shard may have created the topic or light queue, with the news still in this shard's inbox. A pull
-/// asks control by itself.
+/// Whether the request reads a topic that this shard does not know. A send on another shard may just have created it,
+/// with the update still in this shard's inbox. Pulls are excluded, because their handler consults the control shard
+/// itself.
 fn reads_unknown_topic(shard: &Shard, row: &Row, cmd: &Command<'_>) -> bool {
     shard.id != 0
         && (reads_at_home(row) || row.code == code::POP_MESSAGE)
@@ -180,7 +183,8 @@ fn route(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
     }
 }
 
-/// Sends and large requests are refused first, so that heartbeats, offsets, pulls, acknowledgements and admin requests still pass.
+/// Sends and large requests are refused first, so that heartbeats, offsets, pulls, acknowledgements and admin requests
+/// still pass.
 fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerError> {
     const SENDS: [i32; 5] = [
         code::SEND_MESSAGE_V2,
@@ -203,8 +207,9 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
     (!work.is_below(quarters)).then(|| busy("requests in progress", work))
 }
 
-/// What a slave does not serve, in Apache's words: sends, and pulls unless slaveReadEnable. After a start in controller mode it also
-/// returns no message until its master has confirmed the log.
+/// Returns the error for a request that a slave does not serve: writes, and pulls without `slaveReadEnable`. That
+/// remark matches Apache's. After a restart in controller mode, a slave also refuses message reads until its master has
+/// confirmed its log.
 fn refused_here(shard: &Shard, row: &Row) -> Option<BrokerError> {
     let config = shard.config.borrow();
     let pull = matches!(row.code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE);
@@ -222,7 +227,7 @@ fn refused_here(shard: &Shard, row: &Row) -> Option<BrokerError> {
         .then_some(BrokerError::Busy("[REJECTREQUEST]system busy, start flow control for a while".into()))
 }
 
-/// The owner of the queue that the header names; here when it names none.
+/// Returns the shard that owns the queue named in the header, or this shard if the header names no known queue.
 fn home_of_queue(shard: &Shard, cmd: &Command<'_>) -> crate::base::placement::ShardId {
     let topic = cmd.ext.get("topic").and_then(|t| shard.topics.borrow().get(t).map(|t| t.id));
     let queue = cmd.ext.get("queueId").and_then(|q| q.trim().parse::<u32>().ok());
@@ -256,7 +261,7 @@ fn run_handler(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
                 let since = Instant::now();
                 let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
                 drop(charge);
-                // That pop waits for messages on purpose.
+                // A lite pop long-polls inside its handler, so its duration is not a processing latency.
                 if code != code::POP_LITE_MESSAGE {
                     note_time(&shard, origin, code, since.elapsed());
                 }
@@ -286,7 +291,8 @@ fn finish(shard: &Shard, req: &Request<'_>, outcome: Result<Answer, BrokerError>
     }
 }
 
-/// A request whose home this shard is, or one that lacks something only control can make.
+/// Handles a request forwarded by another shard. A `Home::Local` request arrives here only for the control shard to
+/// create what it lacks.
 pub(super) fn on_forward(shard: &Rc<Shard>, f: Forward) {
     with_frame(&f.frame, |cmd| {
         let req = Request { cmd, frame: &f.frame, origin: f.origin, retried: false };

@@ -1,29 +1,29 @@
-//! The locked memory that executors need. The kernel charges each executor's three rings, and its buffers once per ring they are registered
-//! with, against a limit shared by all of a user's processes. The rings are required. Buffer registration is optional: without it, an
-//! executor only does more work per write.
+//! The locked memory that executors need. The kernel charges each executor's three rings, and its buffers once per ring
+//! they are registered with, against a limit shared by all of a user's processes. The rings are required. Buffer
+//! registration is optional: without it, an executor only does more work per write.
 use crate::base::machine;
 
-/// Buffers of one executor that the runtime registers with the kernel (its own default is far more). Where the limit is
-/// too low for them it runs without the registration.
+/// The buffer memory that each executor registers with io_uring; glommio's default is much larger. If the locked-memory
+/// limit is too low, the executor runs without registering it.
 pub const IO_MEMORY_BYTES: usize = 4 << 20;
-/// The rings of one executor, rounded up.
+/// The locked memory for one executor's io_uring rings, rounded up.
 const RINGS_BYTES: u64 = 200 << 10;
 /// glommio does not start with a lower limit.
 const LIMIT_BYTES_MIN: u64 = 512 << 10;
 
-/// The least limit for so many executors. The one that recovered the store gives its memory back only some time after
-/// its end.
+/// The minimum `RLIMIT_MEMLOCK` for `executors`. It allows for the recovery executor too, whose memory is released only
+/// some time after it exits.
 pub fn needed_bytes(executors: usize) -> u64 {
     (RINGS_BYTES * (executors as u64 + 1)).max(LIMIT_BYTES_MIN)
 }
 
-/// The limit with which all of them register their buffers.
+/// The `RLIMIT_MEMLOCK` at which all executors can register their buffers.
 pub fn wanted_bytes(executors: usize) -> u64 {
     (RINGS_BYTES + 3 * IO_MEMORY_BYTES as u64) * (executors as u64 + 1)
 }
 
-/// The limit that the kernel enforces on this process. It counts nothing with CAP_IPC_LOCK, unless that is of a user
-/// namespace.
+/// Returns the locked-memory limit that the kernel actually enforces. `CAP_IPC_LOCK` lifts the limit, but only in the
+/// initial user namespace.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn enforced_bytes(limit_bytes: u64) -> u64 {
     const CAP_IPC_LOCK: u64 = 1 << 14;
@@ -40,7 +40,8 @@ pub fn executors_within(limit_bytes: u64) -> usize {
     usize::try_from(limit_bytes / 2 / RINGS_BYTES).unwrap_or(usize::MAX).max(1)
 }
 
-/// Lowers the soft limit while it lives, so that an executor's buffers cannot take what the rings of later ones need.
+/// A guard that lowers the soft `RLIMIT_MEMLOCK` until it is dropped, so that one executor's buffers leave enough for
+/// later executors' rings.
 pub struct Reserve(Option<libc::rlimit>);
 
 impl Reserve {

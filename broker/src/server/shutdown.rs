@@ -15,8 +15,9 @@ use std::rc::Rc;
 use tracing::{error, info, warn};
 use uringmq_store::{StoreError, checkpoint, queue_ends};
 
-/// Listeners and requests, then the writer, then what is derived from the log, then the tables, then the clean mark.
-/// In controller mode the connections end last instead, and their requests go to another master meanwhile.
+/// Shuts down in this order: listeners and requests, the writer, consume queues and index, metadata tables, and the
+/// clean shutdown marker. In controller mode, connections close last instead, and their requests are forwarded to the
+/// new master until then.
 pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &Departure) {
     let forwards = shard.config().controller_mode;
     if forwards {
@@ -52,7 +53,8 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &Departure) 
         .run_on(shard.writer_shard, |s| async move {
             let writer = s.get::<Writer>();
             writer.stop().await;
-            // Nobody reads any more, and the derived files end where the log does.
+            // No consumer reads any more, so dispatch unconfirmed records too. The queues and index then cover the
+            // whole log.
             writer.unconfirmed.release(&s, u64::MAX);
             let path = s.config.borrow().operation_log_path.clone();
             #[expect(clippy::disallowed_methods, reason = "a diagnostic, written after the last request")]
@@ -107,7 +109,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &Departure) 
     shard.run_on_all(|s| async move { s.gate.close() }).await;
 }
 
-/// Where all queues end, by which the next start sees that files of a queue were lost or zeroed (known fault S12).
+/// Saves the max offset of every queue, so that the next startup can detect lost or zeroed queue files.
 async fn note_queue_ends(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
     let ends = shard.run_on_all(|s| async move {
         let all = s.queues.all();
@@ -119,7 +121,7 @@ async fn note_queue_ends(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreErro
     queue_ends::write(&shard.io, root, &checkpoint, ends).await
 }
 
-/// Waits until every shard's cursor has reached the end of the log.
+/// Waits until every shard has dispatched the whole commit log.
 async fn settle(shard: &Rc<Shard>) {
     shard
         .run_on_all(|s| async move {

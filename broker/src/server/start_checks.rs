@@ -1,6 +1,7 @@
-//! Checks the host once, before any shard starts: io_uring, locked memory, the open-file limit, a filesystem with direct I/O, and the store
-//! lock. Each error is one sentence that includes the remedy. Also finds the core that handles the disk's interrupts. The writer performs
-//! best on that core, because completions of direct writes run there.
+//! Checks the host once, before any shard starts: io_uring, locked memory, the open-file limit, a filesystem with
+//! direct I/O, and the store lock. Each error is one sentence that includes the remedy. Also finds the core that
+//! handles the disk's interrupts. The writer performs best on that core, because completions of direct writes run
+//! there.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub use crate::server::locked_memory::IO_MEMORY_BYTES;
 
@@ -19,12 +20,13 @@ use uringmq_store::lock::StoreLock;
 
 /// glommio opens files with a `statx` of `/proc/self/fd/N` through the ring, which older kernels do not resolve.
 const KERNEL_MIN: (u32, u32) = (5, 12);
-/// Below this many descriptors a busy broker runs out: connections, segments, queue files.
+/// The open-file limit below which startup warns. A busy broker needs this many for connections, segments and queue
+/// files.
 const OPEN_FILES_WANTED: u64 = 4096;
 const DIRECT_BYTES: usize = 4096;
 const TMPFS_MAGIC: i64 = 0x0102_1994;
 
-/// Why the broker does not start here.
+/// A problem with the host that prevents startup.
 #[derive(Debug, Error)]
 pub enum StartError {
     #[error(
@@ -62,17 +64,17 @@ pub enum StartError {
     Store(#[from] uringmq_store::StoreError),
 }
 
-/// What the checks leave behind.
+/// The result of successful startup checks.
 #[derive(Debug)]
 pub struct Checked {
     /// Held as long as the broker runs.
     pub lock: StoreLock,
-    /// To be logged; the broker runs all the same.
+    /// Non-fatal problems for the caller to log.
     pub warnings: Vec<String>,
 }
 
-/// All checks, in the order in which a user would want to hear of them. Raises limits where it may. `executors`: how many will run in
-/// this process; `dirs`: the store's root first, then its other directories.
+/// Runs all startup checks, most fundamental first, and raises resource limits where permitted. `executors` is the
+/// number that this process will run. `root` and `other_dirs` are the store's directories.
 pub fn check(executors: usize, root: &Path, other_dirs: &[&Path]) -> Result<Checked, StartError> {
     io_uring()?;
     let mut warnings: Vec<String> = locked_memory(executors)?.into_iter().chain(open_files()).collect();
@@ -84,19 +86,20 @@ pub fn check(executors: usize, root: &Path, other_dirs: &[&Path]) -> Result<Chec
     Ok(Checked { lock, warnings })
 }
 
-/// As [`check`], for a store with these commit log directories. None is created while one of them is missing.
+/// As [`check`], for a store with these commit log directories. If a previously used directory is missing, it fails
+/// before creating any of them.
 pub fn check_store(executors: usize, root: &Path, log_dirs: &LogDirs) -> Result<Checked, StartError> {
     let mut checked = check(executors, root, &[])?;
     known_dirs::verify_blocking(root, log_dirs)?; // recovery logs the warnings
     for dir in log_dirs.all() {
         checked.warnings.extend(direct_io(dir)?);
     }
-    // Two names may lead to one directory that did not exist before.
+    // Verify again, because two paths may resolve to the same newly created directory.
     known_dirs::verify_blocking(root, log_dirs)?;
     Ok(checked)
 }
 
-/// Sets up a small ring and closes it again.
+/// Checks that io_uring is usable, by creating and closing a small ring.
 pub fn io_uring() -> Result<(), StartError> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let release = read("/proc/sys/kernel/osrelease").trim().to_owned();
@@ -104,10 +107,10 @@ pub fn io_uring() -> Result<(), StartError> {
         return Err(StartError::NoIoUring { release });
     }
     let mut params = [0u8; 120]; // struct io_uring_params, all zero: no options
-    // SAFETY: the call reads and writes 120 bytes at `params`, which are there.
+    // SAFETY: the call reads and writes 120 bytes, which is the size of `params`.
     let fd = unsafe { libc::syscall(libc::SYS_io_uring_setup, 2u32, params.as_mut_ptr()) };
     if fd >= 0 {
-        // SAFETY: the kernel just made this descriptor and nobody else knows it.
+        // SAFETY: the kernel just returned this descriptor, so it is open and has no other owner.
         drop(unsafe { OwnedFd::from_raw_fd(fd as i32) });
         return Ok(());
     }
@@ -118,14 +121,15 @@ pub fn io_uring() -> Result<(), StartError> {
     Err(diagnose(error, disabled, filtered, &release))
 }
 
-/// False for a release that cannot be read.
+/// Whether the kernel release is older than `KERNEL_MIN`. False if it cannot be parsed.
 fn is_too_old(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse::<u32>().ok());
     numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|version| version < KERNEL_MIN)
 }
 
-/// `disabled`: kernel.io_uring_disabled where the kernel has it (6.6 and newer), so that its presence proves that io_uring is built in.
-/// `filtered`: a seccomp filter is on this thread. Some profiles answer ENOSYS to look like an old kernel.
+/// Determines why `io_uring_setup` failed. `disabled` is the sysctl `kernel.io_uring_disabled`, which exists on Linux
+/// 6.6 and newer if io_uring is built in. `filtered` means that this thread has a seccomp filter; some profiles return
+/// `ENOSYS`, like an old kernel.
 fn diagnose(error: io::Error, disabled: Option<u8>, filtered: bool, release: &str) -> StartError {
     match (error.raw_os_error(), disabled) {
         (Some(libc::EPERM), Some(value)) if value > 0 => StartError::IoUringDisabled { value },
@@ -136,8 +140,8 @@ fn diagnose(error: io::Error, disabled: Option<u8>, filtered: bool, release: &st
     }
 }
 
-/// Raises the soft limit of `resource` to `want` (the hard limit at most; the hard limit too where this process may) and returns the
-/// soft limit then.
+/// Raises the soft limit of `resource` towards `want`, and the hard limit too if permitted. Returns the resulting soft
+/// limit.
 fn raise_limit(resource: libc::__rlimit_resource_t, want: u64) -> io::Result<u64> {
     let limit = machine::limit(resource)?;
     if limit.rlim_cur >= want {
@@ -152,7 +156,8 @@ fn raise_limit(resource: libc::__rlimit_resource_t, want: u64) -> io::Result<u64
     Ok(limit.rlim_cur)
 }
 
-/// Room for the rings of `executors`; a warning when there is none for their registered buffers.
+/// Raises the locked-memory limit, and fails if the executors' rings do not fit. Returns a warning if their registered
+/// buffers do not fit.
 pub fn locked_memory(executors: usize) -> Result<Option<String>, StartError> {
     let executors = executors.max(1);
     let (need_bytes, wanted_bytes) = (locked_memory::needed_bytes(executors), locked_memory::wanted_bytes(executors));
@@ -170,7 +175,8 @@ pub fn locked_memory(executors: usize) -> Result<Option<String>, StartError> {
     }))
 }
 
-/// The default number of shards, lowered to what the locked-memory limit holds; and a warning if it was lowered.
+/// Caps the default shard count at what the locked-memory limit allows. Also returns a warning if the count was
+/// lowered.
 pub(crate) fn default_shards(wanted: usize) -> (usize, Option<String>) {
     let wanted_bytes = locked_memory::wanted_bytes(wanted);
     let limit_bytes = raise_limit(libc::RLIMIT_MEMLOCK, wanted_bytes).map_or(u64::MAX, locked_memory::enforced_bytes);
@@ -183,7 +189,7 @@ pub(crate) fn default_shards(wanted: usize) -> (usize, Option<String>) {
     (shards, (shards < wanted).then_some(warning))
 }
 
-/// Raises the limit of open files to the hard one; a warning when that is little.
+/// Raises the soft open-file limit to the hard limit. Returns a warning if it is still low.
 pub fn open_files() -> Option<String> {
     let limit = machine::limit(libc::RLIMIT_NOFILE);
     let want = limit.map_or(OPEN_FILES_WANTED, |limit| limit.rlim_max.max(limit.rlim_cur));
@@ -196,13 +202,13 @@ pub fn open_files() -> Option<String> {
     }
 }
 
-/// Makes `dir` and writes a block to a nameless file in it with O_DIRECT. A warning on tmpfs, where the runtime writes through the page
-/// cache and nothing survives the machine.
+/// Creates `dir` and checks that it supports `O_DIRECT` writes. Returns a warning for tmpfs, where writes are buffered
+/// and lost on reboot.
 pub fn direct_io(dir: &Path) -> Result<Option<String>, StartError> {
     let directory = |source| StartError::Directory { path: dir.to_owned(), source };
     fs::create_dir_all(dir).map_err(directory)?;
     let name = CString::new(dir.as_os_str().as_bytes()).map_err(|error| directory(error.into()))?;
-    // SAFETY: an all-zero statfs is a value of it.
+    // SAFETY: `statfs` is a plain C struct, for which all zeros is a valid value.
     let mut about: libc::statfs = unsafe { std::mem::zeroed() };
     // SAFETY: `name` is a C string and `about` is writable.
     if unsafe { libc::statfs(name.as_ptr(), &mut about) } != 0 {
@@ -219,13 +225,13 @@ pub fn direct_io(dir: &Path) -> Result<Option<String>, StartError> {
         Err(source) if matches!(source.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP)) => {
             Err(StartError::NoDirectIo { path: dir.to_owned(), source })
         }
-        // What is stored can be read all the same, and retention makes room.
+        // Start even on a full disk: stored messages are still readable, and retention will free space.
         Err(source) if matches!(source.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT)) => Ok(None),
         Err(source) => Err(directory(source)),
     }
 }
 
-/// One aligned block to a file that never gets a name, so that nothing strays into a store.
+/// Writes one aligned block with `O_DIRECT` to an unnamed file, so that nothing is left in the store.
 fn write_direct(dir: &CString) -> io::Result<()> {
     #[repr(align(4096))]
     struct Block([u8; DIRECT_BYTES]);
@@ -240,12 +246,12 @@ fn write_direct(dir: &CString) -> io::Result<()> {
     }
 }
 
-/// Opens a file in `dir` that has no name, or loses it at once where the filesystem cannot make nameless ones.
+/// Opens an unnamed file in `dir`. Without `O_TMPFILE` support, creates a file and unlinks it immediately.
 fn nameless(dir: &CString, flags: i32) -> io::Result<OwnedFd> {
     let open = |path: &CString, flags| {
-        // SAFETY: `path` is a C string; the mode is given as O_TMPFILE and O_CREAT ask.
+        // SAFETY: `path` is a C string, and the mode argument that `O_TMPFILE` and `O_CREAT` require is passed.
         match unsafe { libc::open(path.as_ptr(), flags, 0o600) } {
-            // SAFETY: the descriptor was just made and nobody else knows it.
+            // SAFETY: `open` just returned this descriptor, so it is open and has no other owner.
             fd if fd >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(fd) }),
             _ => Err(io::Error::last_os_error()),
         }
@@ -255,15 +261,15 @@ fn nameless(dir: &CString, flags: i32) -> io::Result<OwnedFd> {
             let path = Path::new(std::ffi::OsStr::from_bytes(dir.as_bytes())).join(".uringmq-direct-probe");
             let name = CString::new(path.as_os_str().as_bytes())?;
             let file = open(&name, flags | libc::O_CREAT);
-            let _ = fs::remove_file(&path); // nothing was written under this name
+            let _ = fs::remove_file(&path); // best effort: the probe file holds no data
             file
         }
         other => other,
     }
 }
 
-/// The core that takes the interrupts of the block device below `path`; `None` when the device has a queue for each core, or is not
-/// known.
+/// Returns the core that handles the interrupts of the block device holding `path`. `None` if several cores do, or the
+/// device is unknown.
 pub fn disk_interrupt_cpu(path: &Path) -> Option<usize> {
     let device = fs::metadata(path).ok()?.dev();
     let interrupts = fs::read_to_string("/proc/interrupts").ok()?;
@@ -271,8 +277,8 @@ pub fn disk_interrupt_cpu(path: &Path) -> Option<usize> {
     interrupt_cpu(&interrupts, &interrupt_prefix(&device_dir(device)?)?, affinity)
 }
 
-/// The sysfs directory of a block device; through `/proc/self/mountinfo` for a filesystem with a device number of its own (btrfs), and
-/// down to the disk of a mapped device that has only one.
+/// Returns the sysfs directory of a block device. Uses `/proc/self/mountinfo` for a filesystem with its own device
+/// number (btrfs). A mapped device is resolved to its underlying disk, if it has exactly one.
 fn device_dir(device: u64) -> Option<PathBuf> {
     let numbers = |device: u64| format!("{}:{}", libc::major(device), libc::minor(device));
     let link = |device: u64| fs::canonicalize(format!("/sys/dev/block/{}", numbers(device))).ok();
@@ -293,15 +299,15 @@ fn device_dir(device: u64) -> Option<PathBuf> {
     None
 }
 
-/// The device file that is mounted with the device number `numbers`. A line: id, parent, major:minor, root, mount point, options,
-/// optional fields, `-`, type, source, options.
+/// Finds the device file mounted as `numbers` (`major:minor`). The fields of a `mountinfo` line are: id, parent,
+/// major:minor, root, mount point, options, optional fields, `-`, type, source, options.
 fn mount_source<'m>(mounts: &'m str, numbers: &str) -> Option<&'m str> {
     let line = mounts.lines().find(|line| line.split(' ').nth(2) == Some(numbers))?;
     line.split_once(" - ")?.1.split(' ').nth(1).filter(|source| source.starts_with('/'))
 }
 
-/// How the interrupts of the queues of a disk are named, by its directory: `.../virtio1/block/vda/vda1` gives `virtio1-req.`,
-/// `.../nvme/nvme0/nvme0n1` gives `nvme0q`.
+/// Derives the name prefix of a disk's queue interrupts from its sysfs directory: `.../virtio1/block/vda/vda1` gives
+/// `virtio1-req.`, and `.../nvme/nvme0/nvme0n1` gives `nvme0q`.
 fn interrupt_prefix(dir: &Path) -> Option<String> {
     let names: Vec<&str> = dir.components().filter_map(|part| part.as_os_str().to_str()).collect();
     let numbered = |name: &&&str, kind: &str| {
@@ -313,8 +319,9 @@ fn interrupt_prefix(dir: &Path) -> Option<String> {
     names.iter().find(|name| numbered(name, "nvme")).map(|nvme| format!("{nvme}q"))
 }
 
-/// The one core of all interrupts whose name is `prefix` and a number (NVMe's queue 0 is not for data). Of each the effective affinity
-/// counts where it is a single core, else the core that took most.
+/// Returns the core that handles all interrupts named `prefix` plus a queue number, if it is a single core. NVMe's
+/// admin queue 0 is ignored. An interrupt's core is its effective affinity if that is one core, and otherwise the core
+/// with the highest count.
 fn interrupt_cpu(table: &str, prefix: &str, affinity: impl Fn(&str) -> Option<String>) -> Option<usize> {
     let mut lines = table.lines();
     let cpus: Vec<usize> =
@@ -334,7 +341,7 @@ fn interrupt_cpu(table: &str, prefix: &str, affinity: impl Fn(&str) -> Option<St
         let most = counts.filter(|(_, count)| *count > 0).max_by_key(|(_, count)| *count).map(|(cpu, _)| *cpu);
         let cpu = affinity(irq).and_then(|list| list.trim().parse().ok()).or(most);
         match (found, cpu) {
-            (_, None) => continue, // a queue that never worked
+            (_, None) => continue, // this queue has had no interrupts
             (Some(before), Some(cpu)) if before != cpu => return None,
             _ => found = cpu,
         }

@@ -46,7 +46,8 @@ use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes};
 const RING_DEPTH: usize = 512;
 const OWN_PORT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A server to run beside the broker on shard 0 (standalone: the NameServer). Resolves once it serves; it stops with the gate.
+/// Starts another server on shard 0, such as the NameServer in standalone mode. The future resolves once it is serving,
+/// and the server stops when the gate closes.
 pub type Beside = Box<dyn FnOnce(Rc<Gate>) -> Pin<Box<dyn Future<Output = Result<(), String>>>> + Send>;
 
 pub struct BrokerRun {
@@ -57,7 +58,7 @@ pub struct BrokerRun {
     pub ready: Box<dyn FnOnce(SocketAddr) + Send>,
 }
 
-/// What every shard's thread is given.
+/// The shared startup state passed to every shard's thread.
 #[derive(Clone)]
 struct Parts {
     config: Arc<BrokerConfig>,
@@ -73,7 +74,7 @@ struct Parts {
     shards: u16,
     writer_shard: ShardId,
     ha_shard: ShardId,
-    /// Controller mode.
+    /// The replica group state and the log's epochs; `None` outside controller mode.
     replicas: Option<(Replicas, Epochs)>,
     memory_bytes: u64,
     pools: Pools,
@@ -86,8 +87,8 @@ struct Parts {
 pub enum Ended {
     /// The process's exit code.
     Status(i32),
-    /// It stopped in order, to start over: the log's end is to be cut off, or the role is another one. The next start gets this variable of the
-    /// environment.
+    /// The broker stopped cleanly and must be restarted, to truncate its log or change its role. The new process needs
+    /// this environment variable.
     Again { variable: &'static str, value: String },
 }
 
@@ -96,10 +97,10 @@ pub fn run(run: BrokerRun) -> Ended {
     run_with(run, None)
 }
 
-/// As [`run`], with a guest in the process.
+/// As [`run`], and also starts an in-process service such as the gRPC gateway.
 pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
     let stop = run.stop.clone();
-    let (estate, sockets) = flume::unbounded(); // one for each open socket
+    let (estate, sockets) = flume::unbounded(); // holds at most one entry per open socket
     match try_run(run, guest, estate) {
         Ok(kept) if stop.again() => Ended::Again {
             variable: Kept::VARIABLE,
@@ -120,7 +121,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
     let BrokerRun { mut config, beside, stop, ready } = run;
     let cpus = allowed_cpus(&config);
     config.restamp();
-    // Fewer than the cores under a CPU quota.
+    // Under a CPU quota, the available parallelism is less than the number of cores.
     let quota = std::thread::available_parallelism().map_or(cpus.len(), usize::from).min(cpus.len());
     let mut shards = config.shard_count(quota);
     if config.shards == 0 {
@@ -134,7 +135,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
     if let Some(why) = usize::try_from(config.writer_cpu).ok().filter(|_| shards == 1).and_then(machine::lacks_cpu) {
         return Err(RunError::UnavailableCpu { key: "writerCpu", why });
     }
-    // Containers with a quota share all cores; pinned, they would all crowd onto the first ones.
+    // Do not pin under a CPU quota: such containers share all cores, and would all crowd onto the first few.
     let is_pinned = quota == cpus.len() || !config.cpu_set.0.is_empty() || config.writer_cpu >= 0;
     machine::COOPERATIVE_RINGS.store(shards == 1 && config.spin_before_park_us == 0, Ordering::Relaxed);
     let log_dirs = config.log_dirs();
@@ -147,7 +148,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
     if pools.plan.limit as u64 > available_bytes {
         warn!(limit = pools.plan.limit, available_bytes, "memoryLimitBytes is more than this process may use");
     }
-    let mut lock = checked.lock; // held until the process ends its work
+    let mut lock = checked.lock; // held until the broker has stopped
     if let Err(e) = lock.guard_all(log_dirs.all()) {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
     }
@@ -166,7 +167,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
     };
     let mut store = config.to_store_config();
     if store.extensions == Extensions::None && store.root.join(EXTENSION_DIR).is_dir() {
-        store.extensions = Extensions::Read; // an earlier run wrote units
+        store.extensions = Extensions::Read; // an earlier run wrote consume queue extensions
     }
     let root = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let in_store = |error| RunError::OpenStore { root, source: Box::new(error) };
@@ -185,7 +186,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
         BrokerRole::Slave => None,
         _ => Some(bind_ha(&mut config)?),
     };
-    store.topic_forms.clear(); // recovery's
+    store.topic_forms.clear(); // needed only for recovery
     store.read_cache_bytes = pools.plan.read_cache_a_shard;
     let cores = Cores::place(&config, &cpus, shards);
     let (outcome, outcomes) = flume::unbounded();
@@ -206,7 +207,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
             durable: AtomicU64::new(opened.end.0),
             readable: AtomicU64::new(opened.end.0),
             checkpointed: AtomicU64::new(opened.covered.0),
-            // Above nothing that was acknowledged: it only answers what is written from now on.
+            // Starting at the log's end is safe, because this watermark only acknowledges records written after
+            // startup.
             replicated: AtomicU64::new(if replicas.is_some() { opened.end.0 } else { 0 }),
             confirmed: AtomicU64::new(0),
             in_sync: AtomicU64::new(replicas.as_ref().map_or(0, |(of, _)| of.first.set.len() as u64)),
@@ -255,7 +257,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
         let ha = if id == parts.ha_shard { ha.take() } else { None };
         let spin = Duration::from_micros(parts.config.spin_before_park_us);
         let placement = if is_pinned { Placement::Fixed(cores.cpus[id as usize]) } else { Placement::Unbound };
-        // One after another, so that each has its locked memory before the next asks.
+        // Start the shards one at a time, so that each has its locked memory before the next allocates.
         let _reserve = Reserve::for_rings(shards - 1 - usize::from(id));
         let (running, runs) = flume::bounded(1);
         let thread = executor(&format!("shard-{id}"), placement)
@@ -274,7 +276,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
     let mut result = Ok(());
     while let Ok(outcome) = outcomes.recv() {
         if let Err(error) = outcome {
-            // A shard that could not start cannot stop in order either: nothing was served yet.
+            // A shard that failed to start cannot shut down cleanly, so do not wait. No request was served yet.
             result = Err(error);
             break;
         }
@@ -286,7 +288,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
             }
         }
     }
-    // It was alive for the controller up to here, and where it starts over it stays so.
+    // Keep the controller session until here. On a restart it is passed on, so the controller still sees the broker as
+    // alive.
     result.map(|()| replicas.map(|(replicas, _)| replicas.end()).unwrap_or_default())
 }
 
@@ -294,7 +297,8 @@ fn executor(name: &str, placement: Placement) -> LocalExecutorBuilder {
     LocalExecutorBuilder::new(placement).name(name).io_memory(start_checks::IO_MEMORY_BYTES).ring_depth(RING_DEPTH)
 }
 
-/// A port in use is waited for longer where this store's last broker was killed or started over: the kernel may still be closing it.
+/// Binds a listener or reuses an inherited one. After a crash or self-restart, it waits longer for a port in use,
+/// because the kernel may still be closing it.
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
     let was_own = config.store_root.join("abort").exists() || std::env::var_os(Kept::VARIABLE).is_some();
@@ -303,7 +307,8 @@ fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'stati
     bound.map_err(|source| RunError::Listen { addr, key, source })
 }
 
-/// Where slaves connect. With a free port for clients (tests) it is a free one too.
+/// Binds the replication port and records its number in `config`. With `listenPort=0`, as in tests, it defaults to a
+/// free port too.
 fn bind_ha(config: &mut BrokerConfig) -> Result<Bound, RunError> {
     let mut addr = config.listen_addr();
     addr.set_port(config.ha_listen_port);
@@ -312,7 +317,8 @@ fn bind_ha(config: &mut BrokerConfig) -> Result<Bound, RunError> {
     Ok(bound)
 }
 
-/// Who gets the connections: with many cores the log alone keeps the writer's busy, with few every one is needed.
+/// Returns a factory for the policy that assigns connections to shards. With many cores, the writer gets none, because
+/// the log keeps it busy. With few cores, every shard is needed.
 fn spread(config: &BrokerConfig, shards: usize, writer: usize) -> impl Fn() -> Spread + use<> {
     let serves = match config.writer_connections {
         -1 => shards <= WRITER_SERVES_MAX_SHARDS,
@@ -330,14 +336,14 @@ fn allowed_cpus(config: &BrokerConfig) -> Vec<usize> {
     if config.cpu_set.0.is_empty() { machine::usable_cpus() } else { config.cpu_set.0.clone() }
 }
 
-/// Up to so many shards the writer's core serves connections too (`writerConnections=-1`).
+/// With `writerConnections=-1`, the writer also serves connections if there are at most this many shards.
 const WRITER_SERVES_MAX_SHARDS: usize = 3;
 
-/// What only shard 0 is given.
+/// The startup state passed only to shard 0.
 struct First {
     bound: Bound,
     fast: Option<Bound>,
-    /// Of the previous start.
+    /// The client and NameServer connections inherited across a restart.
     connections: Vec<Socket>,
     departure: Departure,
     beside: Option<Beside>,

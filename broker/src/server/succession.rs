@@ -20,13 +20,13 @@ use tracing::info;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::controller::HAND_OVER_PREPARATION_MS;
 
-/// For the appends of requests that take several steps.
+/// How long a planned change of master waits for in-flight appends, including those of multi-step requests.
 const APPENDS_MAX: Duration = Duration::from_millis(100);
-/// How long a prepared master waits for the election before it serves again.
+/// How long a master that has paused for a handover waits for the election before it resumes serving.
 const ELECTION_MAX: Duration = Duration::from_millis(1500);
-/// For a guest's clients to learn that they are to reconnect, and for their calls to end.
+/// The grace period in which the gateway tells its clients to reconnect and their calls finish.
 const GUEST_NOTICE: Duration = Duration::from_millis(30);
-/// The time in which a restarted broker registers with the NameServers.
+/// The time allowed for a restarted broker to register with the NameServers.
 const REGISTRATION_MAX: Duration = Duration::from_secs(10);
 
 /// Holds new requests, and waits until the SyncStateSet has the results of all earlier ones.
@@ -39,7 +39,7 @@ async fn quiesce(shard: &Rc<Shard>) {
         let appended =
             |s: Rc<Shard>| async move { poll::until(APPENDS_MAX, || s.appends.in_flight_bytes() == 0).await };
         shard.run_on_all(appended).await;
-        // After a failure of these, the change of master is as safe as an unplanned one.
+        // Errors are ignored, because the handover is then still as safe as an unplanned failover.
         let _ = transaction::flush_ops(shard).await;
         let _ = confirm::confirm(shard).await;
         let end = shard.marks.written.load(Ordering::Acquire);
@@ -47,11 +47,12 @@ async fn quiesce(shard: &Rc<Shard>) {
         shard.run_on(shard.ha_shard, copied).await;
     };
     let limit = Duration::from_millis(HAND_OVER_PREPARATION_MS);
-    // A task of its own, because its writes must not be cancelled.
+    // Use a detached task, so that the timeout does not cancel its writes.
     poll::within(limit, glommio::spawn_local(settled).detach()).await;
 }
 
-/// `PREPARE_HAND_OVER`: the controller is about to elect another broker.
+/// Handles `PREPARE_HAND_OVER`: pauses requests and lets the slaves catch up, because the controller is about to elect
+/// another master.
 pub(super) async fn prepare(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     replicas::check_node(shard, req)?;
     replicas::check_controller_mode(shard)?;
@@ -63,7 +64,7 @@ pub(super) async fn prepare(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Resp
     Ok(Response::ok())
 }
 
-/// Ends the hold that began with this `switch` of the mode, unless a later one has replaced it.
+/// Resumes serving after `wait`, unless the forwarding mode has changed again since change number `switch`.
 async fn serve_after(shard: Rc<Shard>, switch: u64, wait: impl Future) {
     wait.await;
     if Forwarding::of(&shard).switches.get() == switch {
@@ -78,7 +79,8 @@ pub(super) fn begin_serving(shard: &Rc<Shard>) {
     glommio::spawn_local(serve_after(shard.clone(), 0, joined)).detach();
 }
 
-/// Starts control. `former` are the previous start's connections to the NameServers, which keep its routes until then.
+/// Starts the control tasks and registration. `former` are inherited NameServer connections, which keep the routes
+/// alive until the broker registers again.
 pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
     // If a former master registered before its successor, the routes would have no master.
     let waits = shard.follows() && !former.is_empty() && shard.config().controller_mode;
@@ -100,16 +102,17 @@ pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
     .detach();
 }
 
-/// What a shutdown needs beside the shard.
+/// The handles needed to hand over the master role and the connections during shutdown.
 pub(super) struct Departure {
     pub stop: StopHandle,
-    /// Asks the guest to stop, if there is one.
+    /// Stops the in-process service, such as the gRPC gateway, if there is one.
     pub guest: Option<StopHandle>,
     pub estate: Estate,
 }
 
 impl Departure {
-    /// Has a successor elected if this is the master, and turns the clients' requests away from the store.
+    /// Begins shutdown: a master resigns in favour of an in-sync slave, and client requests are diverted from the
+    /// store.
     pub async fn begin(&self, shard: &Rc<Shard>) {
         if !shard.follows() && !self.stop.again() && shard.marks.in_sync() > 1 && shard.holds_lease() {
             info!("handing over to another member of the SyncStateSet");
@@ -119,7 +122,8 @@ impl Departure {
         shard.run_on_all(|each| async move { parting::begin(&each) }).await;
     }
 
-    /// A broker that restarts keeps its routes. One that ends keeps them until its successor has taken them.
+    /// Stops NameServer registration. A restarting broker keeps its routes. An exiting master unregisters only after
+    /// waiting for its successor to serve.
     pub async fn leave_routes(&self, shard: &Rc<Shard>) {
         if self.stop.again() {
             let sockets = control::stop_registering(shard).into_iter();
@@ -131,7 +135,8 @@ impl Departure {
         control::unregister(shard).await;
     }
 
-    /// Once the store is closed.
+    /// Forwards the remaining requests, then closes the connections or keeps them for the restart. Call after the store
+    /// is closed.
     pub async fn finish(&self, shard: &Rc<Shard>) {
         let (restarts, ids) = (self.stop.again(), 0..shard.shards);
         let flush = move |each: Rc<Shard>| async move { parting::flush(&each, restarts).await };

@@ -95,7 +95,7 @@ fn fields_are_the_live_components(shard: &Rc<Shard>) {
     assert_eq!(shard.dispatch.lives.take().get("lite"), Some(&PhyOffset(7)));
 }
 
-/// The test's only client.
+/// Returns a request origin for the test's only client connection.
 fn origin(shard: &Shard) -> Origin {
     let conn = Cell::new(None);
     shard.conns.for_each(|open| conn.set(Some(open.id())));

@@ -7,10 +7,10 @@ use thiserror::Error;
 use ureq::Agent;
 use uringmq_proto::settings::ConfigValue;
 
-/// Covers the whole exchange, including redirects. ureq divides it among the addresses of a name, so that a silent one
-/// leaves time for the next.
+/// Covers the whole exchange, including redirects. ureq divides it among a host's addresses, so that an unresponsive
+/// address leaves time for the next.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Applies to the head and to the body.
+/// The size limit for the response headers, and separately for the body.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
 const REDIRECTS_MAX: u32 = 5;
 /// How much of an invalid list is logged.
@@ -57,7 +57,7 @@ pub(super) async fn fetch(url: String) -> Result<Vec<HostPort>, FetchError> {
 /// Blocks for at most [`TIMEOUT`].
 fn get(url: &str) -> Result<Vec<u8>, FetchError> {
     let config = Agent::config_builder()
-        .proxy(None) // the default comes from the environment
+        .proxy(None) // ignore the proxy environment variables
         .timeout_global(Some(TIMEOUT))
         .max_redirects(REDIRECTS_MAX)
         .max_response_header_size(RESPONSE_BYTES_MAX)
@@ -107,7 +107,7 @@ mod tests {
         serve(&format!("HTTP/1.1 302 Found\r\nLocation: {url}\r\nContent-Length: 0\r\n\r\n"))
     }
 
-    /// The list, or the text of the error.
+    /// Fetches `url` and returns the NameServer list or the error, as text.
     fn fetched(url: String) -> String {
         block_on(fetch(url)).map_or_else(|error| error.to_string(), |list| NamesrvAddrs(list).show())
     }

@@ -1,5 +1,6 @@
-//! Finds the NameServers by DNS (`fetchNameSrvAddrByDnsLookup`) or at an address server (`fetchNamesrvAddrByAddressServer`). As in the Apache
-//! broker, `namesrvAddr` takes precedence over the address server. A failed lookup keeps the last list. Runs on shard 0.
+//! Finds the NameServers by DNS (`fetchNameSrvAddrByDnsLookup`) or at an address server
+//! (`fetchNamesrvAddrByAddressServer`). As in the Apache broker, `namesrvAddr` takes precedence over the address
+//! server. A failed lookup keeps the last list. Runs on shard 0.
 use super::address_server::{self, FetchError};
 use super::resolve::look_up;
 use crate::config::{BrokerConfig, HostPort, NamesrvAddrs};
@@ -18,7 +19,7 @@ use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
 use uringmq_proto::settings::ConfigValue;
 
-/// Each NameServer takes a connection, a task and every registration.
+/// Limits the discovered list, because each NameServer costs a connection, a task and a copy of every registration.
 const SERVERS_MAX: usize = 64;
 const FETCH_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// The longest pause after a failure.
@@ -55,9 +56,9 @@ impl Source {
 
 #[derive(Default)]
 pub(super) struct Discovery {
-    /// The last good result.
+    /// The NameServers from the last successful lookup.
     found: RefCell<Vec<HostPort>>,
-    /// Lookups that have ended.
+    /// The number of completed lookups, successful or not.
     rounds: Progress,
     /// Set when `namesrvAddr` changes.
     pub(super) changed: Event,
@@ -119,7 +120,7 @@ async fn run(shard: Rc<Shard>) {
 }
 
 fn adopt(shard: &Rc<Shard>, mut list: Vec<HostPort>) {
-    // Resolvers rotate their results.
+    // Sort before comparing, because resolvers rotate their results.
     list.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
     list.dedup();
     if state(shard).found.replace(list.clone()) != list && is_on(&shard.config()) {
@@ -128,7 +129,7 @@ fn adopt(shard: &Rc<Shard>, mut list: Vec<HostPort>) {
     }
 }
 
-/// A failure that repeats is a warning only the first time.
+/// Logs a lookup failure or recovery. A repeat of the same failure is logged at debug level only.
 fn log_change(shard: &Shard, last: &mut Option<String>, now: Option<String>) {
     match &now {
         Some(error) if *last == now => debug!(error, "failed to look up the NameServers"),
@@ -151,7 +152,8 @@ async fn by_address_server(config: &BrokerConfig) -> Result<Vec<HostPort>, Looku
     address_server::fetch(url.clone()).await.map_err(|source| LookupError::AddressServer { url, source })
 }
 
-/// The addresses of all names, and a failure if there was one. A name that fails keeps its addresses in `resolved`.
+/// Resolves all `names`, and returns their addresses and the last error, if any. A name that fails keeps its earlier
+/// addresses from `resolved`.
 async fn by_dns(
     names: &[HostPort],
     resolved: &mut HashMap<HostPort, Vec<HostPort>>,

@@ -1,5 +1,5 @@
-//! Builds the bodies of registration requests. A large table is sent in parts, so that no frame is too large and neither side stalls. Topic
-//! permissions are limited to the broker's own permissions.
+//! Builds the bodies of registration requests. A large table is sent in parts, so that no frame is too large and
+//! neither side stalls. Topic permissions are limited to the broker's own permissions.
 use crate::control::Control;
 use crate::metadata::snapshot::Topic;
 use crate::metadata::topics::Topics;
@@ -14,19 +14,21 @@ use uringmq_proto::names::perm;
 
 pub(super) const PART_TOPICS: usize = 1000;
 
-/// What a body is made of besides the topics.
+/// The broker settings that affect the encoding of a registration body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Form {
     permission: i32,
     compressed: bool,
 }
 
-/// The requests of one registration. Each is made when its turn comes; a topic that changes meanwhile is registered again.
+/// Splits one registration into requests, each built just before it is sent. A topic that changes in the meantime is
+/// registered again.
 pub(super) struct Parts {
-    /// `None`: all topics.
+    /// The topics to register; `None` means all.
     names: Option<BTreeSet<Arc<str>>>,
     version: DataVersion,
-    /// The NameServer has another version. It takes known topics only from a request whose version is new to it, so each part needs its own.
+    /// Whether the NameServer's data version is out of date. A NameServer updates existing topics only when the version
+    /// changes, so each part then needs a distinct version.
     pub(super) is_new: bool,
     made: i64,
     after: Option<Arc<str>>,
@@ -37,7 +39,7 @@ impl Parts {
         Parts { names, version: shard.get::<Control>().topics.borrow().version(), is_new: true, made: 0, after: None }
     }
 
-    /// The next body, and which part it is unless it has all topics.
+    /// Returns the next request body and its part marker. A body that holds the whole table has no marker.
     pub(super) fn next(&mut self, shard: &Shard) -> Option<(Vec<u8>, Option<Part>)> {
         let (wrapper, part) = self.next_table(&shard.get::<Control>().topics.borrow())?;
         let config = shard.config();
@@ -77,7 +79,7 @@ impl Parts {
     }
 }
 
-/// Tells of those of its topics that are static.
+/// Adds the queue mappings of the static topics in `wrapper`.
 fn with_mappings(mut wrapper: TopicConfigSerializeWrapper, shard: &Shard) -> TopicConfigSerializeWrapper {
     let (mappings, config) = (shard.get::<Control>().mappings.borrow(), shard.config.borrow());
     let topics = wrapper.topic_config_table.keys();

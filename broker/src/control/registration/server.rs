@@ -1,5 +1,5 @@
-//! The broker's state for one NameServer: the connection, the changes not yet registered, and whether it responds. Each NameServer has
-//! its own task, so an unreachable one delays nothing else (known fault N06).
+//! The broker's state for one NameServer: the connection, the changes not yet registered, and whether it responds. Each
+//! NameServer has its own task, so an unreachable NameServer does not delay the others.
 use crate::config::HostPort;
 use crate::control::registration::resolve::look_up;
 use futures_lite::future;
@@ -17,18 +17,18 @@ use uringmq_proto::command::Command;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service, client};
 
-/// Pause after the first failure; it doubles up to the last.
+/// The backoff after the first failure. It doubles up to `PAUSE_LAST`.
 const PAUSE_FIRST: Duration = Duration::from_millis(500);
 const PAUSE_LAST: Duration = Duration::from_secs(8);
 
-/// What a NameServer has not been told yet.
+/// The changes not yet registered with a NameServer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum News {
     #[default]
     Nothing,
-    /// These topics were made or changed since it was told last.
+    /// Topics created or updated since the last registration.
     Topics(BTreeSet<Arc<str>>),
-    /// The whole table.
+    /// The whole topic table must be registered.
     Everything,
 }
 
@@ -42,7 +42,7 @@ impl News {
     }
 }
 
-/// Whether it answers.
+/// Whether a NameServer is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     /// Not tried yet.
@@ -54,13 +54,13 @@ pub enum Health {
 
 pub struct Server {
     pub at: HostPort,
-    /// The last ticket that it was told, or could not be told.
+    /// The latest change ticket whose registration has finished, successfully or not.
     pub done: Progress,
     pub health: Cell<Health>,
     conn: RefCell<Option<Rc<Conn>>>,
     news: RefCell<News>,
     bell: Event,
-    /// Not in the configuration any more.
+    /// Whether this NameServer was removed from the list in use.
     removed: Cell<bool>,
     failures: Cell<u32>,
     not_before: Cell<Option<Instant>>,
@@ -94,7 +94,7 @@ impl Server {
         })
     }
 
-    /// Notes topics to tell; the server's task is woken.
+    /// Queues `topics` for registration and wakes this NameServer's task.
     pub fn tell(&self, topics: &[Arc<str>]) {
         self.news.borrow_mut().add(topics);
         self.bell.set();
@@ -118,7 +118,7 @@ impl Server {
         self.removed.get()
     }
 
-    /// Resolves at `due`, or earlier when there are news; after a failure not before its pause is over.
+    /// Waits until `due`, or until there are changes to register. After a failure, first waits out the backoff.
     pub async fn wait(&self, due: Instant) {
         if let Some(at) = self.not_before.take() {
             Timer::new(at.saturating_duration_since(Instant::now())).await;
@@ -133,13 +133,14 @@ impl Server {
         future::or(bell, timer).await;
     }
 
-    /// It was told; true when it had been down or new.
+    /// Records a successful registration. Returns true if the NameServer was down or untried before.
     pub fn succeeded(&self) -> bool {
         self.failures.set(0);
         self.health.replace(Health::Up) != Health::Up
     }
 
-    /// It could not be told: it will get the whole table, after a pause that grows. True for the first failure in a row.
+    /// Records a failed registration and schedules a full registration with exponential backoff. Returns true for the
+    /// first of consecutive failures.
     pub fn failed(&self) -> bool {
         if let Some(conn) = self.conn.take() {
             conn.close("registration failed");
@@ -151,12 +152,12 @@ impl Server {
         self.health.replace(Health::Down) != Health::Down || failures == 0
     }
 
-    /// The open connection, if there is one.
     pub fn open_conn(&self) -> Option<Rc<Conn>> {
         self.conn.borrow().as_ref().filter(|conn| conn.is_open()).cloned()
     }
 
-    /// The connection, made when there is none: the name is resolved each time, and its addresses tried in turn.
+    /// Returns the open connection, or connects. Each attempt resolves the host name again and tries its addresses in
+    /// turn.
     pub async fn connect(
         self: &Rc<Self>,
         conns: &Rc<Conns>,
@@ -173,7 +174,7 @@ impl Server {
         Ok(conn)
     }
 
-    /// Closes the connection when the name does not lead to its peer any more.
+    /// Closes the connection if the host name no longer resolves to the connected address.
     pub async fn check_address(&self) {
         let Some(conn) = self.open_conn() else { return };
         if let Ok(addrs) = look_up(&self.at).await
@@ -192,7 +193,7 @@ fn pause_after(failures: u32) -> Duration {
     PAUSE_FIRST.saturating_mul(1 << failures.min(10)).min(PAUSE_LAST)
 }
 
-/// Notices that a NameServer went away: it has forgotten the broker then, and is told everything as soon as it is back.
+/// Schedules a full registration when the connection closes, because the NameServer then drops the broker's routes.
 struct Watch {
     server: Weak<Server>,
 }

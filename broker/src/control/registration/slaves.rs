@@ -18,11 +18,12 @@ use uringmq_proto::fastjson;
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::Conns;
 
-/// How long the other NameServers are waited for after one has responded. That one may have just restarted, and know no broker.
+/// How long to wait for the other NameServers after the first response. The first NameServer may have just restarted
+/// and know no brokers.
 const OTHERS_MAX: Duration = Duration::from_millis(200);
 
-/// The slaves' addresses. `None` if there are NameServers and none responds within `limit`. The time that this takes is deducted from the
-/// wait for the first registration.
+/// The slaves' addresses. `None` if there are NameServers and none responds within `limit`. The time that this takes is
+/// deducted from the wait for the first registration.
 pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<String>> {
     let (config, begun) = (shard.config(), Instant::now());
     if config.namesrv_addr.0.is_empty() && !discovery::is_on(&config) {
@@ -51,7 +52,8 @@ pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<
     found.take()
 }
 
-/// By GET_BROKER_CLUSTER_INFO, because a NameServer of 4.x lacks GET_BROKER_MEMBER_GROUP.
+/// Gets the slaves' addresses from one NameServer. Uses `GET_BROKER_CLUSTER_INFO`, because 4.x NameServers lack
+/// `GET_BROKER_MEMBER_GROUP`.
 async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<String>, LinkError> {
     let conn = Server::new(at.clone()).connect(conns, &Limits::default(), limit).await?;
     let answer = conn.call(request::GET_BROKER_CLUSTER_INFO, &[], &[], limit).await?;

@@ -1,4 +1,4 @@
-//! The lite topic queries of `mqadmin` (200074 to 200078), and TRIGGER_LITE_DISPATCH (200079). Runs on the control shard.
+//! The lite topic queries of `mqadmin`, and `TRIGGER_LITE_DISPATCH`. Runs on the control shard.
 use crate::base::error::BrokerError;
 use crate::control::{Control, persist};
 use crate::delivery::lite::{Lite, check_bound, find_group, find_parent, invalid, is_lite, look_again};
@@ -29,10 +29,10 @@ use uringmq_proto::names::{self, perm};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, sharding};
 
-/// Lite topics in one list of an answer.
+/// The maximum number of lite topics in one list of a response.
 const LISTED_MAX: usize = 10_000;
 
-/// How many lite topics are listed for a field that asks for so many.
+/// Validates the list size requested in the header `field`, and caps it at `LISTED_MAX`.
 fn listed(field: &str, asked: i32) -> Result<usize, BrokerError> {
     match usize::try_from(asked) {
         Ok(count @ 1..) => Ok(count.min(LISTED_MAX)),
@@ -63,13 +63,13 @@ fn parent_of(shard: &Shard, group: &str) -> Result<String, BrokerError> {
     parent.ok_or_else(|| invalid(format!("group[{group}] has no lite.bind.topic")))
 }
 
-/// Of one lite topic; one that is not there is empty.
+/// Returns the offsets and store times of one lite topic's queue. A missing lite topic is reported as empty.
 async fn facts(shard: &Rc<Shard>, queue: &str, group: Option<&str>, wanted: Wanted) -> Result<Facts, BrokerError> {
     let mut all = facts_of(shard, queue_key(shard, queue, 0).into_iter().collect(), group, wanted).await?;
     Ok(all.pop().map(|(_, facts)| facts).unwrap_or_default())
 }
 
-/// 200074.
+/// Handles `GET_BROKER_LITE_INFO`.
 pub async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let written = written(shard).await;
     let offset_table_size = persist::with_offsets_table(shard, |table| table.offset_table.len()).await;
@@ -92,7 +92,7 @@ pub async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response,
     })))
 }
 
-/// 200075.
+/// Handles `GET_PARENT_TOPIC_INFO`.
 pub async fn parent_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     let parent = find_parent(shard, h.topic)?;
@@ -106,7 +106,7 @@ pub async fn parent_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     })))
 }
 
-/// 200076.
+/// Handles `GET_LITE_TOPIC_INFO`.
 pub async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetLiteTopicInfo::decode(req.cmd)?;
     find_parent(shard, h.parent_topic)?;
@@ -124,7 +124,7 @@ pub async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
     })))
 }
 
-/// 200077.
+/// Handles `GET_LITE_CLIENT_INFO`.
 pub fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetLiteClientInfo::decode(req.cmd)?;
     let most = listed("maxCount", h.max_count)?;
@@ -144,7 +144,7 @@ pub fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broke
     }))
 }
 
-/// 200078.
+/// Handles `GET_LITE_GROUP_INFO`.
 pub async fn group_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetLiteGroupInfo::decode(req.cmd)?;
     let mut info = LiteGroupInfo {
@@ -175,7 +175,8 @@ async fn add_one_lag(shard: &Rc<Shard>, lite: &str, info: &mut LiteGroupInfo) ->
     Ok(())
 }
 
-/// Of the lite topics on which the group has an offset. The list by age is empty unless `liteLagLatencyCollectEnable` is on.
+/// Adds the `most` largest lags among the lite topics on which the group has an offset. The ranking by age stays empty
+/// unless `liteLagLatencyCollectEnable` is on.
 async fn add_top_lags(shard: &Rc<Shard>, most: usize, info: &mut LiteGroupInfo) -> Result<(), BrokerError> {
     let key_of = |queue: &Arc<Topic>| QueueKey { topic: queue.id, queue: 0 };
     let keys = shard.get::<Control>().topics.borrow().lites_of(&info.parent_topic).map(key_of).collect();
@@ -199,7 +200,7 @@ async fn add_top_lags(shard: &Rc<Shard>, most: usize, info: &mut LiteGroupInfo) 
     Ok(())
 }
 
-/// 200079.
+/// Handles `TRIGGER_LITE_DISPATCH`.
 pub fn trigger_dispatch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = TriggerLiteDispatch::decode(req.cmd)?;
     look_again(shard, &parent_of(shard, h.group)?, h.group, h.client_id);

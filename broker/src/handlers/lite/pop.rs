@@ -1,5 +1,5 @@
-//! POP_LITE_MESSAGE (200070). The control shard goes through the client's agenda (the queues that may have messages) and does the long
-//! polling. The shard that owns each queue runs an ordered pop on it and reads the records.
+//! POP_LITE_MESSAGE (200070). The control shard goes through the client's agenda (the queues that may have messages)
+//! and does the long polling. The shard that owns each queue runs an ordered pop on it and reads the records.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
 use crate::delivery::lite::registry::Members;
@@ -23,25 +23,26 @@ use uringmq_proto::names::perm;
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Source};
 
 const WHAT: &str = "pop lite message";
-/// A pop that waits sees so often whether its connection, topic and group are still there.
+/// How often a long-polling pop checks that its connection, topic and group still exist.
 const RECHECK_MS: i64 = 2000;
-/// A queue that gave nothing although it has messages rests so long.
+/// The minimum delay before a queue is polled again when it has messages but returned none.
 const PAUSE_MS: i64 = 50;
-/// A blocked queue is looked at again after so long at the latest, for the clock may be set.
+/// The maximum delay before a blocked queue is polled again, in case the system clock is adjusted.
 const BLOCKED_MS_MAX: i64 = 60_000;
-/// No further queue is asked for an answer of this size: each may add a largest message, and a frame has 16 MiB.
+/// No more queues are popped once the response reaches this size. Each queue may add a maximum-size message, and a
+/// frame holds 16 MiB.
 const BODY_BYTES_ENOUGH: usize = 1 << 20;
-/// A pop keeps its request while it waits.
+/// Limits the request size, because the request stays in memory during long polling.
 const REQUEST_BYTES_MAX: usize = 8192;
 
-/// Records, and for each its part of `orderCountInfo`.
+/// The popped records, and the `orderCountInfo` entry of each.
 #[derive(Default)]
 struct Given {
     body: Vec<u8>,
     counts: Vec<String>,
 }
 
-/// 200070.
+/// Handles `POP_LITE_MESSAGE`.
 pub async fn pop_lite_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PopLiteMessage::decode(req.cmd)?;
     let refused = |e| responses::of_error(&e).with("popTime", 0).with("invisibleTime", 0).with("reviveQid", 0);
@@ -79,13 +80,14 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         }
         drop(reserved);
         if !shard.memory.work.is_below(2) {
-            return Ok(answer(code::POLLING_FULL, &ask, given)); // it counts as a request in progress
+            // a waiting lite pop counts against the memory budget for in-progress requests
+            return Ok(answer(code::POLLING_FULL, &ask, given));
         }
         let longest = Duration::from_millis(left_ms.min(RECHECK_MS) as u64);
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
         let time = due.map_or(longest, |at| at.saturating_duration_since(Instant::now()).min(longest));
         shard.get::<Lite>().waiters.wait(shard, h, time).await;
-        // What is taken for nobody would block its queue.
+        // Messages popped for a disconnected client would block their ordered queue.
         let open = shard.run_on(origin.conn.shard, move |s| async move { s.conns.get(origin.conn).is_some() });
         if open.await != Some(true) || shard.doors.is_closed() {
             return Ok(answer(code::POLLING_TIMEOUT, &ask, given));
@@ -107,7 +109,8 @@ fn answer(code: i32, ask: &Ask, given: Given) -> Response {
         .body(given.body)
 }
 
-/// What is asked of the queues, if it may be asked now.
+/// Validates the request against the current topic and group, and returns the pop parameters for the queues' owner
+/// shards.
 fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Ask, BrokerError> {
     readable(shard, WHAT)?;
     if !(1..=MESSAGES_MAX).contains(&h.max_msg_num) {
@@ -132,7 +135,7 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Ask, B
         group,
         filter: Arc::new(Subscription::everything()),
         by_properties: PropertyFilter::None,
-        // A subscriber has no offset in a lite topic until it pops there, and is owed all that was sent meanwhile.
+        // A subscriber has no offset in a lite topic until its first pop, and must get everything sent before that.
         from_min: true,
         pop_ms: shard.now_ms(),
         invisible_ms: h.invisible_ms,
@@ -140,7 +143,8 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Ask, B
     })
 }
 
-/// Pops the queues that were due when this began, so none twice, until there is enough.
+/// Pops the client's ready queues until the count or size limit is reached. Only queues that were ready at the start
+/// are used, so none is popped twice.
 async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> Result<Given, BrokerError> {
     let (mut all, begun, want) = (Given::default(), Instant::now(), h.max_msg_num as usize);
     while all.counts.len() < want && all.body.len() < BODY_BYTES_ENOUGH {
@@ -164,14 +168,14 @@ async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> 
                 all.counts.extend(given.counts);
             }
             Err(e) if all.body.is_empty() => return Err(e),
-            Err(_) => break, // the queue is on the agenda again: a later pop tells of it
+            Err(_) => break, // the queue is rescheduled, so a later pop reports the error
         }
         glommio::yield_if_needed().await;
     }
     Ok(all)
 }
 
-/// On the queue's owner.
+/// Pops up to `want` messages from one queue and reads their records. Runs on the queue's owner shard.
 async fn take_one(
     owner: &Rc<Shard>,
     ask: &Arc<Ask>,

@@ -1,4 +1,5 @@
-//! LITE_SUBSCRIPTION_CTL (200071), and the notification to a client that loses an exclusive lite topic (200073). Runs on the control shard.
+//! Handles `LITE_SUBSCRIPTION_CTL`, and sends `NOTIFY_UNSUBSCRIBE_LITE` to a client that loses an exclusive lite topic.
+//! Runs on the control shard.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{self, Control};
 use crate::delivery::lite::{Lite, find_group, invalid, look_again, queue_name};
@@ -19,12 +20,13 @@ use uringmq_remoting::ConnId;
 use uringmq_remoting::turn::yield_to_io;
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
-/// Of one request, which others wait behind.
+/// The maximum number of changes per request. Requests run one at a time, so a long request would delay the others.
 const CHANGES_MAX: usize = 1024;
 
 type Queues = BTreeSet<Arc<str>>;
 
-/// 200071. Changes are made in their order, up to one that is refused; one without client, group or topic is passed over.
+/// Handles `LITE_SUBSCRIPTION_CTL`. Applies the changes in order and stops at the first error. A change without a
+/// client, group or topic is skipped.
 pub async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let changes: SubscriptionChanges = if req.cmd.body.is_empty() { Default::default() } else { body(req)? };
     if changes.subscription_set.is_empty() {
@@ -38,7 +40,7 @@ pub async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     }
     let _turn = shard.get::<Lite>().subscribing.take().await;
     for change in &changes.subscription_set {
-        yield_to_io().await; // each goes through all groups
+        yield_to_io().await; // each change may scan all groups
         if [&change.client_id, &change.group, &change.topic].iter().any(|name| name.trim().is_empty()) {
             continue;
         }
@@ -63,7 +65,8 @@ fn queues_of(change: &SubscriptionChange) -> Result<Queues, BrokerError> {
     change.lite_topic_set.iter().map(|lite| named(lite).map(Arc::from)).collect()
 }
 
-/// The rules of a group that may consume, for a client that may be kept.
+/// Validates the topic name, the client id and the group's `consumeEnable`. Returns the group's lite subscription
+/// settings.
 fn admit(shard: &Shard, change: &SubscriptionChange) -> Result<LiteRules, BrokerError> {
     names::check_topic(&change.topic).map_err(|e| invalid(e.to_string()))?;
     if change.client_id.len() > CLIENT_ID_BYTES_MAX {
@@ -76,7 +79,7 @@ fn admit(shard: &Shard, change: &SubscriptionChange) -> Result<LiteRules, Broker
     })
 }
 
-/// That neither clients nor subscriptions grow beyond `maxLiteSubscriptionCount` by this change.
+/// Fails if the change would raise the number of clients or subscriptions above `maxLiteSubscriptionCount`.
 fn check_quota(shard: &Shard, change: &SubscriptionChange, queues: &Queues) -> Result<(), BrokerError> {
     let max = shard.config.borrow().lite_subscriptions_max;
     let mut registry = shard.get::<Lite>().registry.borrow_mut();
@@ -97,7 +100,8 @@ fn check_quota(shard: &Shard, change: &SubscriptionChange, queues: &Queues) -> R
     Ok(())
 }
 
-/// Offsets move after the former subscriber has gone and before the new one is there, so that neither pops from the other's place.
+/// Adds subscriptions. Offsets are reset after the previous subscriber is evicted and before the new one is registered,
+/// so that neither pops from the other's offset.
 async fn add(shard: &Rc<Shard>, change: &SubscriptionChange, conn: ConnId) -> Result<(), BrokerError> {
     let (rules, queues) = (admit(shard, change)?, queues_of(change)?);
     if rules.wildcard {
@@ -139,7 +143,7 @@ fn replace(shard: &Shard, change: &SubscriptionChange, conn: ConnId) -> Result<(
     Ok(())
 }
 
-/// Notes the client and these subscriptions, and wakes its pops.
+/// Registers the client and its subscriptions to `queues`, and wakes its waiting pops.
 fn enter(shard: &Shard, change: &SubscriptionChange, conn: ConnId, queues: &Queues, rules: LiteRules) {
     let id: Arc<str> = change.client_id.as_str().into();
     let other_kind = {
@@ -169,7 +173,7 @@ async fn remove(shard: &Rc<Shard>, change: &SubscriptionChange) -> Result<(), Br
     Ok(())
 }
 
-/// Takes a queue from the group's other clients and tells them; whether there were any.
+/// Unsubscribes the group's other clients from `queue` and notifies them. Returns whether there were any.
 fn evict(shard: &Shard, change: &SubscriptionChange, queue: &str) -> bool {
     let mut registry = shard.get::<Lite>().registry.borrow_mut();
     let Some(members) = registry.members_mut(&change.topic, &change.group) else { return false };
@@ -183,7 +187,8 @@ fn evict(shard: &Shard, change: &SubscriptionChange, queue: &str) -> bool {
     !evicted.is_empty()
 }
 
-/// Where an option leads a group that is at `now` in a queue that ends at `end`; `None`: it stays.
+/// Returns the offset that `option` selects, given the group's offset `now` and the queue's max offset `end`. `None`
+/// means no change.
 fn target(option: OffsetOption, now: Option<i64>, end: i64) -> Option<i64> {
     let to = match option {
         OffsetOption::MIN => 0,

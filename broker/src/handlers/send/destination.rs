@@ -14,17 +14,17 @@ use uringmq_store::consume_queue::{BATCH_COUNT_MAX, Form};
 
 pub(super) enum Decision<'a> {
     Store(Destination<'a>),
-    /// Control has to create the message's light queues first.
+    /// The control shard must first create the message's light queues.
     NeedsLightQueues,
-    /// Control has to check first that the timer slot is not full.
+    /// The control shard must first check that the timer wheel slot is not full.
     NeedsTimerCheck,
 }
 
 /// Where one message is stored.
 pub(super) struct Destination<'a> {
-    /// For a deferred message, a queue of the system topic in which it waits.
+    /// The queue to append to. For a deferred message, this is a queue of the system topic in which it waits.
     pub target: TargetQueue<'a>,
-    /// The queue of its own topic in which consumers will find it.
+    /// The queue id in the real topic, where consumers will find the message.
     pub real_queue: u32,
     pub deferral: Option<Deferral>,
     /// Empty for a deferred message, which joins its light queues when it is delivered.
@@ -35,7 +35,7 @@ pub(super) struct Destination<'a> {
     pub drops_priority: bool,
 }
 
-/// What a message waits for before consumers see it.
+/// The event that a message waits for before it becomes visible to consumers.
 #[derive(Clone, Copy)]
 pub(super) enum Deferral {
     Commit,
@@ -141,14 +141,14 @@ fn by_priority(requested: TargetQueue<'_>, priority: Option<u32>) -> TargetQueue
     }
 }
 
-/// The light queues that a message names, or `None` if control has to create some of them.
+/// Returns the light queues that a message names, or `None` if the control shard must first create some of them.
 fn light_keys(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result<Option<LightKeys>, BrokerError> {
     let Some(lights) = light_queues::wanted(send.config, &send.requested.topic.name, props.lights) else {
         return Ok(Some(LightKeys::new()));
     };
     light_queues::check(lights)?;
     let keys = light_queues::keys(send.shard, send.topics, lights);
-    // A lite topic may have expired since control created it.
+    // A lite topic may have expired since the control shard created it, so it may be created again.
     if keys.is_none() && send.req.retried && names::lite_parts(lights).is_none() {
         return Err(BrokerError::NoTopic(lights.to_owned()));
     }

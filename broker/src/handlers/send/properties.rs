@@ -23,9 +23,9 @@ pub(super) struct SendProps<'a> {
     /// The light queues named by INNER_MULTI_DISPATCH.
     pub lights: Option<&'a str>,
     pub priority: Option<&'a str>,
-    /// Whether it has a delay level or a timer property, with any value.
+    /// Whether the message has a delay level or a timer property, with any value.
     pub timed: bool,
-    /// Whether it has a sharding key.
+    /// Whether the message has a sharding key.
     pub in_order: bool,
 }
 

@@ -47,7 +47,8 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             stored.remove(SET_ON_HALVES);
             stored.add_real_queue(real_topic, to.real_queue);
             stored.add(prop::TRANSACTION_ID, uniq_key);
-            // END_TRANSACTION reads it from the log, so it must be readable when the producer gets the response.
+            // `END_TRANSACTION` reads the half message from the log, so it must be readable when the producer gets the
+            // response.
             wait = true;
         }
         Some(Deferral::Timer { out_ms }) => {

@@ -1,5 +1,5 @@
-//! What counts as a group's backlog. The metrics, the report, consume statistics and the expiry warnings share these
-//! rules.
+//! The rules for computing a group's backlog, shared by the metrics, the broker report, consume statistics and expiry
+//! warnings.
 use crate::delivery::pop;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Topic};
@@ -20,7 +20,8 @@ pub(super) struct Position {
     pub oldest: u64,
 }
 
-/// On the queue's owner. A pop moves the committed offset at once, so its messages count until they are acknowledged.
+/// Computes a group's progress on the queue's owner shard. A pop advances the committed offset immediately, so popped
+/// messages are added back to the lag until they are acknowledged.
 pub(super) async fn position(owner: &Shard, key: QueueKey, group: &Arc<str>) -> Position {
     let (min, end) = bounds(owner, key);
     let within = |offset: Option<i64>| (offset.unwrap_or(0) as u64).min(end);
@@ -30,26 +31,27 @@ pub(super) async fn position(owner: &Shard, key: QueueKey, group: &Arc<str>) -> 
     };
     let pulled = within(owner.offsets.pull_offset(key, group));
     let popped = pop::unacked(owner, key, group);
-    // A message that cannot be read counts as the group's own.
+    // Exclude other groups' messages in a shared retry topic. If they cannot be read, count them for this group.
     let foreign = pop::retry::count_foreign(owner, key, group, committed.max(min)).await.unwrap_or(0);
     let passed = (committed + popped.acked_ahead).min(end);
     let settled = (passed.max(min) + foreign).min(end);
     Position {
-        // Expired messages are no lag, except those in flight, which are carried forward.
+        // Expired messages do not count as lag, except in-flight messages, which are re-appended before their segment
+        // is deleted.
         consumed: settled.saturating_sub(popped.below),
         delivered: pulled.max(passed + foreign + popped.ordered).max(settled).min(end),
         oldest: popped.oldest.unwrap_or(committed).min(committed),
     }
 }
 
-/// This shard's queues of a topic, including those that a lower number of queues has left behind.
+/// Returns this shard's queues of a topic, including queues left over after the queue count was reduced.
 pub(super) fn own_queues<'a>(owner: &'a Shard, topic: &Topic) -> impl Iterator<Item = QueueKey> + use<'a> {
     let (id, count) = (topic.id, owner.queues.width(topic.id).max(topic.config.read_queue_nums.max(0) as u32));
     (0..count).map(move |queue| QueueKey { topic: id, queue }).filter(move |key| owner.owner(*key) == owner.id)
 }
 
-/// Whether the group's members subscribe to other topics only. A subscription includes the topic's POP retries and its
-/// lite topics. `%RETRY%group` needs none, because its messages follow a group that pops.
+/// Whether the group is online and subscribes only to other topics. A subscription covers the topic's POP retry topics
+/// and lite topics. `%RETRY%group` always counts as subscribed, because its messages are also delivered to a POP group.
 pub(super) fn is_unsubscribed(group: Option<&Group>, topic: &str) -> bool {
     let Some(Group { name, online: Some(online), .. }) = group else { return false };
     let parent = names::retried_topic(name, topic).or_else(|| Some(names::lite_parts(topic)?.0));
@@ -58,12 +60,14 @@ pub(super) fn is_unsubscribed(group: Option<&Group>, topic: &str) -> bool {
     !(is_own_retry || online.subscriptions.is_empty() || subscribes(topic) || parent.is_some_and(subscribes))
 }
 
-/// A lite group subscribes to its parent topic, but has its offsets on the lite topics.
+/// Whether `topic` is the parent topic of a lite group. Such a group subscribes to the parent, but has its offsets on
+/// the lite topics.
 pub(super) fn is_lite_parent(group: &Group, topic: &str) -> bool {
     attributes::lite_parent(&group.config.attributes) == Some(topic)
 }
 
-/// The topic's name, if the group still consumes the queue by its offset and the queue's messages expire.
+/// Returns the topic's name if retention can make the group lose messages of this queue. `None` for deleted,
+/// broadcasting or unsubscribed groups, and for internal or compacted topics.
 pub(super) fn topic_at_stake(owner: &Shard, key: QueueKey, group: &str) -> Option<Arc<str>> {
     let (topics, groups) = (owner.topics.borrow(), owner.groups.borrow());
     let topic = topics.by_id(key.topic)?;
@@ -71,10 +75,10 @@ pub(super) fn topic_at_stake(owner: &Shard, key: QueueKey, group: &str) -> Optio
         Some(group) => {
             group.online.as_ref().is_some_and(|online| online.broadcasting) || is_unsubscribed(Some(group), &topic.name)
         }
-        // A light group is in no table.
+        // Light queue groups (`%LMQ%...`) are never in the group table.
         None => !names::is_light_queue(group),
     };
-    // What waits in the broker's own topics is carried forward.
+    // Pending messages in internal topics are re-appended before their segment is deleted.
     let is_internal = names::is_send_forbidden(&topic.name) || topic.name.starts_with(names::SYSTEM_TOPIC_PREFIX);
     (!has_left && !is_internal && !attributes::is_compaction(&topic.config)).then(|| topic.name.clone())
 }

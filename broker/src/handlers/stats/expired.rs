@@ -1,5 +1,5 @@
-//! Counts and logs the messages that retention removes before a group has consumed them. Only a master does, because a
-//! slave's offsets are late and the loss would count once for each replica.
+//! Counts and logs the messages that retention removes before a group has consumed them. Runs only on a master, because
+//! a slave's offsets lag and each replica would count the same loss.
 use super::Figures;
 use super::backlog::{first_from, topic_at_stake};
 use crate::base::pace::{STATISTICS_ROWS, pace};
@@ -15,7 +15,7 @@ use uringmq_proto::names;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// Further pairs of topic and group are added up under the name [`OTHERS`].
+/// The maximum number of topic and group pairs counted separately. The rest are summed under [`OTHERS`].
 const PAIRS_MAX: usize = 1000;
 const OTHERS: &str = "*";
 
@@ -40,7 +40,7 @@ impl Unconsumed {
     }
 }
 
-/// What groups would lose if the log began at `end`.
+/// Counts the unconsumed messages that groups would lose if the commit log were deleted up to `end`.
 pub(crate) async fn unconsumed_below(shard: &Rc<Shard>, end: PhyOffset) -> Result<Unconsumed, StoreError> {
     let (mut all, start) = (Unconsumed::default(), shard.marks.min());
     if !shard.follows() {
@@ -68,7 +68,8 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
     Ok(found)
 }
 
-/// Light queues and light groups may be millions, so they share one name. A lite topic counts for its parent.
+/// Returns the name under which a loss is counted. Lite topics use their parent. Other light queues and their groups
+/// share one name, because there may be millions.
 fn counted_as(name: Arc<str>) -> Arc<str> {
     match names::lite_parts(&name) {
         Some((parent, _)) => parent.into(),
@@ -77,7 +78,8 @@ fn counted_as(name: Arc<str>) -> Arc<str> {
     }
 }
 
-/// On shard 0, once the messages are gone. The largest losses are logged first, since the log limits repeated lines.
+/// Logs and counts lost messages. Call on shard 0 after they are deleted. The largest losses come first, because
+/// repeated log lines are rate-limited.
 pub(crate) fn report_expired(shard: &Shard, lost: Unconsumed) {
     shard.assert_shard_zero();
     let mut losses = Vec::from_iter(&lost.0);

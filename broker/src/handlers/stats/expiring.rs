@@ -1,5 +1,5 @@
-//! Finds the messages that retention will remove within `unconsumedExpiryWarningHours` and that a group has not consumed. Runs on shard 0 of
-//! a master, whether or not metrics are exported.
+//! Finds the messages that retention will remove within `unconsumedExpiryWarningHours` and that a group has not
+//! consumed. Runs on shard 0 of a master, whether or not metrics are exported.
 use super::Figures;
 use super::backlog::{first_from, topic_at_stake};
 use super::forecast::{Cause, HOUR_MS, Outlook, Removal};
@@ -23,11 +23,11 @@ use uringmq_store::commit_log::places;
 use uringmq_store::io::Space;
 use uringmq_store::retention::FillRate;
 
-/// The check runs once in so many `cleanResourceInterval`s.
+/// The period of the expiry check, as a multiple of `cleanResourceInterval`.
 const INTERVALS: u64 = 6;
-/// A group that keeps up may still be in a segment that has just closed.
+/// Segments closed more recently than this are ignored, because even a group without lag may still be reading them.
 const CLOSED_MIN_MS: i64 = 30_000;
-/// Pairs of topic and group that are reported: those that lose messages first.
+/// The maximum number of topic and group pairs reported. Pairs that will lose messages soonest take priority.
 const PAIRS_MAX: usize = 500;
 const WARNINGS_A_CHECK: usize = 10;
 const WARN_AGAIN: Duration = Duration::from_secs(3600);
@@ -35,15 +35,15 @@ const WARN_AGAIN: Duration = Duration::from_secs(3600);
 /// A topic and a group.
 type Pair = (Arc<str>, Arc<str>);
 
-/// What a group is about to lose on a topic.
+/// A group's unconsumed messages on one topic that are about to expire.
 #[derive(Clone, Copy)]
 struct Risk {
-    /// Of the first message.
+    /// When and why the first of these messages will be removed.
     removal: Removal,
     messages: u64,
 }
 
-/// Holds up to twice [`PAIRS_MAX`] pairs while it is filled.
+/// The expiring messages by topic and group. Grows to twice [`PAIRS_MAX`] entries before it is pruned.
 #[derive(Default)]
 pub(super) struct Risks(HashMap<Pair, Risk>);
 
@@ -56,7 +56,7 @@ impl Risks {
         }
     }
 
-    /// The earliest first.
+    /// Returns up to `PAIRS_MAX` entries, ordered by earliest removal.
     fn first(&self) -> Vec<(Pair, Risk)> {
         let mut all = Vec::from_iter(&self.0);
         all.sort_unstable_by_key(|(pair, risk)| (risk.removal, *pair));
@@ -71,7 +71,7 @@ impl Risks {
     }
 }
 
-/// The earliest loss in a sentence, for the runtime info. On shard 0.
+/// Describes the earliest expected loss of unconsumed messages, for the runtime info. Must run on shard 0.
 pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
     let all = shard.get::<Figures>().expiring.borrow().first();
     let ((topic, group), Risk { removal, messages }) = all.first()?;
@@ -82,7 +82,7 @@ pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
     ))
 }
 
-/// Until the shard's doors close.
+/// Periodically checks for unconsumed messages that are about to expire, until shutdown.
 pub(super) async fn watch(shard: Rc<Shard>) {
     let (mut growth, mut warned) = (Growth::default(), HashMap::new());
     while !shard.doors.is_closed() {
@@ -109,20 +109,20 @@ fn warn_of(risks: &Risks, warned: &mut HashMap<Pair, (Instant, Cause)>) {
     }
 }
 
-/// Of the log's end, and of the disk's usage.
+/// The growth rates of the commit log and of disk usage.
 #[derive(Default)]
 struct Growth {
     log: FillRate,
     disk: FillRate,
 }
 
-/// Adds a sample, and returns the growth in bytes an hour.
+/// Adds a sample, and returns the growth in bytes per hour.
 fn rate_with(samples: &mut FillRate, now_ms: i64, bytes: u64) -> f64 {
     samples.sample(now_ms, bytes);
     samples.hours_to(bytes + 1).map_or(0.0, f64::recip)
 }
 
-/// The segments that go within the warning time, by their ends.
+/// The segments that will be deleted within `unconsumedExpiryWarningHours`, keyed by end offset.
 type Doomed = BTreeMap<u64, Removal>;
 
 async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreError> {
@@ -141,7 +141,7 @@ async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreE
     if config.expiry_warning_hours == 0 {
         return Ok(doomed);
     }
-    // Retention has logged that no disk is available, and removes nothing.
+    // If no disk is available, retention logs that itself and removes nothing.
     let Some(space) = writable_space(shard, &config.log_dirs()).await else { return Ok(doomed) };
     let closed = |writer: Rc<Shard>| async move { writer.get::<Writer>().keeper.closed_segments().await };
     let closed = shard.run_on(shard.writer_shard, closed).await.transpose()?.unwrap_or_default();
@@ -162,14 +162,15 @@ async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreE
         pace(index, STATISTICS_ROWS).await;
         let is_near = |removal: &Removal| removal.in_ms < limit_ms && now_ms - modified_ms >= CLOSED_MIN_MS;
         let Some(removal) = outlook.removal((start, modified_ms)).filter(is_near) else { break };
-        // No segment goes before an older one.
+        // Segments are deleted in order, so none is removed before an older segment.
         earliest_ms = removal.in_ms.max(earliest_ms);
         doomed.insert(start.0 + config.segment_bytes, Removal { in_ms: earliest_ms, ..removal });
     }
     Ok(doomed)
 }
 
-/// Of all writable directories together, since segments go to those that have room.
+/// Returns the combined space of all writable commit log directories, because new segments go wherever there is free
+/// space.
 async fn writable_space(shard: &Shard, dirs: &LogDirs) -> Option<Space> {
     let spaces = places::spaces(&shard.io, dirs).await.into_iter().take(dirs.writable().len()).flatten();
     spaces.reduce(|a, b| Space { total_bytes: a.total_bytes + b.total_bytes, free_bytes: a.free_bytes + b.free_bytes })

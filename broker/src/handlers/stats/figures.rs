@@ -1,4 +1,4 @@
-//! The state that shard 0 keeps for operators, and the task that updates it.
+//! The statistics and administrative state on shard 0, and the task that updates them.
 use super::expired::Unconsumed;
 use super::expiring::{self, Risks};
 use super::history::History;
@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use uringmq_proto::body::topic::DataVersion;
 
-/// What shard 0 keeps for operators.
+/// Statistics and configuration update state for administrative requests. Lives on shard 0.
 #[derive(Default)]
 pub struct Figures {
     pub(crate) history: History,
@@ -19,7 +19,7 @@ pub struct Figures {
     pub config_saving: Cell<bool>,
     /// The result of the last check for expiring messages.
     pub(super) expiring: RefCell<Risks>,
-    /// What retention has removed unconsumed since startup.
+    /// The unconsumed messages that retention has removed since startup.
     pub(super) expired: RefCell<Unconsumed>,
 }
 

@@ -1,4 +1,5 @@
-//! Predicts when retention will remove each closed segment: by age, by `commitLogBytesMax`, or by disk usage at the last hour's growth.
+//! Predicts when retention will remove each closed segment: by age, by `commitLogBytesMax`, or by disk usage at the
+//! last hour's growth.
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::io::Space;
 use uringmq_store::retention::Policy;
@@ -38,13 +39,14 @@ pub(super) struct Outlook {
     /// The start and the end of the log.
     pub log: (u64, u64),
     pub space: Space,
-    /// Growth in bytes an hour; 0 if there is none, or it is not known yet.
+    /// The commit log's growth in bytes per hour; 0 if it is not growing or the rate is not known yet.
     pub log_rate: f64,
     pub disk_rate: f64,
 }
 
 impl Outlook {
-    /// Of a closed segment, by its start and the time of its last write. `None` if nothing will remove it.
+    /// Predicts the removal of a closed segment, given its start offset and last write time. `None` if no rule will
+    /// remove it.
     pub fn removal(&self, (start, modified_ms): (PhyOffset, i64)) -> Option<Removal> {
         let all = [
             (self.by_age(start.0, modified_ms), Cause::Age),
@@ -54,7 +56,8 @@ impl Outlook {
         all.into_iter().filter_map(|(in_ms, cause)| Some(Removal { in_ms: in_ms?, cause })).min()
     }
 
-    /// An expired segment waits for `deleteWhen`, or for `diskMaxUsedSpaceRatio`.
+    /// Returns the ms until removal by age. An expired segment stays until `deleteWhen`, or until usage exceeds
+    /// `diskMaxUsedSpaceRatio`.
     fn by_age(&self, start: u64, modified_ms: i64) -> Option<i64> {
         let expires_in_ms = modified_ms.saturating_add(self.policy.reserved_ms).saturating_sub(self.now_ms).max(0);
         let clock_ms = self.clock_ms.checked_add(expires_in_ms)?;
@@ -80,7 +83,8 @@ impl Outlook {
         (u128::from(self.space.total_bytes) * u128::from(percent) / 100) as u64
     }
 
-    /// Until the disk's usage is at `limit` although the older segments are gone, apart from those in the same batch.
+    /// Returns the ms until disk usage reaches `limit` bytes. Assumes that the segments before `start` are deleted by
+    /// then, except those in the same deletion batch.
     fn until_used(&self, limit: u64, start: u64) -> Option<i64> {
         let batch = self.segment_bytes.saturating_mul(self.policy.files_max.saturating_sub(1) as u64);
         let freed = start.saturating_sub(self.log.0).saturating_sub(batch);

@@ -17,9 +17,9 @@ use uringmq_monitor::report::Traffic;
 use uringmq_proto::names;
 use uringmq_store::turn::Turn;
 
-/// The shortest bucket. Times are counted in ticks from the start.
+/// The duration of the shortest bucket. Time is measured in ticks since startup.
 const TICK: Duration = Duration::from_secs(10);
-/// A number of buckets, of which the newest is still being filled.
+/// A sliding time window of equal buckets. The newest bucket is still being filled.
 #[derive(Clone, Copy)]
 pub(crate) struct Window {
     index: usize,
@@ -41,7 +41,7 @@ fn tick_of(uptime: Duration) -> u32 {
     (uptime.as_secs() / TICK.as_secs()) as u32
 }
 
-/// One series. Only buckets with traffic take room, and an idle series takes no work.
+/// The history of one traffic series. Only buckets with traffic are stored, so an idle series needs no updates.
 #[derive(Default)]
 struct Past {
     since: u32,
@@ -63,7 +63,8 @@ impl Past {
         }
     }
 
-    /// The sum, and the seconds that it covers: at least a tick, so that a first message is no burst.
+    /// Returns the window's sum and the seconds that it covers. The duration is at least one tick, so that a first
+    /// message does not show as a spike.
     fn within(&self, window: Window, uptime: Duration) -> (Count, f64) {
         let (first, mut sum) = (window.first_tick(tick_of(uptime)), Count::default());
         self.buckets[window.index].iter().filter(|bucket| bucket.0 >= first).for_each(|bucket| sum += bucket.1);
@@ -90,21 +91,21 @@ impl Past {
 
 pub(crate) struct History {
     started: Instant,
-    /// The uptime at the last collection. All figures are as of then.
+    /// The uptime at the last collection. All statistics refer to that moment.
     as_of: Cell<Duration>,
     latest: Cell<Sample>,
     pub samples: RefCell<Samples>,
     series: RefCell<IndexMap<Series, Past, DefaultHashBuilder>>,
-    /// Since the start.
+    /// The distributions of message sizes, latencies and read sources since startup.
     pub spreads: RefCell<Spreads>,
-    /// Of each tick in the last minute.
+    /// A send latency histogram for each tick of the last minute.
     send_times: RefCell<VecDeque<(u32, Histogram<u64>)>>,
-    /// Since the start.
+    /// The highest send latency since startup.
     pub longest_send: Cell<Duration>,
     pub longest_read: Cell<Duration>,
     has_warned: Cell<bool>,
     turn: Turn,
-    /// Held while a report is made, so that only one copy of the tables takes memory.
+    /// An async lock, held while a report is built, so that only one copy of the tables is in memory.
     pub surveying: Turn,
 }
 
@@ -137,7 +138,7 @@ impl History {
         TICK * (tick_of(uptime) + 1) - uptime
     }
 
-    /// What a series counted in a window, and the seconds that this covers. `None` if it has not been seen.
+    /// Returns a series' counts in `window` and the seconds that they cover. `None` for an unknown series.
     pub fn within(&self, series: &Series, window: Window) -> Option<(Count, f64)> {
         Some(self.series.borrow().get(series)?.within(window, self.as_of.get()))
     }
@@ -146,19 +147,19 @@ impl History {
         self.series.borrow().get(series).map(|past| past.traffic(self.as_of.get())).unwrap_or_default()
     }
 
-    /// For a walk in steps.
+    /// Returns the series at `index`, so that a caller can iterate and yield without holding a borrow.
     pub fn traffic_at(&self, index: usize) -> Option<(Series, Traffic)> {
         self.series.borrow().get_index(index).map(|(series, past)| (series.clone(), past.traffic(self.as_of.get())))
     }
 
-    /// The rates of the last minute, hour and day, each with the time at which its step starts.
+    /// Returns `(bucket start in ms, messages per second)` points for the last minute, hour and day.
     pub fn chart(&self, series: &Series, now_ms: i64) -> Vec<Vec<(i64, f64)>> {
         let (all, idle) = (self.series.borrow(), Past::default());
         let steps = |window| all.get(series).unwrap_or(&idle).steps(window, self.as_of.get());
         [MINUTE, HOUR, DAY].map(|window| steps(window).map(|(ago_ms, rate)| (now_ms - ago_ms, rate)).collect()).into()
     }
 
-    /// The last minute's send times, in microseconds.
+    /// The last minute's send latencies, in microseconds.
     pub fn send_times(&self) -> Histogram<u64> {
         let mut sum = no_times();
         self.send_times.borrow().iter().for_each(|(_, times)| sum += times);
@@ -170,13 +171,13 @@ impl History {
         self.latest.get().totals
     }
 
-    /// Collects, and keeps the totals as a sample. Called once a tick.
+    /// Collects the shards' counters and records the totals as a sample. Called once per tick.
     pub async fn sample(&self, shard: &Rc<Shard>) {
         self.collect(shard).await;
         self.samples.borrow_mut().push(self.latest.get());
     }
 
-    /// Takes what all shards have counted since the last call.
+    /// Merges the traffic that all shards have counted since the last call.
     pub async fn collect(&self, shard: &Rc<Shard>) {
         let _turn = self.turn.take().await;
         let (tick, uptime) = (tick_of(self.as_of.get()), self.started.elapsed());
@@ -250,7 +251,8 @@ impl History {
     }
 }
 
-/// Light queues may be millions, and would crowd out the topics.
+/// Whether history is kept for `series`. Light queues are excluded, because millions of them would crowd out the
+/// topics.
 fn is_kept(shard: &Shard, series: &Series) -> bool {
     series
         .topic()
@@ -267,7 +269,7 @@ pub async fn totals(shard: &Rc<Shard>) -> Totals {
     collected.await.unwrap_or_default()
 }
 
-/// From any shard: messages a second, in the minute before the last collection.
+/// Returns messages per second over the minute before the last collection. Callable on any shard.
 pub(crate) async fn rate(shard: &Rc<Shard>, series: Series) -> f64 {
     let minute = shard.run_on(0, |first| async move { first.get::<History>().within(&series, MINUTE) });
     minute.await.flatten().map_or(0.0, |(count, seconds)| count.messages as f64 / seconds)

@@ -1,5 +1,5 @@
-//! Adds up the lag of each lite group over its lite topics. Those may be millions, so a report has only the sum, under
-//! the name of the parent topic.
+//! Sums the lag of each lite group over its lite topics. There may be millions of lite topics, so a report has only the
+//! sum, under the name of the parent topic.
 use super::backlog::{self, Position};
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -9,11 +9,11 @@ use uringmq_monitor::report::{Scope, Subscription};
 use uringmq_monitor::survey::Offset;
 use uringmq_proto::names;
 
-/// By group.
+/// The total lag of each lite group, keyed by group name.
 #[derive(Default)]
 pub(super) struct LiteLags(HashMap<Arc<str>, Subscription>);
 
-/// The parent topic, if the offset is that of a lite group on one of its lite topics, within the scope.
+/// Returns the parent topic if `row` is a lite group's offset on one of its lite topics and the parent is in `scope`.
 pub(super) fn parent_of(owner: &Shard, row: &Offset, scope: &Scope) -> Option<Arc<str>> {
     let (topics, groups) = (owner.topics.borrow(), owner.groups.borrow());
     let (parent, _) = names::lite_parts(&topics.by_id(row.key.topic)?.name)?;

@@ -1,4 +1,4 @@
-//! Answers the HTTP port's questions about health and metrics, on shard 0. That port's thread does the joins and the encoding.
+//! Serves the HTTP server's health and metrics queries on shard 0. The HTTP thread joins and encodes the data.
 use super::history::History;
 use super::{Figures, broker_addr, report};
 use crate::access::Access;
@@ -26,7 +26,8 @@ use uringmq_remoting::turn::yield_to_io;
 pub(crate) async fn answer(shard: Rc<Shard>) {
     let watch = shard.config().monitor.watch.clone();
     loop {
-        // A health check must not wait behind a scrape. The HTTP port bounds their number.
+        // Use one task per query, so that a health check never waits behind a scrape. The HTTP server limits
+        // concurrency.
         glommio::spawn_local(answer_one(shard.clone(), watch.next().await)).detach();
     }
 }

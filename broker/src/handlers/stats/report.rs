@@ -27,10 +27,10 @@ use uringmq_proto::settings::listed::Settings;
 use uringmq_store::commit_log::places;
 use uringmq_store::io::Io as _;
 
-/// What is reserved for the response.
+/// The memory reserved for a report response.
 const RESPONSE_BYTES: usize = 4 << 20;
 
-/// On control.
+/// Handles `GET_BROKER_REPORT` on shard 0.
 pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetBrokerReport::decode(req.cmd)?;
     let scope = match (h.consumer_group, h.topic) {
@@ -49,7 +49,7 @@ pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     Ok(Response::ok().body(aside_at(priority::give_way, rows, move || survey.into_report(&scope).encode(&scope)).await))
 }
 
-/// On shard 0.
+/// Collects the data for a report from all shards. Must run on shard 0.
 pub(super) async fn gather(shard: &Rc<Shard>, scope: &Scope) -> Survey {
     let (history, config) = (shard.get::<History>(), shard.config());
     history.collect(shard).await;
@@ -107,7 +107,7 @@ async fn add_details(shard: &Rc<Shard>, node: &mut Node) {
     node.ignored_keys = shard.config().unhonoured(shard.shards.into());
 }
 
-/// On shard 0: why clients should not be sent here.
+/// Returns the reason why the broker is not ready for clients, or `None` if it is ready. Must run on shard 0.
 pub(crate) fn unready(shard: &Shard) -> Option<String> {
     let why = match shard.get::<Control>().registration.up() {
         _ if shard.doors.is_closed() => "the broker is stopping",
@@ -123,7 +123,8 @@ pub(crate) fn unready(shard: &Shard) -> Option<String> {
     Some(why.to_owned())
 }
 
-/// A configured learner never joins the set, and is ready without it.
+/// Whether this slave is not yet in sync, in controller mode. An `asyncLearner` is exempt, because it never joins the
+/// SyncStateSet.
 fn is_catching_up(shard: &Shard) -> bool {
     let candidate = shard.try_get::<Replicas>().filter(|_| shard.follows() && !shard.config().learner);
     candidate.is_some_and(|replicas| !replicas.is_in_sync.load(Ordering::Relaxed))

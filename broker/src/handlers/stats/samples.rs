@@ -4,7 +4,7 @@ use chrono::{Local, TimeZone};
 use std::collections::VecDeque;
 
 const PERIOD_MS: i64 = 10_000;
-/// The windows of the rates, in periods.
+/// The lengths of the rate windows, as multiples of `PERIOD_MS`.
 const WINDOWS: [usize; 3] = [1, 6, 60];
 
 #[derive(Clone, Copy, Default)]
@@ -15,7 +15,7 @@ pub(super) struct Sample {
 
 #[derive(Default)]
 pub(crate) struct Samples {
-    /// One for each period of the longest window and one more, the newest last.
+    /// Enough samples to span the longest window, oldest first.
     recent: VecDeque<Sample>,
     day: Option<i64>,
     /// The totals at the start of today and of yesterday; zero if the broker started later.

@@ -1,4 +1,4 @@
-//! Copies the rows of a report from the tables of all shards, a few in each turn of their event loops.
+//! Copies the rows of a report from the tables of all shards, a few per event loop iteration.
 use super::backlog;
 use super::history::History;
 use super::lite_lags::{self, LiteLags};
@@ -19,10 +19,12 @@ use uringmq_proto::command::language_name;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
-/// How long a shard reads messages to learn the age of lags. The rest have no age in this survey.
+/// Each shard's time budget for reading messages to find the age of backlogs. Remaining rows are reported without an
+/// age.
 const DATING_MAX: Duration = Duration::from_millis(40);
 
-/// On shard 0, after [`History::collect`]. Light queues may be millions, and are left out.
+/// Collects the topic, group and offset rows in `scope`. Call on shard 0, after [`History::collect`]. Light queues are
+/// omitted, because there may be millions.
 pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
     let (mut survey, history) = (Survey::default(), shard.get::<History>());
     if *scope == Scope::Node {
@@ -82,14 +84,16 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
     survey
 }
 
-/// The report of a topic includes its POP retries. The join drops the retry topics that only end in the same name.
+/// Whether to collect rows for `topic`. A single-topic report includes its POP retry topics, matched here by suffix;
+/// false matches are dropped when the report is assembled.
 fn is_surveyed(scope: &Scope, topic: &str) -> bool {
     let may_retry =
         matches!(scope, Scope::Topic(only) if topic.starts_with(names::RETRY_PREFIX) && topic.ends_with(only));
     (scope.has_topic(topic) || may_retry) && !names::is_light_queue(topic)
 }
 
-/// `None` behind the last topic. Holding the table instead would make its next change copy it.
+/// Returns the topic with id `index`: `Some(None)` if it is to be skipped, and `None` past the last id. Callers iterate
+/// by index, because holding the table would force its next change to copy it.
 fn topic_at(shard: &Shard, index: usize, scope: &Scope) -> Option<Option<Arc<Topic>>> {
     let topics = shard.topics.borrow();
     let is_wanted = |topic: &&Arc<Topic>| is_surveyed(scope, &topic.name) && topics.get(&topic.name).is_some();
@@ -147,7 +151,8 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
             pace(step, STATISTICS_ROWS).await;
             share.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
         }
-        // The groups of a deleted topic are owed all of its successor, before they have an offset on it.
+        // For groups that consumed a deleted topic, all of the recreated topic is lag, even before they have an offset
+        // on it.
         let heirs = generations.heirs_of(&topic.name).filter(|group| scope.has_group(group));
         let owed = heirs.flat_map(|group| backlog::own_queues(&owner, &topic).map(move |key| (key, group.clone())));
         for ((key, group), step) in owed.zip(&mut steps) {
@@ -178,7 +183,8 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
     (share, lites)
 }
 
-/// The store time of the message at `oldest`. `row.oldest_ms` is the time of the message at `dated`.
+/// Returns the store time of the message at offset `oldest`. `row.oldest_ms` is the cached store time for offset
+/// `dated`.
 async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, dated: u64, spent: &mut Duration) -> Option<i64> {
     let queue = owner.queues.get(row.key)?;
     let first = Some(oldest.max(queue.min())).filter(|first| *first < queue.cq.max().0)?;

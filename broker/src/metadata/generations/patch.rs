@@ -22,7 +22,7 @@ impl Generations {
         Generations { version: self.version, topics, groups, heirs, resets }
     }
 
-    /// Applies a patch, and drops what has expired by the clock of the master that made it.
+    /// Applies a patch, and drops expired entries by the clock of the master that created the patch.
     pub fn merge(&mut self, patch: Generations, log_min: PhyOffset, keep_ms: i64) {
         self.topics.extend(patch.topics);
         self.groups.extend(patch.groups);
@@ -34,7 +34,7 @@ impl Generations {
         self.version = patch.version;
     }
 
-    /// The topics whose last deletion `other` lacks, as far as that lies behind `log_min`.
+    /// Returns the topics whose last deletion is above `log_min` and is missing from `other`.
     pub fn deleted_beyond(&self, other: &Generations, log_min: PhyOffset) -> Vec<Arc<str>> {
         let later = self.topics.iter().filter(|(name, own)| own.phy > other.topic(name).phy.max(log_min.0));
         later.map(|(name, _)| name.clone()).collect()

@@ -64,7 +64,7 @@ fn a_file_that_is_none_is_refused() {
     }
 }
 
-/// Known fault A01: one rule for names, and a refusal changes nothing.
+/// Explicit creation and auto-creation use the same name rule, and a refused request changes nothing.
 #[test]
 fn odd_names_are_refused_and_leave_the_file_as_it_was() {
     let mut topics = fresh();
@@ -153,7 +153,7 @@ fn order_is_set_and_never_cleared() {
     assert!(topics.get("T").unwrap().config.order && topics.version() == version);
 }
 
-/// Known fault F05: a topic made anew is another one.
+/// A recreated topic gets a new id, so it cannot inherit stale offsets.
 #[test]
 fn a_deleted_topic_comes_back_under_another_id() {
     let mut topics = fresh();

@@ -1,4 +1,4 @@
-//! What is kept of one client connection: the requests that wait, and the heartbeat that registers it.
+//! The forwarding state of one client connection: its pending requests, and the heartbeat that registers the client.
 use crate::handlers::request::Request;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -14,16 +14,17 @@ use uringmq_proto::fastjson;
 use uringmq_remoting::connection::Conn;
 use uringmq_remoting::memory::Charge;
 
-/// A client with a larger registration is unknown after a role change until its next heartbeat.
+/// The maximum size of a client's saved heartbeat and unregistrations. Beyond it, the client is unknown after a role
+/// change until its next heartbeat.
 const REGISTRATION_BYTES_MAX: usize = 1 << 20;
 
-/// A request without a response yet. It counts against the memory ceiling, and slows the reading of its connection.
+/// A request that awaits its response. It counts against the memory limit, and applies back-pressure to its connection.
 pub(super) struct Held {
     pub frame: Vec<u8>,
     pub code: i32,
     pub origin: Origin,
     pub since: Instant,
-    /// Its place among the requests of its connection.
+    /// The request's sequence number on its connection.
     pub number: u64,
     conn: Rc<Conn>,
     _charge: Charge,
@@ -47,12 +48,13 @@ pub(super) struct Client {
     pub queue: RefCell<VecDeque<Held>>,
     /// Requests for this broker that arrived while it was stopping.
     pub deferred: RefCell<Vec<Held>>,
-    /// The connection to the master, until all requests on it are settled.
+    /// The connection to the master, kept until all requests on it are completed or requeued.
     pub link: RefCell<Option<Rc<Conn>>>,
     pub has_task: Cell<bool>,
-    /// Wakes that task.
+    /// Wakes this client's forwarding task.
     pub bell: Event,
-    /// One-way frames: the last whole heartbeat, and the unregistrations since.
+    /// The last full heartbeat and any later unregistrations, as one-way frames that are replayed to register the
+    /// client.
     registration: RefCell<(Vec<u8>, Option<Charge>)>,
     count: Cell<u64>,
 }
@@ -108,7 +110,7 @@ impl Client {
         out.extend_from_slice(&self.registration.borrow().0);
     }
 
-    /// The waiting requests that need a response.
+    /// The number of pending requests that expect a response.
     pub fn unanswered(&self) -> usize {
         self.queue.borrow().iter().chain(&*self.deferred.borrow()).filter(|held| !held.origin.oneway).count()
     }

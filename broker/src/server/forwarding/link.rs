@@ -1,8 +1,8 @@
-//! One client's connection from this broker to the master. The master takes it for the client's own, so it checks the
-//! client's signatures and address, and sends transaction checks back through it.
+//! A connection from this broker to the master on behalf of one client. The master treats it as the client's own
+//! connection: it checks the client's signatures and address, and sends transaction checks through it.
 //!
-//! Each request travels unchanged in the body of a `FORWARDED_REQUEST`. A broker that is not serving as master returns
-//! it and all later ones with GO_AWAY, so they can be sent again in order.
+//! Each request is sent unchanged in the body of a `FORWARDED_REQUEST`. A broker that is not serving as master rejects
+//! that request and all later ones with `GO_AWAY`, so they can be resent in order.
 use super::client::{Client, Held};
 use super::rules;
 use crate::base::poll;
@@ -22,7 +22,7 @@ use uringmq_remoting::Service;
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::Seat;
 
-/// How long a link that is to end waits for its responses.
+/// How long a closing link waits for outstanding responses.
 pub(super) const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection that closes when it is dropped.
@@ -34,7 +34,7 @@ impl Drop for Introduced {
     }
 }
 
-/// Connects for the client at `peer`. It succeeds only if `master` serves.
+/// Connects to `master` on behalf of the client at `peer`. Fails unless that broker is serving as master.
 pub(super) async fn introduce(
     shard: &Shard,
     conns: &Rc<Conns>,
@@ -48,10 +48,10 @@ pub(super) async fn introduce(
     Ok(link)
 }
 
-/// Receives what the master sends.
+/// Relays the master's responses and requests to the client.
 struct Exchange {
     client: Rc<Client>,
-    /// By the opaque of the wrapper.
+    /// The requests in flight, keyed by the `opaque` of their `FORWARDED_REQUEST`.
     sent: RefCell<HashMap<i32, Held>>,
     returned: RefCell<Vec<Held>>,
 }
@@ -93,7 +93,8 @@ fn field<'a>(key: &'a str, value: &'a str) -> (Cow<'a, str>, Value<'a>) {
     (key.into(), value.into())
 }
 
-/// If the client does not respond, the master's own timeout ends its request.
+/// Relays a request from the master to the client, and its response back. If the client does not respond, the master's
+/// own timeout applies.
 async fn ask_client(client: Rc<Conn>, link: Rc<Conn>, asked: OwnedCommand) {
     let ext = Vec::from_iter(asked.ext.iter().map(|(key, value)| (key.as_str(), Value::from(value.as_str()))));
     let Ok(answer) = client.call(asked.code, &ext, &asked.body, calls::TIMEOUT).await else { return };
@@ -127,7 +128,8 @@ impl Link {
         self.exchange.sent.borrow().is_empty()
     }
 
-    /// Sends the client's queue, and returns its length. One-way requests ask for a response too, which may return them.
+    /// Sends the client's queued requests and returns their number. One-way requests are wrapped as two-way, so that
+    /// the master can reject them with `GO_AWAY`.
     pub fn send_queue(&self) -> usize {
         let mut queue = self.exchange.client.queue.borrow_mut();
         let count = queue.len();
@@ -141,7 +143,8 @@ impl Link {
         count
     }
 
-    /// Puts the requests that may be sent again back at the front of the queue, and fails those with an unknown outcome.
+    /// Puts the requests that may be sent again back at the front of the queue, and fails those with an unknown
+    /// outcome.
     pub async fn close(self, shard: &Shard) {
         let Exchange { client, sent, returned } = &*self.exchange;
         let has_only_polls = || sent.borrow().values().all(|held| rules::is_poll(held.code));

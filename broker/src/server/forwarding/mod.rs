@@ -28,11 +28,11 @@ use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::stop::Gate;
 
-/// The tag tells gateways that the request was not carried out.
+/// The `[REJECTREQUEST]` tag tells gateways that the request was not executed.
 const STOPPING: &str = "[REJECTREQUEST]the broker is stopping";
 const NOT_MASTER: &str = "[REJECTREQUEST]this broker is not serving as master";
 
-/// What happens to requests for the master.
+/// How this broker treats requests that only the master can serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Serve,
@@ -44,18 +44,20 @@ pub(super) enum Mode {
 type Intake = fn(&Rc<Shard>, &Conn, &[u8], Origin);
 
 pub(super) struct Forwarding {
-    /// Ends the listeners of the client ports, which stay open while the store closes.
+    /// Closing this gate stops the client listeners. It is a separate gate, because they stay open while the store
+    /// closes.
     pub ports: Rc<Gate>,
     /// Counts the changes of the mode.
     pub switches: Cell<u64>,
     mode: Cell<Mode>,
     is_stopping: Cell<bool>,
     clients: RefCell<HashMap<ConnId, Rc<Client>>>,
-    /// Links from other brokers on which a request was returned.
+    /// Forwarding links from other brokers that have received `GO_AWAY`. Their later requests are rejected too, to
+    /// preserve order.
     dismissed: RefCell<HashSet<ConnId>>,
     links: Rc<Conns>,
     outage: Outage,
-    /// Raised when the mode or the master changes.
+    /// Incremented when the mode or the master changes.
     changes: Progress,
     tasks: Cell<usize>,
     is_watching: Cell<bool>,
@@ -91,7 +93,7 @@ impl Forwarding {
         self.clients.borrow_mut().entry(conn.id()).or_insert_with(|| Rc::new(Client::new(conn.clone()))).clone()
     }
 
-    /// For a closed connection. Its one-way requests are still forwarded.
+    /// Drops the state of a closed connection. Its queued one-way requests are still forwarded.
     pub fn forget(&self, id: ConnId) {
         self.dismissed.borrow_mut().remove(&id);
         if let Some(client) = self.clients.borrow_mut().remove(&id) {
@@ -99,7 +101,7 @@ impl Forwarding {
         }
     }
 
-    /// Ends a request's wait on this broker, which refuses it unless it is the master.
+    /// Passes a held request to the local handlers, which refuse it unless this broker is the master.
     fn serve_here(&self, shard: &Rc<Shard>, client: &Client, held: Held) {
         match self.is_stopping.get() {
             true => held.refuse(shard, response::SERVICE_NOT_AVAILABLE, STOPPING),
@@ -114,7 +116,7 @@ impl Forwarding {
     }
 }
 
-/// On all shards. It has no effect once the broker is stopping.
+/// Sets the forwarding mode on all shards. Has no effect during shutdown.
 pub(super) async fn set_mode(shard: &Rc<Shard>, mode: Mode) {
     let switch = move |each: Rc<Shard>| async move {
         Some(Forwarding::of(&each)).filter(|state| !state.is_stopping.get()).inspect(|state| state.switch(mode));
@@ -122,7 +124,8 @@ pub(super) async fn set_mode(shard: &Rc<Shard>, mode: Mode) {
     shard.run_on_all(switch).await;
 }
 
-/// Takes an admitted request that is not to be served here and now. `is_wrapped`: it came in a `FORWARDED_REQUEST`.
+/// Intercepts an authorized request that must be forwarded, held or rejected. Returns false if the caller should serve
+/// it. `is_wrapped` means that it arrived in a `FORWARDED_REQUEST`.
 pub(super) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Request<'_>, is_wrapped: bool) -> bool {
     let state = Forwarding::of(shard);
     let (serves, is_stopping) = (state.mode.get() == Mode::Serve, state.is_stopping.get());
@@ -139,7 +142,7 @@ pub(super) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Reque
         }
         return is_returned;
     }
-    // A request must not overtake those of its connection that still wait.
+    // A request must not overtake pending requests from the same connection.
     let has_task =
         state.tasks.get() > 0 && state.clients.borrow().get(&conn.id()).is_some_and(|client| client.has_task.get());
     if serves && !has_task {
@@ -161,7 +164,7 @@ pub(super) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Reque
     is_deferred
 }
 
-/// `FORWARD_FOR_CLIENT`: from now on, this connection has the address of the client that a slave serves.
+/// Handles `FORWARD_FOR_CLIENT`: sets this connection's peer address to that of the client for which a slave forwards.
 pub(super) fn accept_link(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
     let address =
@@ -169,7 +172,7 @@ pub(super) fn accept_link(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer
     crate::handlers::replicas::check_node(shard, req)?;
     crate::handlers::replicas::check_controller_mode(shard)?;
     if Forwarding::of(shard).mode.get() != Mode::Serve {
-        // Not through the log of refusals: a slave asks until the master serves.
+        // Respond directly so that the refusal is not logged, because a slave retries until the master is serving.
         shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
         return Ok(Answer::Later);
     }

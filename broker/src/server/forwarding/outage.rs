@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 /// How long a request waits for a master. Clients give a send 3 s, retries included.
 pub(in crate::server) const HOLD_MAX: Duration = Duration::from_millis(2500);
-/// How often a master is tried during a longer outage.
+/// The interval between connection attempts during a long outage of the master.
 const PROBE: Duration = Duration::from_millis(500);
-/// Failures that are further apart belong to different outages.
+/// Failures further apart than this belong to different outages.
 const MEMORY: Duration = Duration::from_secs(10);
 
 struct Failures {
     master: Option<String>,
-    /// Requests wait no longer than this.
+    /// The time from which requests fail immediately instead of waiting for the master.
     deadline: Instant,
     last: Instant,
 }
@@ -20,7 +20,7 @@ struct Failures {
 pub(super) struct Outage(RefCell<Option<Failures>>);
 
 impl Outage {
-    /// `is_final`: the master has refused, and waiting does not help.
+    /// Records a failure to reach `master`. `is_final` means a permanent refusal, so requests stop waiting immediately.
     pub fn note_failure(&self, master: Option<&str>, is_final: bool, now: Instant) {
         let earlier = self.0.take().filter(|known| known.master.as_deref() == master && now < known.last + MEMORY);
         let deadline = if is_final { now } else { earlier.map_or(now + HOLD_MAX, |known| known.deadline) };

@@ -1,4 +1,4 @@
-//! The steps by which a stopping broker parts from its clients, or hands them to its next start.
+//! The shutdown steps that close client connections, or pass them to the restarted process after a role change.
 use super::client::Client;
 use super::{Forwarding, Mode, STOPPING, link, task};
 use crate::base::poll;
@@ -15,10 +15,10 @@ use uringmq_remoting::connection::Conn;
 /// How long a connection may take to complete its frames and responses.
 const REST_MAX: Duration = Duration::from_millis(200);
 const PROBE: Duration = Duration::from_millis(20);
-/// Clients with a later version send a request again on a new connection after GO_AWAY.
+/// Clients newer than this version resend a request on a new connection after `GO_AWAY`.
 const LAST_VERSION_WITHOUT_GO_AWAY: i32 = 475;
 
-/// From now on no request reaches this shard's store.
+/// Starts shutdown on this shard. Afterwards, no new request reaches the store.
 pub(in crate::server) fn begin(shard: &Shard) {
     let state = Forwarding::of(shard);
     state.is_stopping.set(true);
@@ -27,7 +27,7 @@ pub(in crate::server) fn begin(shard: &Shard) {
     }
 }
 
-/// Waits until another master serves, and so has replaced this one in the routes.
+/// Waits up to `limit` until another broker serves as master, and so has replaced this broker in the routes.
 pub(in crate::server) async fn await_successor(shard: &Shard, limit: Duration) {
     let served = async {
         while let Some(master) = task::target(shard) {
@@ -49,7 +49,7 @@ pub(in crate::server) async fn flush(shard: &Shard, restarts: bool) {
     poll::until(link::SETTLE_MAX, || task::target(shard).is_none() || clients.borrow().values().all(is_done)).await;
 }
 
-/// Ends all connections of this shard. Returns those that the next start continues.
+/// Closes or detaches all connections of this shard. Returns the sockets to pass to the restarted process.
 pub(in crate::server) async fn finish(shard: &Shard, restarts: bool) -> Vec<Socket> {
     let state = Forwarding::of(shard);
     state.switch(Mode::Hold);

@@ -1,4 +1,4 @@
-//! Which requests belong to the master.
+//! Decides which requests must be forwarded to the master.
 use crate::handlers::request::{Lane, Row};
 use uringmq_proto::body::lock::LockBatchRequest;
 use uringmq_proto::codes::request as code;
@@ -6,7 +6,7 @@ use uringmq_proto::command::Command;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::pull::pull_flag;
 
-/// What a broker that is not serving as master may read for a client from its own copy.
+/// The kinds of reads that a broker may serve from its own data while it is not the master.
 pub(super) struct OwnReads {
     pub pulls: bool,
     pub offsets: bool,
@@ -15,7 +15,7 @@ pub(super) struct OwnReads {
 pub(super) fn is_for_master(row: &Row, cmd: &Command<'_>, own: OwnReads) -> bool {
     match row.code {
         code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => {
-            // Clients commit in a pull only if they take the broker for the master.
+            // A client commits an offset in a pull only if it believes that this broker is the master.
             let flags = cmd.ext.get("sysFlag").and_then(|text| text.parse::<i32>().ok());
             !own.pulls || flags.is_some_and(|flags| flags & pull_flag::COMMIT_OFFSET != 0)
         }
@@ -28,7 +28,7 @@ pub(super) fn is_for_master(row: &Row, cmd: &Command<'_>, own: OwnReads) -> bool
     }
 }
 
-/// A long poll is not waited for when its link ends. It is sent again.
+/// Whether the request may long-poll. When a link closes, such requests are resent instead of awaited.
 pub(super) fn is_poll(code: i32) -> bool {
     matches!(
         code,
@@ -36,7 +36,7 @@ pub(super) fn is_poll(code: i32) -> bool {
     )
 }
 
-/// These neither change a table nor read the store.
+/// Whether the request is safe during shutdown, because it neither changes metadata nor reads the store.
 pub(super) fn is_served_while_stopping(code: i32) -> bool {
     matches!(
         code,

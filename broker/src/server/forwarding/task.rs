@@ -1,4 +1,4 @@
-//! The task of a client that has requests for the master.
+//! The per-client task that forwards queued requests to the master.
 use super::client::Client;
 use super::link::Link;
 use super::{Forwarding, HOLD_MAX, Mode};
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::codes::response;
 
-/// Bounds of the pause between two attempts. It grows with the wait.
+/// The minimum pause between connection attempts. The pause grows with the time waited, up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(200);
 /// An unused link is closed after this time.
@@ -32,12 +32,12 @@ pub(super) fn wake(shard: &Rc<Shard>, client: Rc<Client>) {
     glommio::spawn_local(run(shard.clone(), client)).detach();
 }
 
-/// The broker that requests go to now.
+/// Returns the address of the master to forward to; `None` if there is none or the broker is not forwarding.
 pub(super) fn target(shard: &Shard) -> Option<String> {
     shard.get::<Replicas>().other_master().filter(|_| Forwarding::of(shard).mode.get() == Mode::Forward)
 }
 
-/// One timer looks for a new master on behalf of all tasks.
+/// Polls for a change of master and wakes all forwarding tasks of this shard, so that they share one timer.
 async fn watch_master(shard: Rc<Shard>) {
     let (state, mut known) = (Forwarding::of(&shard), target(&shard));
     while state.tasks.get() > 0 {
@@ -80,7 +80,8 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
     state.tasks.update(|count| count - 1);
 }
 
-/// Takes the requests that are to wait no longer out of the queue. Returns how long the first of the rest has waited.
+/// Serves or refuses locally the queued requests that should not wait any longer. Returns how long the first remaining
+/// request has waited.
 fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
     let (state, now) = (Forwarding::of(shard), Instant::now());
     let ends_all = match state.mode.get() {
@@ -98,7 +99,8 @@ fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
     client.queue.borrow().front().map(|first| now.saturating_duration_since(first.since))
 }
 
-/// A client that has gone will repeat its requests elsewhere, and these copies would be out of order.
+/// Drops the queued requests of a disconnected client, except one-way requests. The client will resend them elsewhere,
+/// so these copies would arrive out of order.
 fn drop_abandoned(client: &Client) {
     if !client.conn.is_open() {
         client.queue.borrow_mut().retain(|held| held.origin.oneway);
@@ -116,7 +118,7 @@ fn note_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
     }
 }
 
-/// Until the link is broken or no longer needed.
+/// Forwards the client's requests until the link fails or goes idle, or the client disconnects.
 async fn forward(shard: &Shard, client: &Client, link: &Link) {
     while link.is_usable() {
         drop_abandoned(client);

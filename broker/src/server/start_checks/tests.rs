@@ -60,7 +60,7 @@ fn kernels_before_5_12_are_too_old() {
     assert!(!["5.12.0", "5.14.0-427.el9", "6.1", "7.3.0", ""].into_iter().any(is_too_old));
 }
 
-/// A real filter, on a thread of its own: it lasts as long as the thread.
+/// Installs a real seccomp filter on a separate thread, because a filter cannot be removed.
 #[test]
 fn a_real_seccomp_filter_is_recognised() {
     for errno in [libc::EPERM, libc::ENOSYS] {
@@ -75,7 +75,7 @@ fn a_real_seccomp_filter_is_recognised() {
     io_uring().unwrap();
 }
 
-/// Lets io_uring_setup fail with `errno` on this thread from now on.
+/// Makes `io_uring_setup` fail with `errno` on the calling thread.
 fn forbid_io_uring(errno: u32) {
     const LOAD_WORD: u16 = 0x20; // BPF_LD | BPF_W | BPF_ABS
     const JUMP_EQUAL: u16 = 0x15; // BPF_JMP | BPF_JEQ | BPF_K
@@ -88,7 +88,7 @@ fn forbid_io_uring(errno: u32) {
         step(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW),
     ];
     let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
-    // SAFETY: plain numbers; affects this thread only.
+    // SAFETY: all arguments are integers, and the call affects only this thread.
     assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }, 0);
     // SAFETY: `program` points to `steps`, both alive through the call, which copies them.
     assert_eq!(unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program) }, 0);
@@ -130,6 +130,6 @@ fn a_disk_s_interrupts_by_its_directory() {
     let mounts = "22 27 0:21 / /proc rw - proc proc rw\n30 1 0:33 /@ / rw shared:1 - btrfs /dev/sda2 rw\n";
     assert_eq!(mount_source(mounts, "0:33"), Some("/dev/sda2"));
     assert_eq!(mount_source(mounts, "0:21"), None);
-    // Whatever this machine has, asking is harmless.
+    // The result depends on the machine, so only check that the lookup does not panic.
     println!("interrupts of the disk below here go to core {:?}", disk_interrupt_cpu(Path::new(".")));
 }

@@ -14,7 +14,7 @@ use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
 use uringmq_store::{StoreConfig, StoreError, checkpoint, cut};
 
-/// Recovery, on an executor of its own that ends with it.
+/// Recovers the store on a temporary executor, and blocks until that is done.
 pub(super) fn open_store(
     config: &BrokerConfig,
     store: &StoreConfig,
@@ -22,7 +22,7 @@ pub(super) fn open_store(
 ) -> Result<(Opened, TimerFiles), OpenError> {
     let (config, mut store) = (config.clone(), store.clone());
     fresh_start::carry_out(&config)?;
-    // A slave may be told only later that it is one.
+    // In controller mode the role is assigned after recovery, so the broker may turn out to be a slave.
     let slave = config.role == BrokerRole::Slave || config.controller_mode;
     executor("recovery", Placement::Fixed(cpu))
         .spawn(move || async move {

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 use uringmq_proto::epochs::Epochs;
 use uringmq_store::open::Opened;
 
-/// Controller mode: waits for a role, and brings configuration and epochs into line with it. `None` when a stop was
-/// asked for meanwhile.
+/// Waits for the controller to assign a role, and updates the configuration and the epoch file to match. Returns `None`
+/// if shutdown is requested first.
 pub(super) fn take_role(
     config: &mut BrokerConfig,
     opened: &Opened,
@@ -35,7 +35,7 @@ pub(super) fn take_role(
         broker: config.broker_name.clone(),
         address: config.store_host(port),
     };
-    let newest = read.last().map(|last| last.epoch); // also where the log has lost its bytes
+    let newest = read.last().map(|last| last.epoch); // even if the log has lost that epoch's records
     let Some((role, mut replicas)) = Agent::launch(config, who, told.clone(), newest, stop)? else {
         return Ok(None);
     };

@@ -1,4 +1,4 @@
-//! The life of one shard's thread: it builds the shard, spawns its tasks and serves until shutdown.
+//! The main function of a shard's thread: builds the shard, spawns its tasks and serves until shutdown.
 use super::services::start_services;
 use super::{First, Parts};
 use crate::access::Access;
@@ -36,8 +36,8 @@ use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::glommio::OpLog;
 use uringmq_store::open;
 
-/// A shutdown that takes longer is abandoned; the store never depends on a clean one. Creating tens of thousands of new
-/// queues takes tens of seconds on a slow disk.
+/// The shutdown timeout; the store never depends on a clean shutdown. It is long because creating the files of tens of
+/// thousands of new queues takes tens of seconds on a slow disk.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn run_shard(id: ShardId, parts: Parts, first: Option<First>, ha: Option<Bound>) {
@@ -112,7 +112,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError>
         shards: parts.shards,
         writer_shard: parts.writer_shard,
         ha_shard: parts.ha_shard,
-        // A copy a core: its counter is touched on every request.
+        // Each shard gets its own copy, because every request touches the reference count.
         config: RefCell::new(Arc::new(BrokerConfig::clone(config))),
         store_host: parts.store_host,
         memory_bytes: parts.memory_bytes,
@@ -176,7 +176,7 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
         let sending = shard.clone();
         spawn_local(async move { sending.mesh.run_outbox(to).await }).detach();
     }
-    // Background work gets a small share of the core when requests want it.
+    // Background work gets only a small CPU share when it competes with requests.
     let background = glommio::executor().create_task_queue(Shares::Static(100), Latency::NotImportant, "background");
     let _ = spawn_local_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
     let _ = spawn_local_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
@@ -212,7 +212,7 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     }
 }
 
-/// Serves until stopped, then closes in order.
+/// Serves requests until shutdown. Shard 0 also starts the services and runs the shutdown sequence.
 async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
     for (spread, fast) in [(parts.spread.clone(), false), (parts.fast_spread.clone(), true)] {
         let service = Rc::new(BrokerService { shard: shard.clone(), fast });
