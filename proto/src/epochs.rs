@@ -226,8 +226,8 @@ mod tests {
     fn two_logs_agree_up_to_the_end_of_their_last_common_epoch() {
         type Side<'a> = (&'a [(i32, u64)], u64);
         let rows: [(Side<'_>, Side<'_>, Option<u64>); 8] = [
-            ((&[(1, 0)], 500), (&[(1, 0)], 800), Some(500)),           // The local log is behind.
-            ((&[(1, 0)], 900), (&[(1, 0)], 800), Some(800)),           // The local log is ahead.
+            ((&[(1, 0)], 500), (&[(1, 0)], 800), Some(500)), // The local log is behind.
+            ((&[(1, 0)], 900), (&[(1, 0)], 800), Some(800)), // The local log is ahead.
             ((&[(1, 0)], 900), (&[(1, 0), (2, 700)], 800), Some(700)), // The local epoch 1 extends too far.
             ((&[(1, 0)], 600), (&[(1, 0), (2, 700)], 800), Some(600)), // The local log ends before epoch 2.
             ((&[(1, 0), (2, 500)], 900), (&[(1, 0), (3, 400)], 1000), Some(400)), // The logs diverge after epoch 1.

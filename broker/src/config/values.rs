@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn name_server_lists_known_fault_a07() {
+    fn name_server_lists_are_parsed_or_refused() {
         let one = |host: &str, port| HostPort { host: host.to_owned(), port };
         round("a:1", NamesrvAddrs(vec![one("a", 1)]));
         round("a:1; ", NamesrvAddrs(vec![one("a", 1)]));
