@@ -414,6 +414,7 @@ impl<I: Io> TimerLog<I> {
                 Err(e) if e.kind() != ErrorKind::NotFound => return Err(failed("remove", &path, e)),
                 _ => self.first.set(first + self.file_bytes),
             }
+            self.unsynced.borrow_mut().retain(|start| *start != first);
         }
     }
 }
@@ -580,6 +581,7 @@ mod tests {
         assert_eq!(small.first(), 0, "the last unit of the first file leads to 200");
         block_on(small.retire(PhyOffset(201))).unwrap();
         assert_eq!(small.first(), 179);
+        block_on(small.sync()).expect("a deleted file needs no sync");
         block_on(small.retire(PhyOffset(10_000))).unwrap();
         assert_eq!(small.first(), 358);
         assert_eq!(block_on(small.unit(0, &mut Window::default())).unwrap(), None);

@@ -14,7 +14,7 @@
 use crate::StoreError;
 use crate::io::{Access, File, Io, Open, write_all};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -39,8 +39,9 @@ pub struct Wheel<I: Io> {
     precision_ms: i64,
     /// The occupied slots, keyed by their time divided by `precision_ms`.
     slots: RefCell<BTreeMap<i64, Slot>>,
-    /// Keys of the slots changed since the last flush.
-    dirty: RefCell<BTreeSet<i64>>,
+    /// The slots changed since the last flush, including those that were processed meanwhile. Recovery trusts the file
+    /// for all units before the checkpoint, and must process a slot again if a power failure lost its deliveries.
+    dirty: RefCell<BTreeMap<i64, Slot>>,
     /// Whether the wheel file was missing or empty at startup.
     missing: bool,
 }
@@ -111,7 +112,7 @@ impl<I: Io> Wheel<I> {
     pub fn put(&self, time_ms: i64, slot: Slot) {
         let key = self.key(time_ms);
         self.slots.borrow_mut().insert(key, slot);
-        self.dirty.borrow_mut().insert(key);
+        self.dirty.borrow_mut().insert(key, slot);
     }
 
     /// Adds the timer log unit at position `at` to the slot for `time_ms`, unless the slot already includes it. `num`
@@ -125,11 +126,9 @@ impl<I: Io> Wheel<I> {
         self.put(time_ms, slot);
     }
 
-    /// Drops the slot for `time_ms` from memory once it has been processed. The file is not changed.
+    /// Drops the slot for `time_ms` from memory once it has been processed. It is still flushed, and stays in the file.
     pub fn remove(&self, time_ms: i64) {
-        let key = self.key(time_ms);
-        self.slots.borrow_mut().remove(&key);
-        self.dirty.borrow_mut().remove(&key);
+        self.slots.borrow_mut().remove(&self.key(time_ms));
     }
 
     /// Drops the slots that point to timer log positions at or after `end`. Returns the position of their oldest unit,
@@ -143,6 +142,7 @@ impl<I: Io> Wheel<I> {
             }
             !beyond
         });
+        self.dirty.borrow_mut().retain(|_, slot| slot.last < end);
         first
     }
 
@@ -180,19 +180,21 @@ impl<I: Io> Wheel<I> {
     /// Writes the changed slots and syncs the file. After a failure, the next call retries them. Flushes must not
     /// overlap.
     pub async fn flush(&self) -> Result<(), StoreError> {
-        let keys: Vec<i64> = std::mem::take(&mut *self.dirty.borrow_mut()).into_iter().collect();
-        if keys.is_empty() {
+        let changed = Vec::from_iter(self.dirty.take());
+        if changed.is_empty() {
             return Ok(());
         }
-        let flushed = self.flush_slots(&keys).await;
+        let flushed = self.flush_slots(&changed).await;
         if flushed.is_err() {
-            let slots = self.slots.borrow();
-            self.dirty.borrow_mut().extend(keys.into_iter().filter(|key| slots.contains_key(key)));
+            let mut dirty = self.dirty.borrow_mut();
+            for (key, slot) in changed {
+                dirty.entry(key).or_insert(slot);
+            }
         }
         flushed
     }
 
-    async fn flush_slots(&self, keys: &[i64]) -> Result<(), StoreError> {
+    async fn flush_slots(&self, changed: &[(i64, Slot)]) -> Result<(), StoreError> {
         let path = &self.path;
         let how = Open { access: Access::Create, direct: false };
         let file = self.io.open(path, how).await.map_err(|e| failed("open", path, e))?;
@@ -203,19 +205,14 @@ impl<I: Io> Wheel<I> {
         }
         // Write only the dirty slots, not the gaps between them: a slot that was just processed must stay on disk, in
         // case a power failure requires processing it again.
-        let near = |a: &i64, b: &i64| a + 1 == *b && b.rem_euclid(SLOTS) != 0;
-        for run in keys.chunk_by(near) {
-            let (first, last) = (run[0], run[run.len() - 1]);
-            for from in (first..=last).step_by(PIECE_BYTES / SLOT_BYTES) {
-                let count = (last + 1 - from).min((PIECE_BYTES / SLOT_BYTES) as i64);
-                let mut buf = file.buffer(count as usize * SLOT_BYTES);
-                for (key, slot) in self.slots.borrow().range(from..from + count) {
-                    let at = (key - from) as usize * SLOT_BYTES;
-                    encode(*key, slot, &mut buf.as_mut()[at..at + SLOT_BYTES]);
-                }
-                let at = from.rem_euclid(SLOTS) as u64 * SLOT_BYTES as u64;
-                write_all(&file, at, buf).await.0.map_err(|e| failed("write", path, e))?;
+        let runs = changed.chunk_by(|(a, _), (b, _)| a + 1 == *b && b.rem_euclid(SLOTS) != 0);
+        for piece in runs.flat_map(|run| run.chunks(PIECE_BYTES / SLOT_BYTES)) {
+            let mut buf = file.buffer(piece.len() * SLOT_BYTES);
+            for ((key, slot), out) in piece.iter().zip(buf.as_mut().chunks_exact_mut(SLOT_BYTES)) {
+                encode(*key, slot, out);
             }
+            let at = piece[0].0.rem_euclid(SLOTS) as u64 * SLOT_BYTES as u64;
+            write_all(&file, at, buf).await.0.map_err(|e| failed("write", path, e))?;
         }
         file.sync().await.map_err(|e| failed("sync", path, e))
     }
@@ -304,6 +301,21 @@ mod tests {
         block_on(wheel.flush()).unwrap();
         let again = open(&io, 0);
         assert_eq!((again.get(6_000), again.get((6 + SLOTS) * 1000).map(|slot| slot.last)), (None, Some(99)));
+    }
+
+    #[test]
+    fn slots_processed_before_or_during_a_flush_survive_a_power_failure() {
+        let io = disk();
+        let wheel = open(&io, 0);
+        wheel.add(1000, 0, 1);
+        wheel.add(2000, 52, 1);
+        wheel.remove(1000);
+        io.set_faults(Faults { yielding: true, ..Faults::none() });
+        let (flushed, ()) = block_on(futures_util::future::join(wheel.flush(), async { wheel.remove(2000) }));
+        flushed.unwrap();
+        assert!(wheel.is_empty());
+        let again = open(&io.after_crash(), 0);
+        assert_eq!([1000, 2000].map(|time| again.get(time).map(|slot| slot.last)), [Some(0), Some(52)]);
     }
 
     #[test]
