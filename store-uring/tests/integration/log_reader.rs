@@ -108,14 +108,14 @@ fn sequential_reads_cost_one_read_a_block() {
         let disk = SimIo::new(1, Faults::none());
         let (log, placed) = filled(&disk, &config, (0..2_000).map(|_| 2_000)).await;
         let reader = LogReader::new(disk.clone(), &config);
-        let before = disk.operations();
+        let before = disk.counts().reads;
         for (at, bytes) in &placed {
             read(&reader, *at, bytes.len(), log.written()).await.unwrap();
         }
         let segments = log.written().0.div_ceil(config.segment_bytes);
-        // Allow one open and three block reads per segment, plus the initial partial read.
-        let reads = disk.operations() - before;
-        assert!(reads <= 4 * segments + 1, "{reads} operations for {segments} segments");
+        // Allow three block reads per segment, plus the initial partial read.
+        let reads = disk.counts().reads - before;
+        assert!((segments..=3 * segments + 1).contains(&reads), "{reads} reads for {segments} segments");
     });
 }
 
@@ -142,10 +142,10 @@ fn read_ahead_is_wanted_by_sequential_readers_only() {
         assert_eq!(reader.wants_ahead(), Some(PhyOffset(config.segment_bytes)));
         reader.read_ahead().await;
         assert_eq!(reader.wants_ahead(), None, "a quarter of the cache is two blocks");
-        let before = disk.operations();
+        let before = disk.counts().reads;
         let third = placed.iter().find(|(at, _)| at.0 >= 1024 * 1024).unwrap();
         read(&reader, third.0, third.1.len(), log.written()).await.unwrap();
-        assert_eq!(disk.operations(), before, "it was there");
+        assert_eq!(disk.counts().reads, before, "it was there");
         assert_eq!(reader.wants_ahead(), Some(PhyOffset(config.segment_bytes + 512 * 1024)));
     });
 }
@@ -182,12 +182,12 @@ fn pulls_of_the_same_block_share_one_read() {
         let disk = SimIo::new(1, Faults { yielding: true, ..Faults::none() });
         let (log, placed) = filled(&disk, &config, (0..20).map(|_| 2_000)).await;
         let reader = LogReader::new(disk.clone(), &config);
-        let before = disk.operations();
+        let before = disk.counts().reads;
         let (a, b) =
             join(read(&reader, placed[3].0, 2_000, log.written()), read(&reader, placed[5].0, 2_000, log.written()))
                 .await;
         assert_eq!((a.unwrap(), b.unwrap()), (placed[3].1.clone(), placed[5].1.clone()));
-        assert!(disk.operations() - before <= 2, "one open, one read");
+        assert_eq!(disk.counts().reads - before, 1);
     });
 }
 
