@@ -157,7 +157,9 @@ impl Halves {
     pub fn written(&mut self, op: u64, offsets: &[u64]) {
         let mut named = 0;
         for offset in offsets.iter().filter(|offset| **offset >= self.next) {
-            if !matches!(self.ended.insert(*offset, Fate::Written(op)), Some(Fate::Written(_))) {
+            // A half message that several op messages list counts only for the first.
+            if !matches!(self.ended.get(offset), Some(Fate::Written(_))) {
+                self.ended.insert(*offset, Fate::Written(op));
                 named += 1;
             }
         }
@@ -169,6 +171,8 @@ impl Halves {
     /// inherits that state.
     pub fn moved(&mut self, old: u64, new: u64) {
         match self.ended.get(&old) {
+            // During recovery, an op message may list the copy already.
+            _ if matches!(self.ended.get(&new), Some(Fate::Written(_))) => {}
             None => {}
             Some(Fate::Claimed) => drop(self.ended.insert(new, Fate::Claimed)),
             Some(Fate::Ended | Fate::Written(_)) => {
@@ -259,6 +263,21 @@ mod tests {
         halves.pass(2);
         assert_eq!((halves.next(), halves.op_progress()), (3, 7));
         assert!(halves.ended.is_empty() && halves.ops.is_empty());
+    }
+
+    #[test]
+    fn op_progress_advances_past_repeated_ends() {
+        let mut halves = Halves::default();
+        halves.written(0, &[0]);
+        halves.written(1, &[0]);
+        halves.pass(0);
+        assert_eq!(halves.op_progress(), 2, "two op messages list one half message");
+
+        halves.written(2, &[1, 2]);
+        halves.found_copy(1, 2);
+        halves.pass(1);
+        halves.pass(2);
+        assert_eq!((halves.op_progress(), halves.unwritten()), (3, 0), "one lists a half message and its copy");
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub(super) struct Passed {
     /// `discarded` is complete for half messages at or after this offset.
     known_from: u64,
     /// Half messages before `known_from` for which `discarded` is also complete, because their state was known at
-    /// startup.
+    /// startup, or they have ended since.
     inherited: HashSet<u64>,
     discarded: HashSet<u64>,
 }
@@ -32,9 +32,26 @@ impl Passed {
         self.discarded.insert(first);
     }
 
-    /// Returns whether the half message may have been discarded, and removes it from the discarded set. Returns true if
+    /// Returns whether the half message may have been discarded, and counts it as ended from now on. Returns true if
     /// its outcome is unknown, because a duplicate is better than a lost commit.
     pub fn reclaim(&mut self, first: u64) -> bool {
-        self.discarded.remove(&first) || (first < self.known_from && !self.inherited.contains(&first))
+        let is_unknown = first < self.known_from && !self.inherited.contains(&first);
+        if is_unknown && self.inherited.len() < DISCARDED_MAX {
+            self.inherited.insert(first);
+        }
+        self.discarded.remove(&first) || is_unknown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_commit_with_an_unknown_outcome_is_granted_once() {
+        let mut passed = Passed::new(10, std::iter::empty());
+        assert_eq!([passed.reclaim(3), passed.reclaim(3)], [true, false]);
+        passed.discard(3); // Storing the commit has failed.
+        assert_eq!([passed.reclaim(3), passed.reclaim(3)], [true, false]);
     }
 }
