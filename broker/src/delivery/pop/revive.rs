@@ -94,15 +94,17 @@ pub(crate) async fn unsettled_queues(shard: &Rc<Shard>) -> u64 {
 
 async fn run(shard: Rc<Shard>) {
     let mut followers: Vec<Follower> = Vec::new();
-    for key in queue_keys(&shard).into_iter().filter(|key| shard.owner(*key) == shard.id) {
-        match Follower::start(&shard, key).await {
-            Ok(follower) => followers.push(follower),
-            Err(e) => {
-                error!(queue = key.queue, error = %e, "failed to read revive queue; its unacknowledged messages will not be redelivered")
+    let mut unstarted = Vec::from_iter(queue_keys(&shard).into_iter().filter(|key| shard.owner(*key) == shard.id));
+    while !shard.doors.is_closed() {
+        for key in std::mem::take(&mut unstarted) {
+            match Follower::start(&shard, key).await {
+                Ok(follower) => followers.push(follower),
+                Err(e) => {
+                    note_failure(&shard, &e.into());
+                    unstarted.push(key);
+                }
             }
         }
-    }
-    while !shard.doors.is_closed() {
         let seen = shard.dispatch.batches.at();
         match round(&shard, &mut followers).await {
             Ok(()) if followers.iter().all(|follower| follower.table.is_idle()) => {
