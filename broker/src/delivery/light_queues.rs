@@ -86,6 +86,7 @@ pub(crate) fn are_named_in(shard: &Shard, stored: &[u8]) -> bool {
 ///
 /// # Errors
 /// Fails if a queue must be created while a deletion is in progress. A later attempt succeeds.
+/// Also fails if a queue is missing and this is not shard 0, which alone can create it.
 pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
     let config = shard.config();
     if !config.light_queues() {
@@ -95,18 +96,18 @@ pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreErro
     let Some(lights) = wanted(&config, &m.topic.name, lights).filter(|lights| check(lights).is_ok()) else {
         return Ok(LightKeys::new());
     };
-    let known = keys(shard, &shard.topics.borrow(), lights);
-    if known.is_none() && shard.try_get::<Control>().is_some() {
-        if shard.get::<Control>().deletions.pending() {
-            let source = std::io::ErrorKind::ResourceBusy.into();
-            return Err(StoreError::File { op: "create a light queue during a deletion", path: lights.into(), source });
-        }
-        if let Err(e) = control::make_lights(shard, lights.split(',')) {
-            warn!(error = %e, topic = %m.topic.name, lights, "failed to create light queues; the message is not added to any of them");
-        }
-        return Ok(keys(shard, &shard.topics.borrow(), lights).unwrap_or_default());
+    if let Some(known) = keys(shard, &shard.topics.borrow(), lights) {
+        return Ok(known);
     }
-    Ok(known.unwrap_or_default())
+    let refused = |op| StoreError::File { op, path: lights.into(), source: std::io::ErrorKind::ResourceBusy.into() };
+    let control = shard.try_get::<Control>().ok_or_else(|| refused("create a light queue outside shard 0"))?;
+    if control.deletions.pending() {
+        return Err(refused("create a light queue during a deletion"));
+    }
+    if let Err(e) = control::make_lights(shard, lights.split(',')) {
+        warn!(error = %e, topic = %m.topic.name, lights, "failed to create light queues; the message is not added to any of them");
+    }
+    Ok(keys(shard, &shard.topics.borrow(), lights).unwrap_or_default())
 }
 
 /// The unit of `lite.topic.expiration`, and therefore the shortest lifetime of a lite topic.
