@@ -375,7 +375,10 @@ async fn join(shard: &Rc<Shard>, id: i64) {
     switch.joining.borrow_mut().propose(id, with.of);
     match switch.replicas.alter(with).await {
         Ok(view) => {
-            info!(id, set = ?view.set, "added a caught-up replica to the SyncStateSet");
+            // A refused change also returns a view.
+            if view.epoch == switch.replicas.first.epoch && view.set.contains(&id) {
+                info!(id, set = ?view.set, "added a caught-up replica to the SyncStateSet");
+            }
             switch.joining.borrow_mut().answered(id);
             switch.take_view(shard, view);
         }
