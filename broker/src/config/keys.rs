@@ -45,7 +45,7 @@ listed_config! {
     "brokerId" => broker_id: i64 = 0, Restart;
     /// A SYNC_MASTER waits for `inSyncReplicas` copies before it acknowledges a message.
     "brokerRole" => role: BrokerRole = BrokerRole::AsyncMaster, Restart;
-    /// The host name or address given to clients. Empty: the first address that is not loopback.
+    /// The address given to clients; a host name is resolved at startup. Empty: the first address that is not loopback.
     "brokerIP1" => broker_ip1: String = String::new(), Restart;
     /// The host name or address given to slaves. Empty: the first address that is not loopback.
     "brokerIP2" => broker_ip2: String = String::new(), Restart;

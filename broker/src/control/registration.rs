@@ -12,7 +12,7 @@ pub(crate) mod resolve;
 mod server;
 pub(crate) mod slaves;
 
-use crate::config::{BrokerConfig, HostPort};
+use crate::config::BrokerConfig;
 use crate::control::{Control, is_stopping};
 use crate::shard::Shard;
 use discovery::Discovery;
@@ -488,7 +488,7 @@ async fn register_part(
     let config = shard.config();
     let mut ext = identity(shard);
     ext.extend([
-        ("haServerAddr", Value::from(ha_addr(&config))),
+        ("haServerAddr", Value::from(config.ha_addr())),
         ("enableActingMaster", Value::from(config.slave_acting_master)),
         ("compressed", Value::from(config.compressed_register)),
         ("bodyCrc32", Value::from(record::body_crc(body))),
@@ -533,10 +533,6 @@ fn identity(shard: &Shard) -> Vec<(&'static str, Value<'static>)> {
     ]
 }
 
-fn ha_addr(config: &BrokerConfig) -> String {
-    HostPort { host: config.broker_ip2.clone(), port: config.ha_listen_port }.to_string()
-}
-
 /// Marks local topics as ordered if the NameServer's order topic configuration lists them. A malformed body is ignored,
 /// so that it cannot fail the registration.
 fn take_order_config(shard: &Rc<Shard>, body: &[u8]) {
@@ -574,9 +570,9 @@ mod tests {
         let addr = |ip: &str| {
             let mut config = BrokerConfig::default();
             (config.broker_ip2, config.ha_listen_port) = (ip.to_owned(), 10912);
-            ha_addr(&config)
+            config.ha_addr()
         };
-        assert_eq!((addr("10.0.0.1").as_str(), addr("::1").as_str()), ("10.0.0.1:10912", "[::1]:10912"));
+        assert_eq!(["10.0.0.1", "::1", "[::1]"].map(addr), ["10.0.0.1:10912", "[::1]:10912", "[::1]:10912"]);
     }
 
     #[test]
