@@ -167,7 +167,7 @@ impl RouteTable {
             timeout_ms: ask.timeout_ms.filter(|ms| *ms > 0).unwrap_or(BROKER_EXPIRY_MS),
             data_version: version,
             conn: ask.conn,
-            former: former.map(|live| live.conn).filter(|conn| *conn != ask.conn),
+            former: former.and_then(|live| if live.conn == ask.conn { live.former } else { Some(live.conn) }),
             ha_addr: ask.ha_addr.to_owned(),
             partial: topics == 1 && (group.first || former.is_none_or(|live| live.partial)),
         };

@@ -139,6 +139,7 @@ fn an_old_connection_cannot_wipe_a_newer_registration() {
     // The same broker registers again on another connection.
     let mut table = with_master();
     table.register(&from(0, "m:1", B, &topics), 1);
+    table.register(&from(0, "m:1", B, &topics), 2);
     assert_eq!(table.unregister("c", "m:1", "b", 0, A), None);
     assert!(table.route("T1").is_some(), "its late unregistration");
     table.connection_closed(A);
