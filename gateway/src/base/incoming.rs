@@ -231,6 +231,9 @@ fn plain_body(message: &Message, system: &SystemProperties, bytes_max: usize) ->
     }
 }
 
+/// The maximum request size. A `SendMessage` request may be larger by `maxMessageSize`.
+pub const REQUEST_BYTES_MAX: usize = 512 * 1024;
+
 pub fn too_large(bytes_max: usize) -> Fault {
     Fault::new(Code::MessageBodyTooLarge, format!("the body has more than {bytes_max} bytes (maxMessageSize)"))
 }

@@ -6,7 +6,7 @@ use crate::api::{
 };
 use crate::base::check;
 use crate::base::fault::{Fault, Outcome, refuse};
-use crate::base::incoming::Incoming;
+use crate::base::incoming::{Incoming, REQUEST_BYTES_MAX, too_large};
 use crate::clients::client::Client;
 use crate::clients::transaction_id::TransactionId;
 use crate::cluster::link::{Frame, Request};
@@ -56,11 +56,22 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
     let topic = check::topic(&first.topic)?;
     call.caller.may_use(topic, Actions::PUB)?;
     let (mut route, mut all) = (call.cluster.route(topic).await?, Vec::with_capacity(request.messages.len()));
+    // The request's size limit and memory charge cover gzip bodies only as they arrived.
+    let (mut inflated, mut body_bytes) = (None, 0);
+    let bytes_max = call.cluster.settings.broker.message_bytes_max();
     for message in &request.messages {
         if message.topic != first.topic {
             return refuse(Code::MessageCorrupted, "the messages of one request must have the same topic");
         }
+        let sent_bytes = message.body.len();
         let message = Incoming::read(message, topic, call.caller.peer.address, &*call.cluster.settings.broker)?;
+        body_bytes += message.body.len();
+        if body_bytes > bytes_max + REQUEST_BYTES_MAX {
+            return Err(too_large(bytes_max));
+        }
+        if message.body.len() > sent_bytes {
+            inflated.get_or_insert_with(|| call.cluster.budgets.requests.charge(0)).grow(message.body.len())?;
+        }
         let check = |route: &Route| check_type(call, topic, route, message.kind);
         if check(&route).is_err() {
             route = Box::pin(call.cluster.checked_route(topic, check)).await?;

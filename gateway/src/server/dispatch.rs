@@ -5,7 +5,7 @@ use super::framing::{Requests, Responses, Unsent, encoding_of};
 use crate::api::{Code, SERVICE_PATH};
 use crate::base::budget::Charge;
 use crate::base::fault::{Fault, Outcome, refuse};
-use crate::base::incoming::too_large;
+use crate::base::incoming::{REQUEST_BYTES_MAX, too_large};
 use crate::base::peer::Peer;
 use crate::calls::receive::{self, Delivery};
 use crate::calls::telemetry::Telemetry;
@@ -26,8 +26,6 @@ use tonic::Status;
 use tonic::codec::CompressionEncoding;
 use tracing::warn;
 
-/// The maximum request size. A `SendMessage` request may be larger by `maxMessageSize`.
-const REQUEST_BYTES_MAX: usize = 512 * 1024;
 const READ_MAX: Duration = Duration::from_secs(30);
 /// The estimated memory of a call in progress, excluding its request.
 const CALL_BYTES: usize = 4096;

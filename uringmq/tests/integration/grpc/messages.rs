@@ -71,6 +71,9 @@ fn a_compressed_body_is_readable_by_the_other_protocol() {
     let pulled = remoting.pull(&Pull::at("t", queue, offset)).messages.remove(0);
     assert_eq!((pulled.body, pulled.sys_flag & 1), (text.clone().into_bytes(), 0));
     assert_eq!(grpc.try_send(&gzipped(&text.repeat(4))).unwrap().status.unwrap().code(), Code::MessageBodyTooLarge);
+    let batch =
+        |count| grpc.status("SendMessage", &SendMessageRequest { messages: vec![gzipped(&text); count] }).code();
+    assert_eq!((batch(3), batch(30)), (Code::Ok, Code::MessageBodyTooLarge));
 }
 
 #[test]
