@@ -212,9 +212,12 @@ impl<'a> Walk<'a> {
             let seen = bytes.len();
             match finder.find(bytes).filter(|found| *found >= MAGIC_AT) {
                 Some(found) => {
-                    let magic = bytes.get(found..found + 4).map(|m| u32::from_be_bytes(m.try_into().expect("4 bytes")));
+                    // The magic code's last byte may lie beyond the buffer.
+                    let may_be_record = bytes[found..]
+                        .first_chunk()
+                        .is_none_or(|magic| matches!(u32::from_be_bytes(*magic), MAGIC_V1 | MAGIC_V2));
                     self.at = here + (found - MAGIC_AT) as u64;
-                    if matches!(magic, Some(MAGIC_V1 | MAGIC_V2)) && matches!(self.look()?, Look::Record(_)) {
+                    if may_be_record && matches!(self.look()?, Look::Record(_)) {
                         return Ok(true);
                     }
                     self.at = here + (found - MAGIC_AT) as u64 + 1;
@@ -228,5 +231,38 @@ impl<'a> Walk<'a> {
             }
         }
         Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::files::file_name;
+
+    #[test]
+    fn a_record_after_damage_is_found_across_the_end_of_a_read() {
+        let (dir, host) = (tempfile::tempdir().unwrap(), "127.0.0.1:1".parse().unwrap());
+        let new = record::NewRecord {
+            topic: "t",
+            queue_id: 0,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp_ms: 1,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body: b"body",
+            properties: "",
+            more_properties: "",
+        };
+        for at in READ_BYTES - 10..READ_BYTES + 2 {
+            let mut segment = vec![0; at];
+            record::encode(&mut segment, &new).unwrap();
+            record::patch(&mut segment[at..], 0, at as u64, 1);
+            std::fs::write(dir.path().join(file_name(0)), segment).unwrap();
+            let log = Parts::list(dir.path()).unwrap();
+            assert_eq!(Walk::new(&log, 0, true).next().unwrap(), Step::Bad { at: 0, to: at as u64, what: "zeros" });
+        }
     }
 }
