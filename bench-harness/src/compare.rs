@@ -4,7 +4,7 @@
 //!
 //! In each round, each side gets a fresh store, a warm-up and the loads of one [`Work`]. A load that the hypervisor
 //! disturbed is repeated (see [`rounds`]). After each timed send load the topic is read back: the record count must
-//! match the acknowledgements, CRCs must be correct, and keys must be found. A server that stores nothing is measured
+//! cover the acknowledgements, CRCs must be correct, and keys must be found. A server that stores nothing is measured
 //! too, as the baseline for the generator and the machine. Startup times are measured last, on a filled store.
 //! `--loads pairs` measures a master with its slave, and `--loads manual` has a shorter schedule of its own.
 mod calm;
@@ -618,8 +618,9 @@ impl Bench<'_> {
         backlog.create()?;
         backlog.fill(self.args.cold_gb)?;
         stop(server, Signal::SIGTERM)?;
-        // Needs root. Without it, the Apache broker benefits from the page cache.
-        let _ = std::fs::write("/proc/sys/vm/drop_caches", "1");
+        if let Err(e) = std::fs::write("/proc/sys/vm/drop_caches", "1") {
+            eprintln!("failed to drop the page cache, which needs root ({e}): this drain may not be cold");
+        }
         let server = self.started(Flush::Async, false, &[])?;
         answered_after(self.args, &server)?;
         self.warm_up()?;

@@ -607,7 +607,12 @@ pub(super) fn chosen(text: &str) -> Result<Chosen, String> {
         "pairs" => pairs().collect(),
         list => {
             let find = |name| known().find(|known| *known == name).ok_or_else(|| unknown(name));
-            list.split(',').map(find).collect::<Result<_, _>>()?
+            let mut names = list.split(',').map(find).collect::<Result<Vec<_>, _>>()?;
+            // The drain reads what the closed loop has sent.
+            if names.contains(&"drain") && !names.contains(&"closed") {
+                names.push("closed");
+            }
+            names
         }
     };
     let schedule = match text {
@@ -636,7 +641,7 @@ mod tests {
 
     #[test]
     fn loads_are_chosen_by_name() {
-        assert_eq!(chosen("one,drain").unwrap(), ["one", "drain"]);
+        assert_eq!(chosen("one,drain").unwrap(), ["one", "drain", "closed"]);
         assert_eq!(chosen("short").unwrap(), SHORT);
         assert_eq!(chosen("all").unwrap().len(), SENDS.len() + CONSUMING.len() + OTHERS.len());
         assert_eq!(

@@ -165,10 +165,7 @@ impl Bench<'_> {
         let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", sides::name_server_port(self.args));
         std::fs::write(&file, text).map_err(BenchError::io(format!("writing {}", file.display())))?;
         let server = Server::start(&format!("{} namesrv -c {}", shown(&sides::binary(self.args)?), shown(&file)))?;
-        on_executor(None, move || async move {
-            server.ready("uringmq ready", IN_STEP_MAX).await?;
-            Ok(server)
-        })
+        server.await_line("uringmq ready", IN_STEP_MAX)
     }
 
     fn member(&self, dir: &Path, flush: Flush, at: SocketAddr, mut lines: Vec<String>) -> Result<Server, BenchError> {

@@ -7,7 +7,6 @@ use super::server::{Costs, broker, remove, writer_core};
 use super::sides::{self, Flush};
 use super::table::{self, Measured};
 use super::{Bench, CompareArgs, Entrant, Lab, generator};
-use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::process::Server;
 use std::path::PathBuf;
@@ -53,10 +52,6 @@ pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
     }
 }
 
-fn await_line(server: Server, text: &'static str) -> Result<Server, BenchError> {
-    on_executor(None, move || async move { server.ready(text, START_MAX).await.map(|_| server) })
-}
-
 impl Bench<'_> {
     /// Starts and warms up a NameServer, a broker with gRPC and a broker with ACL. `core` keeps the writer core that
     /// the first UringMQ broker chose, so that all use the same one.
@@ -65,7 +60,9 @@ impl Bench<'_> {
         let (name_server, is_jvm) = (self.name_server(&self.dir())?, self.side.is_jvm());
         let pinning = |core: Option<usize>| Vec::from_iter(core.map(|core| format!("writerCpu={core}")));
         let command = self.side.gateway_command(self.args, &self.dir(), self.args.port + GRPC_PORT, pinning(*core))?;
-        let open = await_line(Server::start(&command)?, if is_jvm { "startup successfully" } else { "uringmq ready" })?;
+        let open = Server::start(&command)?
+            .await_line(if is_jvm { "startup successfully" } else { "uringmq ready" }, START_MAX)?;
+        self.side.check_ring()?;
         *core = core.or(writer_core(&open));
         let servers = Servers { open, secured: self.start_secured(pinning(*core))?, _name_server: name_server };
         for &(_, protocol, _) in PROTOCOLS.iter().filter(|_| self.args.warm_up > 0) {
@@ -98,7 +95,7 @@ impl Bench<'_> {
             format!("authorizationMetadataProvider={AUTH}.authorization.provider.LocalAuthorizationMetadataProvider"),
         ]);
         let server = Server::start(&self.side.command_with(&self.dir().join("secured"), Flush::Async, &lines)?)?;
-        let server = await_line(server, if self.side.is_jvm() { "boot success" } else { "uringmq ready" })?;
+        let server = server.await_line(if self.side.is_jvm() { "boot success" } else { "uringmq ready" }, START_MAX)?;
         for user in [ADMIN, USER] {
             let text = format!("accessKey: {user}\nsecretKey: {secret}\n");
             std::fs::write(self.credentials_of(user), text).map_err(BenchError::io("writing credentials"))?;

@@ -108,7 +108,7 @@ impl Subject for Standalone {
     fn stop(&mut self) -> Result<(), BenchError> {
         let Some(server) = self.server.take() else { return Ok(()) };
         server.signal(Signal::SIGTERM);
-        if server.wait(START_OR_STOP_MAX) { Ok(()) } else { Err(server.failure("did not stop")) }
+        server.await_shutdown(START_OR_STOP_MAX)
     }
 
     fn kill(&mut self) {

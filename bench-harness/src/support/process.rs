@@ -8,6 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -126,6 +127,24 @@ impl Server {
         matches!(self.ended.recv_timeout(most), Err(flume::RecvTimeoutError::Disconnected))
     }
 
+    /// Waits for the exit that follows a SIGTERM. Fails if that takes longer than `most`, or if the server crashes.
+    pub(crate) fn await_shutdown(mut self, most: Duration) -> Result<(), BenchError> {
+        if !self.wait(most) {
+            return Err(self.failure(&format!("did not stop within {most:?} of SIGTERM")));
+        }
+        let status = self.child.wait().map_err(BenchError::io("reading the server's exit status"))?;
+        // A server that is still starting has no signal handler yet.
+        match status.success() || status.signal() == Some(libc::SIGTERM) {
+            true => Ok(()),
+            false => Err(self.failure(&format!("failed during its shutdown ({status})"))),
+        }
+    }
+
+    /// Like [`Server::ready`], but blocks the calling thread.
+    pub(crate) fn await_line(self, text: &'static str, most: Duration) -> Result<Server, BenchError> {
+        crate::on_executor(None, move || async move { self.ready(text, most).await.map(|_| self) })
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         let _ = kill(Pid::from_raw(self.child.id() as libc::pid_t), signal); // The process may have exited already.
     }
@@ -222,6 +241,13 @@ mod tests {
             Ok(())
         })
         .unwrap();
+    }
+
+    #[test]
+    fn a_failed_exit_is_not_a_clean_shutdown() {
+        let shutdown = |command| Server::start(command).unwrap().await_shutdown(Duration::from_secs(20));
+        shutdown("true").unwrap();
+        assert!(shutdown("false").unwrap_err().to_string().contains("exit status: 1"));
     }
 
     #[test]

@@ -293,8 +293,8 @@ impl Nodes {
     pub(super) fn stop(&mut self, ids: &[NodeId]) -> Result<(), BenchError> {
         ids.iter().for_each(|id| self.signal(*id, Signal::SIGTERM));
         for id in ids {
-            if self.node(*id).server.take().is_some_and(|server| !server.wait(STOP_MAX)) {
-                return Err(BenchError::Wrong(format!("{id} did not stop within {STOP_MAX:?} of SIGTERM")));
+            if let Some(server) = self.node(*id).server.take() {
+                server.await_shutdown(STOP_MAX).map_err(|e| BenchError::Wrong(format!("{id}: {e}")))?;
             }
         }
         Ok(())
