@@ -24,7 +24,7 @@ pub struct AdminArgs {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// Write the credentials, certificates and settings of a closed cluster
+    /// Write the credentials, certificates and settings of a secured cluster
     Secure(SecureArgs),
 }
 

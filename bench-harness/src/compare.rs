@@ -76,7 +76,8 @@ pub(crate) struct CompareArgs {
     /// Lines added to UringMQ's configuration, such as shards=2
     #[arg(long)]
     our_conf: Vec<String>,
-    /// Lines added to the configuration of the UringMQ slave in a pair, such as cpuSet=0 to keep it off its master's core
+    /// Lines added to the configuration of the UringMQ slave in a pair, such as cpuSet=0 to keep it off its master's
+    /// core
     #[arg(long)]
     our_slave_conf: Vec<String>,
     /// Directory for stores and logs, on the disk to be measured; data from an earlier run is replaced
@@ -88,7 +89,8 @@ pub(crate) struct CompareArgs {
     /// Number of rounds; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Repeat a round with more steal time than this, in percent, up to three times --rounds in all; the quietest rounds count
+    /// Repeat a round with more steal time than this, in percent, up to three times --rounds in all; the quietest
+    /// rounds count
     #[arg(long, default_value_t = 3.0, value_name = "PERCENT", value_parser = percent)]
     steal: f64,
     /// Rest between loads to keep the machine's average disk writes under this many MB/s; 0 never rests
@@ -100,10 +102,12 @@ pub(crate) struct CompareArgs {
     /// Messages sent and read back to warm up a broker before its loads (except `first`)
     #[arg(long, default_value_t = 400_000)]
     warm_up: u64,
-    /// A set of loads (short, manual, protocols, all or pairs), or comma-separated load names (an unknown name prints the list)
+    /// A set of loads (short, manual, protocols, all or pairs), or comma-separated load names (an unknown name prints
+    /// the list)
     #[arg(long, default_value = "short", value_parser = loads::chosen)]
     loads: loads::Chosen,
-    /// Servers to measure: apache, uringmq, memory (uringmq with asyncFlushAck=MEMORY), rust (rocketmq-rust), null (stores nothing) and writing (null with a direct write)
+    /// Servers to measure: apache, uringmq, memory (uringmq with asyncFlushAck=MEMORY), rust (rocketmq-rust), null
+    /// (stores nothing) and writing (null with a direct write)
     #[arg(long, value_delimiter = ',', default_values = ["apache", "uringmq", "memory", "null"], value_parser = ["apache", "uringmq", "memory", "rust", "null", "writing"])]
     sides: Vec<String>,
     /// The rocketmq-broker-rust binary, for the `rust` side
@@ -115,7 +119,8 @@ pub(crate) struct CompareArgs {
     /// Size of the large store for the startup measurements
     #[arg(long, default_value_t = 20.0)]
     large_gb: f64,
-    /// Thousands of queues for the many-queue startup measurements; the Apache broker keeps a file open per queue, UringMQ does not
+    /// Thousands of queues for the many-queue startup measurements; the Apache broker keeps a file open per queue,
+    /// UringMQ does not
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     many_thousand: u32,
     /// Size of the backlogs of lagging consumers; the default is a million messages
@@ -130,7 +135,8 @@ pub(crate) struct CompareArgs {
     /// Also write a plot of latency by percentile at 10,000 msg/s; needs the load open-10k
     #[arg(long, value_name = "FILE.svg")]
     plot: Option<PathBuf>,
-    /// Also put the table between `<!-- speed -->` and `<!-- end speed -->` in this Markdown file; the set protocols has marks with its own name
+    /// Also put the table between `<!-- speed -->` and `<!-- end speed -->` in this Markdown file; the set protocols
+    /// has marks with its own name
     #[arg(long)]
     readme: Option<PathBuf>,
     /// Print JSON instead of the table: one line per metric, with all rounds

@@ -16,7 +16,8 @@ const ROUTE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct GrpcArgs {
-    /// A server: its gRPC address, its broker's remoting address, and its process for processor time and memory. Give it twice to compare
+    /// A server: its gRPC address, its broker's remoting address, and its process id for CPU time and memory. Give it
+    /// twice to compare
     #[arg(long, value_name = "GRPC,BROKER[,PID]", default_value = "127.0.0.1:8081,127.0.0.1:10911", value_parser = server)]
     server: Vec<Server>,
     /// Topic; created when missing
@@ -40,7 +41,7 @@ pub(crate) struct GrpcArgs {
     /// Rounds; the medians are printed at the end
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Instead of the loads: the server's memory for each of so many push consumers that wait for messages
+    /// Instead of the loads: the server's memory for each of this many push consumers that wait for messages
     #[arg(long, value_name = "CONSUMERS", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     idle: Option<u32>,
     /// Print only the medians, as one JSON line for each load and server

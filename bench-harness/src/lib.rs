@@ -85,7 +85,8 @@ enum What {
     E2e(Load<e2e::E2eArgs>),
     /// Pop all queues of a topic from their start as a temporary group, and acknowledge each message
     Pop(Load<pop::PopArgs>),
-    /// End-to-end latency of the other 85 % of the messages, beside 2 lagging groups of 20 and 5 % timers; `send --topics 200` stores a backlog
+    /// End-to-end latency of the other 85 % of the messages, beside 2 lagging groups of 20 and 5 % timers;
+    /// `send --topics 200` stores a backlog
     Mixed(Load<mixed::MixedArgs>),
     /// Send and receive by gRPC, as the 5.x clients do
     Grpc(Load<grpc::GrpcArgs>),
@@ -93,7 +94,8 @@ enum What {
     Kill(kill::KillArgs),
     /// Like kill, but also damage the log after the last acknowledged record before each restart
     Chaos(kill::ChaosArgs),
-    /// Three brokers, three controllers and two NameServers in network namespaces: kills, pauses, partitions, slow links and disks
+    /// Three brokers, three controllers and two NameServers in network namespaces: kills, pauses, partitions, slow
+    /// links and disks
     Cluster(cluster::ClusterArgs),
     /// Random sends, receives, resets, deletions, expiry and kills, checked against a model of what each group is owed
     Model(model::ModelArgs),
@@ -103,7 +105,7 @@ enum What {
     Sweep(sweep::SweepArgs),
     /// Measure the Apache broker and UringMQ alternately on this machine and print a Markdown table
     Compare(Box<compare::CompareArgs>),
-    /// Memory and processor time of a broker under stalled clients, large tables and overload
+    /// Memory and CPU time of a broker under stalled clients, large tables and overload
     Limits(limits::LimitsArgs),
 }
 

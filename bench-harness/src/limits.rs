@@ -14,7 +14,7 @@ use tables::Table;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LimitsArgs {
-    /// What to try; all by default
+    /// The cases to run; all by default
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
     /// The server's store is made in a new directory below this one, and removed
@@ -23,10 +23,11 @@ pub(crate) struct LimitsArgs {
     /// A line of the server's configuration
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// The command that stands for `uringmq`, such as `systemd-run --scope -p MemoryMax=512M uringmq`; this binary by default
+    /// The command that stands for `uringmq`, such as `systemd-run --scope -p MemoryMax=512M uringmq`; this binary by
+    /// default
     #[arg(long, value_name = "COMMAND")]
     server: Option<String>,
-    /// Sizes of the tables; the routes are tried with the last
+    /// Numbers of topics, groups and light queues to create; the routes case uses the last
     #[arg(long, value_delimiter = ',', default_value = "500,5000,50000", value_parser = clap::value_parser!(u32).range(1..))]
     entries: Vec<u32>,
     /// Consumers that stop reading; half as many producers stop in the middle of a message
@@ -35,7 +36,8 @@ pub(crate) struct LimitsArgs {
     /// Connections during the overload
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     conns: u32,
-    /// Seconds of overload. Capacity is measured for a sixth of them before, and stalled clients are watched for a twelfth
+    /// Seconds of overload. Capacity is measured for a sixth of them before, and stalled clients are watched for a
+    /// twelfth
     #[arg(long, default_value_t = 60.0, value_parser = crate::seconds)]
     secs: f64,
     /// Bytes of a message during the overload

@@ -45,11 +45,11 @@ const ACCEPTED: &[(&str, &str)] = &[
 listed_config! {
     /// The configuration with every default filled in.
     ControllerConfig own {
-        /// The file names a listenPort.
+        /// Whether the configuration file sets `listenPort`.
         listen_port_given: bool = false;
-        /// The file is a name server's.
+        /// Whether the controller runs inside a NameServer and shares its configuration file.
         inside: bool = false;
-        /// Made from `security` when the server starts.
+        /// The TLS and signing state, built from `security` when the server starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
     shared { monitor: MonitorConfig; }
@@ -64,7 +64,8 @@ listed_config! {
     "controllerType" => controller_type: String = "DLedger".to_owned(), Restart;
     /// The name that the controllers share; a controller of another group is refused.
     "controllerDLegerGroup" => group: String = String::new(), Restart;
-    /// All controllers, as `n0-host:port;n1-host:port`. Empty: a single controller. After the first start it only gives their addresses.
+    /// All controllers, as `n0-host:port;n1-host:port`. Empty: a single controller. After the first start it only gives
+    /// their addresses.
     "controllerDLegerPeers" => peers: String = String::new(), Restart;
     /// This controller's id among the peers.
     "controllerDLegerSelfId" => self_id: String = String::new(), Restart;
@@ -82,9 +83,9 @@ listed_config! {
     "configBlackList" => config_black_list: String = "configBlackList;configStorePath".to_owned(), Restart;
     /// Where run-time updates are saved without a `-c` file.
     "configStorePath" => store_path: PathBuf = home().join("controller/controller.properties"), Restart;
-    /// A connection without traffic for so long is closed.
+    /// A connection without traffic for this long is closed.
     "serverChannelMaxIdleTimeSeconds" => idle_seconds: u64 = 120, Restart, 1..;
-    /// UringMQ only. After so many changes a snapshot replaces the log.
+    /// UringMQ only. After this many changes a snapshot replaces the log.
     "controllerSnapshotEntries" => snapshot_entries: u64 = 1_000, Restart, 1..;
 }
 

@@ -14,7 +14,8 @@ listed_config! {
     }
 
     ["Metrics and log"]
-    /// `PROM` opens the HTTP port, for metrics, health checks and a broker's console. Apache's other exporters do not exist here.
+    /// `PROM` opens the HTTP port, for metrics, health checks and a broker's console. Apache's other exporters do not
+    /// exist here.
     "metricsExporterType" => exporter: String = "DISABLE".to_owned(), Restart;
     /// The address that the HTTP port is bound to. Empty: `bindAddress`.
     "metricsPromExporterHost" => http_host: String = String::new(), Restart;
@@ -22,11 +23,12 @@ listed_config! {
     "metricsPromExporterPort" => http_port: u16 = 5557, Restart;
     /// Labels for every metric, as `zone:east,rack:4`.
     "metricsLabel" => labels: String = String::new(), Restart;
-    /// The most series of one metric. The busiest topics and the largest lags are kept.
+    /// The maximum number of series of one metric. The busiest topics and the largest lags are kept.
     "metricsOtelCardinalityLimit" => series_max: usize = 50_000, Restart;
-    /// UringMQ only. A level, and levels for modules, as `warn,uringmq_broker::replication=debug`. Empty: `RUST_LOG`, or else `info`.
+    /// UringMQ only. A level, and levels for modules, as `warn,uringmq_broker::replication=debug`. Empty: `RUST_LOG`,
+    /// or else `info`.
     "logLevel" => log_level: LogLevel = LogLevel::default(), AtOnce;
-    /// UringMQ only. `json` writes one object a line.
+    /// UringMQ only. `json` writes one object per line.
     "logFormat" => log_format: LogFormat = LogFormat::Text, Restart;
 }
 
@@ -37,7 +39,8 @@ listed_config! {
     ["Console (UringMQ only)"]
     /// The HTTP port also serves the web console.
     "consoleEnable" => is_enabled: bool = true;
-    /// The password of the console's user `admin`, while ACL is off. Empty: a random one, in `config/consolePassword` of the store.
+    /// The password of the console's user `admin`, while ACL is off. Empty: a random one, in `config/consolePassword`
+    /// of the store.
     "consolePassword" => password: Secret = Secret::default();
     /// The host names under which the console is served, separated by `,`, besides `localhost` and IP addresses; `*`
     /// allows any. Empty: none on a loopback listener, and any on another.

@@ -40,7 +40,7 @@ const ACCEPTED: &[(&str, &str)] = &[
 listed_config! {
     /// The configuration with every default filled in.
     NamesrvConfig own {
-        /// Made from `security` when the server starts.
+        /// The TLS and signing state, built from `security` when the server starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
     shared { monitor: MonitorConfig; }
@@ -79,7 +79,7 @@ listed_config! {
     "deleteTopicWithBrokerRegistration" => delete_topic_with_broker_registration: bool = false, AtOnce;
     /// More keys, separated by `;`, that a request may not change.
     "configBlackList" => config_black_list: String = "configBlackList;configStorePath;kvConfigPath".to_owned(), Restart;
-    /// A connection without traffic for so long is closed.
+    /// A connection without traffic for this long is closed.
     "serverChannelMaxIdleTimeSeconds" => idle_seconds: u64 = 120, Restart, 1..;
 }
 

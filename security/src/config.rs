@@ -15,39 +15,43 @@ use uringmq_proto::{fastjson, listed_config, properties};
 const TLS_FILE_DEFAULT: &str = "/etc/rocketmq/tls.properties";
 
 listed_config! {
-    /// The keys of all three servers, so that one text secures a whole cluster.
+    /// The keys of all three servers, so that the same settings secure a whole cluster.
     SecurityConfig own {}
 
     ["Authentication"]
-    /// A broker takes only signed requests. A NameServer takes changes, and a controller any request, only from the two users below.
+    /// A broker takes only signed requests. A NameServer takes changes, and a controller any request, only from the two
+    /// users below.
     "authenticationEnabled" => authentication: bool = false;
     /// A broker checks each request against its user's policies. Needs `authenticationEnabled`.
     "authorizationEnabled" => authorization: bool = false;
-    /// The first administrator, as `{"username":"…","password":"…"}`. A broker creates this super user at each start if it is missing.
+    /// The first administrator, as `{"username":"…","password":"…"}`. A broker creates this super user at each start if
+    /// it is missing.
     "initAuthenticationUser" => first_user: Secret = Secret::default();
     /// The super user that signs this server's own requests, as `{"accessKey":"…","secretKey":"…"}`.
     "innerClientAuthenticationCredentials" => inner_user: Secret = Secret::default();
     /// UringMQ only. Who may use a broker's HA port, change a NameServer or reach a controller. Empty: any address.
     "nodeAddresses" => node_addresses: Networks = Networks::default();
-    /// UringMQ only. The load balancers whose PROXY protocol header is believed. Empty: none.
+    /// UringMQ only. The load balancers whose PROXY protocol header is trusted. Empty: none.
     "proxyProtocolAddresses" => proxy_addresses: Networks = Networks::default();
 
     ["TLS"]
-    /// `permissive` takes TLS and plain text on one port. `enforcing` takes only TLS, and uses it for outgoing connections too.
+    /// `permissive` takes TLS and plain text on one port. `enforcing` takes only TLS, and uses it for outgoing
+    /// connections too.
     "tls.server.mode" => mode: TlsMode = TlsMode::Permissive;
     /// Without `tls.server.certPath`, the server makes a self-signed certificate.
     "tls.test.mode.enable" => test_mode: bool = true;
     /// The server's certificate chain, in PEM.
     "tls.server.certPath" => server_chain: PathBuf = PathBuf::new();
-    /// Its private key, in PEM.
+    /// The server's private key, in PEM.
     "tls.server.keyPath" => server_key: PathBuf = PathBuf::new();
     /// The password of that key, if it is encrypted.
     "tls.server.keyPassword" => server_key_password: Secret = Secret::default();
-    /// Whether clients show a certificate. One that is shown is always verified.
+    /// Whether clients present a certificate. A presented certificate is always verified.
     "tls.server.need.client.auth" => client_auth: ClientAuth = ClientAuth::None;
-    /// UringMQ only. The same for a broker's gRPC port. `inherit`: as `tls.server.need.client.auth`.
+    /// UringMQ only. Whether clients of a broker's gRPC port present a certificate. `inherit`: as
+    /// `tls.server.need.client.auth`.
     "tls.grpc.need.client.auth" => grpc_client_auth: PortClientAuth = PortClientAuth::Inherit;
-    /// The authorities of clients' certificates, in PEM.
+    /// The CA certificates for verifying clients, in PEM.
     "tls.server.trustCertPath" => trusted_for_clients: PathBuf = PathBuf::new();
     /// Makes `tls.server.trustCertPath` mandatory.
     "tls.server.authClient" => verifies_clients: bool = false;
@@ -55,25 +59,27 @@ listed_config! {
     "tls.enable" => outgoing: bool = false;
     /// The same as `tls.enable`.
     "useTLS" => outgoing_alias: bool = false;
-    /// The authorities of other servers' certificates. Empty: outgoing connections take any certificate.
+    /// The CA certificates for verifying other servers. Empty: outgoing connections accept any certificate.
     "tls.client.trustCertPath" => trusted_for_servers: PathBuf = PathBuf::new();
     /// Makes `tls.client.trustCertPath` mandatory.
     "tls.client.authServer" => verifies_servers: bool = false;
-    /// The certificate chain that outgoing connections show.
+    /// The certificate chain that outgoing connections present.
     "tls.client.certPath" => client_chain: PathBuf = PathBuf::new();
-    /// Its private key.
+    /// The private key of `tls.client.certPath`.
     "tls.client.keyPath" => client_key: PathBuf = PathBuf::new();
     /// The password of that key, if it is encrypted.
     "tls.client.keyPassword" => client_key_password: Secret = Secret::default();
     /// UringMQ only. Another server's certificate must be valid for one of these hosts. Empty: for any host.
     "tls.node.hosts" => node_hosts: Hosts = Hosts::default();
-    /// UringMQ only. Replication uses mutual TLS. Set it on a master and on all its slaves; Apache's brokers cannot take part.
+    /// UringMQ only. Replication uses mutual TLS. Set it on a master and on all its slaves; Apache's brokers cannot
+    /// take part.
     "haTlsEnable" => ha_tls: bool = false;
     /// `TLSv1.2`, `TLSv1.3` or both, separated by `,`. Empty: both.
     "tls.protocols" => protocols: String = String::new();
     /// The IANA names of the allowed cipher suites, separated by `,`. Empty: all that rustls has.
     "tls.ciphers" => ciphers: String = String::new();
-    /// A properties file with `tls.` keys, for those that are at their defaults here. The default file may be missing, and cannot set `tls.enable` or `tls.server.mode`.
+    /// A properties file with `tls.` keys, for those that are at their defaults here. The default file may be missing,
+    /// and cannot set `tls.enable` or `tls.server.mode`.
     "tls.config.file" => tls_file: PathBuf = TLS_FILE_DEFAULT.into();
 }
 
@@ -88,7 +94,8 @@ listed_config! {
     "authorizationWhitelist" => free_codes: String = String::new();
     /// ACL 1.0: accounts come from `plain_acl.yml`. Excludes `authenticationEnabled`.
     "aclEnable" => plain: bool = false;
-    /// UringMQ only. The file of ACL 1.0. Empty: `conf/plain_acl.yml` and the files in `conf/acl`, below `rocketmqHome` or `ROCKETMQ_HOME`.
+    /// UringMQ only. The file of ACL 1.0. Empty: `conf/plain_acl.yml` and the files in `conf/acl`, below `rocketmqHome`
+    /// or `ROCKETMQ_HOME`.
     "aclFilePath" => plain_file: PathBuf = PathBuf::new();
     /// At the start, each account of ACL 1.0 becomes a user, unless one of its name exists.
     "migrateAuthFromV1Enabled" => migrates: bool = false;

@@ -49,7 +49,7 @@ pub struct StandaloneArgs {
     /// The NameServer's port [default: 9876]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub namesrv_port: Option<u16>,
-    /// The broker's port; it also takes the next one, and the second below [default: 10911]
+    /// The broker's port; the broker also uses this port + 1 and this port - 2 [default: 10911]
     #[arg(long, value_name = "PORT")]
     pub broker_port: Option<u16>,
     /// The port of the console and the metrics [default: 5557]

@@ -23,11 +23,11 @@ pub(super) enum Command {
     BrokerStatus(Targets),
     /// Show a broker's configuration
     GetBrokerConfig(Targets),
-    /// Change a key of a broker
+    /// Change a configuration key of a broker
     UpdateBrokerConfig(UpdateBrokerConfigArgs),
     /// Show the NameServers' configuration
     GetNamesrvConfig,
-    /// Change a key of the NameServers
+    /// Change a configuration key of the NameServers
     UpdateNamesrvConfig(Setting),
     /// Stop routing sends to a broker
     WipeWritePerm(WritePermArgs),
@@ -35,7 +35,7 @@ pub(super) enum Command {
     AddWritePerm(WritePermArgs),
     /// Stop new sends to a broker group, and show what is left on it
     Drain(DrainArgs),
-    /// Show how far the slaves are
+    /// Show each slave's replication lag
     HaStatus(HaStatusArgs),
 }
 
@@ -75,10 +75,10 @@ pub(super) struct ClusterListArgs {
     /// Only this cluster
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: Option<String>,
-    /// Today's and yesterday's totals instead
+    /// Show today's and yesterday's totals instead
     #[arg(id = "moreStats", short = 'm', long)]
     more_stats: bool,
-    /// Repeat every so many seconds
+    /// Repeat at this interval, in seconds
     #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
     interval: Option<Parsed<u64>>,
 }
@@ -154,7 +154,7 @@ pub(super) struct Setting {
     /// The key
     #[arg(short = 'k', long)]
     key: String,
-    /// Its new value
+    /// The new value
     #[arg(short = 'v', long)]
     value: String,
 }
@@ -209,7 +209,7 @@ fn write_perm(cluster: &Cluster, args: &WritePermArgs, code: i32, count_field: &
 pub(super) struct HaStatusArgs {
     #[command(flatten)]
     targets: Targets,
-    /// Repeat every so many seconds
+    /// Repeat at this interval, in seconds
     #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
     interval: Option<Parsed<u64>>,
 }

@@ -206,7 +206,7 @@ pub(super) struct GetSyncStateSetArgs {
     /// Only this broker name
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: Option<String>,
-    /// Repeat every so many seconds
+    /// Repeat at this interval, in seconds
     #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
     interval: Option<Parsed<u64>>,
 }
@@ -249,13 +249,13 @@ fn sync_state(cluster: &Cluster, args: &GetSyncStateSetArgs) -> Result<Vec<Repli
 pub(super) struct ElectMasterArgs {
     #[command(flatten)]
     controller: Controller,
-    /// Its id at the controller
+    /// The replica's broker id, as assigned by the controller
     #[arg(id = "brokerId", short = 'b', long, value_parser = within(0..=i64::MAX))]
     broker_id: Parsed<i64>,
     /// The broker's name; also -bn
     #[arg(id = "brokerName", long)]
     broker_name: String,
-    /// Its cluster
+    /// The broker's cluster
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: String,
 }
@@ -290,16 +290,16 @@ fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
 pub(super) struct CleanBrokerMetadataArgs {
     #[command(flatten)]
     controller: Controller,
-    /// Their ids, separated by ; [default: all]
+    /// The replicas' broker ids, separated by ; [default: all]
     #[arg(id = "brokerControllerIdsToClean", short = 'b', long)]
     broker_controller_ids_to_clean: Option<String>,
     /// The broker's name; also -bn
     #[arg(id = "brokerName", long)]
     broker_name: String,
-    /// Their cluster
+    /// The replicas' cluster
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: Option<String>,
-    /// Also live replicas, and the last ones that have every message
+    /// Also remove live replicas, and the last ones that have every message
     #[arg(id = "cleanLivingBroker", short = 'l', long)]
     clean_living_broker: bool,
 }

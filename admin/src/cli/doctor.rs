@@ -26,7 +26,7 @@ pub(super) enum Command {
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct DoctorArgs {
-    /// Instead, check this machine and a broker's file before a start
+    /// Check this machine and this broker configuration file, instead of a running cluster
     #[arg(id = "configFile", short = 'c', long)]
     config_file: Option<String>,
 }

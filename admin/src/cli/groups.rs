@@ -66,19 +66,19 @@ pub(super) struct UpdateSubGroupArgs {
     group_name: String,
     #[command(flatten)]
     targets: Targets,
-    /// Whether it may consume [default: true]
+    /// Whether the group may consume [default: true]
     #[arg(id = "consumeEnable", short = 's', long, value_parser = boolean())]
     consume_enable: Option<Parsed<bool>>,
-    /// Whether it may start at the first offset [default: false]
+    /// Whether the group may start at the first offset [default: false]
     #[arg(id = "consumeFromMinEnable", short = 'm', long, value_parser = boolean())]
     consume_from_min_enable: Option<Parsed<bool>>,
-    /// Whether it may broadcast [default: false]
+    /// Whether the group may broadcast [default: false]
     #[arg(id = "consumeBroadcastEnable", short = 'd', long, value_parser = boolean())]
     consume_broadcast_enable: Option<Parsed<bool>>,
-    /// Whether it consumes in order [default: false]
+    /// Whether the group consumes in order [default: false]
     #[arg(id = "consumeMessageOrderly", short = 'o', long, value_parser = boolean())]
     consume_message_orderly: Option<Parsed<bool>>,
-    /// Queues of its retry topic [default: 1]
+    /// The number of queues in the group's retry topic [default: 1]
     #[arg(id = "retryQueueNums", short = 'q', long, value_parser = within(0..=i32::MAX))]
     retry_queue_nums: Option<Parsed<i32>>,
     /// Retries before a message is a dead letter [default: 16]
@@ -91,16 +91,16 @@ pub(super) struct UpdateSubGroupArgs {
         help = r#"JSON, such as {"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}"#
     )]
     group_retry_policy: Option<String>,
-    /// The replica that it reads from [default: 0]
+    /// The replica that the group reads from [default: 0]
     #[arg(id = "brokerId", short = 'i', long, value_parser = within(0..=i32::MAX))]
     broker_id: Option<Parsed<i32>>,
-    /// The replica that it reads from when it is far behind [default: 1]
+    /// The replica that the group reads from when it is far behind [default: 1]
     #[arg(id = "whichBrokerWhenConsumeSlowly", short = 'w', long, value_parser = within(0..=i32::MAX))]
     which_broker_when_consume_slowly: Option<Parsed<i32>>,
-    /// Whether members are told of each other [default: true]
+    /// Whether members are notified when the membership changes [default: true]
     #[arg(id = "notifyConsumerIdsChanged", short = 'a', long, value_parser = boolean())]
     notify_consumer_ids_changed: Option<Parsed<bool>>,
-    /// Changes, as +a=b,-c
+    /// Attribute changes, as +a=b,-c
     #[arg(long)]
     attributes: Option<String>,
 }
@@ -144,7 +144,7 @@ pub(super) struct DeleteSubGroupArgs {
     group_name: String,
     #[command(flatten)]
     targets: Targets,
-    /// Whether its offsets go too [default: false]
+    /// Whether to delete the group's offsets too [default: false]
     #[arg(id = "removeOffset", short = 'r', long, value_parser = boolean())]
     remove_offset: Option<Parsed<bool>>,
 }
@@ -292,7 +292,7 @@ pub(super) struct BrokerConsumeStatsArgs {
     /// The broker, as HOST:PORT
     #[arg(id = "brokerAddr", short = 'b', long)]
     broker_addr: String,
-    /// How long to wait for it
+    /// How long to wait for the broker, in ms
     #[arg(id = "timeoutMillis", short = 't', long, value_parser = within(1..=86_400_000u64))]
     timeout_millis: Option<Parsed<u64>>,
     /// Only queues with at least this lag
@@ -417,7 +417,7 @@ pub(super) struct ConsumerStatusArgs {
     /// Only this member
     #[arg(id = "clientId", short = 'i', long)]
     client_id: Option<String>,
-    /// With the stacks of its threads
+    /// Include the member's thread stacks
     #[arg(short = 's', long)]
     jstack: bool,
 }

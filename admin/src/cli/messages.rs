@@ -71,10 +71,10 @@ fn broker_named(cluster: &Cluster, topic: &str, via: Option<&str>, name: &str) -
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct Recipient {
-    /// Have a member of this group consume it now
+    /// Have a member of this group consume the message now
     #[arg(id = "consumerGroup", short = 'g', long)]
     consumer_group: Option<String>,
-    /// That member
+    /// The client id of that member
     #[arg(id = "clientId", short = 'd', long)]
     client_id: Option<String>,
 }
@@ -117,7 +117,7 @@ pub(super) struct QueryMsgByIdArgs {
     msg_id: String,
     #[command(flatten)]
     recipient: Recipient,
-    /// Whether to send it to its topic again, or a dead letter to its group
+    /// Whether to send the message to its topic again, or a dead letter to its group
     #[arg(id = "sendMessage", short = 's', long, value_parser = boolean())]
     send_message: Option<Parsed<bool>>,
     /// Has no effect
@@ -153,7 +153,7 @@ pub(super) struct QueryMsgByUniqueKeyArgs {
     msg_id: String,
     #[command(flatten)]
     recipient: Recipient,
-    /// Also its later copies
+    /// Also show later copies of the message
     #[arg(id = "showAll", short = 'a', long)]
     show_all: bool,
     /// Only this cluster; for a light queue, its parent topic
@@ -191,7 +191,7 @@ pub(super) struct QueryMsgByKeyArgs {
     begin_timestamp: Option<Parsed<i64>>,
     #[arg(id = "endTimestamp", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
     end_timestamp: Option<Parsed<i64>>,
-    /// The most of each broker [default: 64]
+    /// The maximum number of messages per broker [default: 64]
     #[arg(id = "maxNum", short = 'm', long, value_parser = within(0..=i32::MAX))]
     max_num: Option<Parsed<i32>>,
     /// K for keys, T for tags [default: K]
@@ -283,7 +283,7 @@ pub(super) struct QueryMsgTraceByIdArgs {
     begin_timestamp: Option<Parsed<i64>>,
     #[arg(id = "endTimestamp", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
     end_timestamp: Option<Parsed<i64>>,
-    /// The most trace messages of each broker [default: 64]
+    /// The maximum number of trace messages per broker [default: 64]
     #[arg(id = "maxNum", short = 'c', long, value_parser = within(0..=i32::MAX))]
     max_num: Option<Parsed<i32>>,
 }
@@ -360,7 +360,7 @@ pub(super) struct ConsumeMessageArgs {
     begin_timestamp: Option<Parsed<i64>>,
     #[arg(id = "endTimestamp", short = 'e', long, value_parser = time_ms(), help = time::FORMS)]
     end_timestamp: Option<Parsed<i64>>,
-    /// The most messages [default: 128]
+    /// The maximum number of messages [default: 128]
     #[arg(id = "MessageNumber", short = 'c', long, value_parser = within(1..=i64::MAX))]
     message_number: Option<Parsed<i64>>,
 }
@@ -403,13 +403,13 @@ pub(super) struct SendMessageArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-    /// Its body
+    /// The message body
     #[arg(short = 'p', long)]
     body: String,
-    /// Its keys
+    /// The message keys
     #[arg(short = 'k', long)]
     key: Option<String>,
-    /// Its tag
+    /// The message tag
     #[arg(short = 'c', long)]
     tags: Option<String>,
     /// To the broker of this name

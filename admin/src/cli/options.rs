@@ -24,25 +24,25 @@ pub(super) struct CommonOptions {
     /// The NameServers [default: $NAMESRV_ADDR, or 127.0.0.1:9876]
     #[arg(global = true, short = 'n', long = "namesrvAddr", value_name = "HOST:PORT;…")]
     namesrv_addr: Option<String>,
-    /// Print JSON; a stream has one object a line
+    /// Print JSON; a stream has one object per line
     #[arg(global = true, long)]
     pub json: bool,
-    /// Sign with its accessKey and secretKey [default: $ROCKETMQ_HOME/conf/tools.yml]
+    /// Sign requests with this file's accessKey and secretKey [default: $ROCKETMQ_HOME/conf/tools.yml]
     #[arg(global = true, long, value_name = "FILE")]
     credentials: Option<String>,
-    /// Connect by TLS; without --tls-ca, take any certificate
+    /// Connect by TLS; without --tls-ca, accept any certificate
     #[arg(global = true, long)]
     tls: bool,
-    /// Connect by TLS, and verify the servers with this authority
+    /// Connect by TLS, and verify the servers with this CA certificate
     #[arg(global = true, long, value_name = "FILE")]
     tls_ca: Option<String>,
     /// A server's certificate must be valid for one of these hosts
     #[arg(global = true, long, value_name = "HOST,HOST", requires = "tls_ca", value_parser = Hosts::read)]
     tls_hosts: Option<Hosts>,
-    /// Connect by TLS, and show this certificate
+    /// Connect by TLS, and present this client certificate
     #[arg(global = true, long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<String>,
-    /// Its key
+    /// The private key of that certificate
     #[arg(global = true, long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<String>,
     /// A file with the password of that key

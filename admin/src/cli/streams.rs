@@ -50,7 +50,7 @@ pub(super) struct ProduceArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-    /// Without one, standard input is read; empty lines are skipped
+    /// Message bodies; without any, standard input is read, and empty lines are skipped
     #[arg(id = "BODY", num_args = 1)]
     body: Vec<String>,
     /// Keys, separated by spaces
@@ -65,7 +65,7 @@ pub(super) struct ProduceArgs {
     /// The queue [default: any]
     #[arg(short = 'q', long, value_parser = within(0..=i32::MAX))]
     queue: Option<Parsed<i32>>,
-    /// Deliver after so many seconds
+    /// Deliver after this many seconds
     #[arg(long, value_parser = within(1..=i32::MAX))]
     delay: Option<Parsed<i32>>,
     /// All of standard input is one message
@@ -147,7 +147,7 @@ pub(super) struct ConsumeArgs {
     /// Only these tags, as 'A || B'
     #[arg(long)]
     tag: Option<String>,
-    /// Stop after so many
+    /// Stop after this many messages
     #[arg(short = 'c', long, value_parser = within(1..=i64::MAX))]
     count: Option<Parsed<i64>>,
 }
@@ -222,7 +222,7 @@ fn print_body(body: &[u8]) -> Result<()> {
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct LagArgs {
-    /// Its queues, its members, and the causes of its lag
+    /// Show this group's queues and members, and the causes of its lag
     #[arg(short = 'g', long)]
     group: Option<String>,
     /// Only this topic

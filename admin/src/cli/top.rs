@@ -20,10 +20,10 @@ pub(super) struct TopArgs {
     /// Seconds between two screens [default: 2]
     #[arg(short = 'i', long, value_parser = within(1..=3600u64))]
     interval: Option<Parsed<u64>>,
-    /// Stop after so many
+    /// Stop after this many refreshes
     #[arg(short = 'c', long, value_parser = within(1..=i64::MAX))]
     count: Option<Parsed<i64>>,
-    /// Of each table [default: 10]
+    /// The number of rows in each table [default: 10]
     #[arg(long, value_parser = within(0..=i32::MAX))]
     rows: Option<Parsed<i32>>,
 }

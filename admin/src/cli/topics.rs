@@ -56,7 +56,7 @@ impl Command {
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct TopicListArgs {
-    /// With their clusters and groups
+    /// Also show their clusters and groups
     #[arg(id = "clusterModel", short = 'c', long)]
     cluster_model: bool,
 }
@@ -217,16 +217,16 @@ pub(super) struct UpdateTopicArgs {
     /// 2 write, 4 read, 6 both [default: 6]
     #[arg(short = 'p', long, value_parser = permission())]
     perm: Option<Parsed<i32>>,
-    /// Whether it is ordered
+    /// Whether the topic is ordered
     #[arg(short = 'o', long, value_parser = boolean())]
     order: Option<Parsed<bool>>,
-    /// Whether it is a unit topic
+    /// Whether the topic is a unit topic
     #[arg(short = 'u', long, value_parser = boolean())]
     unit: Option<Parsed<bool>>,
-    /// Whether it has unit subscribers
+    /// Whether the topic has unit subscribers
     #[arg(id = "hasUnitSub", short = 's', long, value_parser = boolean())]
     has_unit_sub: Option<Parsed<bool>>,
-    /// Changes, as +a=b,-c
+    /// Attribute changes, as +a=b,-c
     #[arg(short = 'a', long)]
     attributes: Option<String>,
 }
@@ -320,7 +320,7 @@ pub(super) fn remove(cluster: &Cluster, topic: &str, brokers: &[Broker], cluster
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct StatsAllArgs {
-    /// Only those with messages in the last day
+    /// Only topics with messages in the last day
     #[arg(id = "activeTopic", short = 'a', long)]
     active_topic: bool,
     /// Only this topic

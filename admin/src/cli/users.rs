@@ -107,7 +107,7 @@ pub(super) struct CreateUserArgs {
     /// The user
     #[arg(short = 'u', long)]
     username: String,
-    /// Its password
+    /// The user's password
     #[arg(short = 'p', long)]
     password: String,
     /// Normal or Super
@@ -133,7 +133,7 @@ pub(super) struct UpdateUserArgs {
     /// The user
     #[arg(short = 'u', long)]
     username: String,
-    /// Its password
+    /// The user's password
     #[arg(short = 'p', long)]
     password: Option<String>,
     /// Normal or Super
@@ -204,13 +204,13 @@ fn list_users(cluster: &Cluster, args: &ListUserArgs) -> Result<Vec<User>> {
 pub(super) struct PutAclArgs {
     #[command(flatten)]
     targets: Targets,
-    /// As User:NAME
+    /// The subject, as User:NAME
     #[arg(short = 's', long)]
     subject: String,
-    /// As Topic:NAME,Group:PREFIX*
+    /// The resources, as Topic:NAME,Group:PREFIX*
     #[arg(short = 'r', long)]
     resources: String,
-    /// Of Pub, Sub, Create, Update, Delete, Get, List and All
+    /// The actions, from Pub, Sub, Create, Update, Delete, Get, List and All
     #[arg(short = 'a', long)]
     actions: String,
     /// Allow or Deny
@@ -261,7 +261,7 @@ fn put_acl(cluster: &Cluster, args: &PutAclArgs, code: i32) -> Result<Vec<Change
 pub(super) struct DeleteAclArgs {
     #[command(flatten)]
     targets: Targets,
-    /// As User:NAME
+    /// The subject, as User:NAME
     #[arg(short = 's', long)]
     subject: String,
     /// Only this resource
@@ -279,7 +279,7 @@ fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs) -> Result<Vec<Changed>> {
 pub(super) struct GetAclArgs {
     #[command(flatten)]
     targets: Targets,
-    /// As User:NAME
+    /// The subject, as User:NAME
     #[arg(short = 's', long)]
     subject: String,
 }

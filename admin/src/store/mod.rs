@@ -50,13 +50,17 @@ enum What {
     Check(check::CheckArgs),
     /// Print records as JSON lines, in log order
     Dump(dump::DumpArgs),
-    /// Show message and byte counts by topic and queue, segment and index file counts, and the oldest and newest store times
+    /// Show message and byte counts by topic and queue, segment and index file counts, and the oldest and newest store
+    /// times
     Stat(stat::StatArgs),
-    /// Rebuild consume queues, key index and checkpoint from the commit log; the old files are kept until the new ones are complete
+    /// Rebuild consume queues, key index and checkpoint from the commit log; the old files are kept until the new ones
+    /// are complete
     Rebuild(rebuild::RebuildArgs),
-    /// Write the ring of a killed broker (asyncFlushAck=MEMORY) to the commit log. Exit status: 0 complete, 1 messages may be lost, 2 failed
+    /// Write the ring of a killed broker (asyncFlushAck=MEMORY) to the commit log. Exit status: 0 complete, 1 messages
+    /// may be lost, 2 failed
     Replay(replay::ReplayArgs),
-    /// Export all messages of one topic to a file as JSON lines; also supports stores in DLedger mode (enableDLegerCommitLog)
+    /// Export all messages of one topic to a file as JSON lines; also supports stores in DLedger mode
+    /// (enableDLegerCommitLog)
     Export(dump::ExportArgs),
 }
 
@@ -66,7 +70,8 @@ struct Place {
     /// The store directory (the broker's storePathRootDir)
     #[arg(value_name = "PATH")]
     root: PathBuf,
-    /// The broker's properties file, for settings that differ from Apache's defaults (storePathCommitLog, maxHashSlotNum, ...)
+    /// The broker's properties file, for settings that differ from Apache's defaults (storePathCommitLog,
+    /// maxHashSlotNum, ...)
     #[arg(short, long = "configFile", value_name = "FILE")]
     config_file: Option<PathBuf>,
 }

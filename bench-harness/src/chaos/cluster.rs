@@ -70,7 +70,8 @@ pub(crate) struct ClusterArgs {
     /// Seconds during which faults are injected
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Run until this many failovers have occurred, with all faults aimed at the master (--seconds is then the time limit)
+    /// Run until this many failovers have occurred, with all faults aimed at the master (--seconds is then the time
+    /// limit)
     #[arg(long)]
     failovers: Option<u32>,
     /// Kinds of faults, injected repeatedly in this order

@@ -24,7 +24,8 @@ const QUEUES: u32 = 8;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SweepArgs {
-    /// A key of the broker's configuration and its values, such as shards=1,2,4; may be repeated, and every combination is run
+    /// A key of the broker's configuration and its values, such as shards=1,2,4; may be repeated, and every combination
+    /// is run
     #[arg(long = "set", value_name = "KEY=VALUE,VALUE", required = true, value_parser = axis)]
     axes: Vec<Axis>,
     /// Other lines of the configuration, for all combinations

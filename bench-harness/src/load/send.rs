@@ -57,7 +57,8 @@ struct KindArgs {
     /// Send timer messages, due this many ms after creation
     #[arg(long, default_value_t = 0, conflicts_with_all = ["delay_level", "batch", "transactional"])]
     timer_ms: u32,
-    /// Send each message as a transaction: a half message, then its commit once acknowledged; latency ends at the commit's response
+    /// Send each message as a transaction: a half message, then its commit once acknowledged; latency ends at the
+    /// commit's response
     #[arg(long, conflicts_with_all = ["batch", "delay_level"])]
     transactional: bool,
 }

@@ -19,10 +19,10 @@ pub(crate) struct Plan {
     /// The seed of the first sequence; the others count up from it [default: random]
     #[arg(long)]
     seed: Option<u32>,
-    /// Start new sequences for so long
+    /// Start new sequences for this long
     #[arg(long, default_value_t = 60)]
     seconds: u32,
-    /// Run exactly so many sequences, however long they take
+    /// Run exactly this many sequences, however long they take
     #[arg(long, conflicts_with = "seconds", value_parser = clap::value_parser!(u32).range(1..))]
     sequences: Option<u32>,
     /// Run this sequence, as a failure printed it, and show every step

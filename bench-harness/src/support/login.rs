@@ -14,7 +14,7 @@ pub(crate) struct Login {
     /// Sign requests with the accessKey and secretKey of this file, which has the form of mqadmin's tools.yml
     #[arg(long, value_name = "FILE")]
     credentials: Option<PathBuf>,
-    /// Connect by TLS, and take any certificate
+    /// Connect by TLS, and accept any certificate
     #[arg(long)]
     tls: bool,
 }

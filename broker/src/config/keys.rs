@@ -20,8 +20,8 @@ use uringmq_security::{AclConfig, SecurityConfig, Transport};
 const MESSAGE_BYTES_MAX: i64 = (frame::LARGE_FRAME_BYTES_MAX - frame::HEADER_ROOM_BYTES) as i64;
 
 listed_config! {
-    /// The broker's configuration with every default filled in. Read once at the start and handed down by value; a run-time update
-    /// makes a new one.
+    /// The broker's configuration with every default filled in. Read once at the start and handed down by value; a
+    /// run-time update makes a new one.
     BrokerConfig own {
         /// The `-c` file, where a run-time update is written back.
         pub path: Option<PathBuf> = None;
@@ -30,7 +30,7 @@ listed_config! {
         pub(crate) pending: Pending = Pending::new();
         /// The properties that every single send gets: region, trace switch, cluster. See `restamp`.
         pub(crate) stamp: String = String::new();
-        /// Made from `security` when the broker starts.
+        /// The TLS and signing state, built from `security` when the broker starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
     shared { monitor: MonitorConfig; grpc: super::GrpcConfig; }
@@ -63,7 +63,8 @@ listed_config! {
     "configBlackList" => config_black_list: String = "configBlackList;brokerConfigPath".to_owned(), Restart;
 
     ["Topics and groups"]
-    /// The queues of the template `TBW102`, which limit those of auto-created topics. A start keeps an existing template.
+    /// The queues of the template `TBW102`, which limit those of auto-created topics. A start keeps an existing
+    /// template.
     "defaultTopicQueueNums" => default_topic_queues: u32 = 8, AtOnce, Limit::Capped(1, QUEUES_MAX);
     /// A send creates its topic.
     "autoCreateTopicEnable" => auto_create_topic: bool = true, AtOnce;
@@ -75,7 +76,7 @@ listed_config! {
     "brokerTopicEnable" => broker_topic: bool = true, Restart;
     /// Creates the topic for message traces.
     "traceTopicEnable" => trace_topic: bool = false, Restart;
-    /// The name of that topic.
+    /// The name of the trace topic.
     "msgTraceTopicName" => trace_topic_name: String = "RMQ_SYS_TRACE_TOPIC".to_owned(), Restart, Limit::Name(127);
     /// The value of `TRACE_ON` in messages and send responses, which tells clients to trace.
     "traceOn" => trace_on: bool = true, AtOnce;
@@ -123,11 +124,11 @@ listed_config! {
     "globalColdReadThreshold" => cold_read_global_bytes: i64 = 104_857_600, Inert;
 
     ["POP"]
-    /// The queues of the revive topic that new check points are spread over.
+    /// The queues of the revive topic that new checkpoints are spread over.
     "reviveQueueNum" => revive_queues: u32 = 8, Restart, Limit::Clamped(1, 999);
     /// The percentage of pops that read the retry topics first.
     "popFromRetryProbability" => pop_retry_percent: u32 = 20, AtOnce;
-    /// The same for pops by priority.
+    /// Like `popFromRetryProbability`, for pops by priority.
     "popFromRetryProbabilityForPriority" => pop_retry_percent_for_priority: u32 = 0, AtOnce;
     /// The highest queue of a priority topic is read first; otherwise the lowest.
     "priorityOrderAsc" => priority_order_asc: bool = true, AtOnce;
@@ -139,13 +140,13 @@ listed_config! {
     "popResponseReturnActualRetryTopic" => pop_gives_retry_topic: bool = false, AtOnce;
     /// A new group that asks for the newest messages gets the whole queue if its first message is recent.
     "initPopOffsetByCheckMsgInMem" => pop_from_first_in_memory: bool = true, AtOnce;
-    /// The most waiting pops on each shard.
+    /// The maximum number of waiting pops on each shard.
     "maxPopPollingSize" => pop_parked_max: usize = 100_000, AtOnce;
-    /// The most waiting pops for one topic, group and queue.
+    /// The maximum number of waiting pops for one topic, group and queue.
     "popPollingSize" => pop_parked_per_line_max: usize = 1024, AtOnce;
     /// Enforces `popInflightMessageThreshold`.
     "enablePopMessageThreshold" => pop_limits_in_flight: bool = false, AtOnce;
-    /// The most unacknowledged messages of one group and queue.
+    /// The maximum number of unacknowledged messages of one group and queue.
     "popInflightMessageThreshold" => pop_in_flight_max: i64 = 10_000, AtOnce;
     /// Stores no retries for a deleted group.
     "popReviveSkipIfGroupAbsent" => pop_revive_needs_group: bool = true, AtOnce;
@@ -153,13 +154,14 @@ listed_config! {
     ["Timer messages"]
     /// Accepts timer messages and pops. Those already stored are delivered in any case.
     "timerWheelEnable" => timer_wheel: bool = true, Restart;
-    /// The width of a slot of the wheel; delivery is exact to the ms regardless. A change needs a clean stop with no timer pending.
+    /// The width of a slot of the wheel; delivery is exact to the ms regardless. A change needs a clean stop with no
+    /// timer pending.
     "timerPrecisionMs" => timer_precision_ms: i64 = 1_000, Restart, 1..=60_000;
     /// The longest delay of a new timer message.
     "timerMaxDelaySec" => timer_max_delay_sec: i64 = 259_200, AtOnce, 0..=2_147_483_647;
     /// A message that is due more slots ahead is enqueued again on its way.
     "timerRollWindowSlot" => timer_roll_window_slots: i64 = 172_800, AtOnce, 2..=604_740;
-    /// Above so many messages in one slot some sends are refused; from twice as many, all.
+    /// Above this many messages in one slot some sends are refused; from twice as many, all.
     "timerCongestNumEachSlot" => timer_congest_each_slot: i64 = 2_147_483_647, AtOnce;
     /// How often the progress of timers is saved.
     "timerFlushIntervalMs" => timer_flush_ms: u64 = 1_000, AtOnce, 1..;
@@ -195,11 +197,11 @@ listed_config! {
     "litePullMessageEnable" => lite_pull: bool = true, AtOnce;
     /// Notifies the members of a group when its membership changes.
     "notifyConsumerIdsChangedEnable" => notify_consumer_ids_changed: bool = true, AtOnce;
-    /// A client without a heartbeat for so many ms leaves its groups.
+    /// A client without a heartbeat for this many ms leaves its groups.
     "channelExpiredTimeout" => client_expiry_ms: u64 = 120_000, Restart, 1..;
     /// Ignored: a subscription ends with its group's last client.
     "subscriptionExpiredTimeout" => subscription_expiry_ms: u64 = 600_000, Inert;
-    /// A connection without traffic for so long is closed.
+    /// A connection without traffic for this long is closed.
     "serverChannelMaxIdleTimeSeconds" => idle_seconds: u64 = 120, Restart, 1..;
     /// Ignored: a stop is always orderly.
     "enableShutdownGracefully" => graceful_shutdown: bool = false, Inert;
@@ -217,7 +219,7 @@ listed_config! {
     "flushDelayOffsetInterval" => flush_delay_offset_ms: u64 = 10_000, Restart, 1..;
     /// The commits per step of the offset table's data version.
     "consumerOffsetUpdateVersionStep" => consumer_offset_version_step: u64 = 500, AtOnce;
-    /// The same for the progress of delay levels.
+    /// Like `consumerOffsetUpdateVersionStep`, for the progress of delay levels.
     "delayOffsetUpdateVersionStep" => delay_offset_version_step: u64 = 200, AtOnce;
     /// A slave corrects a pull offset that is outside its queue.
     "offsetCheckInSlave" => offset_check_in_slave: bool = false, AtOnce;
@@ -225,13 +227,14 @@ listed_config! {
     ["Transactions"]
     /// The age of a half message at which it is first checked, in ms.
     "transactionTimeOut" => transaction_timeout_ms: u64 = 6_000, AtOnce;
-    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`. A check counts even if no producer is connected.
+    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`. A check counts even if no producer
+    /// is connected.
     "transactionCheckMax" => transaction_checks_max: u32 = 15, AtOnce;
     /// The time between checks, in ms.
     "transactionCheckInterval" => transaction_check_ms: u64 = 30_000, AtOnce, 1..;
     /// The longest wait before ended transactions are recorded, in ms.
     "transactionOpBatchInterval" => transaction_op_batch_ms: u64 = 3_000, AtOnce, 1..;
-    /// Ended transactions are recorded at once when their list has so many bytes.
+    /// Ended transactions are recorded at once when their list has this many bytes.
     "transactionOpMsgMaxSize" => transaction_op_bytes: usize = 4_096, AtOnce;
 
     ["Registration"]
@@ -247,7 +250,8 @@ listed_config! {
     "compressedRegister" => compressed_register: bool = false, AtOnce;
     /// How often the NameServers' host names are resolved again, in ms.
     "updateNameServerAddrPeriod" => namesrv_resolve_ms: u64 = 120_000, Restart, 1..;
-    /// Asks the address server for the NameServers, at `http://<rmqAddressServerDomain>/rocketmq/<rmqAddressServerSubGroup>`.
+    /// Asks the address server for the NameServers, at
+    /// `http://<rmqAddressServerDomain>/rocketmq/<rmqAddressServerSubGroup>`.
     "fetchNamesrvAddrByAddressServer" => namesrv_by_address_server: bool = false, Restart;
     /// The address server's host, with port 8080 unless it names another.
     "rmqAddressServerDomain" => address_server: String = "jmenv.tbsite.net".to_owned(), Restart;
@@ -269,11 +273,11 @@ listed_config! {
     "mappedFileSizeCommitLog" => segment_bytes: u64 = 1 << 30, Restart, 8192..=2_147_479_552;
     /// The size of a consume queue file, rounded up to a multiple of 20.
     "mappedFileSizeConsumeQueue" => queue_file_bytes: u64 = 300_000 * 20, Restart, 0..=2_147_483_640;
-    /// The same for topics with `queue.type=BatchCQ`, rounded up to a multiple of 46.
+    /// The size of a consume queue file of topics with `queue.type=BatchCQ`, rounded up to a multiple of 46.
     "mapperFileSizeBatchConsumeQueue" => batch_file_bytes: u64 = 300_000 * 46, Restart, 0..=2_147_483_640;
     /// Stores tags, store time and filter bit map of each message in `consumequeue_ext`.
     "enableConsumeQueueExt" => extended: bool = false, Restart;
-    /// The size of those files.
+    /// The size of a file in `consumequeue_ext`.
     "mappedFileSizeConsumeQueueExt" => extension_file_bytes: u64 = 48 << 20, Restart;
     /// Keeps the index for queries by key.
     "messageIndexEnable" => index_enabled: bool = true, Restart;
@@ -287,19 +291,20 @@ listed_config! {
     "maxMessageSize" => message_bytes_max: usize = 4 << 20, AtOnce, Limit::Capped(1, MESSAGE_BYTES_MAX);
 
     ["Light queues and lite topics"]
-    /// With `enableMultiDispatch`, a message is also in the light queues that its property `INNER_MULTI_DISPATCH` names.
+    /// With `enableMultiDispatch`, a message is also in the light queues that its property `INNER_MULTI_DISPATCH`
+    /// names.
     "enableLmq" => lmq: bool = false, Restart;
     /// See `enableLmq`.
     "enableMultiDispatch" => multi_dispatch: bool = false, Restart;
-    /// The most light queues, with `enableLmqQuota`.
+    /// The maximum number of light queues, with `enableLmqQuota`.
     "maxLmqConsumeQueueNum" => lmq_queues_max: usize = 20_000, AtOnce;
     /// Enforces `maxLmqConsumeQueueNum`.
     "enableLmqQuota" => lmq_quota: bool = false, AtOnce;
-    /// The most subscriptions of lite topics, and the most clients that have some.
+    /// The maximum number of subscriptions of lite topics, and of clients that have some.
     "maxLiteSubscriptionCount" => lite_subscriptions_max: usize = 100_000, AtOnce;
-    /// A client that neither subscribes nor pops for so long loses its lite topics.
+    /// A client that neither subscribes nor pops for this long loses its lite topics.
     "liteSubscriptionCheckTimeoutMills" => lite_client_expiry_ms: i64 = 180_000, AtOnce;
-    /// How often that is checked, in ms.
+    /// How often lite subscriptions are checked for timeouts, in ms.
     "liteSubscriptionCheckInterval" => lite_client_check_ms: u64 = 120_000, AtOnce, 1..;
     /// No lite topic expires sooner after its last message or the broker's start, in ms.
     "minLiteTTl" => lite_life_ms_min: i64 = 900_000, AtOnce;
@@ -311,8 +316,8 @@ listed_config! {
     ["Durability"]
     /// What an acknowledgement waits for: the direct write (ASYNC_FLUSH) or stable storage (SYNC_FLUSH).
     "flushDiskType" => flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, Restart;
-    /// UringMQ only. MEMORY makes ASYNC_FLUSH acknowledge from a ring in shared memory, which outlives the process, and write within about
-    /// 2 ms. It has no effect with SYNC_FLUSH.
+    /// UringMQ only. MEMORY makes ASYNC_FLUSH acknowledge from a ring in shared memory, which outlives the process, and
+    /// write within about 2 ms. It has no effect with SYNC_FLUSH.
     "asyncFlushAck" => async_flush_ack: AsyncFlushAck = AsyncFlushAck::Write, Restart;
     /// UringMQ only. The directory of that ring. It must be on tmpfs.
     "asyncFlushRingDir" => ring_dir: PathBuf = PathBuf::from("/dev/shm"), Restart;
@@ -320,10 +325,10 @@ listed_config! {
     "asyncFlushRingBytes" => ring_bytes: usize = 8 << 20, Restart, 65_536..=268_435_456;
     /// How often ASYNC_FLUSH syncs the log, in ms.
     "flushIntervalCommitLog" => flush_interval_ms: u64 = 500, Restart, 1..;
-    /// UringMQ only. ASYNC_FLUSH also syncs after so many bytes, which keeps each flush short. 0: by time only.
+    /// UringMQ only. ASYNC_FLUSH also syncs after this many bytes, which keeps each flush short. 0: by time only.
     "flushBytesCommitLog" => flush_bytes: u64 = 256 << 10, Restart;
-    /// With SYNC_FLUSH, a send that is not durable after so many ms gets FLUSH_DISK_TIMEOUT; it may still be stored. A master that waits for slaves
-    /// adds `slaveTimeout`.
+    /// With SYNC_FLUSH, a send that is not durable after this many ms gets FLUSH_DISK_TIMEOUT; it may still be stored.
+    /// A master that waits for slaves adds `slaveTimeout`.
     "syncFlushTimeout" => sync_flush_timeout_ms: u64 = 5_000, AtOnce;
 
     ["Retention"]
@@ -335,7 +340,7 @@ listed_config! {
     "cleanResourceInterval" => clean_interval_ms: u64 = 10_000, Restart, 1..;
     /// The pause between two deleted segments, in ms.
     "deleteCommitLogFilesInterval" => delete_pause_ms: u64 = 100, AtOnce;
-    /// The most segments deleted in one run.
+    /// The maximum number of segments deleted in one run.
     "deleteFileBatchMax" => delete_files_max: usize = 10, AtOnce;
     /// Allows deleting unexpired segments when the disk fills.
     "cleanFileForciblyEnable" => clean_forcibly: bool = true, AtOnce;
@@ -361,36 +366,37 @@ listed_config! {
     "unconsumedExpiryWarningHours" => expiry_warning_hours: u32 = 12, AtOnce;
 
     ["Reading"]
-    /// The most bytes of recent messages in a pull response; used up to 15 MiB. One message is always returned.
+    /// The maximum number of bytes of recent messages in a pull response; used up to 15 MiB. One message is always
+    /// returned.
     "maxTransferBytesOnMessageInMemory" => pull_bytes_max_hot: usize = 256 << 10, AtOnce;
-    /// The most recent messages in a pull response.
+    /// The maximum number of recent messages in a pull response.
     "maxTransferCountOnMessageInMemory" => pull_count_max_hot: u32 = 32, AtOnce;
-    /// The most bytes of older messages in a pull response; used up to 15 MiB.
+    /// The maximum number of bytes of older messages in a pull response; used up to 15 MiB.
     "maxTransferBytesOnMessageInDisk" => pull_bytes_max_cold: usize = 64 << 10, AtOnce;
-    /// The most older messages in a pull response.
+    /// The maximum number of older messages in a pull response.
     "maxTransferCountOnMessageInDisk" => pull_count_max_cold: u32 = 8, AtOnce;
     /// Ignored: the `maxTransfer` keys limit every pull.
     "pullBatchMaxMessageCount" => pull_batch_max: u32 = 160, Inert;
-    /// Messages within this percentage of the machine's memory from the log's end are recent. Readers of older ones are sent to a
-    /// slave.
+    /// Messages within this percentage of the machine's memory from the log's end are recent. Readers of older ones are
+    /// sent to a slave.
     "accessMessageInMemoryMaxRatio" => hot_percent: u8 = 40, AtOnce;
-    /// The most results of a query by key.
+    /// The maximum number of results of a query by key.
     "maxMsgsNumBatch" => query_count_max: u32 = 64, AtOnce;
-    /// The most results of a query by unique key.
+    /// The maximum number of results of a query by unique key.
     "defaultQueryMaxNum" => query_count_default: u32 = 32, AtOnce;
 
     ["Replication"]
     /// The time between heartbeats on an idle replication connection, in ms.
     "haSendHeartbeatInterval" => ha_heartbeat_ms: u64 = 5_000, Restart, 1..;
-    /// A replication connection that is silent for so many ms is closed.
+    /// A replication connection that is silent for this many ms is closed.
     "haHousekeepingInterval" => ha_housekeeping_ms: u64 = 20_000, Restart, 1..;
-    /// The most log bytes in one replication packet.
+    /// The maximum number of log bytes in one replication packet.
     "haTransferBatchSize" => ha_transfer_bytes: usize = 32 << 10, Restart, 1..=ha::BODY_BYTES_MAX as i64;
     /// Enforces `maxHaTransferByteInSecond`.
     "haFlowControlEnable" => ha_flow_control: bool = false, AtOnce;
-    /// The most bytes per second to each slave.
+    /// The maximum number of bytes per second to each slave.
     "maxHaTransferByteInSecond" => ha_bytes_per_s_max: u64 = 100 << 20, AtOnce, 1..;
-    /// A send that slaves have not confirmed after so many ms gets FLUSH_SLAVE_TIMEOUT.
+    /// A send that slaves have not confirmed after this many ms gets FLUSH_SLAVE_TIMEOUT.
     "slaveTimeout" => slave_timeout_ms: u64 = 3_000, AtOnce;
     /// The copies that a SYNC_MASTER waits for, its own included.
     "inSyncReplicas" => in_sync_replicas: u32 = 1, AtOnce, 1..;
@@ -402,24 +408,31 @@ listed_config! {
     "haMaxGapNotInSync" => ha_gap_bytes_max: u64 = 256 << 20, AtOnce;
     /// UringMQ only. A master's reads for a lagging slave give way to its producers.
     "haProducersFirst" => ha_producers_first: bool = false, AtOnce;
-    /// UringMQ only. How often a slave forwards the offsets committed at it, and polls those of a master without the state log.
+    /// UringMQ only. How often a slave forwards the offsets committed at it, and polls those of a master without the
+    /// state log.
     "slaveTablesPeriodMs" => slave_tables_period_ms: u64 = 5_000, AtOnce;
-    /// UringMQ only. Replicates topics, groups, users, offsets, locks and delivery progress through the commit log. If off, slaves poll for them.
+    /// UringMQ only. Replicates topics, groups, users, offsets, locks and delivery progress through the commit log. If
+    /// off, slaves poll for them.
     "replicateState" => replicate_state: bool = true, Restart;
-    /// UringMQ only. In controller mode, a slave passes sends and other requests for the master on to it, instead of refusing them.
+    /// UringMQ only. In controller mode, a slave passes sends and other requests for the master on to it, instead of
+    /// refusing them.
     "forwardToMaster" => forward_to_master: bool = true, Restart;
-    /// UringMQ only. A master removes a member from the SyncStateSet as soon as its connection closes. If off, at the next `checkSyncStateSetPeriod`.
+    /// UringMQ only. A master removes a member from the SyncStateSet as soon as its connection closes. If off, at the
+    /// next `checkSyncStateSetPeriod`.
     "shrinkSyncStateSetOnDisconnect" => shrink_on_disconnect: bool = true, AtOnce;
-    /// UringMQ only. If no write or sync of the commit log completes for so long, the broker is not ready, and a master in controller mode resigns. 0: no limit.
+    /// UringMQ only. If no write or sync of the commit log completes for this long, the broker is not ready, and a
+    /// master in controller mode resigns. 0: no limit.
     "diskStallTimeoutMillis" => disk_stall_timeout_ms: u64 = 10_000, Restart;
-    /// UringMQ only. The pace at which a replica compares its commit log with the other replicas' and repairs it. 0: no scrub.
+    /// UringMQ only. The pace at which a replica compares its commit log with the other replicas' and repairs it. 0: no
+    /// scrub.
     "scrubBytesPerSecond" => scrub_bytes_per_s: u64 = 4_194_304, AtOnce;
     /// UringMQ only. The pause between two scrubs. The first begins at most 10 minutes after the start.
     "scrubIntervalSeconds" => scrub_interval_s: u64 = 86_400, AtOnce;
-    /// UringMQ only. The most bytes that a slave truncates when its log diverges from its master's. 0: none.
-    /// In controller mode it applies only if some of them were confirmed.
+    /// UringMQ only. The maximum number of bytes that a slave truncates when its log diverges from its master's. 0:
+    /// none. In controller mode it applies only if some of them were confirmed.
     "slaveTruncateBytesMax" => slave_truncate_bytes_max: u64 = 0, AtOnce;
-    /// A starting master serves at once, without taking the consumer offsets of its slaves first. A slave does not forward its commits.
+    /// A starting master serves at once, without taking the consumer offsets of its slaves first. A slave does not
+    /// forward its commits.
     "skipPreOnline" => skip_pre_online: bool = false, Restart;
 
     ["Slave acting as master"]
@@ -429,7 +442,7 @@ listed_config! {
     "enableRemoteEscape" => remote_escape: bool = false, AtOnce;
     /// How often a slave that may act asks which brokers of its name are alive, in ms.
     "syncBrokerMemberGroupPeriod" => member_group_period_ms: u64 = 1000, AtOnce;
-    /// With `enableSlaveActingMaster`, a NameServer drops this broker after so long without a heartbeat.
+    /// With `enableSlaveActingMaster`, a NameServer drops this broker after this long without a heartbeat.
     "brokerNotActiveTimeoutMillis" => broker_not_active_ms: u64 = 10_000, Restart, 1..;
 
     ["Controller mode"]
@@ -441,7 +454,7 @@ listed_config! {
     "fetchControllerAddrByDnsLookup" => controller_by_dns: bool = false, Restart;
     /// The time between heartbeats to controllers and NameServers, in ms.
     "brokerHeartbeatInterval" => broker_heartbeat_ms: u64 = 1_000, Restart, 1..;
-    /// The controller considers this broker dead after so long without a heartbeat.
+    /// The controller considers this broker dead after this long without a heartbeat.
     "controllerHeartBeatTimeoutMills" => controller_heartbeat_timeout_ms: u64 = 10_000, Restart, 1..;
     /// How often the controller is asked for the master, in ms.
     "syncBrokerMetadataPeriod" => sync_broker_metadata_ms: u64 = 5_000, Restart, 1..;
@@ -464,27 +477,27 @@ listed_config! {
     "syncFromLastFile" => sync_from_last_file: bool = false, Restart;
 
     ["Limits (UringMQ only)"]
-    /// The ceiling for caches, requests and responses; at least 32 MiB. 0: the smaller of 1 GiB and half of the cgroup's or the machine's
-    /// memory.
+    /// The ceiling for caches, requests and responses; at least 32 MiB. 0: the smaller of 1 GiB and half of the
+    /// cgroup's or the machine's memory.
     "memoryLimitBytes" => memory_limit_bytes: usize = 0, Restart;
-    /// The most client connections of the process.
+    /// The maximum number of client connections of the process.
     "maxConnections" => connections_max: usize = CONNECTIONS_DEFAULT_MAX, Restart, 1..;
-    /// The most topics, including system and retry topics.
+    /// The maximum number of topics, including system and retry topics.
     "maxTopics" => topics_max: usize = 300_000, AtOnce, 1..;
-    /// The most consumer groups, and the most producer groups.
+    /// The maximum number of consumer groups, and of producer groups.
     "maxGroups" => groups_max: usize = 200_000, AtOnce, 1..;
-    /// The most queues of all topics together, including light queues.
+    /// The maximum number of queues of all topics together, including light queues.
     "maxQueues" => queues_max: u64 = 5_000_000, AtOnce, 1..;
     /// A request that takes more ms is logged, a send with the time of each stage. 0: none is.
     "slowRequestMillis" => slow_request_ms: u64 = 1_000, AtOnce;
-    /// Messages a second that a topic accepts, such as `Orders:5000;*:20000`. `*` stands for each other topic.
+    /// Messages per second that a topic accepts, such as `Orders:5000;*:20000`. `*` stands for each other topic.
     "sendRateByTopic" => topic_rates: Rates<String> = Rates::default(), AtOnce;
-    /// Messages a second that a client's IP address may send, such as `10.0.0.7:100;*:20000`.
+    /// Messages per second that a client's IP address may send, such as `10.0.0.7:100;*:20000`.
     "sendRateByClient" => client_rates: Rates<IpAddr> = Rates::default(), AtOnce;
 
     ["Cores and memory (UringMQ only)"]
-    /// The executor threads. 0: one for each core of `cpuSet`, or for each usable core (one of two), within the CPU quota and the
-    /// locked-memory limit.
+    /// The executor threads. 0: one for each core of `cpuSet`, or for each usable core (one of two), within the CPU
+    /// quota and the locked-memory limit.
     "shards" => shards: usize = 0, Restart, 0..=1024;
     /// The cores to run on. Empty: all that the process may use.
     "cpuSet" => cpu_set: CpuSet = CpuSet::default(), Restart;
@@ -492,19 +505,22 @@ listed_config! {
     "writerCpu" => writer_cpu: i64 = -1, Restart, -1..;
     /// Whether the writer's core also serves connections: 1 yes, 0 no, -1 with at most 3 shards.
     "writerConnections" => writer_connections: i64 = -1, Restart, -1..=1;
-    /// How long an idle executor spins before it sleeps. Lowers latency and costs processor time.
+    /// How long an idle executor spins before it sleeps. Lowers latency and costs CPU time.
     "spinBeforeParkUs" => spin_before_park_us: u64 = 0, Restart;
-    /// The cache of the newest records, for the whole process. Up to the default, it is cut to an eighth of `memoryLimitBytes`.
+    /// The cache of the newest records, for the whole process. Up to the default, it is cut to an eighth of
+    /// `memoryLimitBytes`.
     "tailCacheBytes" => tail_cache_bytes: usize = CACHE_BYTES_DEFAULT, Restart;
-    /// The block cache for older records, cut in the same way. The shards divide it, but each gets 4 MiB if `memoryLimitBytes` has the room.
+    /// The block cache for older records, cut in the same way. The shards divide it, but each gets 4 MiB if
+    /// `memoryLimitBytes` has the room.
     "readCacheBytes" => read_cache_bytes: usize = CACHE_BYTES_DEFAULT, Restart;
     /// How far ahead of the log's end a new segment is filled with zeros. 0: not at all.
     "warmAheadBytes" => warm_ahead_bytes: u64 = 256 << 20, Restart;
     /// A table in `config/` whose file and backup are both damaged is moved to `.broken` instead of stopping the start.
     "startWithoutBrokenTables" => start_without_broken_tables: bool = false, Restart;
-    /// The most bytes of one log write, rounded up to a multiple of 4096. With its three extra blocks the default fills 512 KiB of
-    /// registered memory.
+    /// The maximum number of bytes of one log write, rounded up to a multiple of 4096. With its three extra blocks the
+    /// default fills 512 KiB of registered memory.
     "batchBytesMax" => batch_bytes_max: usize = 125 * 4096, Restart;
-    /// For experiments: an orderly stop writes the log writer's first million writes, syncs and acknowledgements to this file.
+    /// For experiments: an orderly stop writes the log writer's first million writes, syncs and acknowledgements to
+    /// this file.
     "operationLogPath" => operation_log_path: String = String::new(), Restart;
 }
