@@ -2,10 +2,10 @@
 //! a Markdown table. Each server under test is called a side. The load comes from this binary's generator, or from
 //! `rmqload`, which belongs to neither project.
 //!
-//! In each round, each side gets a fresh store, a warm-up and the loads of one [`Work`]. A load that the hypervisor
-//! disturbed is repeated (see [`rounds`]). After each timed send load the topic is read back: the record count must
-//! cover the acknowledgements, CRCs must be correct, and keys must be found. A server that stores nothing is measured
-//! too, as the baseline for the generator and the machine. Startup times are measured last, on a filled store.
+//! In each round, each side gets a fresh store, a warm-up and the loads of one [`LoadGroup`]. A load that the
+//! hypervisor disturbed is repeated (see [`rounds`]). After each timed send load the topic is read back: the record
+//! count must cover the acknowledgements, CRCs must be correct, and keys must be found. A server that stores nothing is
+//! measured too, as the baseline for the generator and the machine. Startup times are measured last, on a filled store.
 //! `--loads pairs` measures a master with its slave, and `--loads manual` has a shorter schedule of its own.
 mod calm;
 mod consuming;
@@ -31,15 +31,15 @@ use crate::load::idle;
 use crate::support::counters::Counters;
 use crate::support::error::BenchError;
 use crate::support::process::Server;
-use calm::Rest;
+use calm::WriteRateLimiter;
 use clap::Args;
 use fio::{Fio, Log};
 use generator::{Load, RECORD_BYTES, Span};
-use loads::{Figure, Row, Schedule, Sends, Work};
+use loads::{LoadGroup, Metric, Row, Schedule, Sends};
 use nix::sys::signal::Signal;
 use outcome::Outcome;
 use rounds::{Rounds, Ticks};
-use server::{Costs, answered_after, broker, log_end, memory_kb, stage, stages, stop};
+use server::{ResourceUsage, answered_after, broker, log_end, memory_kb, stage, stages, stop};
 use sides::{Flush, Side};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -222,15 +222,15 @@ impl CompareArgs {
 }
 
 /// A server to measure, with a copy of the arguments that holds its own port.
-struct Entrant {
+struct ConfiguredSide {
     args: CompareArgs,
     side: Side,
 }
 
 /// The results and disk helpers shared by all servers in a run.
-struct Lab {
+struct Comparison {
     fio: Option<Fio>,
-    rest: Rest,
+    rest: WriteRateLimiter,
     measured: Measured,
     failures: Vec<String>,
 }
@@ -242,7 +242,7 @@ struct Bench<'a> {
     /// The loads of this round.
     due: &'a [&'static str],
     fio: Option<&'a Fio>,
-    rest: &'a Rest,
+    rest: &'a WriteRateLimiter,
     measured: &'a mut Measured,
 }
 
@@ -252,10 +252,10 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
     for (at, name) in args.sides.iter().enumerate() {
         let step = if args.loads.schedule != Schedule::OneSideAtATime { manual::PORT_STEP } else { 0 };
         let args = CompareArgs { port: args.port + at as u16 * step, ..args.clone() };
-        entrants.push(Entrant { side: sides::named(&args, name)?, args });
+        entrants.push(ConfiguredSide { side: sides::named(&args, name)?, args });
     }
-    let (rest, measured) = (Rest::new(args.disk_mbs), Measured::new(args.rounds()));
-    let mut lab = Lab { fio: Fio::on(&args.dir)?, rest, measured, failures: Vec::new() };
+    let (rest, measured) = (WriteRateLimiter::new(args.disk_mbs), Measured::new(args.rounds()));
+    let mut lab = Comparison { fio: Fio::on(&args.dir)?, rest, measured, failures: Vec::new() };
     if lab.fio.is_none() {
         eprintln!("fio is not installed: no disk baseline for syncs, large writes and cold reads");
     }
@@ -299,11 +299,11 @@ fn report(args: &CompareArgs, measured: &Measured, names: &[&'static str]) -> Re
     Ok(())
 }
 
-impl Lab {
+impl Comparison {
     /// Runs `work` on one server. A failure is recorded and yields `None`; other servers and later rounds still run.
     fn with<T>(
         &mut self,
-        Entrant { args, side }: &Entrant,
+        ConfiguredSide { args, side }: &ConfiguredSide,
         due: &[&'static str],
         work: impl FnOnce(&mut Bench<'_>) -> Result<T, BenchError>,
     ) -> Option<T> {
@@ -317,16 +317,16 @@ impl Lab {
     }
 
     /// Returns the loads that a server must run in round `attempt`.
-    fn due(&self, Entrant { args, side }: &Entrant, attempt: u32) -> Vec<&'static str> {
+    fn due(&self, ConfiguredSide { args, side }: &ConfiguredSide, attempt: u32) -> Vec<&'static str> {
         let is_due = |load: &str| self.measured.is_due(&loads::timed_rows(load), side.name(), attempt);
         let names = args.loads.names.iter().copied().filter(|load| !(side.acks_from_memory() && loads::is_sync(load)));
         // `drain` reads the messages that `closed` sent, so repeating `drain` also repeats `closed`.
         names.filter(|load| is_due(load) || (*load == "closed" && is_due("drain"))).collect()
     }
 
-    fn run(&mut self, entrants: &[Entrant]) {
-        // Finish all rounds of one `Work` before the next, so that the servers are measured close together in time and
-        // the multi-gigabyte backlogs come last.
+    fn run(&mut self, entrants: &[ConfiguredSide]) {
+        // Finish all rounds of one `LoadGroup` before the next, so that the servers are measured close together in time
+        // and the multi-gigabyte backlogs come last.
         for work in loads::WORKS {
             for attempt in 0..self.measured.rounds.attempts_max() {
                 for entrant in entrants {
@@ -365,7 +365,7 @@ impl Bench<'_> {
     /// Records fio's disk baseline for a UringMQ result. Call it right after that measurement, because the speed of a
     /// shared disk changes within minutes.
     fn note_disk(&mut self, row: Row, measure: impl FnOnce(&Fio) -> Result<f64, BenchError>) -> Result<(), BenchError> {
-        if let Some(fio) = self.fio.filter(|_| self.side.is_ours() && !self.side.acks_from_memory()) {
+        if let Some(fio) = self.fio.filter(|_| self.side.is_uringmq() && !self.side.acks_from_memory()) {
             self.calm();
             let ticks = Ticks::now();
             let value = measure(fio)?;
@@ -433,26 +433,26 @@ impl Bench<'_> {
         load.drain().map(drop)
     }
 
-    fn work(&mut self, work: Work) -> Result<(), BenchError> {
+    fn work(&mut self, work: LoadGroup) -> Result<(), BenchError> {
         let _names = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
         match work {
-            Work::Session(flush) => self.session(flush),
-            Work::Spinning => {
+            LoadGroup::Session(flush) => self.session(flush),
+            LoadGroup::Spinning => {
                 let server = self.started(Flush::Async, true, loads::SPINNING_CONF)?;
                 self.warm_up()?;
                 self.sends(&loads::SPINNING, server.pid())?;
                 stop(server, Signal::SIGTERM)
             }
             _ if !self.side.fills() => Ok(()),
-            Work::Topics => self.topics(),
-            Work::Consuming => self.all_consuming(),
-            Work::Cold => self.cold(),
-            Work::Pairs => {
+            LoadGroup::Topics => self.topics(),
+            LoadGroup::Consuming => self.all_consuming(),
+            LoadGroup::Cold => self.cold(),
+            LoadGroup::Pairs => {
                 let due = self.due;
                 let mut pairings = loads::PAIRINGS.iter().filter(|pairing| due.contains(&pairing.key));
                 pairings.try_for_each(|pairing| self.pair(pairing))
             }
-            Work::CatchUp => self.catch_up(),
+            LoadGroup::CatchUp => self.catch_up(),
         }
     }
 
@@ -489,14 +489,14 @@ impl Bench<'_> {
         let load = Load::new(self.args, sends.key, sends.conns);
         load.create()?;
         self.calm();
-        let grouped = sends.key == "sync-8x32" && self.side.is_ours();
+        let grouped = sends.key == "sync-8x32" && self.side.is_uringmq();
         if grouped {
             stages(self.args)?;
         }
         let costs = self.side.stores() && !sends.costs.is_empty();
         let log_before = if costs { log_end(self.args).ok() } else { None };
         let mut counters = costs.then(|| Counters::attach(pid));
-        let before = Costs::of(pid);
+        let before = ResourceUsage::of(pid);
         let sent = load.send(self.args.secs, sends.how)?;
         self.side.check_ring()?;
         for row in sends.rows {
@@ -506,7 +506,7 @@ impl Bench<'_> {
         if !self.side.stores() {
             return self.drain_after(sends, &load);
         }
-        let (after, messages) = (Costs::of(pid), sent.acknowledged.max(1) as f64);
+        let (after, messages) = (ResourceUsage::of(pid), sent.acknowledged.max(1) as f64);
         let calls = counters.as_mut().and_then(Counters::system_calls).map(|calls| calls as f64 / messages);
         let cycles = counters.as_mut().and_then(Counters::cycles).map(|cycles| cycles as f64 / messages / 1000.0);
         drop(counters);
@@ -515,9 +515,9 @@ impl Bench<'_> {
             log_before.zip(log_after).map(|(from, to)| to.saturating_sub(from) as f64).filter(|grown| *grown > 0.0);
         for row in sends.costs {
             let cost = match row.figure {
-                Figure::Cpu => Some((after.cpu_us - before.cpu_us) / messages),
-                Figure::SystemCalls => calls,
-                Figure::Cycles => cycles,
+                Metric::Cpu => Some((after.cpu_us - before.cpu_us) / messages),
+                Metric::SystemCalls => calls,
+                Metric::Cycles => cycles,
                 _ => grown.map(|grown| (after.disk_bytes - before.disk_bytes) / grown),
             };
             // The cost is unknown if the server does not report its log's end offset, or perf counters are unavailable.
@@ -571,12 +571,12 @@ impl Bench<'_> {
     }
 
     fn e2e(&mut self) -> Result<(), BenchError> {
-        if self.side.is_ours() {
+        if self.side.is_uringmq() {
             stages(self.args)?;
         }
         let arrived = self.bench(&["e2e", "--topic", "e2e", "--conns", "8", "--rate", "10000"])?;
         self.note_of(loads::E2E, &arrived);
-        if self.side.is_ours()
+        if self.side.is_uringmq()
             && let Some(us) = stage(&stages(self.args)?, "9-wake", "p99=")
         {
             self.note(loads::WAKE, us / 1000.0, Some(arrived.steal));
@@ -725,10 +725,15 @@ mod tests {
         *args
     }
 
-    fn lab_with(line: &str, side: &str) -> (Lab, Entrant) {
+    fn lab_with(line: &str, side: &str) -> (Comparison, ConfiguredSide) {
         let args = args(line);
-        let lab = Lab { fio: None, rest: Rest::new(0.0), measured: Measured::new(args.rounds()), failures: Vec::new() };
-        (lab, Entrant { side: sides::named(&args, side).unwrap(), args })
+        let lab = Comparison {
+            fio: None,
+            rest: WriteRateLimiter::new(0.0),
+            measured: Measured::new(args.rounds()),
+            failures: Vec::new(),
+        };
+        (lab, ConfiguredSide { side: sides::named(&args, side).unwrap(), args })
     }
 
     #[test]
@@ -746,7 +751,7 @@ mod tests {
     #[test]
     fn the_memory_side_skips_sync_flush_loads() {
         let line = "--loads one,sync-1x1,pair-sync,pair-sync-flush";
-        let due = |(lab, entrant): (Lab, Entrant)| lab.due(&entrant, 0);
+        let due = |(lab, entrant): (Comparison, ConfiguredSide)| lab.due(&entrant, 0);
         assert_eq!(due(lab_with(line, "memory")), ["one", "pair-sync"]);
         assert_eq!(due(lab_with(line, "uringmq")).len(), 4);
     }

@@ -6,7 +6,7 @@ mod session;
 use crate::support::error::BenchError;
 use crate::support::peer::Caller;
 use crate::support::report::median;
-use crate::support::usage::{Costs, memory_kb};
+use crate::support::usage::{ResourceUsage, memory_kb};
 use crate::{on_executor, resolve, seconds};
 use clap::Args;
 use std::net::SocketAddr;
@@ -78,7 +78,7 @@ fn server(text: &str) -> Result<Server, String> {
 
 impl Server {
     fn cpu_us(&self) -> f64 {
-        self.pid.map_or(f64::NAN, |pid| Costs::of(pid).cpu_us)
+        self.pid.map_or(f64::NAN, |pid| ResourceUsage::of(pid).cpu_us)
     }
 }
 

@@ -76,7 +76,7 @@ pub(crate) struct Load {
     plan: Plan,
     started: Cell<Instant>,
     tally: RefCell<Tally>,
-    making: RefCell<Making>,
+    making: RefCell<MessageBuffers>,
     sending: Cell<bool>,
     /// Requests sent since the start.
     requests: Cell<u64>,
@@ -89,7 +89,7 @@ pub(crate) struct Load {
 }
 
 /// Reusable buffers for building messages.
-struct Making {
+struct MessageBuffers {
     keys: UniqKeys,
     properties: String,
     body: Vec<u8>,
@@ -101,7 +101,7 @@ struct Making {
 impl Load {
     pub(crate) fn new(plan: Plan) -> Rc<Self> {
         let maker = Instant::now().elapsed().as_nanos() as u32 ^ crate::support::peer::now_ms() as u32;
-        let making = Making {
+        let making = MessageBuffers {
             keys: UniqKeys::new(IpAddr::V4(Ipv4Addr::LOCALHOST), std::process::id(), maker),
             properties: String::new(),
             body: vec![b'x'; plan.size],

@@ -78,7 +78,7 @@ pub struct Updated {
 
 impl Settings for BrokerConfig {
     const NEVER_UPDATED: &'static [&'static str] = &["configBlackList", "brokerConfigPath", "rocketmqHome"];
-    const ACCEPTED: &'static [(&'static str, &'static str)] = accepted::ACCEPTED;
+    const ACCEPTED: &'static [(&'static str, &'static str)] = accepted::IGNORED_KEYS;
     const ACCEPTED_BY_CORES: &'static [ByCores] = accepted::POOLS;
     const CHECKS_IGNORED: bool = true;
     const REFUSED: &'static [Refused] = accepted::REFUSED;

@@ -27,7 +27,7 @@ const MESSAGES_MAX: usize = 100;
 const BODY_BYTES_SHOWN: usize = 32 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Needs {
+enum AccessLevel {
     /// Viewing status. Needs a login only if the broker authenticates clients or enforces TLS.
     Look,
     /// Reading messages. Like `Look`, but a request from another host always needs a login.
@@ -41,17 +41,17 @@ struct Form(HashMap<String, String>);
 
 type View = fn(&Cluster, &Form) -> Outcome<Value>;
 
-const CALLS: [(&str, Needs, View); 10] = [
-    ("overview", Needs::Look, overview),
-    ("latency", Needs::Look, |cluster, _| Ok(json!(cluster.nodes()?))),
-    ("topics", Needs::Look, |cluster, _| Ok(views::topics(&cluster.reports(&Scope::All)?).into())),
-    ("topic", Needs::Look, |cluster, form| cluster.topic_view(form.need("name")?)),
-    ("groups", Needs::Look, |cluster, _| Ok(views::groups(&cluster.reports(&Scope::All)?).into())),
-    ("group", Needs::Look, |cluster, form| cluster.group_view(form.need("name")?, None)),
-    ("messages", Needs::Read, messages),
-    ("trace", Needs::Read, trace),
-    ("dead-letters", Needs::Read, dead_letters),
-    ("resend", Needs::Change, |cluster, form| {
+const CALLS: [(&str, AccessLevel, View); 10] = [
+    ("overview", AccessLevel::Look, overview),
+    ("latency", AccessLevel::Look, |cluster, _| Ok(json!(cluster.nodes()?))),
+    ("topics", AccessLevel::Look, |cluster, _| Ok(views::topics(&cluster.reports(&Scope::All)?).into())),
+    ("topic", AccessLevel::Look, |cluster, form| cluster.topic_view(form.need("name")?)),
+    ("groups", AccessLevel::Look, |cluster, _| Ok(views::groups(&cluster.reports(&Scope::All)?).into())),
+    ("group", AccessLevel::Look, |cluster, form| cluster.group_view(form.need("name")?, None)),
+    ("messages", AccessLevel::Read, messages),
+    ("trace", AccessLevel::Read, trace),
+    ("dead-letters", AccessLevel::Read, dead_letters),
+    ("resend", AccessLevel::Change, |cluster, form| {
         cluster.resend(form.need("group")?, form.need("id")?, form.get("to") == Some("topic"))
     }),
 ];
@@ -87,7 +87,7 @@ pub(crate) async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incomi
     let fields = if head.method == Method::POST { &body } else { head.uri.query().unwrap_or_default().as_bytes() };
     let form = Form(form_urlencoded::parse(fields).into_owned().collect());
     let permit = port.calls.clone().acquire_owned().await.expect("it is never closed");
-    let seen = match health::look(&port.settings.servers[0], false).await {
+    let seen = match health::query_status(&port.settings.servers[0], false).await {
         Ok(seen) => seen,
         Err(why) => return refuse((StatusCode::SERVICE_UNAVAILABLE, why)),
     };
@@ -146,21 +146,21 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
         }
         _ => {}
     }
-    let found = CALLS.iter().find(|row| row.0 == name && (row.1 == Needs::Change) == is_post);
+    let found = CALLS.iter().find(|row| row.0 == name && (row.1 == AccessLevel::Change) == is_post);
     let (_, needs, view) = found.ok_or((StatusCode::NOT_FOUND, "there is no such call".to_owned()))?;
     let why = match needs {
         _ if user.is_some() => None,
         _ if broker.users.authenticates() || seen.transport.enforces_tls() => Some("This broker needs a login."),
-        Needs::Read if !is_local => Some("Reading messages from another host needs a login."),
-        Needs::Change => Some("A change needs a login."),
-        Needs::Look | Needs::Read => None,
+        AccessLevel::Read if !is_local => Some("Reading messages from another host needs a login."),
+        AccessLevel::Change => Some("A change needs a login."),
+        AccessLevel::Look | AccessLevel::Read => None,
     };
     why.map_or(Ok(()), |why| Err((StatusCode::UNAUTHORIZED, why.to_owned())))?;
     let mut cluster =
         Cluster::new(&broker.namesrv, seen.transport, user.clone().filter(|_| broker.users.authenticates()));
     cluster.fallback = Some(broker.own.clone());
     let result = view(&cluster, form).map_err(|failure| (StatusCode::UNPROCESSABLE_ENTITY, failure.text))?;
-    if *needs == Needs::Change {
+    if *needs == AccessLevel::Change {
         info!(user = user.as_ref().map(Credentials::name), peer = %peer.ip, call = name, fields = ?form.0, "changed from the console");
     }
     let mut answer = json!({"problems": cluster.take_problems()});

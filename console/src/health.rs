@@ -13,7 +13,7 @@ use uringmq_monitor::watch::Seen;
 const HEALTH_MAX: Duration = Duration::from_secs(5);
 const SURVEY_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) async fn look(server: &Watch, wants_metrics: bool) -> Result<Box<Seen>, String> {
+pub(crate) async fn query_status(server: &Watch, wants_metrics: bool) -> Result<Box<Seen>, String> {
     if !server.has_started() {
         return Err("the server is starting".to_owned());
     }
@@ -32,7 +32,7 @@ fn verdict(fault: Option<String>) -> Reply {
 pub(crate) async fn alive(port: &Port) -> Reply {
     let mut fault = None;
     for server in port.settings.servers.iter().filter(|server| server.has_started()) {
-        fault = fault.or(look(server, false).await.err());
+        fault = fault.or(query_status(server, false).await.err());
     }
     verdict(fault)
 }
@@ -40,7 +40,7 @@ pub(crate) async fn alive(port: &Port) -> Reply {
 pub(crate) async fn ready(port: &Port) -> Reply {
     let mut fault = None;
     for server in &port.settings.servers {
-        fault = fault.or(look(server, false).await.map_or_else(Some, |seen| seen.unready));
+        fault = fault.or(query_status(server, false).await.map_or_else(Some, |seen| seen.unready));
     }
     verdict(fault)
 }
@@ -49,7 +49,7 @@ pub(crate) async fn metrics(port: Arc<Port>) -> Reply {
     let permit = port.scrapes.clone().acquire_owned().await.expect("it is never closed");
     let mut all = Vec::new();
     for server in &port.settings.servers {
-        match look(server, true).await {
+        match query_status(server, true).await {
             Ok(seen) => all.push(*seen),
             Err(why) => return verdict(Some(why)),
         }

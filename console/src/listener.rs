@@ -55,7 +55,7 @@ async fn serve(socket: TcpStream, ip: IpAddr, port: Arc<Port>) -> io::Result<()>
     let peer = Peer { ip, has_tls: timeout(HEAD_MAX, incoming.starts_with_tls()).await?? };
     let tls = match peer.has_tls {
         true => {
-            let seen = health::look(&port.settings.servers[0], false).await.map_err(io::Error::other)?;
+            let seen = health::query_status(&port.settings.servers[0], false).await.map_err(io::Error::other)?;
             Some(seen.transport.server_tls(Purpose::Remoting).ok_or_else(|| io::Error::other("TLS is disabled"))?)
         }
         false => None,

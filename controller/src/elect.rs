@@ -33,7 +33,7 @@ pub fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, al
     if group.is_new() {
         return match by {
             Some(id) => Choice::New(id),
-            None => first_of(alive, |id| group.brokers.contains_key(&id)).map_or(Choice::Nobody, Choice::New),
+            None => best_candidate(alive, |id| group.brokers.contains_key(&id)).map_or(Choice::Nobody, Choice::New),
         };
     }
     let members = |id: i64| group.sync_state_set.contains(&id);
@@ -71,7 +71,7 @@ fn withheld(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool)
 fn substitute(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Option<i64> {
     let member = doubted(group, alive, is_unverified).filter(|_| is_majority(group, alive))?;
     let newer = alive.iter().filter(|one| (one.epoch, one.max_offset) > (member.epoch, member.max_offset));
-    first_of(&Vec::from_iter(newer.cloned()), |id| group.brokers.contains_key(&id))
+    best_candidate(&Vec::from_iter(newer.cloned()), |id| group.brokers.contains_key(&id))
 }
 
 /// The only member of a group without a master, if its unverified log lacks the epoch for which it was elected. It may
@@ -95,13 +95,13 @@ fn among(master: Option<i64>, wanted: Option<i64>, alive: &[Alive], eligible: im
         (Some(id), Some(other)) if id == other => Choice::Keep(id),
         (_, Some(id)) if is_candidate(id) => Choice::New(id),
         (_, Some(_)) => Choice::Nobody,
-        (None, None) => first_of(alive, eligible).map_or(Choice::Nobody, Choice::New),
+        (None, None) => best_candidate(alive, eligible).map_or(Choice::Nobody, Choice::New),
     }
 }
 
 /// Returns the best eligible broker: by highest epoch, then longest log, then smallest priority value, then smallest
 /// id.
-fn first_of(alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Option<i64> {
+fn best_candidate(alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Option<i64> {
     let key = |one: &&Alive| (Reverse(one.epoch), Reverse(one.max_offset), one.priority, one.id);
     alive.iter().filter(|one| eligible(one.id)).min_by_key(key).map(|one| one.id)
 }

@@ -265,7 +265,7 @@ impl Controller {
     }
 
     /// Runs an election for each named group that has lost its master or has an eligible candidate again.
-    async fn look_at(&self, names: impl IntoIterator<Item = String>) {
+    async fn elect_if_needed(&self, names: impl IntoIterator<Item = String>) {
         for name in names {
             let Some(group) = self.group(&name) else { continue };
             if !self.needs_master(&name, &group) {
@@ -280,7 +280,7 @@ impl Controller {
 
     async fn look_at_all(&self) {
         let names: Vec<String> = self.node.applied().state.groups.keys().cloned().collect();
-        self.look_at(names).await;
+        self.elect_if_needed(names).await;
     }
 
     fn connection_closed(self: &Arc<Self>, connection: u64) {
@@ -292,7 +292,7 @@ impl Controller {
             warn!(group = key.group, id = key.id, "broker connection closed");
         }
         let server = self.clone();
-        tokio::spawn(async move { server.look_at(gone.into_iter().map(|key| key.group)).await });
+        tokio::spawn(async move { server.elect_if_needed(gone.into_iter().map(|key| key.group)).await });
     }
 
     async fn scan_brokers(self: Arc<Self>) {
@@ -302,7 +302,7 @@ impl Controller {
             for key in &late {
                 warn!(group = key.group, id = key.id, "broker heartbeat timed out");
             }
-            self.look_at(late.into_iter().map(|key| key.group)).await;
+            self.elect_if_needed(late.into_iter().map(|key| key.group)).await;
         }
     }
 

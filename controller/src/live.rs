@@ -23,7 +23,7 @@ pub struct Key {
 }
 
 #[derive(Clone, Debug)]
-enum Sign {
+enum Liveness {
     Heard {
         at_ms: i64,
         until_ms: i64,
@@ -40,7 +40,7 @@ enum Sign {
 }
 
 #[derive(Debug, Default)]
-pub struct Live(HashMap<Key, Sign>);
+pub struct Live(HashMap<Key, Liveness>);
 
 impl Live {
     /// Records a heartbeat that arrived on `connection`. Returns false if the table is full.
@@ -57,7 +57,7 @@ impl Live {
             priority: beat.election_priority.unwrap_or(i32::MAX),
         };
         let is_unverified = beat.confirm_offset == Some(UNVERIFIED_LOG);
-        self.0.insert(key, Sign::Heard { at_ms: now_ms, until_ms: now_ms + time, connection, said, is_unverified });
+        self.0.insert(key, Liveness::Heard { at_ms: now_ms, until_ms: now_ms + time, connection, said, is_unverified });
         true
     }
 
@@ -67,8 +67,8 @@ impl Live {
         let mut gone = Vec::new();
         for (key, sign) in &mut self.0 {
             match sign {
-                Sign::Heard { at_ms, connection: its, .. } if *its == connection => {
-                    *sign = Sign::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: true };
+                Liveness::Heard { at_ms, connection: its, .. } if *its == connection => {
+                    *sign = Liveness::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: true };
                     gone.push(key.clone());
                 }
                 _ => {}
@@ -81,14 +81,14 @@ impl Live {
     pub fn expire(&mut self, now_ms: i64) -> Vec<Key> {
         let mut late = Vec::new();
         self.0.retain(|key, sign| match sign {
-            Sign::Heard { at_ms, until_ms, .. } => {
+            Liveness::Heard { at_ms, until_ms, .. } => {
                 if *until_ms < now_ms {
                     late.push(key.clone());
-                    *sign = Sign::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: false };
+                    *sign = Liveness::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: false };
                 }
                 true
             }
-            Sign::Gone { at_ms, .. } => *at_ms + GONE_MS >= now_ms,
+            Liveness::Gone { at_ms, .. } => *at_ms + GONE_MS >= now_ms,
         });
         late
     }
@@ -98,7 +98,7 @@ impl Live {
         let of_group = self.0.iter().filter(|(key, _)| key.group == group && key.cluster == cluster);
         of_group
             .filter_map(|(_, sign)| match sign {
-                Sign::Heard { until_ms, said, .. } if *until_ms >= now_ms => Some(said.clone()),
+                Liveness::Heard { until_ms, said, .. } if *until_ms >= now_ms => Some(said.clone()),
                 _ => None,
             })
             .collect()
@@ -107,13 +107,13 @@ impl Live {
     /// Whether a broker's last heartbeat reported that its log may lack acknowledged messages.
     pub(crate) fn is_unverified(&self, cluster: &str, group: &str, id: i64) -> bool {
         let key = Key { cluster: cluster.to_owned(), group: group.to_owned(), id };
-        matches!(self.0.get(&key), Some(Sign::Heard { is_unverified: true, .. }))
+        matches!(self.0.get(&key), Some(Liveness::Heard { is_unverified: true, .. }))
     }
 
     /// The live brokers of all groups, by name and id.
     pub(crate) fn all_alive(&self, now_ms: i64) -> BTreeSet<(String, i64)> {
         let alive =
-            self.0.iter().filter(|(_, sign)| matches!(sign, Sign::Heard { until_ms, .. } if *until_ms >= now_ms));
+            self.0.iter().filter(|(_, sign)| matches!(sign, Liveness::Heard { until_ms, .. } if *until_ms >= now_ms));
         alive.map(|(key, _)| (key.group.clone(), key.id)).collect()
     }
 
@@ -122,7 +122,7 @@ impl Live {
     pub fn is_lost(&self, cluster: &str, group: &str, id: i64, since_ms: i64) -> bool {
         let key = Key { cluster: cluster.to_owned(), group: group.to_owned(), id };
         match self.0.get(&key) {
-            Some(Sign::Gone { closed, heard_ms, .. }) => *closed || *heard_ms >= since_ms,
+            Some(Liveness::Gone { closed, heard_ms, .. }) => *closed || *heard_ms >= since_ms,
             _ => false,
         }
     }

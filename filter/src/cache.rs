@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 /// The maximum number of entries in each of the two generations.
-const HALF: usize = 256;
+const GENERATION_ENTRIES_MAX: usize = 256;
 
 type Compiled = Result<Arc<Expression>, Arc<ParseError>>;
 
@@ -32,7 +32,7 @@ impl Cache {
         // Oversized expressions are not cached: rejecting them again is cheap, and storing them takes much memory.
         if text.len() <= crate::TEXT_BYTES_MAX {
             let mut newer = self.newer.borrow_mut();
-            if newer.len() == HALF {
+            if newer.len() == GENERATION_ENTRIES_MAX {
                 *self.older.borrow_mut() = std::mem::take(&mut *newer);
             }
             newer.insert(text.into(), compiled.clone());
@@ -50,11 +50,14 @@ mod tests {
         let cache = Cache::default();
         let first = cache.get("a = 'used'").unwrap();
         assert!(cache.get("a = ").is_err() && cache.get("a = ").is_err());
-        for number in 0..10 * HALF {
+        for number in 0..10 * GENERATION_ENTRIES_MAX {
             cache.get(&format!("a = {number}")).unwrap();
             assert!(Arc::ptr_eq(&first, &cache.get("a = 'used'").unwrap()), "{number}");
         }
-        assert!(cache.newer.borrow().len() <= HALF && cache.older.borrow().len() <= HALF);
+        assert!(
+            cache.newer.borrow().len() <= GENERATION_ENTRIES_MAX
+                && cache.older.borrow().len() <= GENERATION_ENTRIES_MAX
+        );
         assert!(cache.get(&"x".repeat(crate::TEXT_BYTES_MAX + 1)).is_err());
         assert!(cache.newer.borrow().keys().all(|text| text.len() <= crate::TEXT_BYTES_MAX));
     }

@@ -158,7 +158,7 @@ struct Parser<'t> {
 type Parsed = Result<Node, ParseError>;
 /// The result of trying to extend a node with a following operator. The inner `Ok` is the extended node. The inner
 /// `Err` returns the node unchanged if no such operator follows.
-type Grown = Result<Result<Node, Node>, ParseError>;
+type ExtendResult = Result<Result<Node, Node>, ParseError>;
 
 impl<'t> Parser<'t> {
     fn peek(&mut self) -> Result<Option<Token<'t>>, ParseError> {
@@ -253,7 +253,7 @@ impl<'t> Parser<'t> {
 
     /// Parses a chain of left-associative operators by calling `turn` until no operator follows. Each iteration nests
     /// the tree under a new node, so it counts against the depth limit.
-    fn left_deep(&mut self, first: Node, turn: fn(&mut Self, Node) -> Grown) -> Parsed {
+    fn left_deep(&mut self, first: Node, turn: fn(&mut Self, Node) -> ExtendResult) -> Parsed {
         let (mut node, before) = (first, self.depth);
         loop {
             match turn(self, node)? {
@@ -333,7 +333,7 @@ impl<'t> Parser<'t> {
 
     /// Parses an operator that NOT may precede: BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH. Returns `left` as the
     /// inner `Err` if none of them follows.
-    fn condition_on(&mut self, left: Node, negated: bool) -> Grown {
+    fn condition_on(&mut self, left: Node, negated: bool) -> ExtendResult {
         let how = match self.peek()? {
             Some(Token::Between) => return self.between(left, negated).map(Ok),
             Some(Token::In) => return self.in_list(left, negated).map(Ok),

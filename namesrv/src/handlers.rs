@@ -32,7 +32,7 @@ fn json<T: serde::Serialize>(value: &T) -> Handled {
 }
 
 /// Returns `text`, or an error that names the header field if `text` is blank.
-fn filled<'a>(field: &'static str, text: &'a str) -> Result<&'a str, NamesrvError> {
+fn require_non_blank<'a>(field: &'static str, text: &'a str) -> Result<&'a str, NamesrvError> {
     if text.trim().is_empty() { Err(NamesrvError::Blank(field)) } else { Ok(text) }
 }
 
@@ -79,9 +79,9 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'
     }
     let body = registration_body(&header, ask)?;
     let registration = Registration {
-        cluster: filled("clusterName", header.cluster_name)?,
-        name: filled("brokerName", header.broker_name)?,
-        addr: filled("brokerAddr", header.broker_addr)?,
+        cluster: require_non_blank("clusterName", header.cluster_name)?,
+        name: require_non_blank("brokerName", header.broker_name)?,
+        addr: require_non_blank("brokerAddr", header.broker_addr)?,
         id: header.broker_id,
         ha_addr: header.ha_server_addr,
         zone: header.zone_name,
@@ -147,7 +147,7 @@ pub fn broker_heartbeat(server: &Namesrv, header: BrokerHeartbeat<'_>, _: &Ask<'
 
 pub fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, ask: &Ask<'_>) -> Handled {
     let route: TopicRouteData = body::parse_request(ask.cmd.body)?;
-    server.table.borrow_mut().register_topic(filled("topic", header.topic)?, &route);
+    server.table.borrow_mut().register_topic(require_non_blank("topic", header.topic)?, &route);
     now(Response::ok())
 }
 

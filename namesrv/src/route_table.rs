@@ -42,7 +42,7 @@ impl BrokerKey {
 
 /// The liveness state of a registered broker.
 #[derive(Clone, Debug)]
-struct Live {
+struct BrokerLiveInfo {
     name: String,
     seen_ms: i64,
     timeout_ms: i64,
@@ -117,7 +117,7 @@ pub struct RouteTable {
     brokers: BTreeMap<String, BrokerData>,
     /// Cluster to broker names.
     clusters: BTreeMap<String, BTreeSet<String>>,
-    live: HashMap<BrokerKey, Live>,
+    live: HashMap<BrokerKey, BrokerLiveInfo>,
     filter_servers: HashMap<BrokerKey, Vec<String>>,
     /// Static topic mappings by topic, then by broker name.
     mappings: BTreeMap<String, BTreeMap<String, TopicQueueMappingInfo>>,
@@ -161,7 +161,7 @@ impl RouteTable {
         self.write_topics(ask, part, &key, &group);
         let former = self.live.get(&key);
         let topics = ask.body.topic_config_serialize_wrapper.topic_config_table.len();
-        let live = Live {
+        let live = BrokerLiveInfo {
             name: ask.name.to_owned(),
             seen_ms: now_ms,
             timeout_ms: ask.timeout_ms.filter(|ms| *ms > 0).unwrap_or(BROKER_EXPIRY_MS),
@@ -193,7 +193,7 @@ impl RouteTable {
     }
 
     /// Adds the broker to its cluster and to its broker group, under its id and address.
-    fn join(&mut self, ask: &Registration<'_>) -> Joined {
+    fn join(&mut self, ask: &Registration<'_>) -> GroupStatus {
         self.clusters.entry(ask.cluster.to_owned()).or_default().insert(ask.name.to_owned());
         let known = self.brokers.contains_key(ask.name);
         let broker = self.brokers.entry(ask.name.to_owned()).or_insert_with(|| BrokerData {
@@ -208,7 +208,7 @@ impl RouteTable {
         broker.broker_addrs.retain(|id, addr| *id == ask.id || addr != ask.addr);
         let replaced = broker.broker_addrs.insert(ask.id, ask.addr.to_owned());
         let min_now = broker.broker_addrs.keys().next().copied();
-        Joined {
+        GroupStatus {
             first: !known || replaced.is_none(),
             min_changed: ask.id < min_before,
             prime_slave: ask.acting_master.is_some() && ask.id != MASTER_ID && min_now == Some(ask.id),
@@ -218,7 +218,7 @@ impl RouteTable {
 
     /// Stores the topics of a registration. Only a master, or the lowest-id slave of a group without a master, may
     /// change topics.
-    fn write_topics(&mut self, ask: &Registration<'_>, part: Option<Part>, key: &BrokerKey, group: &Joined) {
+    fn write_topics(&mut self, ask: &Registration<'_>, part: Option<Part>, key: &BrokerKey, group: &GroupStatus) {
         if ask.id != MASTER_ID && !group.prime_slave {
             return;
         }
@@ -312,12 +312,12 @@ impl RouteTable {
     /// Removes the brokers whose heartbeat has timed out. Returns their connections, which the caller must close, and
     /// the notifications to send.
     pub fn expire(&mut self, now_ms: i64) -> (Vec<ConnId>, Vec<MinIdNotice>) {
-        let late = |live: &Live| now_ms.saturating_sub(live.seen_ms) > live.timeout_ms;
+        let late = |live: &BrokerLiveInfo| now_ms.saturating_sub(live.seen_ms) > live.timeout_ms;
         let conns = self.live.values().filter(|live| late(live)).map(|live| live.conn).collect();
         (conns, self.remove_all(late))
     }
 
-    fn remove_all(&mut self, gone: impl Fn(&Live) -> bool) -> Vec<MinIdNotice> {
+    fn remove_all(&mut self, gone: impl Fn(&BrokerLiveInfo) -> bool) -> Vec<MinIdNotice> {
         let mut gone: Vec<(BrokerKey, String)> = self
             .live
             .iter()
@@ -470,7 +470,7 @@ impl RouteTable {
 }
 
 /// A broker's status in its group after `join`.
-struct Joined {
+struct GroupStatus {
     /// The broker name, or this id under that name, was not registered before.
     first: bool,
     min_changed: bool,

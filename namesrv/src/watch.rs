@@ -11,13 +11,13 @@ pub(crate) async fn answer_until_closed(server: Rc<Namesrv>, addr: SocketAddr, g
     let watch = server.config.borrow().monitor.watch.clone();
     let answering = async {
         loop {
-            watch.next().await.answer(look(&server, addr));
+            watch.next().await.answer(health_and_metrics(&server, addr));
         }
     };
     or(answering, gate.closed()).await;
 }
 
-fn look(server: &Namesrv, addr: SocketAddr) -> Seen {
+fn health_and_metrics(server: &Namesrv, addr: SocketAddr) -> Seen {
     let mut metrics = Metrics::of_node("", "namesrv", &addr.to_string());
     let (brokers, topics) = server.table.borrow().sizes();
     metrics.set(m::NAMESRV_BROKERS, brokers as f64);

@@ -199,7 +199,7 @@ enum Keys {
 
 /// The formatter's state within the current string.
 #[derive(Clone, Copy, PartialEq)]
-enum At {
+enum StringState {
     /// In a value or in a quoted key.
     Plain,
     /// At the start of a key; its quote is not written yet.
@@ -214,29 +214,29 @@ struct Dialect<F> {
     layout: F,
     keys: Keys,
     in_key: bool,
-    at: At,
+    at: StringState,
 }
 
 impl<F> Dialect<F> {
     fn new(layout: F, keys: Keys) -> Self {
-        Dialect { layout, keys, in_key: false, at: At::Plain }
+        Dialect { layout, keys, in_key: false, at: StringState::Plain }
     }
 
     /// Decides from the `next` byte whether the current key is quoted, and writes the deferred opening quote if so.
     fn settle<W: ?Sized + io::Write>(&mut self, w: &mut W, next: Option<u8>) -> io::Result<()> {
         match self.at {
-            At::Plain | At::Bare => return Ok(()),
-            At::KeyStart => w.write_all(b"\"")?,
-            At::Marked if matches!(next, Some(b'{' | b'-' | b'0'..=b'9')) => {
+            StringState::Plain | StringState::Bare => return Ok(()),
+            StringState::KeyStart => w.write_all(b"\"")?,
+            StringState::Marked if matches!(next, Some(b'{' | b'-' | b'0'..=b'9')) => {
                 if self.keys == Keys::Bare {
-                    self.at = At::Bare;
+                    self.at = StringState::Bare;
                     return Ok(());
                 }
                 w.write_all(b"\"")?;
             }
-            At::Marked => w.write_all(b"\"\\u0001")?,
+            StringState::Marked => w.write_all(b"\"\\u0001")?,
         }
-        self.at = At::Plain;
+        self.at = StringState::Plain;
         Ok(())
     }
 }
@@ -244,16 +244,16 @@ impl<F> Dialect<F> {
 impl<F: Formatter> Formatter for Dialect<F> {
     fn begin_string<W: ?Sized + io::Write>(&mut self, w: &mut W) -> io::Result<()> {
         if self.in_key {
-            self.at = At::KeyStart;
+            self.at = StringState::KeyStart;
             return Ok(());
         }
-        self.at = At::Plain;
+        self.at = StringState::Plain;
         w.write_all(b"\"")
     }
 
     fn end_string<W: ?Sized + io::Write>(&mut self, w: &mut W) -> io::Result<()> {
         self.settle(w, None)?;
-        if self.at == At::Bare {
+        if self.at == StringState::Bare {
             return Ok(());
         }
         w.write_all(b"\"")
@@ -266,12 +266,12 @@ impl<F: Formatter> Formatter for Dialect<F> {
     }
 
     fn write_char_escape<W: ?Sized + io::Write>(&mut self, w: &mut W, escape: CharEscape) -> io::Result<()> {
-        if self.at == At::KeyStart && matches!(escape, CharEscape::AsciiControl(1)) {
-            self.at = At::Marked;
+        if self.at == StringState::KeyStart && matches!(escape, CharEscape::AsciiControl(1)) {
+            self.at = StringState::Marked;
             return Ok(());
         }
         self.settle(w, None)?;
-        if self.at != At::Bare {
+        if self.at != StringState::Bare {
             return self.layout.write_char_escape(w, escape);
         }
         w.write_all(&[match escape {

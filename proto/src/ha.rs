@@ -8,7 +8,7 @@
 //!
 //! | at | bytes | field |
 //! | -- | ----- | ----- |
-//! | 0  | 8     | log offset of the body's first byte; in a heartbeat (no body), the offset of the next byte to be sent |
+//! | 0  | 8     | log offset of the body's first byte; in a heartbeat (no body), of the next byte to be sent |
 //! | 8  | 4     | body length |
 //! | 12 | n     | raw log bytes from one segment, not aligned to record boundaries |
 use thiserror::Error;

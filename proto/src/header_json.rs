@@ -412,7 +412,7 @@ impl<'a> Parser<'a> {
         while more {
             match self.plain_member() {
                 Some((key, value)) => ext.0.push((Cow::Borrowed(key), Cow::Borrowed(value))),
-                None => self.odd_member(ext)?,
+                None => self.member_slow_path(ext)?,
             }
             if ext.0.len() > crate::command_types::EXT_FIELDS_MAX {
                 return bad(crate::command_types::TOO_MANY_FIELDS);
@@ -425,7 +425,7 @@ impl<'a> Parser<'a> {
     /// The slow path for an ext field in any form. It is never inlined: if it shared one `push` with the fast path,
     /// plain members would be assembled on the stack first.
     #[inline(never)]
-    fn odd_member(&mut self, ext: &mut Ext<'a>) -> Result<()> {
+    fn member_slow_path(&mut self, ext: &mut Ext<'a>) -> Result<()> {
         let key = self.key()?;
         if let Some(value) = self.scalar("a value of extFields is not text")? {
             ext.0.push((key, value));

@@ -19,7 +19,7 @@ use futures_lite::future::or;
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
 use glommio::timer::Timer;
-use pressure::{Holding, ROUND};
+use pressure::{ConnectionUsage, ROUND};
 use reader::{End, Reader};
 use shared::Shared;
 use std::cell::{Cell, RefCell};
@@ -52,7 +52,7 @@ const PRESSED_OUT_BYTES: usize = 64 * 1024;
 /// output of the same event loop iteration.
 const VECTORED_BYTES_MIN: usize = 16 * 1024;
 /// The placeholder address for an endpoint of an in-process connection.
-const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+const IN_PROCESS_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 #[derive(Debug, Error)]
 pub enum CallError {
@@ -103,7 +103,7 @@ pub struct Conn {
     sending_bytes: Cell<usize>,
     backlog: Backlog,
     /// Accounts for the memory of input that has been read but not yet dispatched.
-    input: Holding,
+    input: ConnectionUsage,
     held_bytes: Cell<usize>,
     congested: Cell<bool>,
     /// The size of the requests from the last read that were rejected because of overload.
@@ -314,7 +314,7 @@ impl Conn {
         &self.backlog
     }
 
-    pub(crate) fn input(&self) -> &Holding {
+    pub(crate) fn input(&self) -> &ConnectionUsage {
         &self.input
     }
 
@@ -458,7 +458,7 @@ impl Conn {
     /// kernel's socket buffers.
     pub(crate) fn evict(&self, fault: &str) {
         if self.phase.get() != Phase::Shut {
-            self.shared.complain(self.peer(), fault);
+            self.shared.log_peer_fault(self.peer(), fault);
             // If this fails, the socket is still closed, only without a reset.
             let _ = self.with_socket(|socket| socket.set_linger(Some(Duration::ZERO)));
             self.abort();
@@ -516,7 +516,7 @@ impl Conn {
             self.evict(&format!("has not read its responses for {ms} ms"));
         } else if self.frame_since.get().is_some_and(is_over) || (is_quiet && self.input.is_stalled()) {
             if self.is_open() {
-                self.shared.complain(self.peer(), &format!("has not completed a frame in {ms} ms"));
+                self.shared.log_peer_fault(self.peer(), &format!("has not completed a frame in {ms} ms"));
             }
             self.close("timed out receiving a frame");
         } else if is_quiet {
@@ -550,8 +550,8 @@ pub(crate) async fn run_for<S: Service>(
     conns.shard.set(shard);
     let opened = match party {
         None => open(stream, &conns, &limits, None),
-        Some(Party::Client(peer)) => Ok(register(stream, (peer, NOWHERE), &conns, &limits, None)),
-        Some(Party::Server) => Ok(register(stream, (NOWHERE, NOWHERE), &conns, &limits, None)),
+        Some(Party::Client(peer)) => Ok(register(stream, (peer, IN_PROCESS_ADDR), &conns, &limits, None)),
+        Some(Party::Server) => Ok(register(stream, (IN_PROCESS_ADDR, IN_PROCESS_ADDR), &conns, &limits, None)),
     };
     match opened {
         Ok(conn) if party.is_some() => {
@@ -608,7 +608,7 @@ fn register(
         out_bytes: Cell::new(0),
         sending_bytes: Cell::new(0),
         backlog: Backlog::default(),
-        input: Holding::default(),
+        input: ConnectionUsage::default(),
         held_bytes: Cell::new(0),
         congested: Cell::new(false),
         refused_bytes: Cell::new(0),
@@ -659,7 +659,7 @@ pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service:
         End::Eof => conn.close("the peer closed"),
         End::Closing => reader::discard(&conn).await,
         End::Broken(reason) => {
-            conn.shared.complain(conn.peer(), &format!("sent {reason}"));
+            conn.shared.log_peer_fault(conn.peer(), &format!("sent {reason}"));
             conn.abort();
         }
         End::Failed(error) => {

@@ -77,7 +77,7 @@ impl Drop for Seat {
 /// before the shards start, and clone it into each.
 #[derive(Clone)]
 pub struct Spread {
-    lanes: Arc<[Lane]>,
+    lanes: Arc<[ShardQueue]>,
     /// The preferred shard, where requests have the shortest path. Ties go to it, and then to the following shards in
     /// order.
     first: usize,
@@ -85,9 +85,9 @@ pub struct Spread {
     spared: Range<usize>,
 }
 
-struct Lane {
-    sender: flume::Sender<(Handed, Counted)>,
-    receiver: flume::Receiver<(Handed, Counted)>,
+struct ShardQueue {
+    sender: flume::Sender<(QueuedSocket, ConnectionGuard)>,
+    receiver: flume::Receiver<(QueuedSocket, ConnectionGuard)>,
     /// The number of open connections assigned to this shard.
     count: Arc<AtomicUsize>,
 }
@@ -102,7 +102,7 @@ impl Spread {
         assert!(first < shards, "a server without shards, or a preference for none of them");
         let lane = |_| {
             let (sender, receiver) = flume::bounded(HANDED_MAX);
-            Lane { sender, receiver, count: Arc::default() }
+            ShardQueue { sender, receiver, count: Arc::default() }
         };
         Spread { lanes: (0..shards).map(lane).collect(), first, spared: 0..0 }
     }
@@ -129,10 +129,10 @@ impl Spread {
 
     /// Assigns a connection to the least loaded shard. Returns that shard's socket queue, and a guard that counts the
     /// connection.
-    pub(crate) fn assign(&self, seat: Seat) -> (&flume::Sender<(Handed, Counted)>, Counted) {
+    pub(crate) fn assign(&self, seat: Seat) -> (&flume::Sender<(QueuedSocket, ConnectionGuard)>, ConnectionGuard) {
         let lane = &self.lanes[self.least()];
         lane.count.fetch_add(1, Ordering::Relaxed);
-        (&lane.sender, Counted { count: lane.count.clone(), _seat: seat })
+        (&lane.sender, ConnectionGuard { count: lane.count.clone(), _seat: seat })
     }
 
     /// Connections of each shard, for logs and metrics.
@@ -201,7 +201,7 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
         match Seat::take() {
             Ok(seat) => {
                 let (lane, counted) = spread.assign(seat);
-                let handed = lane.send_async((Handed::Accepted(stream), counted)).await;
+                let handed = lane.send_async((QueuedSocket::Accepted(stream), counted)).await;
                 assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
             }
             Err(why) => {
@@ -222,7 +222,7 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
 pub async fn resume(spread: &Spread, socket: OwnedFd, peer: SocketAddr, unread: Vec<u8>) {
     let Ok(seat) = Seat::take() else { return };
     let (lane, counted) = spread.assign(seat);
-    let handed = lane.send_async((Handed::Resumed(socket, peer, unread), counted)).await;
+    let handed = lane.send_async((QueuedSocket::Resumed(socket, peer, unread), counted)).await;
     assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
 }
 
@@ -304,26 +304,26 @@ pub async fn serve<S: Service>(
     }
     // Close the sockets that are still queued for this shard, because nothing else owns their descriptors.
     for (handed, _) in receiver.try_iter() {
-        if let Handed::Accepted(stream) = handed {
+        if let QueuedSocket::Accepted(stream) = handed {
             drop(stream.bind_to_executor());
         }
     }
 }
 
 /// A socket on its way to a shard.
-pub(crate) enum Handed {
+pub(crate) enum QueuedSocket {
     Accepted(AcceptedTcpStream),
     Local(UnixStream, Party),
     /// The socket of a detached connection, its peer address, and the frames already read from it.
     Resumed(OwnedFd, SocketAddr, Vec<u8>),
 }
 
-impl Handed {
+impl QueuedSocket {
     async fn run<S: Service>(self, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
         let (stream, party) = match self {
-            Handed::Accepted(stream) => (stream.bind_to_executor(), None),
-            Handed::Local(stream, party) => (stream_of(stream.into()), Some(party)),
-            Handed::Resumed(socket, peer, unread) => {
+            QueuedSocket::Accepted(stream) => (stream.bind_to_executor(), None),
+            QueuedSocket::Local(stream, party) => (stream_of(stream.into()), Some(party)),
+            QueuedSocket::Resumed(socket, peer, unread) => {
                 conns.shard.set(shard);
                 let Ok(conn) = connection::open(stream_of(socket), &conns, &limits, None) else { return };
                 conn.set_peer(peer);
@@ -340,12 +340,12 @@ fn stream_of(socket: OwnedFd) -> TcpStream {
 }
 
 /// Counts one connection of a shard until it ends.
-pub(crate) struct Counted {
+pub(crate) struct ConnectionGuard {
     count: Arc<AtomicUsize>,
     _seat: Seat,
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.count.fetch_sub(1, Ordering::Relaxed);
     }
@@ -366,7 +366,7 @@ mod tests {
         assert_eq!([handed(), handed(), handed()], [1, 2, 0]);
         assert_eq!(handed(), 1);
         assert_eq!(handed(), 2, "shard 1 has one more by now");
-        drop(Counted { count: spread.lanes[2].count.clone(), _seat: Seat::take().unwrap() });
+        drop(ConnectionGuard { count: spread.lanes[2].count.clone(), _seat: Seat::take().unwrap() });
         assert_eq!(spread.counts(), [1, 2, 1]);
     }
 

@@ -1,6 +1,6 @@
 //! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it as
 //! any other.
-use crate::listener::{Handed, Seat, Spread};
+use crate::listener::{QueuedSocket, Seat, Spread};
 use std::io;
 use std::os::unix::net::UnixStream;
 
@@ -25,7 +25,7 @@ impl Entrance {
         ours.set_nonblocking(true)?;
         theirs.set_nonblocking(true)?;
         let (lane, counted) = self.spread.assign(seat);
-        let handed = lane.try_send((Handed::Local(theirs, party), counted));
+        let handed = lane.try_send((QueuedSocket::Local(theirs, party), counted));
         handed.map(|()| ours).map_err(|_| io::Error::other("too many connections wait for a shard"))
     }
 }

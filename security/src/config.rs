@@ -225,7 +225,7 @@ impl SecurityConfig {
     }
 
     /// Whether the settings require TLS, so that the server must not start without it.
-    pub(crate) fn promises_tls(&self) -> bool {
+    pub(crate) fn requires_tls(&self) -> bool {
         self.connects_by_tls()
             || self.ha_tls
             || self.verifies_clients

@@ -55,7 +55,7 @@ impl Transport {
     pub fn load(config: &SecurityConfig) -> Result<Arc<Self>, TlsError> {
         // Unless TLS is required, errors in the default `tls.config.file` must not prevent startup, because the
         // operator did not name that file.
-        let is_optional = config.has_default_file() && !config.promises_tls();
+        let is_optional = config.has_default_file() && !config.requires_tls();
         let config = match config.with_tls_file() {
             Err(why) if is_optional => {
                 warn!("{why}; the file is not used");
@@ -71,7 +71,7 @@ impl Transport {
         };
         let (inner, administrator) = (usable(config.inner()), usable(config.administrator()));
         let signs = inner.is_some() || config.authentication;
-        let contexts = contexts::watched(&config, !is_optional && config.promises_tls())?;
+        let contexts = contexts::watched(&config, !is_optional && config.requires_tls())?;
         Ok(Arc::new(Transport { config, contexts, users: inner.into_iter().chain(administrator).collect(), signs }))
     }
 

@@ -24,7 +24,7 @@ pub mod ring;
 pub mod segment;
 
 use crate::commit_log::batch::{Batch, Part, align_down, align_up};
-use crate::commit_log::places::Places;
+use crate::commit_log::places::SegmentDirs;
 use crate::commit_log::retention::Room;
 use crate::commit_log::segment::{Segment, store_error};
 use crate::io::seeded::{Bug, bug};
@@ -73,7 +73,7 @@ pub struct Appender<I: Io> {
     next: HashMap<QueueKey, u64>,
     /// Undo log of queue offset assignments, oldest first. Applied if a buffered or in-flight batch fails.
     undo: VecDeque<Undo>,
-    air: flight::Air,
+    air: flight::WritesInFlight,
     store_timestamp_ms: i64,
     /// Ranges `(from, to)` that failed batches may have written past the end of the log, in log order. `from` is
     /// block-aligned.
@@ -97,7 +97,7 @@ struct Filling<F: File> {
 /// State shared between the appender and its [`Keeper`], which runs on the same core.
 struct Shared<I: Io> {
     io: I,
-    places: Places,
+    places: SegmentDirs,
     /// The free space that a directory needs to take part in the round-robin for new segments.
     room: Cell<Room>,
     segment_bytes: u64,
@@ -157,11 +157,11 @@ impl<I: Io> Appender<I> {
     /// `Refused` if a segment is missing or has the wrong size; `Io` on a disk error.
     pub async fn open(io: I, config: &StoreConfig, min: PhyOffset, end: PhyOffset) -> Result<Self, StoreError> {
         let dirs = config.log_dirs();
-        let places = Places::make(&io, &dirs).await?;
+        let places = SegmentDirs::make(&io, &dirs).await?;
         known_dirs::record(&io, &config.root, &dirs).await?;
         let shared = Rc::new(Shared::new(io, config, places, min.0, end.0));
-        shared.clear_aside().await?;
-        shared.take_out_behind(end.0).await?;
+        shared.clear_scratch_dirs().await?;
+        shared.remove_segments_after(end.0).await?;
         shared.sync_closed(end.0).await?;
         match shared.make_ready().await {
             Err(StoreError::NoSpace(_)) => {} // The keeper retries later.
@@ -172,7 +172,7 @@ impl<I: Io> Appender<I> {
             filling: None,
             next: HashMap::new(),
             undo: VecDeque::new(),
-            air: flight::Air::default(),
+            air: flight::WritesInFlight::default(),
             store_timestamp_ms: 0,
             soiled: Vec::new(),
             ring: None,
@@ -323,7 +323,7 @@ impl<I: Io> Appender<I> {
             }
             let next = shared.open.borrow().get(out).cloned();
             let Some(segment) = next else { break };
-            taken.extend(segment::take_out(&shared.io, &shared.places, segment.start).await?);
+            taken.extend(segment::move_to_scratch(&shared.io, &shared.places, segment.start).await?);
             out += 1;
         }
         shared.open.borrow_mut().clear();
@@ -448,7 +448,7 @@ impl<I: Io> Appender<I> {
 }
 
 impl<I: Io> Shared<I> {
-    fn new(io: I, config: &StoreConfig, places: Places, min: u64, end: u64) -> Self {
+    fn new(io: I, config: &StoreConfig, places: SegmentDirs, min: u64, end: u64) -> Self {
         assert!(config.segment_bytes.is_multiple_of(crate::io::ALIGN as u64), "segments are whole blocks");
         Shared {
             io,
@@ -509,7 +509,7 @@ impl<I: Io> Shared<I> {
 
     /// Empties the scratch directories, where an earlier process may have left partly created or partly deleted
     /// segments.
-    async fn clear_aside(&self) -> Result<(), StoreError> {
+    async fn clear_scratch_dirs(&self) -> Result<(), StoreError> {
         let at = self.written.get();
         for place in &self.places.all {
             let names = self.io.list(&place.aside).await.map_err(|e| store_error("list", at, e))?;
@@ -520,7 +520,7 @@ impl<I: Io> Shared<I> {
 
     /// Deletes the segments after the one containing `end`. They were preallocated and never used, or were discarded by
     /// recovery.
-    async fn take_out_behind(&self, end: u64) -> Result<(), StoreError> {
+    async fn remove_segments_after(&self, end: u64) -> Result<(), StoreError> {
         let mut starts = Vec::new();
         for place in &self.places.all {
             let names = self.io.list(&place.log).await.map_err(|e| store_error("list", end, e))?;
@@ -531,7 +531,7 @@ impl<I: Io> Shared<I> {
         for start in
             starts.into_iter().rev().filter(|&start| start > self.start_of(end) && !bug(Bug::SegmentsBehindKept))
         {
-            segment::free(&self.io, segment::take_out(&self.io, &self.places, start).await?).await?;
+            segment::free(&self.io, segment::move_to_scratch(&self.io, &self.places, start).await?).await?;
         }
         Ok(())
     }
@@ -561,7 +561,7 @@ impl<I: Io> Shared<I> {
                 return Err(StoreError::Refused { path: self.places.all[0].segment(start), what });
             }
         };
-        let tail = self.zero_behind(&segment, end).await?;
+        let tail = self.zero_after_end(&segment, end).await?;
         if self.segment(start).is_none() {
             self.open.borrow_mut().push_back(segment);
         }
@@ -571,7 +571,7 @@ impl<I: Io> Shared<I> {
     }
 
     /// Zeroes the segment from `end` onward and syncs it. Returns the bytes of the last partial block, up to `end`.
-    async fn zero_behind(&self, segment: &Segment<I::File>, end: u64) -> Result<Vec<u8>, StoreError> {
+    async fn zero_after_end(&self, segment: &Segment<I::File>, end: u64) -> Result<Vec<u8>, StoreError> {
         let file = &segment.file;
         let fail = |op| move |e| store_error(op, end, e);
         if bug(Bug::NoTailZeroing) {

@@ -365,8 +365,8 @@ impl<'a, I: Io> Recovery<'a, I> {
     /// knows that the log was synced below `mark`.
     async fn cover(&mut self, from: u64, mark: u64) -> Result<(), StoreError> {
         let root = &self.config.root;
-        let lower =
-            from < self.checkpoint.logics_phy.0 || (self.checkpoint.logics_phy.0 == 0 && self.deeper_than_times(from));
+        let lower = from < self.checkpoint.logics_phy.0
+            || (self.checkpoint.logics_phy.0 == 0 && self.time_start_may_exceed(from));
         if lower {
             let known = self.checkpoint.logics_phy.0.max(mark.saturating_sub(1));
             self.checkpoint.lowered_from = self.checkpoint.lowered_from.max(PhyOffset(known));
@@ -387,7 +387,7 @@ impl<'a, I: Io> Recovery<'a, I> {
     }
 
     /// Whether a scan start derived from the checkpoint's timestamp could be after `from`.
-    fn deeper_than_times(&self, from: u64) -> bool {
+    fn time_start_may_exceed(&self, from: u64) -> bool {
         self.checkpoint.logics_ms > 0 && from < self.segments.limit()
     }
 
@@ -452,7 +452,7 @@ impl<'a, I: Io> Recovery<'a, I> {
             }
             if at - looked >= LOOK_EVERY_BYTES {
                 looked = at;
-                let passed_ms = self.time_to_tell();
+                let passed_ms = self.progress_due();
                 if let Some(passed_ms) = passed_ms {
                     let bytes_per_s = (at - told) * 1000 / passed_ms;
                     told = at;
@@ -474,7 +474,7 @@ impl<'a, I: Io> Recovery<'a, I> {
     }
 
     /// If a progress report is due, returns the ms since the previous report and restarts the interval.
-    fn time_to_tell(&mut self) -> Option<u64> {
+    fn progress_due(&mut self) -> Option<u64> {
         let now_ms = self.io.now_ms();
         let passed_ms = now_ms - self.told_ms;
         (passed_ms >= TELL_EVERY_MS).then(|| {

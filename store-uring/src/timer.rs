@@ -74,7 +74,7 @@ pub async fn open<I: Io>(
             return false;
         }
         last = Some((at, *unit));
-        hang(&wheel, at, unit, read_ms);
+        add_to_wheel(&wheel, at, unit, read_ms);
         true
     };
     match (covered, wheel.is_missing()) {
@@ -186,7 +186,7 @@ pub async fn discard<I: Io>(io: &I, files: &TimerFiles) -> Result<(), StoreError
     }
 }
 
-fn hang<I: Io>(wheel: &Wheel<I>, at: u64, unit: &Unit, read_ms: i64) {
+fn add_to_wheel<I: Io>(wheel: &Wheel<I>, at: u64, unit: &Unit, read_ms: i64) {
     if unit.slot_ms() >= read_ms {
         wheel.add(unit.slot_ms(), at, if unit.deletes() { -1 } else { 1 });
     }

@@ -10,11 +10,11 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("URIN
 #[command(name = "uringmq", version = VERSION)]
 pub struct Cli {
     #[command(subcommand)]
-    pub what: What,
+    pub what: Command,
 }
 
 #[derive(Subcommand, Debug)]
-pub enum What {
+pub enum Command {
     /// Run a NameServer and a broker in one process; without a configuration file, data is stored in ./uringmq-data
     Standalone(StandaloneArgs),
     /// Run a NameServer
@@ -119,7 +119,7 @@ mod tests {
             "--namesrvAddr a:1;b:2 --configFile f -p",
         ] {
             let words = ["uringmq", "broker"].into_iter().chain(line.split(' '));
-            let What::Broker(args) = Cli::try_parse_from(words).unwrap().what else { panic!("{line}") };
+            let Command::Broker(args) = Cli::try_parse_from(words).unwrap().what else { panic!("{line}") };
             assert_eq!(args.config_file.as_deref(), Some(Path::new("f")));
             assert_eq!(args.namesrv_addr.as_deref(), Some("a:1;b:2"));
             assert!(args.print && !args.important);

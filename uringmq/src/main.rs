@@ -14,7 +14,7 @@ mod system_calls;
 mod watching;
 
 use clap::Parser;
-use cli::{Cli, What};
+use cli::{Cli, Command};
 use uringmq_broker::stop_signal::is_leftover;
 use uringmq_monitor::logs;
 use uringmq_store::io::blocks::WithBlocks;
@@ -31,20 +31,20 @@ fn main() {
         std::process::exit(status);
     });
     // Servers set up logging later, from their configuration.
-    if matches!(cli.what, What::Bench(_) | What::Store(_) | What::Admin(_)) {
+    if matches!(cli.what, Command::Bench(_) | Command::Store(_) | Command::Admin(_)) {
         logs::start_plain();
     }
     die_on_panic();
     let status = match cli.what {
-        What::Standalone(args) => servers::standalone(args),
-        What::Namesrv(args) => servers::namesrv(args),
-        What::Controller(args) => servers::controller(args),
-        What::Broker(args) => servers::broker(args),
-        What::Bench(args) => uringmq_bench::main(*args),
-        What::Store(args) => uringmq_admin::store::main(*args, servers::store_config),
-        What::Admin(args) => uringmq_admin::cli::main(args, doctor::check_file),
-        What::Completions { shell } => reference::completions(shell),
-        What::Man { dir } => reference::man(dir.as_deref()),
+        Command::Standalone(args) => servers::standalone(args),
+        Command::Namesrv(args) => servers::namesrv(args),
+        Command::Controller(args) => servers::controller(args),
+        Command::Broker(args) => servers::broker(args),
+        Command::Bench(args) => uringmq_bench::main(*args),
+        Command::Store(args) => uringmq_admin::store::main(*args, servers::store_config),
+        Command::Admin(args) => uringmq_admin::cli::main(args, doctor::check_file),
+        Command::Completions { shell } => reference::completions(shell),
+        Command::Man { dir } => reference::man(dir.as_deref()),
     };
     logs::summarise();
     std::process::exit(status);

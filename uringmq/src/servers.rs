@@ -258,7 +258,7 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
     let guest = gateway.clone().map(Gateway::into_guest);
     let ready = move |addr: SocketAddr| {
         let grpc = gateway.and_then(|gateway| gateway.address());
-        announce(&greeting(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc));
+        announce(&startup_banner(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc));
     };
     let run = BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) };
     end("standalone", uringmq_broker::run_with(run, guest))
@@ -266,7 +266,7 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
 
 /// Builds the startup banner: the addresses, the store path, a sample command, and the `uringmq ready` line that
 /// scripts wait for.
-fn greeting(
+fn startup_banner(
     namesrv: &str,
     broker: &str,
     store: &Path,
@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(config.commit_log_dir, Path::new("uringmq-data/commitlog"));
         let namesrv = super::beside(&config);
         assert_eq!(namesrv.kv_path, Path::new("uringmq-data/namesrv/kvConfig.json"));
-        let text = greeting(
+        let text = startup_banner(
             "127.0.0.1:9876",
             "10.0.0.5:10911",
             Path::new("/x/uringmq-data"),

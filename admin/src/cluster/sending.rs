@@ -172,7 +172,7 @@ impl<'a> Sender<'a> {
 
 /// Returns the original topic of a dead letter. The Apache broker records the POP retry topic of the last attempt
 /// instead, which is mapped back here.
-fn first_topic<'m>(message: &'m Message, group: &str) -> Option<&'m str> {
+fn original_topic<'m>(message: &'m Message, group: &str) -> Option<&'m str> {
     message.property(prop::RETRY_TOPIC).map(|topic| names::retried_topic(group, topic).unwrap_or(topic))
 }
 
@@ -191,7 +191,7 @@ impl Cluster {
         Ok(json!(match to_all_groups {
             true => self.send_copy(
                 &message,
-                first_topic(&message, group).ok_or("the message does not name its first topic")?
+                original_topic(&message, group).ok_or("the message does not name its first topic")?
             )?,
             false => self.send_retry(&message, group)?,
         }))
@@ -200,7 +200,7 @@ impl Cluster {
     /// Sends a message to its topic again, or a dead letter to its group.
     pub(crate) fn send_again(&self, message: &Message) -> Outcome<SendResult> {
         match message.topic.strip_prefix(names::DLQ_PREFIX) {
-            Some(group) if first_topic(message, group).is_some() => self.send_retry(message, group),
+            Some(group) if original_topic(message, group).is_some() => self.send_retry(message, group),
             _ => self.send_copy(message, &message.topic),
         }
     }
@@ -229,6 +229,6 @@ impl Cluster {
                 return Err("the group consumes lite topics, which have no retries; resend it to the topic".into());
             }
         }
-        sender.send_copy(message, first_topic(message, group))
+        sender.send_copy(message, original_topic(message, group))
     }
 }

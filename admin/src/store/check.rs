@@ -9,10 +9,10 @@ mod queues;
 mod units;
 
 use super::bar::Bar;
-use super::files::{Parts, file_name};
-use super::log::{Step, Walk};
+use super::files::{SegmentFiles, file_name};
+use super::log::{LogScanner, Step};
 use super::report::{Fault, Report};
-use super::{DAMAGED, Held, Place, ReadConfig, SOUND, ToolError, compacted};
+use super::{DAMAGED, LockedStore, ReadConfig, SOUND, StoreLocation, ToolError, compacted};
 use clap::Args;
 use index::IndexCheck;
 use queues::Queues;
@@ -28,7 +28,7 @@ const CHECKPOINT_BYTES: u64 = 4096;
 #[derive(Args, Debug)]
 pub(crate) struct CheckArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreLocation,
     /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
@@ -45,7 +45,7 @@ pub(crate) fn main(args: CheckArgs, read_config: ReadConfig) -> Result<i32, Tool
 }
 
 /// The state of the store after the broker's last shutdown.
-struct Stop {
+struct ShutdownState {
     clean: bool,
     checkpoint: Checkpoint,
     /// Records below this commit log offset must have their consume queue entries on disk. `u64::MAX` after a clean
@@ -53,7 +53,7 @@ struct Stop {
     settled_below: u64,
 }
 
-fn check(held: &Held) -> Result<Report, ToolError> {
+fn check(held: &LockedStore) -> Result<Report, ToolError> {
     let log = held.log()?;
     let mut report = Report { min_offset: log.first(), segments: log.parts.len() as u64, ..Report::default() };
     for (name, what) in &log.odd {
@@ -74,7 +74,7 @@ fn check(held: &Held) -> Result<Report, ToolError> {
     let mut last_ms = None;
     let levels = held.config.as_ref().map_or(&[][..], |config| &config.delay_levels_ms);
     let mut hashes = Vec::new();
-    let mut walk = Walk::new(&log, log.first(), true);
+    let mut walk = LogScanner::new(&log, log.first(), true);
     let mut bar = Bar::new("log", log.first(), log.end());
     loop {
         match walk.next()? {
@@ -116,16 +116,16 @@ fn check(held: &Held) -> Result<Report, ToolError> {
 }
 
 /// Returns a segment's path for the report. With several log directories, `name` already includes the directory.
-fn log_file(log: &Parts, name: &str) -> String {
+fn log_file(log: &SegmentFiles, name: &str) -> String {
     if log.dirs.len() > 1 { name.to_owned() } else { format!("commitlog/{name}") }
 }
 
-fn log_fault(log: &Parts, at: u64, what: String) -> Fault {
+fn log_fault(log: &SegmentFiles, at: u64, what: String) -> Fault {
     let (start, name) = log.part_of(at).map_or_else(|| (at, file_name(at)), |part| (part.start, log.name(part)));
     Fault { file: log_file(log, &name), at: at - start, what: format!("offset {at}: {what}") }
 }
 
-fn read_stop(held: &Held, report: &mut Report) -> Result<Stop, ToolError> {
+fn read_stop(held: &LockedStore, report: &mut Report) -> Result<ShutdownState, ToolError> {
     let path = held.root.join("checkpoint");
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
@@ -141,7 +141,7 @@ fn read_stop(held: &Held, report: &mut Report) -> Result<Stop, ToolError> {
     let checkpoint = Checkpoint::decode(&bytes);
     let clean = !held.root.join("abort").exists();
     let settled_below = if clean { u64::MAX } else { checkpoint.logics_phy.0 };
-    Ok(Stop { clean, checkpoint, settled_below })
+    Ok(ShutdownState { clean, checkpoint, settled_below })
 }
 
 /// Checks the checkpoint against the log. Faults are reported at the field's byte offset in the checkpoint file.

@@ -21,7 +21,7 @@
 //! padding to the end of the file.
 use super::ToolError;
 use super::bar::Bar;
-use super::files::{Part, Parts, names, read_at};
+use super::files::{SegmentFile, SegmentFiles, names, read_at};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::{self, Found, Record, RecordError};
@@ -35,7 +35,7 @@ const MAGICS: std::ops::RangeInclusive<i32> = 1..=3;
 const READ_BYTES: usize = 1 << 20;
 
 /// An item found while scanning a DLedger log.
-pub(crate) enum Met<'a> {
+pub(crate) enum ScanItem<'a> {
     Record(Record<'a>),
     /// A damaged range from `at` to `to`, where the next intact entry or the next file starts.
     Bad {
@@ -56,7 +56,10 @@ pub(crate) fn data_dirs(root: &Path) -> Result<Vec<PathBuf>, ToolError> {
     if dirs.is_empty() && root.join("data").is_dir() && root.join("index").is_dir() {
         dirs.push(root.join("data"));
     }
-    if dirs.is_empty() && root.file_name().is_some_and(|name| name == "data") && !Parts::list(root)?.parts.is_empty() {
+    if dirs.is_empty()
+        && root.file_name().is_some_and(|name| name == "data")
+        && !SegmentFiles::list(root)?.parts.is_empty()
+    {
         dirs.push(root.to_owned());
     }
     Ok(dirs)
@@ -67,8 +70,8 @@ pub(crate) fn data_dirs(root: &Path) -> Result<Vec<PathBuf>, ToolError> {
 ///
 /// # Errors
 /// Fails if a file cannot be read or `take` fails.
-pub(crate) fn walk(dir: &Path, mut take: impl FnMut(Met<'_>) -> Result<bool, ToolError>) -> Result<(), ToolError> {
-    let log = Parts::list(dir)?;
+pub(crate) fn walk(dir: &Path, mut take: impl FnMut(ScanItem<'_>) -> Result<bool, ToolError>) -> Result<(), ToolError> {
+    let log = SegmentFiles::list(dir)?;
     let mut bar = Bar::new("DLedger log", log.first(), log.end());
     for (n, part) in log.parts.iter().enumerate() {
         let last = n + 1 == log.parts.len();
@@ -80,7 +83,7 @@ pub(crate) fn walk(dir: &Path, mut take: impl FnMut(Met<'_>) -> Result<bool, Too
                 Look::Record(bytes) => {
                     let record = window.record(at, bytes)?;
                     at += bytes as u64;
-                    take(Met::Record(record))?
+                    take(ScanItem::Record(record))?
                 }
                 Look::Other(bytes) => {
                     at += bytes as u64;
@@ -91,7 +94,7 @@ pub(crate) fn walk(dir: &Path, mut take: impl FnMut(Met<'_>) -> Result<bool, Too
                     if to.is_none() && last {
                         return Ok(());
                     }
-                    let bad = Met::Bad { at, to: to.unwrap_or(part.end()), what };
+                    let bad = ScanItem::Bad { at, to: to.unwrap_or(part.end()), what };
                     at = to.unwrap_or(part.end());
                     take(bad)?
                 }
@@ -114,7 +117,7 @@ enum Look {
 
 /// An open log file with a read buffer.
 struct Window {
-    part: Part,
+    part: SegmentFile,
     path: PathBuf,
     file: File,
     buf: Vec<u8>,
@@ -122,7 +125,7 @@ struct Window {
 }
 
 impl Window {
-    fn open(log: &Parts, part: Part) -> Result<Self, ToolError> {
+    fn open(log: &SegmentFiles, part: SegmentFile) -> Result<Self, ToolError> {
         let (path, file) = log.open(part)?;
         Ok(Window { part, path, file, buf: Vec::new(), buf_at: part.start })
     }

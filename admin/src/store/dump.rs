@@ -1,11 +1,11 @@
 //! `dump` and `export`: write records as JSON lines, in log order. Damaged ranges are reported on standard error and
 //! skipped. `export` also reads DLedger logs.
 use super::bar::Bar;
-use super::dledger::{self, Met};
-use super::files::Parts;
+use super::dledger::{self, ScanItem};
+use super::files::SegmentFiles;
 use super::filter::Filter;
-use super::log::{Step, Walk};
-use super::{DAMAGED, Held, Place, ReadConfig, SOUND, ToolError};
+use super::log::{LogScanner, Step};
+use super::{DAMAGED, LockedStore, ReadConfig, SOUND, StoreLocation, ToolError};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
@@ -20,7 +20,7 @@ use uringmq_store::lock;
 #[derive(Args, Debug)]
 pub(crate) struct DumpArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreLocation,
     /// Start at this commit log offset, which must be the start of a record
     #[arg(long, value_name = "N")]
     offset: Option<u64>,
@@ -37,7 +37,7 @@ pub(crate) struct DumpArgs {
 #[derive(Args, Debug)]
 pub(crate) struct ExportArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreLocation,
     /// The topic to export
     #[arg(long)]
     topic: String,
@@ -156,7 +156,7 @@ impl<'a, W: Write> Printer<'a, W> {
     }
 }
 
-fn print<W: Write>(held: &Held, from: Option<u64>, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
+fn print<W: Write>(held: &LockedStore, from: Option<u64>, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
     let log = held.log()?;
     let start = match from {
         Some(at) if log.part_of(at).is_none() && at != log.end() => {
@@ -168,7 +168,7 @@ fn print<W: Write>(held: &Held, from: Option<u64>, printer: &mut Printer<'_, W>)
         Some(at) => at,
         None => skipped_by_time(&log, printer.filter)?,
     };
-    let mut walk = Walk::new(&log, start, true);
+    let mut walk = LogScanner::new(&log, start, true);
     let mut bar = Bar::new("log", start, log.end());
     while printer.goes_on() {
         match walk.next()? {
@@ -198,8 +198,8 @@ fn print_compacted<W: Write>(root: &Path, topic: &str, printer: &mut Printer<'_,
 fn print_dledger<W: Write>(dir: &Path, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
     dledger::walk(dir, |met| {
         match met {
-            Met::Record(record) => printer.record(&record)?,
-            Met::Bad { at, to, what } => printer.bad(at, to, what),
+            ScanItem::Record(record) => printer.record(&record)?,
+            ScanItem::Bad { at, to, what } => printer.bad(at, to, what),
         }
         Ok(printer.goes_on())
     })?;
@@ -208,11 +208,11 @@ fn print_dledger<W: Write>(dir: &Path, printer: &mut Printer<'_, W>) -> Result<(
 
 /// Returns the offset at which the scan can start. A segment is skipped if the next segment's first record is older
 /// than `--from`.
-fn skipped_by_time(log: &Parts, filter: &Filter) -> Result<u64, ToolError> {
+fn skipped_by_time(log: &SegmentFiles, filter: &Filter) -> Result<u64, ToolError> {
     let mut start = log.first();
     let Some(from_ms) = filter.from else { return Ok(start) };
     for part in log.parts.iter().skip(1) {
-        let mut walk = Walk::new(log, part.start, true);
+        let mut walk = LogScanner::new(log, part.start, true);
         if walk.next()? != Step::Record || walk.record().store_timestamp_ms >= from_ms {
             break;
         }

@@ -19,15 +19,15 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// One file of the sequence, such as a commit log segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct SegmentFile {
     /// The offset of the file's first byte, which is also the file name.
     pub(crate) start: u64,
     pub(crate) bytes: u64,
-    /// The index of the file's directory in [`Parts::dirs`].
+    /// The index of the file's directory in [`SegmentFiles::dirs`].
     pub(crate) dir: usize,
 }
 
-impl Part {
+impl SegmentFile {
     pub(crate) fn end(&self) -> u64 {
         self.start + self.bytes
     }
@@ -35,11 +35,11 @@ impl Part {
 
 /// The files of one or more directories, sorted by start offset.
 #[derive(Clone, Debug)]
-pub(crate) struct Parts {
+pub(crate) struct SegmentFiles {
     pub(crate) dirs: Vec<PathBuf>,
     /// The most common file size, or 0 if there are no files.
     pub(crate) file_bytes: u64,
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<SegmentFile>,
     /// Problems with file names and sizes, as (file name, description).
     pub(crate) odd: Vec<(String, String)>,
     /// Duplicate segment files that hold no records. The broker removes them at startup.
@@ -69,14 +69,14 @@ pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ToolError> {
     Ok(names)
 }
 
-impl Parts {
-    pub(crate) fn list(dir: &Path) -> Result<Parts, ToolError> {
-        Parts::list_all(&[dir.to_owned()])
+impl SegmentFiles {
+    pub(crate) fn list(dir: &Path) -> Result<SegmentFiles, ToolError> {
+        SegmentFiles::list_all(&[dir.to_owned()])
     }
 
-    pub(crate) fn list_all(dirs: &[PathBuf]) -> Result<Parts, ToolError> {
+    pub(crate) fn list_all(dirs: &[PathBuf]) -> Result<SegmentFiles, ToolError> {
         let mut parts =
-            Parts { dirs: dirs.to_vec(), file_bytes: 0, parts: Vec::new(), odd: Vec::new(), spare: Vec::new() };
+            SegmentFiles { dirs: dirs.to_vec(), file_bytes: 0, parts: Vec::new(), odd: Vec::new(), spare: Vec::new() };
         for (dir, at) in dirs.iter().enumerate() {
             for name in names(at)? {
                 let path = at.join(&name);
@@ -85,7 +85,7 @@ impl Parts {
                     continue;
                 }
                 match (name.len() == 20).then(|| name.parse::<u64>().ok()).flatten().filter(|n| *n <= i64::MAX as u64) {
-                    Some(start) => parts.parts.push(Part { start, bytes: meta.len(), dir }),
+                    Some(start) => parts.parts.push(SegmentFile { start, bytes: meta.len(), dir }),
                     None => parts.odd.push((parts.name_in(dir, &name), "not a name of 20 digits".to_owned())),
                 }
             }
@@ -104,7 +104,7 @@ impl Parts {
         if self.dirs.len() > 1 { self.dirs[dir].join(name).display().to_string() } else { name.to_owned() }
     }
 
-    pub(crate) fn name(&self, part: Part) -> String {
+    pub(crate) fn name(&self, part: SegmentFile) -> String {
         self.name_in(part.dir, &file_name(part.start))
     }
 
@@ -130,7 +130,7 @@ impl Parts {
         Ok(())
     }
 
-    fn contents(&self, part: Part) -> Result<Contents, ToolError> {
+    fn contents(&self, part: SegmentFile) -> Result<Contents, ToolError> {
         let ((path, mut file), mut piece) = (self.open(part)?, vec![0; PIECE_BYTES]);
         let mut found = Contents::Zeros;
         for at in (0..part.bytes).step_by(PIECE_BYTES) {
@@ -146,7 +146,7 @@ impl Parts {
     /// Records wrong sizes, gaps and overlaps in `odd`. A file that overlaps the previous file is dropped from the
     /// list.
     fn judge(&mut self) {
-        let mut kept: Vec<Part> = Vec::new();
+        let mut kept: Vec<SegmentFile> = Vec::new();
         for part in std::mem::take(&mut self.parts) {
             let name = self.name(part);
             if part.bytes != self.file_bytes {
@@ -174,21 +174,21 @@ impl Parts {
     }
 
     pub(crate) fn end(&self) -> u64 {
-        self.parts.last().map_or(0, Part::end)
+        self.parts.last().map_or(0, SegmentFile::end)
     }
 
     /// Returns the file that contains offset `at`, if any.
-    pub(crate) fn part_of(&self, at: u64) -> Option<Part> {
+    pub(crate) fn part_of(&self, at: u64) -> Option<SegmentFile> {
         let after = self.parts.partition_point(|part| part.start <= at);
         self.parts[..after].last().copied().filter(|part| at < part.end())
     }
 
     /// Returns the first file that starts after offset `at`.
-    pub(crate) fn part_after(&self, at: u64) -> Option<Part> {
+    pub(crate) fn part_after(&self, at: u64) -> Option<SegmentFile> {
         self.parts.get(self.parts.partition_point(|part| part.start <= at)).copied()
     }
 
-    pub(crate) fn open(&self, part: Part) -> Result<(PathBuf, File), ToolError> {
+    pub(crate) fn open(&self, part: SegmentFile) -> Result<(PathBuf, File), ToolError> {
         let path = self.dirs[part.dir].join(file_name(part.start));
         let file = File::open(&path).map_err(ToolError::io("open", &path))?;
         Ok((path, file))
@@ -216,7 +216,7 @@ pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, Form>>, 
 }
 
 /// Whether the store has light queues (LMQ), which index records of other topics.
-pub(crate) fn has_lights(root: &Path) -> Result<bool, ToolError> {
+pub(crate) fn has_light_queues(root: &Path) -> Result<bool, ToolError> {
     Ok(names(&root.join(Form::Plain.dir()))?.iter().any(|name| name.starts_with(LMQ_PREFIX)))
 }
 

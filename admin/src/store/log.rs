@@ -3,7 +3,7 @@
 //! Each record stores its own offset, so the next intact record after damage can be identified reliably: its header,
 //! CRC and stored offset must all be valid.
 use super::ToolError;
-use super::files::{Part, Parts, read_at};
+use super::files::{SegmentFile, SegmentFiles, read_at};
 use memchr::memmem::Finder;
 use std::fs::File;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ const MAGIC_AT: usize = 4;
 /// The result of one step of a log scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// An intact record, available from [`Walk::record`].
+    /// An intact record, available from [`LogScanner::record`].
     Record,
     /// A damaged range from `at` to `to`, where the next intact record starts.
     Bad { at: u64, to: u64, what: &'static str },
@@ -26,7 +26,7 @@ pub(crate) enum Step {
     End { torn: Option<&'static str> },
 }
 
-enum Look {
+enum Probe {
     Record(usize),
     Blank(u64),
     Zeros,
@@ -34,14 +34,14 @@ enum Look {
     FileEnd,
 }
 
-pub(crate) struct Walk<'a> {
-    log: &'a Parts,
+pub(crate) struct LogScanner<'a> {
+    log: &'a SegmentFiles,
     check_crc: bool,
     at: u64,
     /// The size of the current record, or 0 if the last step found no record.
     met: usize,
     /// The segment that is currently open.
-    part: Option<Part>,
+    part: Option<SegmentFile>,
     file: Option<(PathBuf, File)>,
     buf: Vec<u8>,
     buf_at: u64,
@@ -49,11 +49,11 @@ pub(crate) struct Walk<'a> {
     ended: bool,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> LogScanner<'a> {
     /// Starts a scan at offset `at`, which must be the start of a record or of a segment.
-    pub(crate) fn new(log: &'a Parts, at: u64, check_crc: bool) -> Self {
+    pub(crate) fn new(log: &'a SegmentFiles, at: u64, check_crc: bool) -> Self {
         const COMMON: &[u8] = &[0xDA, 0xA3, 0x20];
-        Walk {
+        LogScanner {
             log,
             check_crc,
             at: at.max(log.first()),
@@ -72,7 +72,7 @@ impl<'a> Walk<'a> {
         self.at
     }
 
-    /// Returns the record that [`Walk::next`] just found.
+    /// Returns the record that [`LogScanner::next`] just found.
     ///
     /// # Panics
     /// Panics if the last step did not find a record.
@@ -95,20 +95,20 @@ impl<'a> Walk<'a> {
                 return Ok(Step::End { torn: None });
             }
             match self.look()? {
-                Look::Record(bytes) => {
+                Probe::Record(bytes) => {
                     self.met = bytes;
                     return Ok(Step::Record);
                 }
-                Look::Blank(to) => self.at = to,
-                Look::FileEnd => match self.log.part_after(self.at - 1) {
+                Probe::Blank(to) => self.at = to,
+                Probe::FileEnd => match self.log.part_after(self.at - 1) {
                     Some(next) => self.at = next.start,
                     None => {
                         self.ended = true;
                         return Ok(Step::End { torn: None });
                     }
                 },
-                Look::Zeros => return self.step_over("zeros", true),
-                Look::Bad(what) => return self.step_over(what, false),
+                Probe::Zeros => return self.skip_damage("zeros", true),
+                Probe::Bad(what) => return self.skip_damage(what, false),
             }
         }
     }
@@ -127,7 +127,7 @@ impl<'a> Walk<'a> {
         Ok(true)
     }
 
-    fn part(&self) -> Part {
+    fn part(&self) -> SegmentFile {
         self.part.expect("entered")
     }
 
@@ -159,36 +159,36 @@ impl<'a> Walk<'a> {
         Ok(&self.buf[(self.at - self.buf_at) as usize..])
     }
 
-    fn look(&mut self) -> Result<Look, ToolError> {
+    fn look(&mut self) -> Result<Probe, ToolError> {
         let (part, place_end, at, check_crc) = (self.part(), self.place_end(), self.at, self.check_crc);
         let rest = (part.end() - at) as usize;
         if rest == 0 {
-            return Ok(Look::FileEnd);
+            return Ok(Probe::FileEnd);
         }
         let mut need = BLANK_BYTES_MIN;
         loop {
             let bytes = self.load(need)?;
             return Ok(match record::parse(bytes, check_crc) {
-                Ok(Found::Record(r)) if r.phy_offset as u64 != at => Look::Bad("record offset mismatch"),
-                Ok(Found::Record(r)) => Look::Record(r.bytes),
-                Ok(Found::Blank { bytes }) if at + bytes as u64 == place_end => Look::Blank(place_end),
-                Ok(Found::Blank { .. }) => Look::Bad("padding does not end at the end of the file"),
-                Err(RecordError::Short { wants, .. }) if wants > RECORD_BYTES_MAX => Look::Bad("impossible size"),
+                Ok(Found::Record(r)) if r.phy_offset as u64 != at => Probe::Bad("record offset mismatch"),
+                Ok(Found::Record(r)) => Probe::Record(r.bytes),
+                Ok(Found::Blank { bytes }) if at + bytes as u64 == place_end => Probe::Blank(place_end),
+                Ok(Found::Blank { .. }) => Probe::Bad("padding does not end at the end of the file"),
+                Err(RecordError::Short { wants, .. }) if wants > RECORD_BYTES_MAX => Probe::Bad("impossible size"),
                 Err(RecordError::Short { wants, has }) if has < wants.min(rest) => {
                     need = wants;
                     continue;
                 }
-                Err(RecordError::Short { .. }) if bytes.iter().all(|b| *b == 0) => Look::Zeros,
-                Err(RecordError::Short { .. }) => Look::Bad("record extends past the end of the file"),
-                Err(_) if bytes.iter().take(BLANK_BYTES_MIN).all(|b| *b == 0) => Look::Zeros,
-                Err(RecordError::Bad(what)) => Look::Bad(what),
-                Err(RecordError::Crc { .. }) => Look::Bad("body CRC"),
+                Err(RecordError::Short { .. }) if bytes.iter().all(|b| *b == 0) => Probe::Zeros,
+                Err(RecordError::Short { .. }) => Probe::Bad("record extends past the end of the file"),
+                Err(_) if bytes.iter().take(BLANK_BYTES_MIN).all(|b| *b == 0) => Probe::Zeros,
+                Err(RecordError::Bad(what)) => Probe::Bad(what),
+                Err(RecordError::Crc { .. }) => Probe::Bad("body CRC"),
             });
         }
     }
 
     /// Skips to the next intact record. If there is none, the log ends at the current offset.
-    fn step_over(&mut self, what: &'static str, zeros: bool) -> Result<Step, ToolError> {
+    fn skip_damage(&mut self, what: &'static str, zeros: bool) -> Result<Step, ToolError> {
         let bad = self.at;
         // Always check CRCs here, to reject bytes that only happen to look like a record.
         let crc = std::mem::replace(&mut self.check_crc, true);
@@ -217,7 +217,7 @@ impl<'a> Walk<'a> {
                         .first_chunk()
                         .is_none_or(|magic| matches!(u32::from_be_bytes(*magic), MAGIC_V1 | MAGIC_V2));
                     self.at = here + (found - MAGIC_AT) as u64;
-                    if may_be_record && matches!(self.look()?, Look::Record(_)) {
+                    if may_be_record && matches!(self.look()?, Probe::Record(_)) {
                         return Ok(true);
                     }
                     self.at = here + (found - MAGIC_AT) as u64 + 1;
@@ -261,8 +261,11 @@ mod tests {
             record::encode(&mut segment, &new).unwrap();
             record::patch(&mut segment[at..], 0, at as u64, 1);
             std::fs::write(dir.path().join(file_name(0)), segment).unwrap();
-            let log = Parts::list(dir.path()).unwrap();
-            assert_eq!(Walk::new(&log, 0, true).next().unwrap(), Step::Bad { at: 0, to: at as u64, what: "zeros" });
+            let log = SegmentFiles::list(dir.path()).unwrap();
+            assert_eq!(
+                LogScanner::new(&log, 0, true).next().unwrap(),
+                Step::Bad { at: 0, to: at as u64, what: "zeros" }
+            );
         }
     }
 }

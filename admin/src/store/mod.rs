@@ -17,7 +17,7 @@ mod report;
 mod stat;
 
 use clap::{Args, Subcommand};
-use files::Parts;
+use files::SegmentFiles;
 use glommio::{LocalExecutorBuilder, Placement};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ use uringmq_store::{StoreConfig, StoreError, late_writes, lock};
 #[command(after_help = EXAMPLES)]
 pub struct StoreArgs {
     #[command(subcommand)]
-    what: What,
+    what: StoreCommand,
 }
 
 const EXAMPLES: &str = "\
@@ -45,7 +45,7 @@ Examples:
 PATH is the broker's storePathRootDir. The broker must be stopped. Apache RocketMQ stores are also supported.";
 
 #[derive(Subcommand, Debug)]
-enum What {
+enum StoreCommand {
     /// Verify every record, queue entry, index entry and the checkpoint. Exit status: 0 sound, 1 damaged, 2 unreadable
     Check(check::CheckArgs),
     /// Print records as JSON lines, in log order
@@ -66,7 +66,7 @@ enum What {
 
 /// Where the store is.
 #[derive(Args, Debug, Clone)]
-struct Place {
+struct StoreLocation {
     /// The store directory (the broker's storePathRootDir)
     #[arg(value_name = "PATH")]
     root: PathBuf,
@@ -112,12 +112,12 @@ const FAILED: i32 = 2;
 /// Runs the subcommand and returns the exit status.
 pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
     let outcome = match args.what {
-        What::Check(args) => check::main(args, read_config),
-        What::Dump(args) => dump::main(args, read_config),
-        What::Stat(args) => stat::main(args, read_config),
-        What::Rebuild(args) => rebuild::main(args, read_config),
-        What::Replay(args) => replay::main(args, read_config),
-        What::Export(args) => dump::export(args, read_config),
+        StoreCommand::Check(args) => check::main(args, read_config),
+        StoreCommand::Dump(args) => dump::main(args, read_config),
+        StoreCommand::Stat(args) => stat::main(args, read_config),
+        StoreCommand::Rebuild(args) => rebuild::main(args, read_config),
+        StoreCommand::Replay(args) => replay::main(args, read_config),
+        StoreCommand::Export(args) => dump::export(args, read_config),
     };
     match outcome {
         Ok(status) => status,
@@ -138,23 +138,23 @@ fn on_executor<T: Send + 'static, F: Future<Output = Result<T, ToolError>> + 'st
 }
 
 /// A store whose lock is held for as long as this value lives.
-struct Held {
+struct LockedStore {
     root: PathBuf,
     config: Option<StoreConfig>,
     _lock: Option<lock::StoreLock>,
 }
 
-impl Held {
+impl LockedStore {
     fn log_dirs(&self) -> LogDirs {
         self.config.as_ref().map_or_else(|| LogDirs::new([self.root.join("commitlog")], []), StoreConfig::log_dirs)
     }
 
-    fn log(&self) -> Result<Parts, ToolError> {
-        Parts::list_all(self.log_dirs().all())
+    fn log(&self) -> Result<SegmentFiles, ToolError> {
+        SegmentFiles::list_all(self.log_dirs().all())
     }
 }
 
-impl Place {
+impl StoreLocation {
     fn config(&self, read_config: ReadConfig) -> Result<Option<StoreConfig>, ToolError> {
         let Some(file) = &self.config_file else { return Ok(None) };
         let mut config = read_config(Some(file)).map_err(ToolError::Unusable)?;
@@ -168,7 +168,7 @@ impl Place {
     }
 
     /// Fails if the commit log directories are missing, so that a mistyped path is not reported as an undamaged store.
-    fn require_log(&self, held: &Held) -> Result<(), ToolError> {
+    fn require_log(&self, held: &LockedStore) -> Result<(), ToolError> {
         let (root, dirs) = (self.root.display(), held.log_dirs());
         // Do not fall back on the directories recorded in the store: in a copied store they point to the original's
         // log.
@@ -185,16 +185,16 @@ impl Place {
         }
     }
 
-    fn hold_to_read(&self, read_config: ReadConfig) -> Result<Held, ToolError> {
+    fn hold_to_read(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
         let held = self.hold_any_to_read(read_config)?;
         self.require_log(&held)?;
         Ok(held)
     }
 
     /// Takes the shared lock without requiring a commit log directory, which a DLedger store may lack.
-    fn hold_any_to_read(&self, read_config: ReadConfig) -> Result<Held, ToolError> {
+    fn hold_any_to_read(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
         let config = self.config(read_config)?;
-        let held = Held { root: self.root.clone(), config, _lock: lock::lock_to_read(&self.root)? };
+        let held = LockedStore { root: self.root.clone(), config, _lock: lock::lock_to_read(&self.root)? };
         if ring::marker_path(&self.root).exists() {
             eprintln!(
                 "uringmq store: the newest messages may be in the broker's ring only; `uringmq store replay` writes them"
@@ -203,8 +203,8 @@ impl Place {
         Ok(held)
     }
 
-    fn hold_to_write(&self, read_config: ReadConfig) -> Result<Held, ToolError> {
-        let mut held = Held { root: self.root.clone(), config: self.config(read_config)?, _lock: None };
+    fn hold_to_write(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
+        let mut held = LockedStore { root: self.root.clone(), config: self.config(read_config)?, _lock: None };
         self.require_log(&held)?;
         held._lock = Some(lock::lock(&self.root)?);
         held.log_dirs().all().iter().try_for_each(|dir| late_writes::wait(dir))?;

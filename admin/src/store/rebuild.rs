@@ -5,9 +5,9 @@
 //! replacement therefore only makes the next start rebuild everything.
 use super::bar::Bar;
 use super::check;
-use super::files::{Parts, has_lights, names, topic_forms};
-use super::log::{Step, Walk};
-use super::{Held, Place, ReadConfig, SOUND, ToolError, on_executor};
+use super::files::{SegmentFiles, has_light_queues, names, topic_forms};
+use super::log::{LogScanner, Step};
+use super::{LockedStore, ReadConfig, SOUND, StoreLocation, ToolError, on_executor};
 use clap::Args;
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -21,7 +21,7 @@ use uringmq_store::open::Opened;
 use uringmq_store::{EXTENSION_DIR, StoreConfig, open};
 
 /// The staging directory for the new files. Leftovers of an interrupted rebuild are removed first.
-const BESIDE: &str = "rebuild.new";
+const STAGING_DIR: &str = "rebuild.new";
 /// The directory that holds the replaced files until they are deleted.
 const OLD: &str = "rebuild.old";
 /// The directories that a rebuild replaces. `consumequeue_ext` is removed but not rebuilt; without it, filters are
@@ -31,7 +31,7 @@ const DERIVED: [&str; 4] = [Form::Plain.dir(), EXTENSION_DIR, Form::Batch.dir(),
 #[derive(Args, Debug)]
 pub(crate) struct RebuildArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreLocation,
 }
 
 pub(crate) fn main(args: RebuildArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
@@ -57,7 +57,7 @@ pub(crate) fn main(args: RebuildArgs, read_config: ReadConfig) -> Result<i32, To
 
 /// Returns the configuration for the rebuild. Without a broker properties file, file sizes are inferred from the
 /// existing store, falling back on Apache's defaults.
-fn config(held: &Held, log: &Parts, read_config: ReadConfig) -> Result<StoreConfig, ToolError> {
+fn config(held: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> Result<StoreConfig, ToolError> {
     let mut config = match &held.config {
         Some(config) => config.clone(),
         None => {
@@ -68,7 +68,7 @@ fn config(held: &Held, log: &Parts, read_config: ReadConfig) -> Result<StoreConf
             if let Some(bytes) = queue_file_bytes(&held.root, Form::Batch)? {
                 config.batch_file_bytes = bytes;
             }
-            config.light_queues = has_lights(&held.root)?;
+            config.light_queues = has_light_queues(&held.root)?;
             if let Some(layout) = check::index_layout(held)? {
                 (config.index_slots, config.index_items) = (layout.slots, layout.items);
             }
@@ -80,7 +80,7 @@ fn config(held: &Held, log: &Parts, read_config: ReadConfig) -> Result<StoreConf
         config.topic_forms.entry(topic).or_insert(Form::Batch); // The topic may have been deleted.
     }
     config.commit_log_dir = held.log_dirs().pack();
-    config.root = held.root.join(BESIDE);
+    config.root = held.root.join(STAGING_DIR);
     config.segment_bytes = log.file_bytes;
     Ok(config)
 }
@@ -90,7 +90,7 @@ fn queue_file_bytes(root: &Path, form: Form) -> Result<Option<u64>, ToolError> {
     let dir = root.join(form.dir());
     for topic in names(&dir)? {
         for queue in names(&dir.join(&topic))? {
-            let parts = Parts::list(&dir.join(&topic).join(&queue))?;
+            let parts = SegmentFiles::list(&dir.join(&topic).join(&queue))?;
             if parts.file_bytes > 0 && parts.odd.is_empty() {
                 return Ok(Some(parts.file_bytes));
             }
@@ -100,9 +100,9 @@ fn queue_file_bytes(root: &Path, form: Form) -> Result<Option<u64>, ToolError> {
 }
 
 /// Returns the offset of the last intact record in the log. The rebuild skips damage below this offset.
-fn last_record(log: &Parts) -> Result<Option<u64>, ToolError> {
+fn last_record(log: &SegmentFiles) -> Result<Option<u64>, ToolError> {
     for part in log.parts.iter().rev() {
-        let mut walk = Walk::new(log, part.start, true);
+        let mut walk = LogScanner::new(log, part.start, true);
         let mut last = None;
         loop {
             match walk.next()? {
@@ -118,8 +118,8 @@ fn last_record(log: &Parts) -> Result<Option<u64>, ToolError> {
     Ok(None)
 }
 
-async fn rebuild(held: &Held, config: StoreConfig, last: Option<u64>) -> Result<Opened, ToolError> {
-    let (root, beside, old) = (&held.root, held.root.join(BESIDE), held.root.join(OLD));
+async fn rebuild(held: &LockedStore, config: StoreConfig, last: Option<u64>) -> Result<Opened, ToolError> {
+    let (root, beside, old) = (&held.root, held.root.join(STAGING_DIR), held.root.join(OLD));
     for dir in [&beside, &old] {
         remove_dir(dir)?;
         fs::create_dir(dir).map_err(ToolError::io("create", dir))?;

@@ -1,7 +1,7 @@
 //! `replay`: writes the messages that a killed broker acknowledged from its shared-memory ring (`asyncFlushAck=MEMORY`)
 //! to the commit log, and merges the topic and group journals into their JSON files. UringMQ does both at startup; the
 //! Apache broker reads neither the ring nor the journals.
-use super::{DAMAGED, Place, ReadConfig, SOUND, ToolError, on_executor};
+use super::{DAMAGED, ReadConfig, SOUND, StoreLocation, ToolError, on_executor};
 use clap::Args;
 use std::path::Path;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
@@ -13,7 +13,7 @@ use uringmq_store::journal::{self, Journaled, Replayed};
 #[derive(Args, Debug)]
 pub(crate) struct ReplayArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreLocation,
 }
 
 pub(crate) fn main(args: ReplayArgs, read_config: ReadConfig) -> Result<i32, ToolError> {

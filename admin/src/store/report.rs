@@ -3,7 +3,7 @@ use serde::Serialize;
 use std::io::{self, Write};
 
 /// The maximum number of faults, and of remarks, that are listed. Further faults are only counted.
-const TOLD_MAX: usize = 1000;
+const LISTED_MAX: usize = 1000;
 
 /// An inconsistency in the store, with its location.
 #[derive(Serialize, Debug, Clone, PartialEq, Eq)]
@@ -36,13 +36,13 @@ pub(crate) struct Report {
 impl Report {
     pub(crate) fn fault(&mut self, fault: Fault) {
         self.fault_count += 1;
-        if self.faults.len() < TOLD_MAX {
+        if self.faults.len() < LISTED_MAX {
             self.faults.push(fault);
         }
     }
 
     pub(crate) fn remark(&mut self, text: String) {
-        if self.remarks.len() < TOLD_MAX {
+        if self.remarks.len() < LISTED_MAX {
             self.remarks.push(text);
         }
     }

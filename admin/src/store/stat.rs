@@ -1,8 +1,8 @@
 //! `stat`: summarises the contents of a store by topic and queue.
 use super::bar::Bar;
-use super::files::{has_lights, names, topic_forms};
-use super::log::{Step, Walk};
-use super::{Place, ReadConfig, SOUND, ToolError};
+use super::files::{has_light_queues, names, topic_forms};
+use super::log::{LogScanner, Step};
+use super::{ReadConfig, SOUND, StoreLocation, ToolError};
 use crate::time::show;
 use clap::Args;
 use serde::Serialize;
@@ -17,7 +17,7 @@ use uringmq_store::dispatch::{self, Dispatch};
 #[derive(Args, Debug)]
 pub(crate) struct StatArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreLocation,
     /// Also show statistics for each queue
     #[arg(long)]
     queues: bool,
@@ -117,9 +117,9 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
         stat.directories.insert(dir.display().to_string(), log.parts.iter().filter(|part| part.dir == index).count());
     }
     // A message also counts for each of its light queues, but only once in the store's total.
-    let lights = has_lights(&held.root)?;
+    let lights = has_light_queues(&held.root)?;
     let forms = topic_forms(&held.root)?.unwrap_or_default();
-    let mut walk = Walk::new(&log, log.first(), false);
+    let mut walk = LogScanner::new(&log, log.first(), false);
     let mut bar = Bar::new("log", log.first(), log.end());
     loop {
         match walk.next()? {

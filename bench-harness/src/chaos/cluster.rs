@@ -35,8 +35,8 @@ use check::{Replica, Rules, check};
 use clap::Args;
 use client::{Orders, Plan, TOPIC};
 use disk::Disk;
-use history::{Event, History, Live};
-use nemesis::{Dice, Fault, Kind};
+use history::{ClusterState, Event, History};
+use nemesis::{Fault, Kind, SeededRng};
 use net::Net;
 use nodes::{BROKERS, NodeId, Nodes, Role, Setting, node_dir};
 use operation::{Action, Workload};
@@ -46,7 +46,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-use wait::WHOLE_MAX;
+use wait::RECOVERY_TIMEOUT;
 use workloads::Workloads;
 
 /// Longest wait for a new master after a fault that should cause a failover.
@@ -152,7 +152,7 @@ pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     let history = Arc::new(History::create(&args.dir.join("history.jsonl"))?);
     let mut run = Run::start(args, nodes, history)?;
     let workloads = run.begin()?;
-    run.attempt(|run| run.faults(Dice(mix(seed))))?;
+    run.attempt(|run| run.faults(SeededRng(mix(seed))))?;
     run.wrong.extend(workloads.drain()?);
     let replicas = run.attempt(Run::end)?;
     let violations = run.judge(replicas, seed)?;
@@ -178,10 +178,10 @@ fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
         None => std::env::current_exe().map_err(BenchError::io("finding this binary"))?,
     };
     let old_bin = args.upgrade_from.as_ref().map(|bin| fs::canonicalize(bin).map_err(io(bin))).transpose()?;
-    let hosts: Vec<u8> = NodeId::everybody().into_iter().map(NodeId::host).collect();
+    let hosts: Vec<u8> = NodeId::all_nodes().into_iter().map(NodeId::host).collect();
     let net = Net::make(&args.prefix, args.subnet.0, &hosts)?;
     let mut disks = Vec::new();
-    for id in NodeId::everybody() {
+    for id in NodeId::all_nodes() {
         let place = node_dir(&dir, id);
         if id.role == Role::Broker {
             disk::unmount(&place);
@@ -247,7 +247,7 @@ impl Run {
 
     /// Polls the cluster state until `good` holds. Returns `Ok(false)` on timeout, and an error if the run is
     /// interrupted.
-    fn wait(&self, most: Duration, good: impl Fn(&Live) -> bool) -> Result<bool, BenchError> {
+    fn wait(&self, most: Duration, good: impl Fn(&ClusterState) -> bool) -> Result<bool, BenchError> {
         wait::until(most, || good(&self.history.live()))
     }
 
@@ -265,7 +265,7 @@ impl Run {
 
     /// Waits until all brokers are in sync, creates the topic and the consumer group, and starts the load.
     fn begin(&mut self) -> Result<Workloads, BenchError> {
-        if !self.wait(WHOLE_MAX, |live| live.in_sync == BROKERS && live.master.is_some())? {
+        if !self.wait(RECOVERY_TIMEOUT, |live| live.in_sync == BROKERS && live.master.is_some())? {
             return Err(BenchError::Process(format!("brokers did not get in sync: {:?}", self.history.live())));
         }
         let (master, queues) = (self.history.live().master.unwrap_or_default(), self.args.queues);
@@ -284,10 +284,10 @@ impl Run {
         wait::rest(TABLES_COPIED)?;
         // A timeout is ignored here, because `judge` reports any action that never succeeded.
         let is_covered = |of: &Workload| of.actions().iter().all(|action| self.history.has_succeeded(*of, *action, 0));
-        wait::until(WHOLE_MAX, || selected.iter().all(is_covered))?;
+        wait::until(RECOVERY_TIMEOUT, || selected.iter().all(is_covered))?;
         self.orders.produce.store(true, Ordering::Relaxed);
         self.orders.consume.store(true, Ordering::Relaxed);
-        if !self.wait(WHOLE_MAX, |live| live.acknowledged.is_some())? {
+        if !self.wait(RECOVERY_TIMEOUT, |live| live.acknowledged.is_some())? {
             return Err(BenchError::Process("timed out waiting for the first acknowledged send".to_owned()));
         }
         Ok(workloads)
@@ -314,7 +314,7 @@ impl Run {
 
     /// Injects one fault after another until the time limit or the failover count is reached, or the group fails to
     /// recover.
-    fn faults(&mut self, mut dice: Dice) -> Result<(), BenchError> {
+    fn faults(&mut self, mut dice: SeededRng) -> Result<(), BenchError> {
         if self.args.upgrade_from.is_some() {
             self.one(&Fault::choose(&mut dice, Kind::Upgrade, self.history.live().master.unwrap_or_default(), true))?;
         }
@@ -350,7 +350,8 @@ impl Run {
             other => other,
         };
         fault.begin(&mut self.nodes, &self.history).map_err(named)?;
-        let other = |live: &Live| live.acknowledged.is_some_and(|(at, by)| at >= at_ms && Some(by) != before.master);
+        let other =
+            |live: &ClusterState| live.acknowledged.is_some_and(|(at, by)| at >= at_ms && Some(by) != before.master);
         let changed = fault.of_master && self.wait(MASTER_MAX, other)?;
         let changed_ms = now_ms() - at_ms;
         wait::rest(fault.hold)?;
@@ -382,8 +383,8 @@ impl Run {
         self.wrong.extend(self.nodes.fallen().iter().map(|id| format!("{id} exited unexpectedly")));
         wait::rest(Duration::from_secs(2))?;
         self.orders.produce.store(false, Ordering::Relaxed);
-        let silent = |live: &Live| now_ms() - live.active_ms > SILENCE_MS;
-        if !self.wait(WHOLE_MAX, silent)? {
+        let silent = |live: &ClusterState| now_ms() - live.active_ms > SILENCE_MS;
+        if !self.wait(RECOVERY_TIMEOUT, silent)? {
             return Err(BenchError::Wrong("the consumers did not reach the end of their queues".to_owned()));
         }
         self.end_clients()?;

@@ -18,7 +18,7 @@ use crate::support::process::Server;
 use crate::support::report::{median, print_json};
 use crate::{on_executor, resolve};
 pub(crate) use book::write_body;
-use book::{Book, Verdict, verify};
+use book::{SendLedger, Verdict, verify};
 use clap::Args;
 use commits::{Commits, commit_on};
 use futures_lite::future::or;
@@ -218,7 +218,7 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
     let mut server = Server::start(&args.start)?;
     server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await?;
     let starts = prepare(&args, broker).await?;
-    let book = Rc::new(RefCell::new(Book::new(&starts)));
+    let book = Rc::new(RefCell::new(SendLedger::new(&starts)));
     let commits = Rc::new(RefCell::new(Commits::new(args.queues)));
     let mut recoveries = Vec::new();
     for round in 1..=args.rounds {
@@ -302,7 +302,7 @@ async fn prepare(args: &LoadArgs, broker: SocketAddr) -> Result<Vec<i64>, BenchE
 async fn verify_all(
     args: &LoadArgs,
     broker: SocketAddr,
-    book: &Rc<RefCell<Book>>,
+    book: &Rc<RefCell<SendLedger>>,
     starts: &[i64],
 ) -> Result<Verdict, BenchError> {
     book.borrow_mut().forget_seen();
@@ -314,7 +314,7 @@ async fn verify_all(
 fn sum_up(
     args: &LoadArgs,
     seed: u64,
-    book: &Book,
+    book: &SendLedger,
     commits: &Commits,
     all: &Verdict,
     mut recoveries: Vec<f64>,
@@ -343,7 +343,7 @@ async fn load_and_kill(
     args: &LoadArgs,
     broker: SocketAddr,
     server: &Server,
-    book: &Rc<RefCell<Book>>,
+    book: &Rc<RefCell<SendLedger>>,
     commits: &Rc<RefCell<Commits>>,
     load: Duration,
 ) -> Result<(), BenchError> {
@@ -389,7 +389,7 @@ async fn load_and_kill(
 async fn verify_offsets(
     args: &LoadArgs,
     broker: SocketAddr,
-    book: &Rc<RefCell<Book>>,
+    book: &Rc<RefCell<SendLedger>>,
     commits: &Rc<RefCell<Commits>>,
     saves: &[i64],
 ) -> Result<u64, BenchError> {
@@ -409,7 +409,7 @@ async fn verify_offsets(
 
 /// One sending connection.
 struct KillLane {
-    book: Rc<RefCell<Book>>,
+    book: Rc<RefCell<SendLedger>>,
     sending: Rc<Cell<bool>>,
     topic: String,
     queues: u32,

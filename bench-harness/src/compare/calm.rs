@@ -50,16 +50,16 @@ pub(super) fn wait_for_memory() {
 }
 
 /// Keeps the machine's average disk write rate under a limit by pausing between loads.
-pub(super) struct Rest {
+pub(super) struct WriteRateLimiter {
     /// In MB/s; 0 is no limit.
     limit: f64,
     /// When the last pause ended, and the total MB written by then.
     last: Cell<(Instant, f64)>,
 }
 
-impl Rest {
-    pub(super) fn new(limit: f64) -> Rest {
-        Rest { limit, last: Cell::new((Instant::now(), written_mb())) }
+impl WriteRateLimiter {
+    pub(super) fn new(limit: f64) -> WriteRateLimiter {
+        WriteRateLimiter { limit, last: Cell::new((Instant::now(), written_mb())) }
     }
 
     /// Sleeps until the average write rate since the last pause is under the limit. Call it after [`wait`], which

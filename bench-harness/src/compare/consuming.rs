@@ -1,9 +1,9 @@
 //! Runs the loads of [`loads::CONSUMING`], always with this binary's generator.
 use super::evict::evict;
 use super::generator::{self, RECORD_BYTES};
-use super::loads::{self, Backlog, Consuming, Figure, Method};
+use super::loads::{self, Backlog, Consuming, Method, Metric};
 use super::outcome::Outcome;
-use super::server::{Costs, stop};
+use super::server::{ResourceUsage, stop};
 use super::sides::Flush;
 use super::{Bench, CompareArgs};
 use crate::support::error::BenchError;
@@ -61,7 +61,7 @@ impl Bench<'_> {
         if matches!(load.method, Method::Evicted | Method::BesideProducer) {
             super::calm::wait_for_memory();
         }
-        let before = Costs::of(pid);
+        let before = ResourceUsage::of(pid);
         let outcome = match load.method {
             Method::BesideProducer => std::thread::scope(|scope| {
                 let producer = scope.spawn(|| run(args, PRODUCER));
@@ -72,11 +72,11 @@ impl Bench<'_> {
             }),
             _ => run(args, load.command),
         }?;
-        let after = Costs::of(pid);
+        let after = ResourceUsage::of(pid);
         for row in load.rows {
             let value = match row.figure {
-                Figure::Cpu => (after.cpu_us - before.cpu_us) / (outcome.msg_per_s * outcome.secs).max(1.0),
-                Figure::BytesRead => {
+                Metric::Cpu => (after.cpu_us - before.cpu_us) / (outcome.msg_per_s * outcome.secs).max(1.0),
+                Metric::BytesRead => {
                     (after.read_bytes - before.read_bytes) / (outcome.mb_per_s * 1e6 * outcome.secs).max(1.0)
                 }
                 figure => figure.of(&outcome),

@@ -14,7 +14,7 @@ pub(super) const FIO: &str = "fio";
 
 /// A metric measured for a load or a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Figure {
+pub(super) enum Metric {
     MsgPerS,
     MbPerS,
     P50,
@@ -39,51 +39,51 @@ pub(super) enum Figure {
     Cycles,
 }
 
-impl Figure {
+impl Metric {
     pub(super) fn unit(self) -> &'static str {
         match self {
-            Figure::MsgPerS => "msg/s",
-            Figure::MbPerS => "MB/s",
-            Figure::P50 | Figure::P99 | Figure::P999 => "ms",
-            Figure::Refused => "%",
-            Figure::Seconds => "s",
-            Figure::Lost => "messages",
-            Figure::Megabytes => "MB",
-            Figure::Kilobytes => "KB",
-            Figure::Amplification | Figure::BytesRead => "x",
-            Figure::Cpu => "us",
-            Figure::SystemCalls => "calls",
-            Figure::Cycles => "k",
+            Metric::MsgPerS => "msg/s",
+            Metric::MbPerS => "MB/s",
+            Metric::P50 | Metric::P99 | Metric::P999 => "ms",
+            Metric::Refused => "%",
+            Metric::Seconds => "s",
+            Metric::Lost => "messages",
+            Metric::Megabytes => "MB",
+            Metric::Kilobytes => "KB",
+            Metric::Amplification | Metric::BytesRead => "x",
+            Metric::Cpu => "us",
+            Metric::SystemCalls => "calls",
+            Metric::Cycles => "k",
         }
     }
 
     pub(super) fn more_is_better(self) -> bool {
-        matches!(self, Figure::MsgPerS | Figure::MbPerS)
+        matches!(self, Metric::MsgPerS | Metric::MbPerS)
     }
 
     pub(super) fn told(self) -> &'static str {
         match self {
-            Figure::P50 => ", p50",
-            Figure::P99 => ", p99",
-            Figure::P999 => ", p99.9",
-            Figure::Refused => ", refused",
-            Figure::Lost => ", acknowledged and not on the slave after kill -9",
-            Figure::Amplification => ", written to disk per byte of the log",
-            Figure::BytesRead => ", read from disk per byte delivered",
-            Figure::Cpu => ", processor time a message",
-            Figure::SystemCalls => ", system calls a message",
-            Figure::Cycles => ", cycles a message",
+            Metric::P50 => ", p50",
+            Metric::P99 => ", p99",
+            Metric::P999 => ", p99.9",
+            Metric::Refused => ", refused",
+            Metric::Lost => ", acknowledged and not on the slave after kill -9",
+            Metric::Amplification => ", written to disk per byte of the log",
+            Metric::BytesRead => ", read from disk per byte delivered",
+            Metric::Cpu => ", processor time a message",
+            Metric::SystemCalls => ", system calls a message",
+            Metric::Cycles => ", cycles a message",
             _ => "",
         }
     }
 
     pub(super) fn of(self, outcome: &Outcome) -> f64 {
         match self {
-            Figure::MsgPerS => outcome.msg_per_s,
-            Figure::P50 => outcome.p50_ms,
-            Figure::P99 => outcome.p99_ms,
-            Figure::P999 => outcome.p999_ms,
-            Figure::Refused => outcome.refused_percent(),
+            Metric::MsgPerS => outcome.msg_per_s,
+            Metric::P50 => outcome.p50_ms,
+            Metric::P99 => outcome.p99_ms,
+            Metric::P999 => outcome.p999_ms,
+            Metric::Refused => outcome.refused_percent(),
             _ => unreachable!("not a figure of a load"),
         }
     }
@@ -91,7 +91,7 @@ impl Figure {
 
 /// UringMQ's performance target for a metric.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Wanted {
+pub(super) enum Goal {
     /// At least this multiple of Apache's result.
     Times(f64),
     /// At most Apache's result divided by this number.
@@ -111,40 +111,40 @@ pub(super) enum Wanted {
 const FLOOR: f64 = 1.3;
 const CEILING: f64 = 0.8;
 
-impl Wanted {
+impl Goal {
     /// Returns the numeric target for `load`, or `None` if there is none or it depends on a missing measurement.
     /// `of(load, side)` must return a median.
     pub(super) fn value(
         self,
         load: &'static str,
-        figure: Figure,
+        figure: Metric,
         of: impl Fn(&'static str, &'static str) -> Option<f64>,
     ) -> Option<f64> {
         let stated = match self {
-            Wanted::Times(times) => of(load, "apache")? * times,
-            Wanted::Part(part) => of(load, "apache")? / part,
-            Wanted::AtMost(most) => most,
-            Wanted::Own(times, other, _) => of(other, "uringmq")? * times,
-            Wanted::Disk(share) => of(load, FIO)? * share,
-            Wanted::Said(_) | Wanted::Nothing => return None,
+            Goal::Times(times) => of(load, "apache")? * times,
+            Goal::Part(part) => of(load, "apache")? / part,
+            Goal::AtMost(most) => most,
+            Goal::Own(times, other, _) => of(other, "uringmq")? * times,
+            Goal::Disk(share) => of(load, FIO)? * share,
+            Goal::Said(_) | Goal::Nothing => return None,
         };
         Some(match (figure, of(load, "null")) {
-            (Figure::MsgPerS, Some(null)) => stated.min(CEILING * null),
-            (Figure::P50 | Figure::P99 | Figure::P999, Some(null)) => stated.max(FLOOR * null),
+            (Metric::MsgPerS, Some(null)) => stated.min(CEILING * null),
+            (Metric::P50 | Metric::P99 | Metric::P999, Some(null)) => stated.max(FLOOR * null),
             _ => stated,
         })
     }
 
-    pub(super) fn told(self, figure: Figure) -> String {
+    pub(super) fn told(self, figure: Metric) -> String {
         match self {
-            Wanted::Times(times) => format!(">= {times}x"),
-            Wanted::Part(part) => format!("<= 1/{part}"),
-            Wanted::AtMost(0.0) => "none".to_owned(),
-            Wanted::AtMost(most) if figure.unit() == "x" => format!("<= {most}x"),
-            Wanted::AtMost(most) => format!("<= {most} {}", figure.unit()),
-            Wanted::Disk(share) => format!(">= {:.0} % of the disk's", share * 100.0),
-            Wanted::Said(text) | Wanted::Own(_, _, text) => text.to_owned(),
-            Wanted::Nothing => "-".to_owned(),
+            Goal::Times(times) => format!(">= {times}x"),
+            Goal::Part(part) => format!("<= 1/{part}"),
+            Goal::AtMost(0.0) => "none".to_owned(),
+            Goal::AtMost(most) if figure.unit() == "x" => format!("<= {most}x"),
+            Goal::AtMost(most) => format!("<= {most} {}", figure.unit()),
+            Goal::Disk(share) => format!(">= {:.0} % of the disk's", share * 100.0),
+            Goal::Said(text) | Goal::Own(_, _, text) => text.to_owned(),
+            Goal::Nothing => "-".to_owned(),
         }
     }
 }
@@ -153,11 +153,11 @@ impl Wanted {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     pub(super) load: &'static str,
-    pub(super) figure: Figure,
-    pub(super) wanted: Wanted,
+    pub(super) figure: Metric,
+    pub(super) wanted: Goal,
 }
 
-const fn row(load: &'static str, figure: Figure, wanted: Wanted) -> Row {
+const fn row(load: &'static str, figure: Metric, wanted: Goal) -> Row {
     Row { load, figure, wanted }
 }
 
@@ -173,11 +173,11 @@ pub(super) struct Sends {
     pub(super) costs: &'static [Row],
 }
 
-use Figure::{
+use Goal::{AtMost, Disk, Nothing, Own, Part, Said, Times};
+use Metric::{
     Amplification, Cpu, Cycles, Kilobytes, Lost, MbPerS, Megabytes, MsgPerS, P50, P99, P999, Refused, Seconds,
     SystemCalls,
 };
-use Wanted::{AtMost, Disk, Nothing, Own, Part, Said, Times};
 
 /// The default loads; `--loads all` runs every one.
 pub(super) const SHORT: &[&str] = &["closed", "open-10k", "sync-1x1", "sync-32x1", "drain", "memory", "start"];
@@ -475,7 +475,7 @@ pub(super) const OTHERS: &[&str] = &[
 
 /// A group of loads that share their servers. All rounds of one group run before the next group.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Work {
+pub(super) enum LoadGroup {
     Session(Flush),
     Spinning,
     Topics,
@@ -484,31 +484,31 @@ pub(super) enum Work {
     Pairs,
     CatchUp,
 }
-pub(super) const WORKS: &[Work] = &[
-    Work::Session(Flush::Async),
-    Work::Session(Flush::Sync),
-    Work::Spinning,
-    Work::Topics,
-    Work::Consuming,
-    Work::Cold,
-    Work::Pairs,
-    Work::CatchUp,
+pub(super) const WORKS: &[LoadGroup] = &[
+    LoadGroup::Session(Flush::Async),
+    LoadGroup::Session(Flush::Sync),
+    LoadGroup::Spinning,
+    LoadGroup::Topics,
+    LoadGroup::Consuming,
+    LoadGroup::Cold,
+    LoadGroup::Pairs,
+    LoadGroup::CatchUp,
 ];
 
-impl Work {
+impl LoadGroup {
     /// Whether any of `loads` belongs to this group.
     pub(super) fn is_among(self, loads: &[&str]) -> bool {
         loads.iter().any(|&load| match self {
-            Work::Session(flush) => {
+            LoadGroup::Session(flush) => {
                 SENDS.iter().any(|sends| sends.key == load && sends.flush == flush)
                     || (flush == Flush::Async && ["transactions", "e2e", "first", "idle", "memory"].contains(&load))
             }
-            Work::Spinning => load == SPINNING.key,
-            Work::Topics => load == "topics",
-            Work::Consuming => CONSUMING.iter().any(|consuming| consuming.key == load),
-            Work::Cold => load == "cold",
-            Work::Pairs => PAIRINGS.iter().any(|pairing| pairing.key == load),
-            Work::CatchUp => load == CATCH_UP_KEY,
+            LoadGroup::Spinning => load == SPINNING.key,
+            LoadGroup::Topics => load == "topics",
+            LoadGroup::Consuming => CONSUMING.iter().any(|consuming| consuming.key == load),
+            LoadGroup::Cold => load == "cold",
+            LoadGroup::Pairs => PAIRINGS.iter().any(|pairing| pairing.key == load),
+            LoadGroup::CatchUp => load == CATCH_UP_KEY,
         })
     }
 }
@@ -656,7 +656,7 @@ mod tests {
 
     #[test]
     fn what_is_wanted_is_bounded_by_what_the_machine_allows() {
-        let value = |wanted: Wanted, figure, apache, null| {
+        let value = |wanted: Goal, figure, apache, null| {
             wanted.value("this", figure, |load, side| match (load, side) {
                 ("this", "apache") => apache,
                 ("this", "null") => null,

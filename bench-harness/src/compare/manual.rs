@@ -3,14 +3,14 @@
 //! All servers run at once, each on its own ports, and are loaded in turn. So every broker starts and warms up only
 //! once, and the servers are measured close together in time.
 use super::generator::{Load, Span};
-use super::loads::{self, Figure, Sends};
-use super::server::{Costs, answered_after, stop, writer_core};
+use super::loads::{self, Metric, Sends};
+use super::server::{ResourceUsage, answered_after, stop, writer_core};
 use super::sides::Flush;
 use super::table::{self, Measured};
-use super::{Bench, CompareArgs, Entrant, Lab, QUEUES, verify};
+use super::{Bench, CompareArgs, Comparison, ConfiguredSide, QUEUES, verify};
 use crate::support::error::BenchError;
 use crate::support::process::Server;
-use Figure::{BytesRead, Cpu, MsgPerS, P50, P99};
+use Metric::{BytesRead, Cpu, MsgPerS, P50, P99};
 use nix::sys::signal::Signal;
 
 /// The spacing between the servers' main ports. Each server uses ports from 2 below to 20 above its main port.
@@ -25,7 +25,7 @@ const BACKLOG: &str = "backlog";
 const REFUSED_SHOWN: f64 = 0.5;
 
 /// The table's rows: load key, title and metrics.
-const LINES: &[(&str, &str, &[Figure])] = &[
+const LINES: &[(&str, &str, &[Metric])] = &[
     ("closed", "8 x 32, msg/s", &[MsgPerS]),
     ("closed", "8 x 32, processor time a message in µs", &[Cpu]),
     ("closed-100b", "8 x 32, 100 B, msg/s", &[MsgPerS]),
@@ -56,19 +56,20 @@ fn sends() -> impl Iterator<Item = &'static Sends> {
 }
 
 /// Returns the rows of `load` for the given metrics.
-fn rows(load: &str, figures: &[Figure]) -> Vec<loads::Row> {
+fn rows(load: &str, figures: &[Metric]) -> Vec<loads::Row> {
     loads::timed_rows(load).into_iter().filter(|row| figures.contains(&row.figure)).collect()
 }
 
 struct Running<'a> {
-    entrant: &'a Entrant,
+    entrant: &'a ConfiguredSide,
     server: Server,
     _name_server: Option<Server>,
 }
 
-pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
+pub(super) fn run(lab: &mut Comparison, entrants: &[ConfiguredSide]) {
     // Remove all old stores before starting any server, because a removal slows the disk for a while.
-    let cleared: Vec<&Entrant> = entrants.iter().filter(|e| lab.with(e, &[], |b| b.remove_store()).is_some()).collect();
+    let cleared: Vec<&ConfiguredSide> =
+        entrants.iter().filter(|e| lab.with(e, &[], |b| b.remove_store()).is_some()).collect();
     super::calm::wait_for_memory();
     let (mut running, mut core) = (Vec::new(), None);
     for entrant in cleared {
@@ -104,7 +105,7 @@ pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
 
 /// Runs all rounds of one load, alternating between the servers. `round` gets the server's pid.
 fn rounds(
-    lab: &mut Lab,
+    lab: &mut Comparison,
     running: &[&Running<'_>],
     load: &'static str,
     round: impl Fn(&mut Bench<'_>, u32) -> Result<(), BenchError>,
@@ -135,7 +136,7 @@ impl Bench<'_> {
         let line = core.map(|core| format!("writerCpu={core}"));
         let server = Server::start(&self.side.command(&self.dir(), Flush::Async, line.as_deref().as_slice())?)?;
         answered_after(self.args, &server)?;
-        if self.side.is_ours() && core.is_none() {
+        if self.side.is_uringmq() && core.is_none() {
             *core = writer_core(&server);
             if core.is_none() {
                 eprintln!("  the broker did not log its writer_core; a second UringMQ side may write on another core");
@@ -159,9 +160,9 @@ impl Bench<'_> {
         load.create()?;
         let earlier = self.side.fills().then(|| verify::queue_ends(self.args, &load)).transpose()?;
         self.calm();
-        let before = Costs::of(pid);
+        let before = ResourceUsage::of(pid);
         let sent = load.send_for(Span::Timed { warm: WARM_SECS, secs: self.args.secs }, sends.how)?;
-        let cpu_us = (Costs::of(pid).cpu_us - before.cpu_us) / sent.acknowledged.max(1) as f64;
+        let cpu_us = (ResourceUsage::of(pid).cpu_us - before.cpu_us) / sent.acknowledged.max(1) as f64;
         self.side.check_ring()?;
         for (_, _, figures) in LINES.iter().filter(|(load, ..)| *load == sends.key) {
             for row in rows(sends.key, figures) {
@@ -199,7 +200,7 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
     )
 }
 
-fn cell(measured: &Measured, load: &'static str, figures: &[Figure], side: &'static str) -> Option<String> {
+fn cell(measured: &Measured, load: &'static str, figures: &[Metric], side: &'static str) -> Option<String> {
     let rows = rows(load, figures);
     let medians: Vec<f64> = rows.iter().map(|row| measured.median(*row, side)).collect::<Option<_>>()?;
     let mut cell = medians.iter().map(|value| number(*value)).collect::<Vec<_>>().join(" / ");

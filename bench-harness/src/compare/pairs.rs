@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 /// The slave's port minus the master's. Each broker also binds the ports next to its own.
 const SLAVE: u16 = 10;
 /// Timeout for a slave to get in sync or to catch up.
-const IN_STEP_MAX: Duration = Duration::from_secs(120);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Options of the producer that runs while a slave catches up.
 const PACED: &[&str] = &["--size", "1024", "--rate", "2000"];
@@ -60,7 +60,7 @@ impl Bench<'_> {
 
     fn slave(&self, flush: Flush) -> Result<Server, BenchError> {
         let mut lines = vec!["brokerRole=SLAVE".to_owned(), "brokerId=1".to_owned()];
-        if self.side.is_ours() {
+        if self.side.is_uringmq() {
             lines.extend_from_slice(&self.args.our_slave_conf);
         }
         self.member(&self.slave_dir(), flush, self.addresses()[1], lines)
@@ -74,7 +74,7 @@ impl Bench<'_> {
         let master =
             self.member(&dir.join("master"), flush, master_at, role.iter().map(ToString::to_string).collect())?;
         let slave = self.slave(flush)?;
-        until("the slave is in sync", master_at, async |caller| Ok(caller.slaves_in_step().await? > 0))?;
+        until("the slave is in sync", master_at, async |caller| Ok(caller.slaves_in_sync().await? > 0))?;
         // Probe until a send succeeds, because an Apache slave first reports its offset only after 5 s.
         asked(master_at, async |caller| caller.create_topic(LOST_TOPIC, QUEUES).await)?;
         until("a send is acknowledged", master_at, async |caller| Ok(caller.send_for_offset(&FIRST).await?.is_some()))?;
@@ -165,7 +165,7 @@ impl Bench<'_> {
         let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", sides::name_server_port(self.args));
         std::fs::write(&file, text).map_err(BenchError::io(format!("writing {}", file.display())))?;
         let server = Server::start(&format!("{} namesrv -c {}", shown(&sides::binary(self.args)?), shown(&file)))?;
-        server.await_line("uringmq ready", IN_STEP_MAX)
+        server.await_line("uringmq ready", SYNC_TIMEOUT)
     }
 
     fn member(&self, dir: &Path, flush: Flush, at: SocketAddr, mut lines: Vec<String>) -> Result<Server, BenchError> {
@@ -191,10 +191,10 @@ fn until(
     holds: impl AsyncFn(&Caller) -> Result<bool, BenchError> + Send + 'static,
 ) -> Result<(), BenchError> {
     asked(at, async move |caller| {
-        let deadline = Instant::now() + IN_STEP_MAX;
+        let deadline = Instant::now() + SYNC_TIMEOUT;
         while !holds(caller).await? {
             if Instant::now() > deadline {
-                return Err(BenchError::Wrong(format!("{} s timeout waiting until {what}", IN_STEP_MAX.as_secs())));
+                return Err(BenchError::Wrong(format!("{} s timeout waiting until {what}", SYNC_TIMEOUT.as_secs())));
             }
             Timer::new(Duration::from_millis(20)).await;
         }

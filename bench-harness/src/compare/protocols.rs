@@ -3,10 +3,10 @@
 use super::loads::{PROTOCOLS, Protocol, Row};
 use super::manual::number;
 use super::rounds::Ticks;
-use super::server::{Costs, broker, remove, writer_core};
+use super::server::{ResourceUsage, broker, remove, writer_core};
 use super::sides::{self, Flush};
 use super::table::{self, Measured};
-use super::{Bench, CompareArgs, Entrant, Lab, generator};
+use super::{Bench, CompareArgs, Comparison, ConfiguredSide, generator};
 use crate::support::error::BenchError;
 use crate::support::process::Server;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ struct Servers {
     _name_server: Server,
 }
 
-pub(super) fn run(lab: &mut Lab, entrants: &[Entrant]) {
+pub(super) fn run(lab: &mut Comparison, entrants: &[ConfiguredSide]) {
     let (mut running, mut core) = (Vec::new(), None);
     for entrant in entrants.iter().filter(|entrant| entrant.side.fills()) {
         eprintln!("starting and warming up: {}", entrant.side.name());
@@ -133,11 +133,11 @@ impl Bench<'_> {
         let mut words = vec!["send", "--topic", TOPIC, "--conns", "8", "--inflight", "32", "--warmup", "0.5"];
         words.extend(flags);
         words.extend(credentials.to_str().filter(|_| protocol == Protocol::Acl));
-        let (before, sent) = (Costs::of(server.pid()), generator::bench(&args, &words)?);
+        let (before, sent) = (ResourceUsage::of(server.pid()), generator::bench(&args, &words)?);
         if sent.acknowledged == 0 {
             return Err(server.failure("acknowledged no send"));
         }
-        Ok(vec![[sent.msg_per_s, (Costs::of(server.pid()).cpu_us - before.cpu_us) / sent.acknowledged as f64]])
+        Ok(vec![[sent.msg_per_s, (ResourceUsage::of(server.pid()).cpu_us - before.cpu_us) / sent.acknowledged as f64]])
     }
 }
 

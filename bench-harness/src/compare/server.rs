@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-pub(super) use crate::support::usage::{Costs, memory_kb};
+pub(super) use crate::support::usage::{ResourceUsage, memory_kb};
 
 const STOP_MAX: Duration = Duration::from_secs(120);
 const START_MAX: Duration = Duration::from_secs(600); // The Apache broker starts slowly with many queues.

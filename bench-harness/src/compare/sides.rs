@@ -81,7 +81,7 @@ impl Side {
         self.kind == Kind::Rust
     }
 
-    pub(super) fn is_ours(&self) -> bool {
+    pub(super) fn is_uringmq(&self) -> bool {
         self.kind == Kind::Ours
     }
 
@@ -118,7 +118,7 @@ impl Side {
     /// Writes the configuration into `dir` and returns the command line. The lines in `ours_more` are added only for
     /// UringMQ.
     pub(super) fn command(&self, dir: &Path, flush: Flush, ours_more: &[&str]) -> Result<String, BenchError> {
-        self.command_with(dir, flush, if self.is_ours() { ours_more } else { &[] })
+        self.command_with(dir, flush, if self.is_uringmq() { ours_more } else { &[] })
     }
 
     /// Like [`Side::command_with`], for a broker that serves gRPC on `port`. For Apache this runs the proxy in local

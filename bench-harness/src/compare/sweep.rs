@@ -8,7 +8,7 @@ use crate::support::peer::Caller;
 use crate::support::plot::{self, COLOURS, Series};
 use crate::support::ports::free_port;
 use crate::support::process::{Server, shown};
-use crate::support::report::{Figures, escaped, median, print_json};
+use crate::support::report::{Metrics, escaped, median, print_json};
 use clap::Args;
 use nix::sys::signal::Signal;
 use serde::Serialize;
@@ -183,7 +183,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
     if !server.wait(STOP_MAX) {
         return Err(server.failure("did not exit"));
     }
-    let figures: Vec<Figures> = tallies.iter().map(|tally| tally.figures(Duration::from_secs_f64(args.secs))).collect();
+    let figures: Vec<Metrics> = tallies.iter().map(|tally| tally.figures(Duration::from_secs_f64(args.secs))).collect();
     outcome.msg_per_s.push(figures[0].msg_per_s);
     outcome.p50_ms.push(figures[1].p50_ms);
     outcome.p99_ms.push(figures[1].p99_ms);

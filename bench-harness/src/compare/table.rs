@@ -1,5 +1,5 @@
 //! Formats the results as Markdown or JSON lines, and inserts the table into a README.
-use super::loads::{self, FIO, Figure, Row};
+use super::loads::{self, FIO, Metric, Row};
 use super::outcome::Outcome;
 use super::rounds::Rounds;
 use super::{CompareArgs, QUEUES, generator};
@@ -19,14 +19,14 @@ struct Sample {
 /// The samples of every metric and server, and the full results of every send load.
 pub(super) struct Measured {
     pub(super) rounds: Rounds,
-    figures: BTreeMap<(&'static str, Figure, &'static str), Vec<Sample>>,
+    figures: BTreeMap<(&'static str, Metric, &'static str), Vec<Sample>>,
     /// The results of each round, keyed by load key and server name.
     outcomes: BTreeMap<(&'static str, &'static str), Vec<Outcome>>,
 }
 
 /// Round counts for a metric that depends on timing.
 #[derive(Clone, Copy, Default)]
-struct Quiet {
+struct RoundCounts {
     /// The number of counted rounds whose steal time was within the limit.
     quiet: usize,
     counted: usize,
@@ -75,11 +75,11 @@ impl Measured {
     }
 
     /// Returns a row's round counts, or `None` if it was not measured or does not depend on timing.
-    fn quiet(&self, row: Row, side: &'static str) -> Option<Quiet> {
+    fn quiet(&self, row: Row, side: &'static str) -> Option<RoundCounts> {
         let steals: Vec<f64> = self.steals(row, side).collect();
         let counted = self.rounds.counted(&steals, |steal| *steal);
         let quiet = counted.iter().filter(|steal| self.rounds.is_quiet(***steal)).count();
-        (!steals.is_empty()).then_some(Quiet { quiet, counted: counted.len(), run: steals.len() })
+        (!steals.is_empty()).then_some(RoundCounts { quiet, counted: counted.len(), run: steals.len() })
     }
 
     fn counted_outcomes(&self, load: &'static str, side: &'static str) -> Option<Vec<&Outcome>> {
@@ -153,7 +153,7 @@ pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
     for row in loads::rows() {
         of_loads.extend(sides.iter().filter_map(|side| Some(((row.load, *side), measured.quiet(row, side)?))));
     }
-    let sum = |of: fn(&Quiet) -> usize| of_loads.values().map(of).sum::<usize>();
+    let sum = |of: fn(&RoundCounts) -> usize| of_loads.values().map(of).sum::<usize>();
     let (quiet, counted, run) = (sum(|q| q.quiet), sum(|q| q.counted), sum(|q| q.run));
     let mut out = String::new();
     if run > 0 {
@@ -208,7 +208,7 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
 }
 
 /// Median and spread of sorted values.
-fn cell(figure: Figure, values: &[f64]) -> String {
+fn cell(figure: Metric, values: &[f64]) -> String {
     let (middle, unit) = (number(median(values)), figure.unit());
     match values {
         [_] => format!("{middle} {unit}"),
@@ -216,7 +216,7 @@ fn cell(figure: Figure, values: &[f64]) -> String {
     }
 }
 
-fn ratio(figure: Figure, theirs: f64, mine: f64) -> String {
+fn ratio(figure: Metric, theirs: f64, mine: f64) -> String {
     match (theirs, mine) {
         (0.0, 0.0) => "equal".to_owned(),
         (_, 0.0) | (0.0, _) => "-".to_owned(),
@@ -225,7 +225,7 @@ fn ratio(figure: Figure, theirs: f64, mine: f64) -> String {
     }
 }
 
-fn reached(figure: Figure, mine: f64, wanted: f64) -> String {
+fn reached(figure: Metric, mine: f64, wanted: f64) -> String {
     match if figure.more_is_better() { mine >= wanted } else { mine <= wanted } {
         true => "yes".to_owned(),
         false => format!("no: {} {}", number(wanted), figure.unit()),
@@ -328,15 +328,15 @@ mod tests {
         }
         assert_eq!(measured.values(row, "uringmq").unwrap(), [400.0, 500.0, 800.0]);
         assert!(measured.values(row, "null").is_none());
-        assert_eq!(ratio(Figure::MsgPerS, 200.0, 500.0), "2.50x");
-        assert_eq!(ratio(Figure::P999, 20.0, 2.0), "1/10.0");
-        let judged = |mine| reached(Figure::P99, mine, 1.0);
+        assert_eq!(ratio(Metric::MsgPerS, 200.0, 500.0), "2.50x");
+        assert_eq!(ratio(Metric::P999, 20.0, 2.0), "1/10.0");
+        let judged = |mine| reached(Metric::P99, mine, 1.0);
         assert_eq!((judged(0.9), judged(1.25)), ("yes".to_owned(), "no: 1.000 ms".to_owned()));
         assert_eq!(
-            (reached(Figure::MsgPerS, 9.0, 10.0), reached(Figure::MsgPerS, 11.0, 10.0)),
+            (reached(Metric::MsgPerS, 9.0, 10.0), reached(Metric::MsgPerS, 11.0, 10.0)),
             ("no: 10.0 msg/s".into(), "yes".into())
         );
-        assert_eq!((ratio(Figure::Refused, 0.0, 0.0), ratio(Figure::Refused, 3.0, 0.0)), ("equal".into(), "-".into()));
+        assert_eq!((ratio(Metric::Refused, 0.0, 0.0), ratio(Metric::Refused, 3.0, 0.0)), ("equal".into(), "-".into()));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::{CompareArgs, QUEUES};
 use crate::load::pull::{Drain, drain_all};
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullAsk, mix};
+use crate::support::peer::{Caller, PullRequest, mix};
 use glommio::timer::Timer;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -86,7 +86,7 @@ async fn some_key(caller: &Caller, topic: &str, n: u64) -> Result<String, BenchE
     let queue = (n % QUEUES as u64) as u32;
     let max = caller.max_offset(topic, queue).await?;
     let offset = (mix(n) % max.max(1) as u64) as i64;
-    let pulled = caller.pull(topic, &PullAsk { queue, offset, max_msgs: 1, hold: false }).await?;
+    let pulled = caller.pull(topic, &PullRequest { queue, offset, max_msgs: 1, hold: false }).await?;
     let record = pulled.records(true).next().and_then(Result::ok);
     let key = record.and_then(|record| property(record.properties, prop::UNIQ_KEY).map(str::to_owned));
     key.ok_or_else(|| BenchError::Wrong(format!("{topic}: no message with a key at offset {offset} of queue {queue}")))

@@ -5,7 +5,7 @@ use super::stalled::Stalled;
 use super::subject::Subject;
 use crate::load::idle;
 use crate::support::error::BenchError;
-use crate::support::peer::{self, Caller, Outgoing, PullAsk, write_send};
+use crate::support::peer::{self, Caller, Outgoing, PullRequest, write_send};
 use futures_lite::future::zip;
 use glommio::timer::sleep;
 use std::cell::{Cell, RefCell};
@@ -108,8 +108,9 @@ impl Tally {
         let (acknowledged, mut stored) =
             (std::mem::take(&mut self.acknowledged.borrow_mut()[queue as usize]), Vec::new());
         loop {
-            let pulled =
-                caller.pull(TOPIC, &PullAsk { queue, offset: stored.len() as i64, max_msgs: 32, hold: false }).await?;
+            let pulled = caller
+                .pull(TOPIC, &PullRequest { queue, offset: stored.len() as i64, max_msgs: 32, hold: false })
+                .await?;
             if pulled.body.is_empty() {
                 break;
             }

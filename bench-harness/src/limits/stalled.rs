@@ -3,7 +3,7 @@ use super::LimitsArgs;
 use super::subject::Subject;
 use crate::load::idle;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, Outgoing, PullAsk, write_send};
+use crate::support::peer::{Caller, Outgoing, PullRequest, write_send};
 use glommio::timer::sleep;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -38,7 +38,7 @@ impl Stalled {
         caller.create_group().await?;
         for nth in 0..PULLS {
             caller.send(&message(&body)).await?;
-            let ask = PullAsk { queue: 0, offset: nth.into(), max_msgs: 1, hold: true };
+            let ask = PullRequest { queue: 0, offset: nth.into(), max_msgs: 1, hold: true };
             write_request(&mut pulls, request::PULL_MESSAGE, nth, false, &ask.header(TOPIC).ext(), b"");
         }
         Stalled::open(broker, count, pulls)

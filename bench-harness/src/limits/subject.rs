@@ -1,10 +1,10 @@
 //! The server under test in `bench limits`, and the well-behaved client that runs during each case.
 use super::LimitsArgs;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, Outgoing, PullAsk};
+use crate::support::peer::{Caller, Outgoing, PullRequest};
 use crate::support::ports::free_port;
 use crate::support::process::{Server, shown};
-use crate::support::usage::{Costs, memory_kb};
+use crate::support::usage::{ResourceUsage, memory_kb};
 use futures_lite::future::zip;
 use glommio::timer::sleep;
 use nix::sys::signal::Signal;
@@ -70,7 +70,7 @@ impl Subject {
     }
 
     pub(super) fn cpu_secs(&self) -> f64 {
-        Costs::of(self.server.pid()).cpu_us / 1e6
+        ResourceUsage::of(self.server.pid()).cpu_us / 1e6
     }
 
     /// Formats the server's peak memory and the well-behaved client's results, for the end of a case's output line.
@@ -97,7 +97,7 @@ impl Subject {
             while !done.get() {
                 sleep(HEALTHY_PAUSE).await;
                 let begun = Instant::now();
-                caller.pull(HEALTHY_TOPIC, &PullAsk { queue: 0, offset: last, max_msgs: 1, hold: true }).await?;
+                caller.pull(HEALTHY_TOPIC, &PullRequest { queue: 0, offset: last, max_msgs: 1, hold: true }).await?;
                 let (pulled, answer) = (Instant::now(), caller.send(&message).await?);
                 health.slowest = health.slowest.max(pulled - begun).max(pulled.elapsed());
                 match answer.code {

@@ -7,7 +7,7 @@ use crate::load::pull::{Drain, drain_all};
 use crate::load::send::Shape;
 use crate::load::{Kind, Load, Plan, STAMP_BYTES};
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullAsk};
+use crate::support::peer::{Caller, PullRequest};
 use crate::support::report::{Report, Tally};
 use crate::{Target, Timing, on_executor};
 use clap::Args;
@@ -158,7 +158,7 @@ pub(super) async fn consume(
     loads: &[&Arrivals],
 ) -> Result<(), BenchError> {
     loop {
-        let pulled = consumer.pull(topic, &PullAsk { queue, offset, max_msgs: 32, hold: true }).await?;
+        let pulled = consumer.pull(topic, &PullRequest { queue, offset, max_msgs: 32, hold: true }).await?;
         for record in pulled.records(false) {
             let record =
                 record.map_err(|why| BenchError::Wrong(format!("queue {queue}, from offset {offset}: {why}")))?;

@@ -3,7 +3,7 @@
 use crate::load::e2e::{Arrivals, consume};
 use crate::load::{Kind, Load, Pace, Plan, send};
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, GROUP, PullAsk};
+use crate::support::peer::{Caller, GROUP, PullRequest};
 use crate::support::report::{Report, Tally};
 use crate::{Target, Timing, on_executor};
 use clap::Args;
@@ -105,6 +105,6 @@ async fn lag(group: &Caller, topic: &str, queue: u32, pause: Duration) -> Result
     let mut offset = group.min_offset(topic, queue).await?;
     loop {
         sleep(pause.mul_f64(2.0 * fastrand::f64())).await;
-        offset = group.pull(topic, &PullAsk { queue, offset, max_msgs: PULL_MESSAGES, hold: false }).await?.next;
+        offset = group.pull(topic, &PullRequest { queue, offset, max_msgs: PULL_MESSAGES, hold: false }).await?.next;
     }
 }

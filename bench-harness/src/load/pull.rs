@@ -1,6 +1,6 @@
 //! `bench pull`: drains a topic's queues, with one pull at a time per queue, and verifies the records.
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullAsk, Pulled};
+use crate::support::peer::{Caller, PullRequest, Pulled};
 use crate::support::report::{Report, Tally};
 use crate::{Target, on_executor};
 use clap::Args;
@@ -139,7 +139,7 @@ async fn drain_queue(caller: &Caller, drain: &Drain, queue: u32, tally: &RefCell
     };
     loop {
         let asked = Instant::now();
-        let ask = PullAsk { queue, offset, max_msgs: drain.max_msgs, hold: drain.follow.is_some() };
+        let ask = PullRequest { queue, offset, max_msgs: drain.max_msgs, hold: drain.follow.is_some() };
         let pulled = caller.pull(&drain.topic, &ask).await?;
         let (msgs, bytes) = count(&pulled, queue, offset, drain.check)?;
         {

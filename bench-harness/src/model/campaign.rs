@@ -40,15 +40,19 @@ pub(crate) struct Plan {
 }
 
 /// Creates a new, empty broker under test for one parallel job. The job must have dropped its previous one.
-pub(crate) type Supply<'a> = Box<dyn Fn() -> Result<Box<dyn Subject>, BenchError> + Sync + 'a>;
+pub(crate) type SubjectFactory<'a> = Box<dyn Fn() -> Result<Box<dyn Subject>, BenchError> + Sync + 'a>;
 
 pub(crate) struct Campaign<'a> {
     pub(crate) plan: Plan,
-    pub(crate) jobs: Vec<Supply<'a>>,
+    pub(crate) jobs: Vec<SubjectFactory<'a>>,
 }
 
 /// Runs a sequence, retrying if the outcome is inconclusive. Returns the number of deliveries, or the failure.
-fn judge(supply: &Supply<'_>, sequence: &Sequence, options: Options) -> Result<Result<usize, Failure>, BenchError> {
+fn judge(
+    supply: &SubjectFactory<'_>,
+    sequence: &Sequence,
+    options: Options,
+) -> Result<Result<usize, Failure>, BenchError> {
     let mut attempt = 1;
     loop {
         match run::run(&mut *supply()?, sequence, options)? {
@@ -71,7 +75,7 @@ impl Campaign<'_> {
 
     /// Calls `work` with the indexes 0, 1, 2 and so on, on one thread per job. Each thread stops at its first `None`.
     /// Returns the results in index order.
-    fn side_by_side<T: Send>(&self, work: impl Fn(&Supply<'_>, usize) -> Option<T> + Sync) -> Vec<T> {
+    fn in_parallel<T: Send>(&self, work: impl Fn(&SubjectFactory<'_>, usize) -> Option<T> + Sync) -> Vec<T> {
         let next = AtomicUsize::new(0);
         let job = |supply| {
             let indexes = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
@@ -110,7 +114,7 @@ impl Campaign<'_> {
     fn search(&self) -> Result<(usize, Vec<(u64, Failure)>), BenchError> {
         let (plan, begun, is_over) = (&self.plan, Instant::now(), AtomicBool::new(false));
         let first_seed = u64::from(plan.seed.unwrap_or_else(|| fastrand::u32(..1 << 30)));
-        let results = self.side_by_side(|supply, index| {
+        let results = self.in_parallel(|supply, index| {
             let is_in_time = index == 0 || begun.elapsed() < seconds(plan.seconds);
             if is_over.load(Relaxed) || !plan.sequences.map_or(is_in_time, |count| index < count as usize) {
                 return None;
@@ -135,7 +139,7 @@ impl Campaign<'_> {
         let (begun, options) = (Instant::now(), self.options());
         let hasty = Options { patience: options.patience.min(SHRINKING_PATIENCE), ..options };
         let is_alike = |other: &Failure| other.fault.symptom == failure.fault.symptom;
-        let trial = |supply: &Supply<'_>, sequence| {
+        let trial = |supply: &SubjectFactory<'_>, sequence| {
             if begun.elapsed() >= seconds(self.plan.shrink) {
                 return None;
             }
@@ -144,8 +148,7 @@ impl Campaign<'_> {
                 _ => None,
             }
         };
-        let try_all =
-            |all: &[Sequence]| self.side_by_side(|supply, index| Some(trial(supply, all.get(index)?.clone())));
+        let try_all = |all: &[Sequence]| self.in_parallel(|supply, index| Some(trial(supply, all.get(index)?.clone())));
         match shrink::shrink(failure.sequence.clone(), try_all) {
             same if same == failure.sequence => Ok(None),
             shorter => Ok(judge(&self.jobs[0], &shorter, options)?.err().filter(is_alike)),

@@ -19,7 +19,7 @@ mod run;
 pub(crate) mod campaign;
 
 use crate::support::error::BenchError;
-use campaign::{Campaign, Plan, Supply};
+use campaign::{Campaign, Plan, SubjectFactory};
 use clap::Args;
 use std::path::PathBuf;
 use subject::{Ports, Standalone};
@@ -50,7 +50,8 @@ pub(crate) fn main(args: ModelArgs) -> Result<(), BenchError> {
     let binary = args.binary.map_or_else(std::env::current_exe, std::fs::canonicalize);
     let (binary, set) = (&binary.map_err(BenchError::io("--binary"))?, &args.set);
     let dir = &args.dir.unwrap_or_else(std::env::temp_dir);
-    let supply = |ports| -> Supply<'_> { Box::new(move || Ok(Box::new(Standalone::new(binary, dir, ports, set)?))) };
+    let supply =
+        |ports| -> SubjectFactory<'_> { Box::new(move || Ok(Box::new(Standalone::new(binary, dir, ports, set)?))) };
     let jobs = (0..args.jobs).map(|_| Ports::claim().map(supply)).collect::<Result<_, _>>()?;
     Campaign { plan: args.plan, jobs }.run()
 }

@@ -187,7 +187,7 @@ impl Caller {
     }
 
     /// Pulls once. With `ask.hold`, the pull is a long poll.
-    pub(crate) async fn pull(&self, topic: &str, ask: &PullAsk) -> Result<Pulled, BenchError> {
+    pub(crate) async fn pull(&self, topic: &str, ask: &PullRequest) -> Result<Pulled, BenchError> {
         let header = PullMessage { consumer_group: &self.group, ..ask.header(topic) };
         let answer = self.call(request::PULL_MESSAGE, &header.ext(), self.pull_max).await?;
         let what = "a pull";
@@ -243,7 +243,7 @@ impl Caller {
     }
 
     /// Returns the number of the master's slaves that are in sync.
-    pub(crate) async fn slaves_in_step(&self) -> Result<usize, BenchError> {
+    pub(crate) async fn slaves_in_sync(&self) -> Result<usize, BenchError> {
         let what = "querying slave status";
         let answer = self.succeed(what, request::GET_BROKER_HA_STATUS, &[]).await?;
         let told: HaRuntimeInfo =
@@ -278,14 +278,14 @@ pub(crate) fn topic_header(topic: &str, queues: u32) -> CreateTopic<'_> {
     }
 }
 
-pub(crate) struct PullAsk {
+pub(crate) struct PullRequest {
     pub(crate) queue: u32,
     pub(crate) offset: i64,
     pub(crate) max_msgs: u32,
     pub(crate) hold: bool,
 }
 
-impl PullAsk {
+impl PullRequest {
     pub(crate) fn header<'a>(&self, topic: &'a str) -> PullMessage<'a> {
         PullMessage {
             consumer_group: GROUP,

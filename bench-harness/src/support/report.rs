@@ -54,10 +54,10 @@ impl Tally {
         self.codes.iter().filter(|(code, _)| **code != 0).map(|(_, count)| count).sum::<u64>() + self.missing
     }
 
-    pub(crate) fn figures(&self, over: Duration) -> Figures {
+    pub(crate) fn figures(&self, over: Duration) -> Metrics {
         let ms = |quantile: f64| self.latency.value_at_quantile(quantile) as f64 / 1e6;
         let secs = over.as_secs_f64().max(1e-9);
-        Figures {
+        Metrics {
             msg_per_s: self.msgs as f64 / secs,
             mb_per_s: self.bytes as f64 / secs / 1e6,
             p50_ms: ms(0.5),
@@ -70,7 +70,7 @@ impl Tally {
 }
 
 #[derive(Serialize, Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct Metrics {
     pub(crate) msg_per_s: f64,
     pub(crate) mb_per_s: f64,
     pub(crate) p50_ms: f64,
@@ -80,19 +80,19 @@ pub(crate) struct Figures {
     pub(crate) max_ms: f64,
 }
 
-impl Figures {
+impl Metrics {
     fn fields(&self) -> [f64; 7] {
         [self.msg_per_s, self.mb_per_s, self.p50_ms, self.p99_ms, self.p999_ms, self.p9999_ms, self.max_ms]
     }
 
     /// Aggregates each metric separately over all rounds. `choose` gets the metric's values in ascending order.
-    fn of_each(rounds: &[Figures], choose: impl Fn(&[f64]) -> f64) -> Figures {
+    fn of_each(rounds: &[Metrics], choose: impl Fn(&[f64]) -> f64) -> Metrics {
         let field = |at: usize| {
             let mut values: Vec<f64> = rounds.iter().map(|round| round.fields()[at]).collect();
             values.sort_by(f64::total_cmp);
             choose(&values)
         };
-        Figures {
+        Metrics {
             msg_per_s: field(0),
             mb_per_s: field(1),
             p50_ms: field(2),
@@ -119,7 +119,7 @@ pub(crate) struct RoundLine<'a> {
     errors: u64,
     secs: f64,
     #[serde(flatten)]
-    figures: Figures,
+    figures: Metrics,
     generator_late_ms: f64,
     codes: &'a BTreeMap<i32, u64>,
     #[serde(flatten)]
@@ -156,9 +156,9 @@ struct SummaryLine<'a> {
     kind: &'a str,
     rounds: usize,
     errors: u64,
-    median: Figures,
-    min: Figures,
-    max: Figures,
+    median: Metrics,
+    min: Metrics,
+    max: Metrics,
 }
 
 /// Prints each round's results as it ends, and a summary after the last.
@@ -166,7 +166,7 @@ pub(crate) struct Report {
     kind: &'static str,
     json: bool,
     terminal: bool,
-    rounds: Vec<Figures>,
+    rounds: Vec<Metrics>,
     errors: u64,
     hlog: RefCell<Option<Hlog>>,
 }
@@ -259,9 +259,9 @@ impl Report {
             kind: self.kind,
             rounds: self.rounds.len(),
             errors: self.errors,
-            median: Figures::of_each(&self.rounds, median),
-            min: Figures::of_each(&self.rounds, |sorted| sorted[0]),
-            max: Figures::of_each(&self.rounds, |sorted| sorted[sorted.len() - 1]),
+            median: Metrics::of_each(&self.rounds, median),
+            min: Metrics::of_each(&self.rounds, |sorted| sorted[0]),
+            max: Metrics::of_each(&self.rounds, |sorted| sorted[sorted.len() - 1]),
         };
         if self.json {
             return print_json(&line);
@@ -272,7 +272,7 @@ impl Report {
     }
 }
 
-fn text(figures: &Figures) -> String {
+fn text(figures: &Metrics) -> String {
     format!(
         "{:.0} msg/s {:.1} MB/s, ms: p50 {:.3} p99 {:.3} p99.9 {:.3} p99.99 {:.3} max {:.3}",
         figures.msg_per_s,
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn the_median_of_each_field_is_of_its_own() {
-        let figures = |n: f64| Figures {
+        let figures = |n: f64| Metrics {
             msg_per_s: n,
             mb_per_s: -n,
             p50_ms: n * n,
@@ -328,7 +328,7 @@ mod tests {
             max_ms: 100.0 - n,
         };
         let all = [figures(3.0), figures(-1.0), figures(2.0)];
-        let middle = Figures::of_each(&all, median);
+        let middle = Metrics::of_each(&all, median);
         assert_eq!((middle.msg_per_s, middle.mb_per_s, middle.p50_ms, middle.max_ms), (2.0, -2.0, 4.0, 98.0));
         assert_eq!(median(&[1.0, 2.0, 4.0, 9.0]), 3.0);
     }

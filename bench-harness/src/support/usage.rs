@@ -13,7 +13,7 @@ pub(crate) fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
 }
 
 /// A process's cumulative resource usage. Values that the kernel does not report are 0.
-pub(crate) struct Costs {
+pub(crate) struct ResourceUsage {
     /// Bytes written to disk.
     pub(crate) disk_bytes: f64,
     /// Bytes read from disk.
@@ -22,8 +22,8 @@ pub(crate) struct Costs {
     pub(crate) cpu_us: f64,
 }
 
-impl Costs {
-    pub(crate) fn of(pid: u32) -> Costs {
+impl ResourceUsage {
+    pub(crate) fn of(pid: u32) -> ResourceUsage {
         let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
         let bytes =
             |name| read("io").lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or_default();
@@ -32,7 +32,11 @@ impl Costs {
         let stat = read("stat");
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
         let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
-        Costs { disk_bytes: bytes("write_bytes:"), read_bytes: bytes("read_bytes:"), cpu_us: ticks * US_PER_TICK }
+        ResourceUsage {
+            disk_bytes: bytes("write_bytes:"),
+            read_bytes: bytes("read_bytes:"),
+            cpu_us: ticks * US_PER_TICK,
+        }
     }
 }
 
@@ -43,13 +47,13 @@ mod tests {
     #[test]
     fn costs_of_a_process_are_read() {
         let mine = std::process::id();
-        let before = Costs::of(mine);
+        let before = ResourceUsage::of(mine);
         let mut work = 0u64;
         let worked = (0..10_000).any(|_| {
             work = (0..1_000_000u64).fold(work, |sum, n| std::hint::black_box(sum ^ n.wrapping_mul(sum | 1)));
-            Costs::of(mine).cpu_us > before.cpu_us
+            ResourceUsage::of(mine).cpu_us > before.cpu_us
         });
         assert!(worked, "no time passed in this process");
-        assert_eq!(Costs::of(u32::MAX).cpu_us, 0.0, "no such process");
+        assert_eq!(ResourceUsage::of(u32::MAX).cpu_us, 0.0, "no such process");
     }
 }

@@ -20,7 +20,7 @@ pub struct Judge<'a> {
 }
 
 /// Whether `topic` is an internal topic, which may hold the messages of any topic or the progress of any group.
-fn is_carrier(topic: &str) -> bool {
+fn is_internal_topic(topic: &str) -> bool {
     topic.starts_with(names::SYSTEM_TOPIC_PREFIX) || names::is_send_forbidden(topic)
 }
 
@@ -133,7 +133,7 @@ impl Judge<'_> {
 
     /// As [`Judge::topic`], for a request that returns or copies the topic's messages.
     pub fn messages(&self, group: Option<&str>, topic: &str, actions: Actions) -> Verdict {
-        match is_carrier(topic) {
+        match is_internal_topic(topic) {
             true => self.refuse(Kind::Topic, topic, "only a super user can read the broker's internal topics."),
             false => self.topic_of(group, topic, actions),
         }
@@ -144,7 +144,7 @@ impl Judge<'_> {
     pub fn record(&self, group: Option<&str>, bytes: &[u8], actions: Actions) -> Verdict {
         let Ok(Found::Record(record)) = record::parse(bytes, false) else { return self.super_user() };
         let property = |name| message::property(record.properties, name);
-        let topic = property(prop::REAL_TOPIC).filter(|_| is_carrier(record.topic)).unwrap_or(record.topic);
+        let topic = property(prop::REAL_TOPIC).filter(|_| is_internal_topic(record.topic)).unwrap_or(record.topic);
         let mut lights = property(prop::INNER_MULTI_DISPATCH).into_iter().flat_map(|names| names.split(','));
         let in_light_queue = lights.any(|name| names::is_light_queue(name) && self.topic(name, actions).is_ok());
         if in_light_queue && self.shard.config.borrow().light_queues() {

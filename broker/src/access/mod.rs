@@ -35,7 +35,7 @@ pub struct Access {
     pub keeper: Arc<Keeper>,
     /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
     /// them.
-    lasting: RefCell<HashMap<ConnId, Lasting>>,
+    lasting: RefCell<HashMap<ConnId, ConnectionUsers>>,
     /// The client id and signer of each connection's last heartbeat. Used only on shard 0.
     clients: RefCell<HashMap<ConnId, Client>>,
     claims: Cell<u64>,
@@ -55,7 +55,7 @@ struct Client {
 }
 
 #[derive(Default)]
-struct Lasting {
+struct ConnectionUsers {
     /// The connection's users, as of the last check of their rights.
     users: Vec<Arc<User>>,
     by_white_address: bool,

@@ -3,7 +3,7 @@
 //! Every request is checked on arrival, but that does not cover deferred deliveries: long-polling pulls and pops, and
 //! transaction checks. A connection that may get such deliveries is therefore closed when one of its users may have
 //! lost a right. The client then reconnects.
-use super::{Access, Lasting};
+use super::{Access, ConnectionUsers};
 use crate::base::aside::aside;
 use crate::shard::Shard;
 use glommio::timer::sleep;
@@ -54,7 +54,7 @@ fn review(shard: &Shard) {
     }
 }
 
-impl Lasting {
+impl ConnectionUsers {
     /// Replaces the connection's users with their versions in `table`. Returns false if a user may have lost a right.
     fn renew(&mut self, table: &Table, peer: IpAddr) -> bool {
         let is_white = matches!(table.caller(None, peer), Caller::WhiteAddress);

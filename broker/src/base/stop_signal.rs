@@ -90,7 +90,7 @@ pub fn on_signals(stop: StopHandle) -> io::Result<()> {
 
 /// Signals within this interval count as one, because `timeout` and some supervisors signal the process and then its
 /// process group.
-const SAME_WISH: Duration = Duration::from_millis(300);
+const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(300);
 
 fn wait_for_signals(set: &SigSet, stop: &StopHandle) {
     let mut first = Instant::now();
@@ -103,7 +103,7 @@ fn wait_for_signals(set: &SigSet, stop: &StopHandle) {
             first = Instant::now();
             tracing::info!(signal, "shutting down gracefully; a second signal exits immediately");
             stop.request();
-        } else if first.elapsed() > SAME_WISH {
+        } else if first.elapsed() > SIGNAL_DEBOUNCE {
             tracing::warn!(signal, "received a second signal; exiting immediately");
             // SAFETY: ends the process without running destructors, which is what the second signal asks for.
             unsafe { libc::_exit(128 + signal) };

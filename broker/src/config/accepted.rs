@@ -25,7 +25,7 @@ pub const REFUSED: &[Refused] = &[
 ];
 
 /// The ignored Apache keys with their defaults, sorted by key.
-pub const ACCEPTED: &[(&str, &str)] = &[
+pub const IGNORED_KEYS: &[(&str, &str)] = &[
     ("accessMessageInMemoryHotRatio", "26"),
     ("accountStatsEnable", "true"),
     ("accountStatsPrintZeroValues", "true"),
@@ -385,8 +385,11 @@ mod tests {
 
     #[test]
     fn the_table_is_sorted_and_names_no_key_twice() {
-        assert!(ACCEPTED.windows(2).all(|pair| pair[0].0 < pair[1].0));
-        assert_eq!(BrokerConfig::default().values(1).len(), BrokerConfig::keys().len() + ACCEPTED.len() + POOLS.len());
+        assert!(IGNORED_KEYS.windows(2).all(|pair| pair[0].0 < pair[1].0));
+        assert_eq!(
+            BrokerConfig::default().values(1).len(),
+            BrokerConfig::keys().len() + IGNORED_KEYS.len() + POOLS.len()
+        );
         for (wrong, right) in MISSPELT {
             assert_eq!(BrokerConfig::ignored_default(wrong, 1), None, "{wrong}");
             assert!(BrokerConfig::key(right).is_some(), "{right}");

@@ -156,7 +156,7 @@ async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Re
 type Fold = (Place, Task<Result<(), StoreError>>);
 
 /// The state of the only task that writes a table's journal.
-struct Keeper<T> {
+struct JournalWriter<T> {
     shard: Rc<Shard>,
     journal: Journal<Io, T>,
     fold: Option<Fold>,
@@ -164,7 +164,7 @@ struct Keeper<T> {
 
 async fn run<T: Table>(shard: Rc<Shard>) {
     let journal = Journal::new(shard.io.clone(), &shard.config().store_root);
-    let mut keeper = Keeper::<T> { shard: shard.clone(), journal, fold: None };
+    let mut keeper = JournalWriter::<T> { shard: shard.clone(), journal, fold: None };
     let (file, mut tick) = (T::file(shard.get::<Control>()), Instant::now() + RETRY);
     file.saver.table.note(&shard, T::FILE).await;
     loop {
@@ -199,7 +199,7 @@ async fn run<T: Table>(shard: Rc<Shard>) {
     }
 }
 
-impl<T: Table> Keeper<T> {
+impl<T: Table> JournalWriter<T> {
     /// Makes all changes so far durable.
     async fn save(&mut self) -> Result<(), StoreError> {
         let control = self.shard.get::<Control>();

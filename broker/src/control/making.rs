@@ -97,11 +97,11 @@ pub async fn bury(
     change: Option<Change>,
     next_life: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), BrokerError> {
-    purge(shard, &deleting, gone, change, next_life, Heirs::new()).await
+    purge(shard, &deleting, gone, change, next_life, FormerConsumers::new()).await
 }
 
 /// Deleted topics, each with a group that consumed it.
-pub(crate) type Heirs = Vec<(Arc<str>, Arc<str>)>;
+pub(crate) type FormerConsumers = Vec<(Arc<str>, Arc<str>)>;
 
 /// As [`bury`], but the caller keeps the `Deleting` guard so that it can do further cleanup.
 pub(crate) async fn purge(
@@ -110,7 +110,7 @@ pub(crate) async fn purge(
     gone: &[Arc<str>],
     change: Option<Change>,
     next_life: impl Fn(&str) -> Option<PhyOffset>,
-    heirs: Heirs,
+    heirs: FormerConsumers,
 ) -> Result<(), BrokerError> {
     // Wait until this shard has processed the topic change in its own inbox. Jobs for other shards queue behind the
     // change, but a local job bypasses the inbox.
@@ -151,7 +151,7 @@ async fn end_generations(
     topics: &[Arc<str>],
     now: Generation,
     next_life: impl Fn(&str) -> Option<PhyOffset>,
-    heirs: Heirs,
+    heirs: FormerConsumers,
 ) {
     // A slave does not know when its master deleted a topic.
     let next = |topic: &str| next_life(topic).map_or(now, |phy| Generation { phy: phy.0, ms: 0 });

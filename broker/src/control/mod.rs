@@ -68,7 +68,7 @@ pub use persist::load_offsets;
 /// The interval between scans for expired clients, queue locks and filters.
 const SCAN: Duration = Duration::from_secs(10);
 /// The longest time that a response waits for a change to be registered with the reachable NameServers.
-pub(crate) const TELL_MAX: Duration = Duration::from_secs(1);
+pub(crate) const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 type SaverOf = fn(&Control) -> &Saver;
 type TextOf = fn(&Control) -> Vec<u8>;
@@ -283,7 +283,7 @@ impl Control {
     /// Fails if the topic table cannot be saved.
     pub async fn settle(&self, change: Change) -> Result<(), BrokerError> {
         self.topics_file.saved(change.saved).await?;
-        self.registration.settled(change.told, TELL_MAX).await;
+        self.registration.settled(change.told, REGISTRATION_WAIT_MAX).await;
         Ok(())
     }
 
@@ -534,7 +534,7 @@ pub fn is_stopping(shard: &Shard) -> bool {
 pub async fn start(shard: &Rc<Shard>) {
     start_unregistered(shard);
     registration::start(shard);
-    registration::wait_for_first(shard, TELL_MAX).await;
+    registration::wait_for_first(shard, REGISTRATION_WAIT_MAX).await;
 }
 
 pub(crate) fn start_unregistered(shard: &Rc<Shard>) {

@@ -20,7 +20,7 @@ use futures_lite::future;
 use glommio::timer::Timer;
 use hashbrown::HashMap;
 use payload::{PART_TOPICS, Parts};
-use server::{Health, LinkError, News, Server};
+use server::{Health, LinkError, PendingChanges, Server};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -43,7 +43,7 @@ const PERIOD_MAX_MS: u64 = 60_000;
 /// The initial registration interval of a slave that does not know its master yet. It doubles up to the normal period.
 const MASTER_PAUSE_FIRST: Duration = Duration::from_millis(500);
 /// How long shutdown waits for the responses to `UNREGISTER_BROKER`.
-const GOODBYE_MAX: Duration = Duration::from_secs(1);
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a topic route from a NameServer is cached.
 const ROUTE_LIFE: Duration = Duration::from_secs(30);
 /// How long the addresses of the cluster's brokers are cached.
@@ -324,7 +324,7 @@ fn follow_list(shard: &Rc<Shard>) {
         if shard.config().slave_acting_master {
             glommio::spawn_local(keep_alive(shard.clone(), server.clone())).detach();
         }
-        glommio::spawn_local(keep_told(shard.clone(), server)).detach();
+        glommio::spawn_local(keep_registered(shard.clone(), server)).detach();
     }
 }
 
@@ -345,14 +345,14 @@ pub async fn stop(shard: &Rc<Shard>) {
         }
     };
     future::or(all, async {
-        Timer::new(GOODBYE_MAX).await;
+        Timer::new(UNREGISTER_TIMEOUT).await;
     })
     .await;
 }
 
 async fn leave(shard: Rc<Shard>, conn: Rc<Conn>) {
     let ext = identity(&shard);
-    match conn.call(request::UNREGISTER_BROKER, &ext, &[], GOODBYE_MAX).await {
+    match conn.call(request::UNREGISTER_BROKER, &ext, &[], UNREGISTER_TIMEOUT).await {
         Ok(answer) => info!(namesrv = %conn.peer(), code = answer.code, "unregistered"),
         Err(e) => warn!(namesrv = %conn.peer(), error = %e, "failed to unregister from NameServer"),
     }
@@ -371,7 +371,7 @@ fn lacks_master(shard: &Shard) -> bool {
 }
 
 /// Keeps the broker registered with one NameServer, until shutdown or until that NameServer leaves the list.
-async fn keep_told(shard: Rc<Shard>, server: Rc<Server>) {
+async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
     let registration = &shard.get::<Control>().registration;
     let (mut due, mut master_pause) = (Instant::now(), MASTER_PAUSE_FIRST);
     loop {
@@ -391,11 +391,11 @@ async fn keep_told(shard: Rc<Shard>, server: Rc<Server>) {
         let ticket = registration.ticket.get();
         let periodic = Instant::now() >= due;
         let news = match server.take_news() {
-            News::Nothing if !periodic => continue,
-            _ if periodic => News::Everything,
+            PendingChanges::Nothing if !periodic => continue,
+            _ if periodic => PendingChanges::Everything,
             news => news,
         };
-        let everything = news == News::Everything;
+        let everything = news == PendingChanges::Everything;
         match tell(&shard, &server, news).await {
             Ok(()) => {
                 if everything {
@@ -443,7 +443,7 @@ async fn keep_alive(shard: Rc<Shard>, server: Rc<Server>) {
 
 /// Registers pending changes with one NameServer. If it rejects an incremental registration, as it does for an unknown
 /// broker, the whole table is sent.
-async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: News) -> Result<(), LinkError> {
+async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: PendingChanges) -> Result<(), LinkError> {
     let config = shard.config();
     let registration = &shard.get::<Control>().registration;
     let limits = Limits { idle_ms: config.idle_seconds * 1000, ..Limits::default() };
@@ -451,8 +451,8 @@ async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: News) -> Result<(), 
     registration.conns.secure(&shard.config.borrow().transport);
     let conn = server.connect(&registration.conns, &limits, connect_timeout).await?;
     let timeout = Duration::from_millis(config.register_timeout_ms);
-    let is_refused = matches!(news, News::Topics(_));
-    if let News::Topics(topics) = news {
+    let is_refused = matches!(news, PendingChanges::Topics(_));
+    if let PendingChanges::Topics(topics) = news {
         match register(shard, &conn, Parts::new(shard, Some(topics)), timeout).await {
             Err(LinkError::Refused { code, remark }) => {
                 debug!(namesrv = %server.at, code, remark, "incremental registration rejected; sending all topics");

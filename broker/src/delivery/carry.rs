@@ -9,7 +9,7 @@ use uringmq_proto::types::PhyOffset;
 
 /// How long retention waits for another task. The wait is bounded because that task may need the disk space that
 /// retention is about to free.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(1);
 /// A batch ends with the record that brings it to this size. Its copies then reach the writer as one append group, so
 /// no copy is stored after one that was rejected.
@@ -108,14 +108,14 @@ pub(crate) fn batch_len(sizes: impl Iterator<Item = u32>) -> usize {
     sizes.take(BATCH_RECORDS).take_while(fits).count()
 }
 
-/// Waits until `holds` is true. Returns false after [`PATIENCE`], or when shutdown begins.
+/// Waits until `holds` is true. Returns false after [`WAIT_TIMEOUT`], or when shutdown begins.
 pub(crate) async fn wait_until(shard: &Shard, holds: impl Fn() -> bool) -> bool {
     let begun = Instant::now();
     while !shard.doors.is_closed() {
         if holds() {
             return true;
         }
-        if begun.elapsed() >= PATIENCE {
+        if begun.elapsed() >= WAIT_TIMEOUT {
             break;
         }
         shard.sleep(POLL).await;

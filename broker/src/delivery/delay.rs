@@ -19,7 +19,7 @@ use crate::control::is_stopping;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::append::{self, live_destination, real_topic};
 use crate::delivery::delivered::{self, Delivered, Delivery};
-use crate::delivery::due_copies::{self, Uncopied};
+use crate::delivery::due_copies::{self, CopyError};
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
@@ -279,7 +279,7 @@ fn due_count<'e>(entries: impl IntoIterator<Item = &'e Entry>, now_ms: i64, dela
 
 /// A retryable failure to deliver a delayed message to its real topic.
 #[derive(Debug, Error)]
-enum Unstored {
+enum DeliveryError {
     #[error("{0}")]
     Store(#[from] StoreError),
     #[error("{0}")]
@@ -432,7 +432,7 @@ impl Level {
 
     /// Makes one attempt at the entries not yet marked in `done`: reads their records, submits the copies to the writer
     /// in order, and waits for the results. Returns the first error, if any.
-    async fn deliver_open(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<Unstored> {
+    async fn deliver_open(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let reads =
             system_queue::records_of(&self.shard, &Vec::from_iter(open.iter().map(|index| batch[*index]))).await;
@@ -456,8 +456,8 @@ impl Level {
         for ((index, _), copy) in copies {
             match copy {
                 Ok(_) => self.shard.get::<Delay>().delivered.update(|count| count + 1),
-                Err(Uncopied::Never(why)) => self.skipped(first + index as u64, &batch[index], why),
-                Err(Uncopied::NotNow(e)) => {
+                Err(CopyError::Never(why)) => self.skipped(first + index as u64, &batch[index], why),
+                Err(CopyError::NotNow(e)) => {
                     failed = failed.or(Some(e));
                     continue;
                 }
@@ -465,12 +465,12 @@ impl Level {
             delivered::record_finished(&self.shard, batch[index].phy);
             done[index] = true;
         }
-        failed.map(Unstored::Store)
+        failed.map(DeliveryError::Store)
     }
 
     /// On an acting slave, makes one attempt to send the entries not yet marked in `done` to another master,
     /// [`escape::AT_ONCE`] at a time. Returns the first error, if any.
-    async fn escape_open(&self, batch: &[Entry], done: &mut [bool]) -> Option<Unstored> {
+    async fn escape_open(&self, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
         let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let mut failed = None;
         for some in open.chunks(escape::AT_ONCE) {
@@ -490,7 +490,7 @@ impl Level {
 
     /// Sends one delayed message to another master. A missing record or topic is an error and is not skipped: the
     /// slave's own master resumes at the slave's offset, and may have what is missing here.
-    async fn escape(&self, entry: Entry) -> Result<(), Unstored> {
+    async fn escape(&self, entry: Entry) -> Result<(), DeliveryError> {
         let bytes = escape::read(&self.shard, &entry).await?;
         let record = escape::parsed(&bytes)?;
         if append::is_orphan(&self.shard, &record) {
@@ -502,16 +502,16 @@ impl Level {
 }
 
 /// Adds a copy of a delayed record, addressed to its real topic, to the append group. Runs on any shard.
-fn gather(shard: &Shard, stored: Option<&[u8]>) -> Result<Gathered, Uncopied> {
-    let record = due_copies::parse(stored.ok_or(Uncopied::Never("record is missing or corrupt"))?)?;
-    let (topic, queue) = live_destination(shard, &record, names::SCHEDULE_TOPIC).map_err(Uncopied::Never)?;
+fn gather(shard: &Shard, stored: Option<&[u8]>) -> Result<Gathered, CopyError> {
+    let record = due_copies::parse(stored.ok_or(CopyError::Never("record is missing or corrupt"))?)?;
+    let (topic, queue) = live_destination(shard, &record, names::SCHEDULE_TOPIC).map_err(CopyError::Never)?;
     // The original record's CRC property would not match the copy.
     let without_crc =
         record.properties.contains(prop::CRC32).then(|| message::without(record.properties, &[prop::CRC32]));
     let properties = without_crc.as_deref().unwrap_or(record.properties);
     Ok(append::gather(
         shard,
-        &delivered::naming(shard, &record, NewMessage::copy_of(&record, &topic, queue, properties)),
+        &delivered::with_source_offset(shard, &record, NewMessage::copy_of(&record, &topic, queue, properties)),
     )?)
 }
 

@@ -126,7 +126,7 @@ pub(crate) fn half_finished(shard: &Shard, first_offset: u64) {
 }
 
 /// Embeds the commit log offset of `source` in `copy`, if the state log is in use.
-pub(super) fn naming<'a>(shard: &Shard, source: &Record<'_>, copy: NewMessage<'a>) -> NewMessage<'a> {
+pub(super) fn with_source_offset<'a>(shard: &Shard, source: &Record<'_>, copy: NewMessage<'a>) -> NewMessage<'a> {
     if shard.logs_state() {
         NewMessage { prepared_transaction_offset: SOURCE_BIT | source.phy_offset, ..copy }
     } else {

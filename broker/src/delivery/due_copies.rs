@@ -14,26 +14,26 @@ use uringmq_store::StoreError;
 const SHARED_BATCH_MIN: usize = 16;
 
 /// Why a due message was not copied to its real topic.
-pub(super) enum Uncopied {
+pub(super) enum CopyError {
     /// A permanent failure, with its reason.
     Never(&'static str),
     NotNow(StoreError),
 }
 
-impl From<StoreError> for Uncopied {
+impl From<StoreError> for CopyError {
     fn from(error: StoreError) -> Self {
         match error {
             // The size limit was lowered after the message was accepted.
-            StoreError::TooLarge { .. } => Uncopied::Never("message exceeds this broker's size limit"),
-            other => Uncopied::NotNow(other),
+            StoreError::TooLarge { .. } => CopyError::Never("message exceeds this broker's size limit"),
+            other => CopyError::NotNow(other),
         }
     }
 }
 
-pub(super) fn parse(stored: &[u8]) -> Result<Record<'_>, Uncopied> {
+pub(super) fn parse(stored: &[u8]) -> Result<Record<'_>, CopyError> {
     match record::parse(stored, false) {
         Ok(Found::Record(record)) => Ok(record),
-        _ => Err(Uncopied::Never("entry does not point to a record")),
+        _ => Err(CopyError::Never("entry does not point to a record")),
     }
 }
 
@@ -51,8 +51,8 @@ pub(super) async fn store<T: Send + 'static>(
     shard: &Rc<Shard>,
     encoder: ShardId,
     items: Vec<T>,
-    gather: fn(&Shard, &T) -> Result<Gathered, Uncopied>,
-) -> Result<Vec<(T, Result<Receipt, Uncopied>)>, StoreError> {
+    gather: fn(&Shard, &T) -> Result<Gathered, CopyError>,
+) -> Result<Vec<(T, Result<Receipt, CopyError>)>, StoreError> {
     let stored = shard.run_on(encoder, move |encoder| async move {
         let gathered = Vec::from_iter(items.iter().map(|item| gather(&encoder, item)));
         encoder.push_appends();

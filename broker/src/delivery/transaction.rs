@@ -39,7 +39,7 @@ use crate::shard::queue_info::bounds;
 use futures_lite::future;
 use halves::{Claim, Halves, State};
 use passed::Passed;
-use policy::{Need, Policy, need_of};
+use policy::{CheckAction, Policy, need_of};
 use producers::{ask_producer, lacks_producer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -177,9 +177,10 @@ async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
     let half_at = system_queue::stored_progress(shard, half, names::TRANS_CONSUMER).await?;
     let op_at = system_queue::stored_progress(shard, op, names::TRANS_CONSUMER).await?;
     let mut found = Halves::starting_at(half_at, op_at);
-    let ops = system_queue::each_record(shard, op, op_at, |at, _, record| found.written(at, &named_in(record.body)))
-        .await?
-        - op_at;
+    let ops =
+        system_queue::each_record(shard, op, op_at, |at, _, record| found.written(at, &parse_op_body(record.body)))
+            .await?
+            - op_at;
     let end = system_queue::each_record(shard, half, half_at, |at, _, record| {
         if let Some(first) = number_of(record, prop::TRAN_PREPARED_QUEUE_OFFSET) {
             found.found_copy(first, at);
@@ -202,7 +203,7 @@ pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> 
         |at, entry, half| {
             if halves.state(at) == State::Open
                 && !append::is_orphan(shard, half)
-                && !matches!(need_of(half, shard.now_ms(), &policy), Need::Discard(_))
+                && !matches!(need_of(half, shard.now_ms(), &policy), CheckAction::Discard(_))
             {
                 each(at, entry);
             }
@@ -212,7 +213,7 @@ pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> 
 }
 
 /// Parses an op message's body, a comma-separated list of half queue offsets. Invalid items are ignored.
-fn named_in(body: &[u8]) -> Vec<u64> {
+fn parse_op_body(body: &[u8]) -> Vec<u64> {
     let text = std::str::from_utf8(body).unwrap_or_default();
     text.split(',').filter_map(|number| number.trim().parse().ok()).collect()
 }
@@ -384,8 +385,8 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
                 let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
                 let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
                 match need_of(&half, shard.now_ms(), &policy) {
-                    Need::Nothing => return Ok(true),
-                    Need::Check if lacks_producer(shard, &half) && !append::is_orphan(shard, &half) => {}
+                    CheckAction::Nothing => return Ok(true),
+                    CheckAction::Check if lacks_producer(shard, &half) && !append::is_orphan(shard, &half) => {}
                     _ => return Ok(false),
                 }
             }
@@ -421,16 +422,16 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         _ if state() == State::Settled => {}
         _ if state() == State::Claimed => return Ok(false),
         _ if append::is_orphan(shard, &half) => {}
-        Need::Nothing => return Ok(false),
-        Need::Check if !lacks_producer(shard, &half) => {
-            if let Some((receipt, properties)) = put_back(shard, &half, 1).await?
+        CheckAction::Nothing => return Ok(false),
+        CheckAction::Check if !lacks_producer(shard, &half) => {
+            if let Some((receipt, properties)) = requeue(shard, &half, 1).await?
                 && service.halves.borrow().state(receipt.queue_offset.0) == State::Open
             {
                 ask_producer(shard, &half, &properties, &receipt);
             }
         }
-        Need::Time | Need::Check => drop(put_back(shard, &half, 0).await?),
-        Need::Discard(why) => discard(shard, &half, why).await?,
+        CheckAction::Time | CheckAction::Check => drop(requeue(shard, &half, 0).await?),
+        CheckAction::Discard(why) => discard(shard, &half, why).await?,
     }
     // A commit or rollback may have started meanwhile, and the pass must not move past a claimed message.
     Ok(state() != State::Claimed)
@@ -438,7 +439,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
 
 /// Appends a copy of a half message to the half queue, with its check count increased by `more`. Returns the copy's
 /// receipt and properties, or `None` if the message had to be discarded.
-async fn put_back(shard: &Rc<Shard>, half: &Record<'_>, more: u64) -> Result<Option<(Receipt, String)>, StoreError> {
+async fn requeue(shard: &Rc<Shard>, half: &Record<'_>, more: u64) -> Result<Option<(Receipt, String)>, StoreError> {
     let first = first_offset(half);
     let checks = number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) + more;
     let mut properties = with_checks(half.properties, checks);
@@ -526,8 +527,8 @@ mod tests {
     #[test]
     fn op_messages_are_read_as_they_are_written() {
         assert_eq!(op_body(&[0, 7, 12]), "0,7,12,");
-        assert_eq!(named_in(b"0,7,12,"), [0, 7, 12]);
-        assert_eq!(named_in(b"7, 8,,x,-1,9"), [7, 8, 9]);
-        assert!(named_in(b"\xff").is_empty());
+        assert_eq!(parse_op_body(b"0,7,12,"), [0, 7, 12]);
+        assert_eq!(parse_op_body(b"7, 8,,x,-1,9"), [7, 8, 9]);
+        assert!(parse_op_body(b"\xff").is_empty());
     }
 }

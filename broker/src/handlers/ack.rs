@@ -42,19 +42,19 @@ fn bad_handle(e: ReceiptError) -> BrokerError {
 
 /// The queue that holds a popped message. For a retried message, a client names either the retry topic, or the original
 /// topic with a retry marker in the receipt handle.
-struct Place {
+struct PoppedQueue {
     topic: Arc<Topic>,
     queue_id: i32,
 }
 
-impl Place {
+impl PoppedQueue {
     fn find(shard: &Shard, topic: &str, group: &str, source: Source, queue_id: i32) -> Result<Self, BrokerError> {
         let named = shard.topic(topic).ok_or_else(|| BrokerError::NoTopic(topic.into()))?;
         if source == Source::Topic || topic.starts_with(names::RETRY_PREFIX) {
-            return Ok(Place { topic: named, queue_id });
+            return Ok(PoppedQueue { topic: named, queue_id });
         }
         let retry = names::pop_retry_topic(group, topic, source == Source::RetryV2);
-        Ok(Place { topic: shard.topic(&retry).ok_or(BrokerError::NoTopic(retry))?, queue_id })
+        Ok(PoppedQueue { topic: shard.topic(&retry).ok_or(BrokerError::NoTopic(retry))?, queue_id })
     }
 
     /// Returns the lite topic's queue if the request names a lite topic, and `self` otherwise.
@@ -64,7 +64,7 @@ impl Place {
         let gone = || BrokerError::refused(code::NO_MESSAGE, format!("liteTopic[{lite}] has no message"));
         let topic = shard.topic(&names::lite_queue(&self.topic.name, lite)).ok_or_else(gone)?;
         match (self.queue_id, Receipt::parse(handle).map_err(bad_handle)?.revive_queue) {
-            (0, ORDER_REVIVE_QUEUE) => Ok(Place { topic, queue_id: 0 }),
+            (0, ORDER_REVIVE_QUEUE) => Ok(PoppedQueue { topic, queue_id: 0 }),
             other => {
                 let remark =
                     format!("queueId and extraInfo's revive queue are {other:?}, not (0, {ORDER_REVIVE_QUEUE})");
@@ -113,8 +113,8 @@ fn is_strict(req: &Request<'_>) -> bool {
 }
 
 /// The message that an acknowledgement or a change of invisible time refers to.
-struct Named {
-    place: Place,
+struct AckTarget {
+    place: PoppedQueue,
     origin: Origin,
     offset: i64,
     /// The parsed receipt handle. Its error is deferred, so that an invalid queue or offset is reported first.
@@ -122,20 +122,20 @@ struct Named {
     is_strict: bool,
 }
 
-impl Named {
+impl AckTarget {
     fn find(shard: &Shard, req: &Request<'_>, h: &AckMessage<'_>) -> Result<Self, BrokerError> {
         let receipt = Receipt::parse_at(h.extra_info, &shard.config().broker_name);
         let source = receipt.as_ref().map_or(Source::Topic, |receipt| receipt.source);
-        let place = Place::find(shard, h.topic, h.consumer_group, source, h.queue_id)?;
+        let place = PoppedQueue::find(shard, h.topic, h.consumer_group, source, h.queue_id)?;
         let place = place.or_lite(shard, req.origin, h.lite_topic, h.extra_info)?;
         let handle = receipt.map(|receipt| place.handle(h.consumer_group, &receipt));
-        Ok(Named { place, origin: req.origin, offset: h.offset, handle, is_strict: is_strict(req) })
+        Ok(AckTarget { place, origin: req.origin, offset: h.offset, handle, is_strict: is_strict(req) })
     }
 
     /// Validates the queue, offset and receipt handle on the queue's owner shard. An in-flight message passes even if
     /// retention removed it or its topic has shrunk. `allows_end` also accepts the queue's max offset.
     fn check(self, owner: &Shard, allows_end: bool) -> Result<Handle, BrokerError> {
-        let Named { place, offset, .. } = self;
+        let AckTarget { place, offset, .. } = self;
         let (key, (min, max)) = (place.key(), bounds(owner, place.key()));
         if max == 0 {
             place.check_queue(self.origin)?;
@@ -161,7 +161,7 @@ pub async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     if h.lite_topic.is_some() && shard.topic(h.topic).is_some() {
         lite::check_bound(shard, h.consumer_group, h.topic)?;
     }
-    let (named, offset, allows_end) = (Named::find(shard, req, &h)?, h.offset, h.lite_topic.is_none());
+    let (named, offset, allows_end) = (AckTarget::find(shard, req, &h)?, h.offset, h.lite_topic.is_none());
     let done = shard.run_on(shard.owner(named.place.key()), move |owner| async move {
         settle::acknowledge(&owner, &[(named.check(&owner, allows_end)?, vec![offset])]).await
     });
@@ -220,7 +220,7 @@ fn handle_of(shard: &Shard, ack: &BatchAck, broker_name: &str) -> Option<Handle>
         queue_id: ack.queue_id,
         queue_offset: ack.start_offset,
     };
-    let place = Place::find(shard, &ack.topic, &ack.consumer_group, receipt.source, ack.queue_id).ok()?;
+    let place = PoppedQueue::find(shard, &ack.topic, &ack.consumer_group, receipt.source, ack.queue_id).ok()?;
     Some(place.handle(&ack.consumer_group, &receipt))
 }
 
@@ -268,7 +268,7 @@ pub async fn change_invisible_time(shard: &Rc<Shard>, req: &Request<'_>) -> Resu
 async fn change(shard: &Rc<Shard>, req: &Request<'_>, h: &ChangeInvisibleTime<'_>) -> Result<Changed, BrokerError> {
     let ChangeInvisibleTime { consumer_group, topic, queue_id, extra_info, offset, lite_topic, .. } = *h;
     let named =
-        Named::find(shard, req, &AckMessage { consumer_group, topic, queue_id, extra_info, offset, lite_topic })?;
+        AckTarget::find(shard, req, &AckMessage { consumer_group, topic, queue_id, extra_info, offset, lite_topic })?;
     if h.invisible_ms < 0 {
         let remark = format!("invisibleTime is {} ms, not 0 or more", h.invisible_ms);
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));

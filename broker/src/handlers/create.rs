@@ -192,14 +192,19 @@ fn retry_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, rest: &
     let limit = h.max_reconsume_times.filter(|_| req.origin.version >= OWN_LIMIT_FROM_VERSION);
     let limit = limit.unwrap_or(config.retry_max_times);
     if h.reconsume_times > limit || shard.get::<Control>().is_locked(name, shard.now_ms()) {
-        return bury(shard, req, h, name);
+        return store_dead_letter(shard, req, h, name);
     }
     topic_for_retries(shard, req, h.topic, 1, h.unit_mode)
 }
 
 /// Stores a message in the group's dead-letter topic. Used when its retries are exhausted, or the group is consuming
 /// orderly.
-fn bury(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, group: &str) -> Result<Answer, BrokerError> {
+fn store_dead_letter(
+    shard: &Rc<Shard>,
+    req: &Request<'_>,
+    h: &SendMessage<'_>,
+    group: &str,
+) -> Result<Answer, BrokerError> {
     let max = shard.config.borrow().message_bytes_max;
     if req.cmd.body.is_empty() || req.cmd.body.len() > max {
         let remark = format!("the message is illegal: a body of {} bytes, limit {max}", req.cmd.body.len());

@@ -112,7 +112,7 @@ async fn remove_topics(
     shard: &Rc<Shard>,
     deleting: &Deleting,
     names: &[Arc<str>],
-    heirs: making::Heirs,
+    heirs: making::FormerConsumers,
 ) -> Result<Vec<Arc<str>>, BrokerError> {
     let control = shard.get::<Control>();
     let deletion = async {

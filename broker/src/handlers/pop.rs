@@ -26,7 +26,7 @@ pub const MESSAGES_MAX: i32 = 32;
 const LATE_MS: i64 = 500;
 
 /// The fields shared by pop, peek and notification requests. `what` names the request in error remarks.
-struct Named<'a> {
+struct PopTarget<'a> {
     what: &'static str,
     topic: &'a str,
     group: &'a str,
@@ -40,8 +40,8 @@ enum Found {
 }
 
 /// Looks up the request's topic and group, and checks their permissions and the queue id.
-fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &Named<'_>) -> Result<Found, BrokerError> {
-    let Named { what, topic: name, group: group_name, queue_id } = *named;
+fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &PopTarget<'_>) -> Result<Found, BrokerError> {
+    let PopTarget { what, topic: name, group: group_name, queue_id } = *named;
     let forbidden = |remark: String| Err(BrokerError::refused(code::NO_PERMISSION, remark));
     let topic = shard.topic(name).ok_or_else(|| BrokerError::NoTopic(name.into()))?;
     if topic.config.perm & perm::READ == 0 {
@@ -149,7 +149,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
     if !(0..=invisible_max).contains(&h.invisible_ms) {
         return invalid(format!("invisible time is {} ms, not 0 to {invisible_max}", h.invisible_ms));
     }
-    let named = Named { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
+    let named = PopTarget { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
     let (topic, group) = match find(shard, req, &named)? {
         Found::Both(topic, group) => (topic, group),
         Found::Asked(answer) => return Ok(answer),
@@ -206,7 +206,7 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
         let remark = format!("{WHAT}'s num is {}, not 1 to {MESSAGES_MAX}", h.max_msg_nums);
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
-    let named = Named { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
+    let named = PopTarget { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
     let (topic, group) = match find(shard, req, &named)? {
         Found::Both(topic, group) => (topic, group),
         Found::Asked(answer) => return Ok(answer),
@@ -248,7 +248,7 @@ pub fn notification(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
 fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Result<Answer, BrokerError> {
     const WHAT: &str = "notification";
     readable(shard, WHAT)?;
-    let named = Named { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
+    let named = PopTarget { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
     let (topic, group) = match find(shard, req, &named)? {
         Found::Both(topic, group) => (topic, group),
         Found::Asked(answer) => return Ok(answer),

@@ -59,7 +59,7 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
         let remark = format!("the topic[{name}] sending message is forbidden");
         return Err(BrokerError::refused(code::NO_PERMISSION, remark));
     }
-    let back = Back {
+    let back = SendBack {
         sender: req.sender(),
         phy: h.offset,
         topic: h.origin_topic.and_then(|name| shard.topic(name)),
@@ -87,7 +87,7 @@ fn limit(asked: Option<i32>, group: &Group, version: i32) -> i32 {
 }
 
 /// A validated request to retry or dead-letter one message.
-struct Back {
+struct SendBack {
     sender: Sender,
     /// The message's commit log offset.
     phy: i64,
@@ -102,18 +102,18 @@ struct Back {
 
 /// The destination of a message that was sent back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum RetryDecision {
     /// The dead-letter topic, without a further delay.
     Dead,
     /// The retry topic, after this delay level.
     Retry(i32),
 }
 
-fn fate(reconsume_times: i32, level: i32, limit: i32) -> Fate {
+fn fate(reconsume_times: i32, level: i32, limit: i32) -> RetryDecision {
     match level {
-        _ if level < 0 || reconsume_times >= limit => Fate::Dead,
-        0 => Fate::Retry(reconsume_times.saturating_add(FIRST_LEVEL)),
-        level => Fate::Retry(level),
+        _ if level < 0 || reconsume_times >= limit => RetryDecision::Dead,
+        0 => RetryDecision::Retry(reconsume_times.saturating_add(FIRST_LEVEL)),
+        level => RetryDecision::Retry(level),
     }
 }
 
@@ -140,7 +140,7 @@ fn properties_of(record: &Record<'_>) -> String {
     text
 }
 
-impl Back {
+impl SendBack {
     async fn store(&self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
         let mut bytes = query::read_for(shard, &self.sender, self.phy).await?;
         let is_expired = bytes.is_none() && (0..shard.marks.min().0 as i64).contains(&self.phy);
@@ -162,13 +162,13 @@ impl Back {
         }
         let text = properties_of(&record);
         match fate(record.reconsume_times, self.level, self.limit) {
-            Fate::Dead => {
+            RetryDecision::Dead => {
                 let topic = retry::dead_letter_topic(shard, &self.group.name).await?;
                 let mut text = text;
                 message::push_property(&mut text, prop::DELAY, "0");
                 put(shard, &record, &topic, 0, &text).await?;
             }
-            Fate::Retry(level) => {
+            RetryDecision::Retry(level) => {
                 let schedule = shard
                     .topic(names::SCHEDULE_TOPIC)
                     .ok_or_else(|| BrokerError::NoTopic(names::SCHEDULE_TOPIC.to_owned()))?;
@@ -236,17 +236,17 @@ mod tests {
     #[test]
     fn the_last_failure_is_dead_at_once() {
         for (times, level, limit, want) in [
-            (0, 0, 16, Fate::Retry(3)),
-            (5, 0, 16, Fate::Retry(8)),
-            (15, 0, 16, Fate::Retry(18)),
-            (16, 0, 16, Fate::Dead),
-            (17, 18, 16, Fate::Dead),
-            (1, 18, 1, Fate::Dead),
-            (0, 18, 1, Fate::Retry(18)),
-            (0, 0, 0, Fate::Dead),
-            (0, -1, 16, Fate::Dead),
-            (i32::MAX, 0, i32::MAX, Fate::Dead),
-            (i32::MAX - 1, 0, i32::MAX, Fate::Retry(i32::MAX)),
+            (0, 0, 16, RetryDecision::Retry(3)),
+            (5, 0, 16, RetryDecision::Retry(8)),
+            (15, 0, 16, RetryDecision::Retry(18)),
+            (16, 0, 16, RetryDecision::Dead),
+            (17, 18, 16, RetryDecision::Dead),
+            (1, 18, 1, RetryDecision::Dead),
+            (0, 18, 1, RetryDecision::Retry(18)),
+            (0, 0, 0, RetryDecision::Dead),
+            (0, -1, 16, RetryDecision::Dead),
+            (i32::MAX, 0, i32::MAX, RetryDecision::Dead),
+            (i32::MAX - 1, 0, i32::MAX, RetryDecision::Retry(i32::MAX)),
         ] {
             assert_eq!(fate(times, level, limit), want, "{times} {level} {limit}");
         }

@@ -208,7 +208,7 @@ pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<R
         ext.retain(|(name, _)| name != SET_ZERO);
         ext.extend(req.cmd.ext.get(SET_ZERO).map(|value| (SET_ZERO.to_owned(), value.to_owned())));
     }
-    let asked = Asked { row, origin: req.origin, topic: topic.into(), code: req.cmd.code };
+    let asked = LogicalRequest { row, origin: req.origin, topic: topic.into(), code: req.cmd.code };
     glommio::spawn_local(answer(shard.clone(), asked, tries)).detach();
     Some(Ok(Answer::Later))
 }
@@ -259,14 +259,14 @@ fn rewritten_ext(cmd: &Command<'_>, place: Place) -> Vec<(String, String)> {
 
 /// A request that names a logical queue.
 #[derive(Clone)]
-struct Asked {
+struct LogicalRequest {
     row: &'static Row,
     origin: Origin,
     topic: Arc<str>,
     code: i32,
 }
 
-async fn answer(shard: Rc<Shard>, asked: Asked, tries: Vec<(Vec<(String, String)>, Part)>) {
+async fn answer(shard: Rc<Shard>, asked: LogicalRequest, tries: Vec<(Vec<(String, String)>, Part)>) {
     let mut last = BrokerError::refused(code::QUERY_NOT_FOUND, "Not found, maybe this group consumer boot first");
     for (ext, part) in tries {
         let answered = match part.broker.clone() {
@@ -306,11 +306,11 @@ fn offset_of(response: &Response) -> Option<i64> {
 /// Runs the request's handler on the shard that owns the physical queue.
 async fn ask(
     shard: &Rc<Shard>,
-    asked: &Asked,
+    asked: &LogicalRequest,
     place: Place,
     ext: Vec<(String, String)>,
 ) -> Result<Response, BrokerError> {
-    let Asked { row, origin, .. } = *asked;
+    let LogicalRequest { row, origin, .. } = *asked;
     let ext: Vec<(&str, Value<'_>)> = ext.iter().map(|(name, value)| (&**name, Value::from(&**value))).collect();
     let mut frame = Vec::new();
     write_request(&mut frame, asked.code, 0, false, &ext, b"");

@@ -27,7 +27,7 @@ use uringmq_security::acl::Actions;
 /// The `END_TRANSACTION` fields that identify the half message, copied for the async task. `phy` is its commit log
 /// offset.
 #[derive(Clone, Copy, Debug)]
-struct Named {
+struct HalfMessageRef {
     half_offset: i64,
     phy: i64,
     from_check: bool,
@@ -55,7 +55,7 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
             return Err(failed(remark));
         }
     };
-    let named = Named {
+    let named = HalfMessageRef {
         half_offset: h.tran_state_table_offset,
         phy: h.commit_log_offset,
         from_check: h.from_transaction_check,
@@ -83,7 +83,7 @@ async fn end(
     shard: &Rc<Shard>,
     sender: &Sender,
     group: &str,
-    named: Named,
+    named: HalfMessageRef,
     commit: bool,
 ) -> Result<Response, BrokerError> {
     let (named, bytes) = read_half(shard, sender, named).await?;
@@ -114,7 +114,11 @@ async fn end(
 
 /// Reads the half message, or its re-appended copy if the original's segment has expired. Returns it with its current
 /// offsets.
-async fn read_half(shard: &Rc<Shard>, sender: &Sender, named: Named) -> Result<(Named, Option<Vec<u8>>), BrokerError> {
+async fn read_half(
+    shard: &Rc<Shard>,
+    sender: &Sender,
+    named: HalfMessageRef,
+) -> Result<(HalfMessageRef, Option<Vec<u8>>), BrokerError> {
     let original = read_for(shard, sender, named.phy).await?;
     if original.is_some() && named.phy >= shard.marks.min().0 as i64 {
         return Ok((named, original));
@@ -123,7 +127,7 @@ async fn read_half(shard: &Rc<Shard>, sender: &Sender, named: Named) -> Result<(
         move |first| async move { transaction::carry::copy_of_expired(&first, named.half_offset, named.phy).await };
     let copy = Box::pin(shard.run_on(0, find)).await.ok_or_else(stopping)??;
     Ok(match copy.as_deref().and_then(transaction::half_in) {
-        Some(half) => (Named { half_offset: half.queue_offset, phy: half.phy_offset, ..named }, copy),
+        Some(half) => (HalfMessageRef { half_offset: half.queue_offset, phy: half.phy_offset, ..named }, copy),
         None => (named, original),
     })
 }
@@ -142,7 +146,13 @@ fn refuse_orphan(shard: &Shard, half: &Record<'_>) -> Result<(), BrokerError> {
 
 /// Checks that the half message matches the request's group and offsets. Once its immunity time has passed, only the
 /// response to a transaction check may end it.
-fn check(half: &Record<'_>, group: &str, named: Named, now_ms: i64, timeout_ms: i64) -> Result<(), BrokerError> {
+fn check(
+    half: &Record<'_>,
+    group: &str,
+    named: HalfMessageRef,
+    now_ms: i64,
+    timeout_ms: i64,
+) -> Result<(), BrokerError> {
     let property = |name| message::property(half.properties, name);
     if let Some(text) = property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS).filter(|_| !named.from_check) {
         let limit_ms = transaction::immunity_ms(text, timeout_ms).max(timeout_ms);
@@ -245,7 +255,7 @@ mod tests {
     use super::*;
     use crate::base::testing;
 
-    fn outcome(properties: &[(&str, &str)], group: &str, named: Named, now_ms: i64) -> (i32, String) {
+    fn outcome(properties: &[(&str, &str)], group: &str, named: HalfMessageRef, now_ms: i64) -> (i32, String) {
         let mut text = String::new();
         properties.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
         let mut bytes = testing::record(names::TRANS_HALF_TOPIC, &text);
@@ -259,14 +269,14 @@ mod tests {
 
     #[test]
     fn an_end_must_name_its_half_exactly() {
-        let named = Named { half_offset: 5, phy: 700, from_check: false };
+        let named = HalfMessageRef { half_offset: 5, phy: 700, from_check: false };
         let of_group = [(prop::PGROUP, "p")];
         assert_eq!(outcome(&of_group, "p", named, 1).0, code::SUCCESS);
         for (properties, group, named, remark) in [
             (&of_group[..], "q", named, "The producer group wrong"),
             (&[], "p", named, "The producer group wrong"),
-            (&of_group, "p", Named { half_offset: 4, ..named }, "The transaction state table offset wrong"),
-            (&of_group, "p", Named { phy: 701, ..named }, "The commit log offset wrong"),
+            (&of_group, "p", HalfMessageRef { half_offset: 4, ..named }, "The transaction state table offset wrong"),
+            (&of_group, "p", HalfMessageRef { phy: 701, ..named }, "The commit log offset wrong"),
         ] {
             assert_eq!(outcome(properties, group, named, 1), (code::SYSTEM_ERROR, remark.to_owned()));
         }
@@ -275,7 +285,7 @@ mod tests {
     #[test]
     fn after_its_immunity_only_a_check_ends_a_half() {
         let immune = |seconds, from_check, now_ms| {
-            let named = Named { half_offset: 5, phy: 700, from_check };
+            let named = HalfMessageRef { half_offset: 5, phy: 700, from_check };
             outcome(&[(prop::PGROUP, "p"), (prop::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)], "p", named, now_ms).0
         };
         for (seconds, now_ms, want) in [

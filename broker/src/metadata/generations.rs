@@ -117,7 +117,7 @@ impl Generations {
         self.heirs.get(topic).is_some_and(|groups| groups.contains(group))
     }
 
-    pub fn heirs_of(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
+    pub fn former_consumers_of(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
         self.heirs.get(topic).into_iter().flatten()
     }
 

@@ -1,7 +1,7 @@
 //! Reads the data that a slave is missing and that is not in the tail cache. The log is read sequentially with direct
 //! I/O, and the next read is in flight while the previous one is sent. Nothing is cached or copied here. Used by
 //! [`super::master`]; does no socket I/O.
-use crate::replication::pace::Precedence;
+use crate::replication::pace::ProducerPriority;
 use crate::shard::Shard;
 use crate::{Io, LogReader};
 use glommio::task::JoinHandle;
@@ -19,7 +19,7 @@ const READ_BYTES: usize = 512 * 1024;
 pub(super) struct Backlog {
     reader: Rc<LogReader>,
     ahead: Option<Read>,
-    precedence: Precedence,
+    precedence: ProducerPriority,
     gave_way: bool,
 }
 
@@ -35,7 +35,7 @@ impl Backlog {
             reader: Rc::new(LogReader::new(shard.io.clone(), &shard.config().to_store_config())),
             ahead: None,
             gave_way: false,
-            precedence: Precedence::new(shard.marks.written.load(Ordering::Acquire), Instant::now()),
+            precedence: ProducerPriority::new(shard.marks.written.load(Ordering::Acquire), Instant::now()),
         }
     }
 
@@ -59,7 +59,7 @@ impl Backlog {
                     if !std::mem::replace(&mut self.gave_way, true) {
                         tracing::info!("reads for a lagging slave give way to producers (haProducersFirst)");
                     }
-                    sleep(Precedence::rest(begun.elapsed())).await;
+                    sleep(ProducerPriority::rest(begun.elapsed())).await;
                 }
                 false => self.ahead = Some(self.start(next, written)),
             }

@@ -111,7 +111,7 @@ async fn run(shard: Rc<Shard>, link: Link) {
     let peer = slave.link.peer;
     info!(%peer, "a slave connected");
     replication(&shard).come(&shard, slave.clone());
-    let ended = future::or(future::or(hear(&shard, &slave), feed(&shard, &slave)), async {
+    let ended = future::or(future::or(read_reports(&shard, &slave), send_log(&shard, &slave)), async {
         shard.doors.closed().await;
         Ok(())
     });
@@ -155,7 +155,7 @@ enum Ended {
 }
 
 /// Reads the slave's handshake and offset reports until the connection fails or times out.
-async fn hear(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
+async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     let patience = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = [0; REPORTS_BYTES];
     let mut kept = 0;
@@ -240,7 +240,7 @@ fn start_of(asked: u64, written: u64, segment_bytes: u64) -> u64 {
 }
 
 /// Streams the log to the slave from its start offset, and sends heartbeats while there is no new data.
-async fn feed(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
+async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
     let config = shard.config();
     let heartbeat = Duration::from_millis(config.ha_heartbeat_ms);
     let mut backlog = Backlog::new(shard);

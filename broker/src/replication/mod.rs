@@ -82,7 +82,7 @@ impl Replication {
     /// it moved.
     fn settle(&self, shard: &Shard) {
         let config = shard.config.borrow();
-        self.count_in_step(shard);
+        self.count_in_sync(shard);
         if !config.awaits_slaves(shard.marks.in_sync()) {
             return;
         }
@@ -95,13 +95,13 @@ impl Replication {
             }
             return;
         }
-        let witness = |slave: &Rc<Slave>| Witness {
+        let witness = |slave: &Rc<Slave>| SlaveProgress {
             replica: slave.replica.get(),
             brought: slave.brought.get(),
             confirmed: slave.confirmed(shard),
         };
-        let witnesses: SmallVec<[Witness; 8]> = slaves.iter().map(witness).collect();
-        let mark = replicated_mark(once_each(&witnesses), config.copies(shard.marks.in_sync()));
+        let witnesses: SmallVec<[SlaveProgress; 8]> = slaves.iter().map(witness).collect();
+        let mark = replicated_mark(confirmed_per_slave(&witnesses), config.copies(shard.marks.in_sync()));
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {
             shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);
         }
@@ -109,7 +109,7 @@ impl Replication {
 
     /// Updates the number of in-sync replicas, outside controller mode. Also runs on a timer, because a stalled slave
     /// reports nothing while it falls behind.
-    pub(crate) fn count_in_step(&self, shard: &Shard) {
+    pub(crate) fn count_in_sync(&self, shard: &Shard) {
         if self.switch.is_none() {
             let least =
                 shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.config.borrow().ha_gap_bytes_max);
@@ -138,7 +138,7 @@ impl Replication {
                 switch.departed.set();
             }
         }
-        self.count_in_step(shard);
+        self.count_in_sync(shard);
         shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
     }
 }
@@ -183,7 +183,7 @@ impl Replication {
 }
 
 /// One connection's replication progress: the slave's broker id, its first reported offset and its confirmed offset.
-struct Witness {
+struct SlaveProgress {
     replica: Option<i64>,
     brought: u64,
     confirmed: u64,
@@ -194,12 +194,12 @@ struct Witness {
 ///
 /// Without a controller, slaves have no ids. A connection then counts only once it has confirmed more than every later
 /// connection first reported, which a stale connection never does.
-fn once_each(all: &[Witness]) -> SmallVec<[u64; 8]> {
-    let replaces = |later: &Witness, old: &Witness| match old.replica {
+fn confirmed_per_slave(all: &[SlaveProgress]) -> SmallVec<[u64; 8]> {
+    let replaces = |later: &SlaveProgress, old: &SlaveProgress| match old.replica {
         Some(_) => later.replica == old.replica,
         None => later.brought >= old.confirmed,
     };
-    let counts = |(index, old): &(usize, &Witness)| !all[index + 1..].iter().any(|later| replaces(later, old));
+    let counts = |(index, old): &(usize, &SlaveProgress)| !all[index + 1..].iter().any(|later| replaces(later, old));
     all.iter().enumerate().filter(counts).map(|(_, witness)| witness.confirmed).collect()
 }
 
@@ -223,8 +223,8 @@ mod tests {
     #[test]
     fn a_slave_with_two_connections_is_one_copy() {
         let mark = |all: [(Option<i64>, u64, u64); 2], replicas| {
-            let all = all.map(|(replica, brought, confirmed)| Witness { replica, brought, confirmed });
-            replicated_mark(once_each(&all), replicas)
+            let all = all.map(|(replica, brought, confirmed)| SlaveProgress { replica, brought, confirmed });
+            replicated_mark(confirmed_per_slave(&all), replicas)
         };
         assert_eq!(mark([(None, 0, 7), (None, 7, 9)], 3), 0);
         assert_eq!(mark([(None, 0, 7), (None, 7, 9)], 2), 9);

@@ -24,7 +24,7 @@ impl Pace {
 
 /// Decides whether disk reads for a lagging slave yield to commit log writes. They do while the log grows, provided
 /// that the slave still catches up.
-pub(super) struct Precedence {
+pub(super) struct ProducerPriority {
     written: u64,
     /// The log counts as growing until this time.
     grows_until: Instant,
@@ -32,7 +32,7 @@ pub(super) struct Precedence {
     owed: u64,
 }
 
-impl Precedence {
+impl ProducerPriority {
     const GROWS_FOR: Duration = Duration::from_millis(100);
     /// A slave that reads fast enough is sent at least this multiple of the log's growth.
     const GAIN: u64 = 2;
@@ -45,7 +45,7 @@ impl Precedence {
 
     /// `written` is the current end offset of the log.
     pub(super) fn new(written: u64, now: Instant) -> Self {
-        Precedence { written, grows_until: now, owed: 0 }
+        ProducerPriority { written, grows_until: now, owed: 0 }
     }
 
     /// Records the log's end offset `written`, and returns whether to pause before reading the next `bytes`.
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn a_slave_gives_way_while_the_log_grows_and_gains_on_it_all_the_same() {
         let (begun, ms) = (Instant::now(), Duration::from_millis);
-        let mut precedence = Precedence::new(5000, begun);
+        let mut precedence = ProducerPriority::new(5000, begun);
         let mut ask = |written, at_ms| precedence.gives_way(1000, written, begun + ms(at_ms));
         assert!(!ask(5000, 0), "nobody sends");
         assert_eq!([ask(5100, 1), ask(5100, 100), ask(5100, 101)], [true, true, false]);

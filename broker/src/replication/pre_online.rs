@@ -12,7 +12,7 @@ use crate::control::peers::PeerError;
 use crate::control::registration::{Master, slaves};
 use crate::control::resets::Recent;
 use crate::control::slave_commits::{self, Basis, Commit};
-use crate::control::{Control, TELL_MAX, persist};
+use crate::control::{Control, REGISTRATION_WAIT_MAX, persist};
 use crate::delivery::pop::REVIVE_GROUP;
 use crate::delivery::pop::progress::REVIVE_NEXT_GROUP;
 use crate::shard::Shard;
@@ -37,7 +37,7 @@ use uringmq_store::StoreError;
 const ASK_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
-enum Untaken {
+enum SlaveOffsetsError {
     #[error("no response within {ASK_MAX:?}")]
     Silent,
     #[error("its commit log differs from this one at {0}, so its offsets name other messages")]
@@ -75,7 +75,7 @@ pub async fn take_offsets(shard: &Rc<Shard>) {
         return;
     }
     let expects_slaves = config.total_replicas > 1 || config.in_sync_replicas > 1 || config.slave_acting_master;
-    let Some(found) = slaves::find(shard, if expects_slaves { ASK_MAX } else { TELL_MAX }).await else {
+    let Some(found) = slaves::find(shard, if expects_slaves { ASK_MAX } else { REGISTRATION_WAIT_MAX }).await else {
         return warn!("no NameServer returned the slave list; starting without the consumer offsets of any slave");
     };
     // The NameServers may still list this address from a time when it was a slave's.
@@ -96,7 +96,7 @@ pub async fn take_offsets(shard: &Rc<Shard>) {
     }
 }
 
-async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, Untaken> {
+async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, SlaveOffsetsError> {
     let reached = async {
         let slave = Asked::connect(shard, at).await?;
         let log = slave.bounds().await?;
@@ -104,7 +104,7 @@ async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, Unta
     };
     let late = async {
         shard.sleep(ASK_MAX).await;
-        Err(Untaken::Silent)
+        Err(SlaveOffsetsError::Silent)
     };
     let (log, slave, conn) = future::or(reached, late).await?;
     let code = request::GET_ALL_CONSUMER_OFFSET;
@@ -135,7 +135,7 @@ fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, 
 }
 
 /// Validates and applies one slave's offsets. Returns the number of changed offsets.
-async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>) -> Result<usize, Untaken> {
+async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>) -> Result<usize, SlaveOffsetsError> {
     let resets = shard.get::<Control>().resets.recent();
     let parts = shard.run_on_all(move |owner| select(owner, commits.clone(), resets.clone(), log)).await;
     let mut accepted = Vec::from_iter(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten());
@@ -144,7 +144,7 @@ async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>)
         && let Some(record) = shard.stored_record(newest, 0).await?
         && !slave.has(newest.0, &record).await?
     {
-        return Err(Untaken::Diverged(newest));
+        return Err(SlaveOffsetsError::Diverged(newest));
     }
     // A group that only the slave has was created there. One that neither has was deleted.
     let is_known =

@@ -268,7 +268,7 @@ async fn master_broker(shard: &Rc<Shard>) -> Option<Master> {
 }
 
 /// Controller mode: saves the new epochs and publishes the confirm offset from the received frame headers.
-async fn take_notes(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
+async fn apply_frame_metadata(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     let Some(switch) = switch(shard) else { return Ok(()) };
     let begun = intake.begun.take();
     if !begun.is_empty() {
@@ -371,7 +371,9 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Resul
         }
         future::pending().await
     };
-    let ended = future::or(qualified, future::or(receive(shard, &link, &intake), pass_on(shard, &link, &intake))).await;
+    let ended =
+        future::or(qualified, future::or(receive(shard, &link, &intake), append_and_report(shard, &link, &intake)))
+            .await;
     drop(link);
     if let Err(Ended::Store(StoreError::Corrupt { at, .. })) = ended {
         shard.run_on(0, move |s| healing::ask_master(s, at)).await;
@@ -439,13 +441,13 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     }
     let asked = needs.clone();
     // Use a detached task, because this future is cancelled when the connection ends.
-    shard.run_on(0, move |s| glommio::spawn_local(meet(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
+    shard.run_on(0, move |s| glommio::spawn_local(register_topics(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
     check(Some(&needs))?;
     Ok(())
 }
 
 /// Ends the old generations of recreated lite topics, and registers unknown topics. Runs on shard 0.
-async fn meet(shard: Rc<Shard>, needs: Needs) {
+async fn register_topics(shard: Rc<Shard>, needs: Needs) {
     if !needs.lives.is_empty() {
         expiry::follow(&shard, needs.lives).await;
     }
@@ -454,11 +456,11 @@ async fn meet(shard: Rc<Shard>, needs: Needs) {
 
 /// Passes validated records to the writer, and reports the new end offset to the master. Repeats the report as a
 /// heartbeat while idle.
-async fn pass_on(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
+async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
     let heartbeat = Duration::from_millis(shard.config().ha_heartbeat_ms);
     let mut last_quiet = None;
     loop {
-        take_notes(shard, intake).await?;
+        apply_frame_metadata(shard, intake).await?;
         if !intake.begun.borrow().is_empty() {
             continue; // another epoch arrived while the previous one was being saved
         }

@@ -15,7 +15,7 @@ const FILE: &str = "replicaState.json";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Standing {
+pub(crate) struct ReplicaState {
     /// With `allAckInSyncStateSet`: every member of the SyncStateSet had the log up to here.
     pub confirmed: u64,
     /// The epoch of the last confirmed byte. It reveals a truncation by a broker that does not know this file.
@@ -26,18 +26,18 @@ pub(crate) struct Standing {
     pub lacks_history: bool,
 }
 
-impl Standing {
+impl ReplicaState {
     /// Loads the saved state and reconciles it with a log that ends at offset `end`. An unreadable file counts as an
     /// unclean stop.
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     pub(crate) fn read(root: &Path, epochs: &Epochs, end: u64, stopped_clean: bool) -> Self {
         let text = std::fs::read(table_file::path(root, FILE));
-        let mut standing = match text.and_then(|text| Ok(serde_json::from_slice::<Standing>(&text)?)) {
+        let mut standing = match text.and_then(|text| Ok(serde_json::from_slice::<ReplicaState>(&text)?)) {
             Ok(stored) => stored,
-            Err(error) if error.kind() == ErrorKind::NotFound => Standing::default(),
+            Err(error) if error.kind() == ErrorKind::NotFound => ReplicaState::default(),
             Err(error) => {
                 warn!(file = FILE, %error, "failed to read the replica's state; its log counts as unverified");
-                Standing { unverified: true, ..Standing::default() }
+                ReplicaState { unverified: true, ..ReplicaState::default() }
             }
         };
         standing.unverified |= end < standing.confirmed;
@@ -50,7 +50,7 @@ impl Standing {
 
     /// Marks the log as verified and complete, because a master's copy is the reference for all replicas.
     pub(crate) fn of_master(self) -> Self {
-        Standing { unverified: false, lacks_history: false, ..self }
+        ReplicaState { unverified: false, lacks_history: false, ..self }
     }
 
     pub(super) fn set_confirmed(&mut self, epochs: &Epochs, to: u64) {
@@ -65,21 +65,21 @@ fn epoch_before(epochs: &Epochs, end: u64) -> i32 {
 /// The current and the last saved replica state, kept on the replication shard.
 #[derive(Default)]
 pub(super) struct StandingFile {
-    current: Cell<Standing>,
-    saved: Cell<Option<Standing>>,
+    current: Cell<ReplicaState>,
+    saved: Cell<Option<ReplicaState>>,
     saving: Turn,
 }
 
 impl StandingFile {
-    pub(super) fn new(standing: Standing) -> Self {
+    pub(super) fn new(standing: ReplicaState) -> Self {
         StandingFile { current: Cell::new(standing), ..StandingFile::default() }
     }
 
-    pub(super) fn get(&self) -> Standing {
+    pub(super) fn get(&self) -> ReplicaState {
         self.current.get()
     }
 
-    pub(super) fn change(&self, edit: impl FnOnce(&mut Standing)) {
+    pub(super) fn change(&self, edit: impl FnOnce(&mut ReplicaState)) {
         let mut standing = self.get();
         edit(&mut standing);
         self.current.set(standing);
@@ -111,7 +111,7 @@ mod tests {
         std::fs::write(table_file::path(root.path(), FILE), text).unwrap();
         let read = |start, end| {
             let epochs = Epochs::new([Epoch { epoch: 1, start: 0 }, Epoch { epoch: 2, start }]).unwrap();
-            Standing::read(root.path(), &epochs, end, true)
+            ReplicaState::read(root.path(), &epochs, end, true)
         };
         assert_eq!(serde_json::to_string(&read(90, 200)).unwrap(), text);
         assert_eq!([read(90, 50).confirmed, read(89, 200).confirmed], [50, 0]);

@@ -30,11 +30,11 @@ const AGAIN: Duration = Duration::from_secs(60);
 
 /// The last search: the kind of disagreement, the log's end offset, the truncation limit, the time, and the resulting
 /// message.
-type Sought = (Discriminant<Disagreement>, u64, u64, Instant, String);
+type CachedSearch = (Discriminant<Disagreement>, u64, u64, Instant, String);
 
 #[derive(Default)]
 pub struct Truncation {
-    sought: RefCell<Option<Sought>>,
+    sought: RefCell<Option<CachedSearch>>,
     /// The log's end offset, the divergence point and the limit of the last refused truncation, so that a retry does
     /// not read the log again.
     refused: Cell<Option<(u64, u64, u64)>>,
@@ -42,7 +42,7 @@ pub struct Truncation {
 
 /// The point where the slave's log diverges from the master's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Parting {
+struct Divergence {
     /// The start offset of the last common record; `at` is its end offset.
     last: u64,
     at: u64,
@@ -138,7 +138,12 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
 }
 
 /// Saves the bytes to be removed, and schedules the truncation. Both are durable when this returns.
-async fn order(shard: &Rc<Shard>, own: u64, parting: Parting, found: &Disagreement) -> Result<CutOrder, Disagreement> {
+async fn order(
+    shard: &Rc<Shard>,
+    own: u64,
+    parting: Divergence,
+    found: &Disagreement,
+) -> Result<CutOrder, Disagreement> {
     let root = shard.config().store_root.clone();
     let logs = Logs::new(shard, own);
     let kept = cut::keep(&shard.io, &root, &logs.reader, parting.at, own).await?;
@@ -184,7 +189,7 @@ impl Logs {
     }
 
     /// Finds where this log diverges from the master's. Returns `None` if they share no record.
-    async fn part(&self, master: &Asked<'_>) -> Result<Option<Parting>, Disagreement> {
+    async fn part(&self, master: &Asked<'_>) -> Result<Option<Divergence>, Disagreement> {
         let there = master.bounds().await?;
         let (low, top) = (self.own.min.max(there.min), self.own.max.min(there.max));
         let starts: Vec<u64> = (low..top).step_by(self.segment_bytes as usize).collect();
@@ -203,7 +208,7 @@ impl Logs {
         let to = coarse.iter().copied().find(|at| *at > from).unwrap_or(end);
         self.walk(from, to, |at, _| fine.push(at)).await?;
         let Some(last) = self.last_common(master, &fine).await? else { return Ok(None) };
-        let mut parting = Parting { last, at: 0, records: 0, first: None };
+        let mut parting = Divergence { last, at: 0, records: 0, first: None };
         let mut segment = last;
         while segment < self.own.max {
             let end = self.own.max.min(segment - segment % self.segment_bytes + self.segment_bytes);
@@ -222,8 +227,8 @@ impl Logs {
 
     /// Finds the record boundary to truncate at, so that nothing after `point` remains. Returns `None` if no record
     /// would remain.
-    async fn parting_at(&self, point: u64) -> Result<Option<Parting>, StoreError> {
-        let mut parting = Parting { last: 0, at: 0, records: 0, first: None };
+    async fn parting_at(&self, point: u64) -> Result<Option<Divergence>, StoreError> {
+        let mut parting = Divergence { last: 0, at: 0, records: 0, first: None };
         let before = point.min(self.own.max).saturating_sub(1);
         let mut segment = self.own.min.max(before - before % self.segment_bytes);
         loop {

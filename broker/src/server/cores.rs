@@ -20,8 +20,8 @@ impl Cores {
     /// another broker's writer has that core, an unclaimed core is used. `writerCpu` overrides both rules.
     pub fn place(config: &BrokerConfig, allowed: &[usize], shards: usize) -> Cores {
         let wish = match usize::try_from(config.writer_cpu) {
-            Ok(cpu) => Wish::Told(cpu),
-            Err(_) => Wish::Interrupt(start_checks::disk_interrupt_cpu(config.log_dirs().first())),
+            Ok(cpu) => WriterCpuPreference::Told(cpu),
+            Err(_) => WriterCpuPreference::Interrupt(start_checks::disk_interrupt_cpu(config.log_dirs().first())),
         };
         let mut cores = Cores::choose("uringmq/writer", wish, allowed, shards);
         if let Some(writer) = placement::dedicated_writer(shards as u16) {
@@ -31,13 +31,13 @@ impl Cores {
         cores
     }
 
-    fn choose(claims: &str, wish: Wish, allowed: &[usize], shards: usize) -> Cores {
+    fn choose(claims: &str, wish: WriterCpuPreference, allowed: &[usize], shards: usize) -> Cores {
         let cpus: Vec<usize> = allowed.iter().copied().cycle().take(shards).collect();
         let mut best_first = if shards == 1 { allowed.to_vec() } else { cpus.iter().rev().copied().collect() };
         match wish {
-            Wish::Told(cpu) if shards == 1 || cpus.contains(&cpu) => best_first = vec![cpu],
-            Wish::Told(_) => {}
-            Wish::Interrupt(at) => best_first.sort_by_key(|cpu| Some(*cpu) != at),
+            WriterCpuPreference::Told(cpu) if shards == 1 || cpus.contains(&cpu) => best_first = vec![cpu],
+            WriterCpuPreference::Told(_) => {}
+            WriterCpuPreference::Interrupt(at) => best_first.sort_by_key(|cpu| Some(*cpu) != at),
         }
         let (free, _claim) = best_first.iter().find_map(|&cpu| Some((cpu, claim(claims, cpu)?))).unzip();
         let cpu = free.unwrap_or(best_first[0]);
@@ -49,7 +49,7 @@ impl Cores {
 }
 
 #[derive(Clone, Copy)]
-enum Wish {
+enum WriterCpuPreference {
     Told(usize),
     Interrupt(Option<usize>),
 }
@@ -68,8 +68,9 @@ mod tests {
     fn writers_of_one_machine_keep_apart_while_cores_are_free() {
         let claims = format!("uringmq-test-{}/apart", std::process::id());
         let start = |wish, shards| Cores::choose(&claims, wish, &[4, 5, 6], shards);
-        let disk = Wish::Interrupt(Some(5));
-        let running = [start(disk, 1), start(Wish::Told(5), 1), start(disk, 1), start(disk, 3), start(disk, 1)];
+        let disk = WriterCpuPreference::Interrupt(Some(5));
+        let running =
+            [start(disk, 1), start(WriterCpuPreference::Told(5), 1), start(disk, 1), start(disk, 3), start(disk, 1)];
         assert_eq!(running.each_ref().map(|cores| cores.cpus[usize::from(cores.writer)]), [5, 5, 4, 6, 5]);
         assert_eq!(running[3].cpus, [4, 5, 6]);
     }
@@ -77,11 +78,11 @@ mod tests {
     #[test]
     fn only_the_operator_sends_a_shard_to_a_core_that_is_not_allowed() {
         let cases = [
-            (Wish::Interrupt(Some(9)), 1, vec![4], 0),
-            (Wish::Interrupt(None), 2, vec![4, 5], 1),
-            (Wish::Told(9), 1, vec![9], 0),
-            (Wish::Told(9), 2, vec![4, 5], 1),
-            (Wish::Told(4), 4, vec![4, 5, 6, 4], 0),
+            (WriterCpuPreference::Interrupt(Some(9)), 1, vec![4], 0),
+            (WriterCpuPreference::Interrupt(None), 2, vec![4, 5], 1),
+            (WriterCpuPreference::Told(9), 1, vec![9], 0),
+            (WriterCpuPreference::Told(9), 2, vec![4, 5], 1),
+            (WriterCpuPreference::Told(4), 4, vec![4, 5, 6, 4], 0),
         ];
         for (case, (wish, shards, cpus, writer)) in cases.into_iter().enumerate() {
             let cores = Cores::choose(&format!("uringmq-test-{}/{case}", std::process::id()), wish, &[4, 5, 6], shards);

@@ -21,7 +21,7 @@ const ROUNDS: usize = 4;
 
 /// The reason why a segment cannot be deleted yet.
 #[derive(Debug, thiserror::Error)]
-enum Kept {
+enum DeletionBlocked {
     #[error("{} messages cannot be carried forward now", .0.name())]
     Stuck(Kind),
     #[error("half of the commit log already consists of messages that were carried forward")]
@@ -67,7 +67,7 @@ async fn vacate(shard: Rc<Shard>, notice: Notice) -> Vacated {
     Vacated { copied_bytes, outcome: Ok(Box::new(report)) }
 }
 
-async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) -> Result<(), Kept> {
+async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) -> Result<(), DeletionBlocked> {
     let segment = Expiring { end: notice.end, mode: if notice.may_copy { Mode::Copy } else { Mode::Look } };
     for round in 0..ROUNDS {
         let (mut carried, mut outcome) = (0, Ok(()));
@@ -82,10 +82,10 @@ async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) ->
             carried += tally.carried;
             *copied_bytes += tally.bytes;
             outcome = outcome.and(match asked {
-                Err(error) => Err(Kept::Store(error)),
+                Err(error) => Err(DeletionBlocked::Store(error)),
                 Ok(()) if tally.left == 0 => Ok(()),
-                Ok(()) if notice.may_copy => Err(Kept::Stuck(kind)),
-                Ok(()) => Err(Kept::Crowded),
+                Ok(()) if notice.may_copy => Err(DeletionBlocked::Stuck(kind)),
+                Ok(()) => Err(DeletionBlocked::Crowded),
             });
         }
         if carried == 0 && (round > 0 || outcome.is_err()) {
@@ -103,13 +103,13 @@ async fn persist(shard: &Rc<Shard>) -> Result<(), StoreError> {
     delay::save(shard).await
 }
 
-async fn follow_master(shard: &Rc<Shard>, end: PhyOffset) -> Result<(), Kept> {
+async fn follow_master(shard: &Rc<Shard>, end: PhyOffset) -> Result<(), DeletionBlocked> {
     let mut tally = Tally::default();
     for kind in Kind::ALL {
         ask(shard, kind, Expiring { end, mode: Mode::Look }, &mut tally).await?;
     }
     if tally.left > 0 && !has_copies_of_master(shard, end).await {
-        return Err(Kept::ByMaster);
+        return Err(DeletionBlocked::ByMaster);
     }
     Ok(sync_log(shard).await?)
 }

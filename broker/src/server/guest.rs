@@ -73,7 +73,7 @@ pub(super) fn cpus_beside(writer: usize, allowed: &[usize]) -> Vec<usize> {
 }
 
 /// Starts the in-process service, and a task that refreshes its configuration and cut-off flag. Must run on shard 0.
-pub(super) async fn welcome(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), RunError> {
+pub(super) async fn start_embedded_service(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), RunError> {
     let (watched, config, cut_off) = (shard.clone(), Arc::downgrade(&host.config), host.cut_off.clone());
     // Keep the normal thread priority, because the service's threads inherit it.
     aside_at(|| (), usize::MAX, move || guest(host)).await.map_err(RunError::EmbeddedServer)?;

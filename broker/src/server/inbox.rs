@@ -79,12 +79,12 @@ impl ShardEvents for Events {
 
     fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>) {
         park::rung(shard, Some(id));
-        topic.inspect(|topic| park::ring_retried(shard, &topic.name));
+        topic.inspect(|topic| park::wake_for_retry_topic(shard, &topic.name));
     }
 
     fn ticked(&self, shard: &Shard) {
         if let Some(replication) = shard.try_get::<Replication>().filter(|_| !shard.follows()) {
-            replication.count_in_step(shard);
+            replication.count_in_sync(shard);
         }
     }
 

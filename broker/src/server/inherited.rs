@@ -1,7 +1,7 @@
 //! Passes sockets across the `exec` by which the broker restarts itself. The socket list and the pending requests are
 //! written to a memfd. Both sides are the same binary, so the format has no version.
 use crate::replication::controller::Kept;
-use crate::replication::controller::kept::{adopt, bequeath};
+use crate::replication::controller::kept::{adopt, keep_across_exec};
 use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -34,13 +34,13 @@ pub(super) struct Socket {
 }
 
 /// A channel that collects, from any thread, the sockets to keep across a restart.
-pub(super) type Estate = flume::Sender<Socket>;
+pub(super) type RestartSockets = flume::Sender<Socket>;
 
 /// Opens listeners, or reuses those inherited across a restart.
 pub(super) struct Ports {
     pub inherited: Vec<Socket>,
     /// Receives a duplicate of each listener for the next restart. `None` outside controller mode.
-    pub estate: Option<Estate>,
+    pub estate: Option<RestartSockets>,
 }
 
 impl Ports {
@@ -78,8 +78,8 @@ fn write(sockets: Vec<Socket>) -> io::Result<RawFd> {
         out.write_all(unread)?;
     }
     out.rewind()?;
-    sockets.into_iter().try_for_each(|socket| bequeath(socket.fd).map(drop))?;
-    bequeath(out.into_inner()?.into())
+    sockets.into_iter().try_for_each(|socket| keep_across_exec(socket.fd).map(drop))?;
+    keep_across_exec(out.into_inner()?.into())
 }
 
 /// Takes ownership of the sockets inherited across `exec`. Call it only once.

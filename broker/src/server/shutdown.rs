@@ -6,7 +6,7 @@ use crate::delivery::{delay, pop, timer, transaction};
 use crate::replication::acting::hand_over;
 use crate::replication::state_log;
 use crate::server::forwarding::Forwarding;
-use crate::server::succession::Departure;
+use crate::server::succession::ShutdownContext;
 use crate::shard::Shard;
 use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
@@ -18,7 +18,7 @@ use uringmq_store::{StoreError, checkpoint, queue_ends};
 /// Shuts down in this order: listeners and requests, the writer, consume queues and index, metadata tables, and the
 /// clean shutdown marker. In controller mode, connections close last instead, and their requests are forwarded to the
 /// new master until then.
-pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &Departure) {
+pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownContext) {
     let forwards = shard.config().controller_mode;
     if forwards {
         departure.begin(shard).await;

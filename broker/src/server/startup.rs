@@ -13,9 +13,9 @@ use crate::replication::controller::{Kept, Replicas};
 use crate::server::cores::Cores;
 use crate::server::error::RunError;
 use crate::server::guest::{self, Guest, Host};
-use crate::server::inherited::{self, Estate, Kind, Ports, Socket};
+use crate::server::inherited::{self, Kind, Ports, RestartSockets, Socket};
 use crate::server::locked_memory::Reserve;
-use crate::server::succession::Departure;
+use crate::server::succession::ShutdownContext;
 use crate::server::{doors, start_checks};
 use crate::shard::Marks;
 use crate::shard::memory::Pools;
@@ -60,7 +60,7 @@ pub struct BrokerRun {
 
 /// The shared startup state passed to every shard's thread.
 #[derive(Clone)]
-struct Parts {
+struct ShardContext {
     config: Arc<BrokerConfig>,
     users: Arc<Keeper>,
     store: StoreConfig,
@@ -115,7 +115,7 @@ pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept, RunError> {
+fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Result<Kept, RunError> {
     let started = Instant::now();
     machine::small_pages();
     let BrokerRun { mut config, beside, stop, ready } = run;
@@ -191,7 +191,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
     let cores = Cores::place(&config, &cpus, shards);
     let (outcome, outcomes) = flume::unbounded();
     let spread = spread(&config, shards, cores.writer as usize);
-    let parts = Parts {
+    let parts = ShardContext {
         store_host: config.store_host(bound.addr.port()),
         memory_bytes: machine::memory_bytes(),
         on_disk: Arc::new(OnDisk {
@@ -247,9 +247,13 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: Estate) -> Result<Kept,
         };
         (guest, host)
     });
-    let departure =
-        Departure { stop: parts.stop.clone(), guest: guest.as_ref().map(|(_, host)| host.leaving.clone()), estate };
-    let (mut first, mut ha) = (Some(First { bound, fast, connections, departure, beside, guest, ready, started }), ha);
+    let departure = ShutdownContext {
+        stop: parts.stop.clone(),
+        guest: guest.as_ref().map(|(_, host)| host.leaving.clone()),
+        estate,
+    };
+    let (mut first, mut ha) =
+        (Some(ShardZeroContext { bound, fast, connections, departure, beside, guest, ready, started }), ha);
     let mut threads = Vec::with_capacity(shards);
     for id in 0..shards as u16 {
         let parts = parts.clone();
@@ -340,12 +344,12 @@ fn allowed_cpus(config: &BrokerConfig) -> Vec<usize> {
 const WRITER_SERVES_MAX_SHARDS: usize = 3;
 
 /// The startup state passed only to shard 0.
-struct First {
+struct ShardZeroContext {
     bound: Bound,
     fast: Option<Bound>,
     /// The client and NameServer connections inherited across a restart.
     connections: Vec<Socket>,
-    departure: Departure,
+    departure: ShutdownContext,
     beside: Option<Beside>,
     guest: Option<(Guest, Host)>,
     ready: Box<dyn FnOnce(SocketAddr) + Send>,

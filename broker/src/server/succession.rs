@@ -9,7 +9,7 @@ use crate::handlers::request::Request;
 use crate::replication::controller::Replicas;
 use crate::replication::sync_set;
 use crate::server::forwarding::{self, Forwarding, HOLD_MAX, Mode, parting};
-use crate::server::inherited::{Estate, Kind, Socket};
+use crate::server::inherited::{Kind, RestartSockets, Socket};
 use crate::shard::Shard;
 use futures_util::future::join_all;
 use glommio::timer::sleep;
@@ -103,14 +103,14 @@ pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
 }
 
 /// The handles needed to hand over the master role and the connections during shutdown.
-pub(super) struct Departure {
+pub(super) struct ShutdownContext {
     pub stop: StopHandle,
     /// Stops the in-process service, such as the gRPC gateway, if there is one.
     pub guest: Option<StopHandle>,
-    pub estate: Estate,
+    pub estate: RestartSockets,
 }
 
-impl Departure {
+impl ShutdownContext {
     /// Begins shutdown: a master resigns in favour of an in-sync slave, and client requests are diverted from the
     /// store.
     pub async fn begin(&self, shard: &Rc<Shard>) {

@@ -1,5 +1,5 @@
 //! A shard's view of the memory ceiling: whether there is room for a send, another request, a held pull or a response.
-use crate::base::descriptors::COLD_LOOKS_MAX;
+use crate::base::descriptors::COLD_READS_MAX;
 use crate::base::error::BrokerError;
 use crate::config::memory::MemoryPlan;
 use crate::shard::Shard;
@@ -68,7 +68,7 @@ impl Memory {
             work: Account::new(pools.work.clone()),
             held: Account::new(pools.held.clone()),
             held_by: RefCell::default(),
-            cold_reads: Semaphore::new(COLD_LOOKS_MAX as u64),
+            cold_reads: Semaphore::new(COLD_READS_MAX as u64),
         }
     }
 

@@ -192,7 +192,7 @@ impl Shard {
     /// Scans the queue, reading from disk as needed. Covers at most `span` offsets of a compaction topic, whose entries
     /// may be far apart.
     async fn look_cold(&self, ask: &PullAsk, span: u64) -> Result<Look, StoreError> {
-        thread_local!(static LOOKS: Rc<Semaphore> = Rc::new(Semaphore::new(descriptors::COLD_LOOKS_MAX as u64)));
+        thread_local!(static LOOKS: Rc<Semaphore> = Rc::new(Semaphore::new(descriptors::COLD_READS_MAX as u64)));
         let looks = LOOKS.with(Rc::clone);
         let _permit = looks.acquire_permit(1).await; // cannot fail: the semaphore is never closed
         let (queue, min, max) = self.bounds(ask.key);

@@ -8,7 +8,7 @@ use uringmq_proto::types::QueueKey;
 
 /// The effects of topic changes that must still be applied to the shard's queues.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Aftermath {
+pub(crate) struct TopicChangeEffects {
     deleted: bool,
     /// A topic's consume queue type has changed between plain and batch.
     reformed: bool,
@@ -26,8 +26,8 @@ impl Shard {
 
     /// Applies topic changes to this shard's table, where requests see them at once. Pass the result to
     /// [`Shard::follow_topics`] to update the queues.
-    pub(crate) fn change_topics(&self, changes: &[TopicChange]) -> Aftermath {
-        let (mut topics, mut aftermath) = (self.topics.borrow_mut(), Aftermath::default());
+    pub(crate) fn change_topics(&self, changes: &[TopicChange]) -> TopicChangeEffects {
+        let (mut topics, mut aftermath) = (self.topics.borrow_mut(), TopicChangeEffects::default());
         let topics = Arc::make_mut(&mut topics);
         for change in changes {
             match (topics.change(change), &change.topic) {
@@ -40,7 +40,7 @@ impl Shard {
         aftermath
     }
 
-    pub(crate) fn follow_topics(self: &Rc<Self>, changes: &[TopicChange], aftermath: Aftermath) {
+    pub(crate) fn follow_topics(self: &Rc<Self>, changes: &[TopicChange], aftermath: TopicChangeEffects) {
         let topics = self.topics.borrow().clone();
         let gone = if aftermath.deleted { self.queues.drop_deleted(&topics) } else { Vec::new() };
         if aftermath.deleted {

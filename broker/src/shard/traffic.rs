@@ -87,7 +87,7 @@ pub(crate) struct Counted {
     /// From the arrival of each send to its response, in microseconds.
     pub send_times: Option<Histogram<u64>>,
     pub longest_read: Duration,
-    pub spreads: Spreads,
+    pub spreads: Distributions,
     /// Accumulates consecutive sends to one topic before they are added to `series`.
     run: Option<(TopicId, Count)>,
 }
@@ -103,7 +103,7 @@ pub(crate) enum Source {
 
 /// Size and latency distributions and read counts, which are exported only as metrics.
 #[derive(Clone)]
-pub(crate) struct Spreads {
+pub(crate) struct Distributions {
     pub sizes: Buckets,
     pub sends: Buckets,
     /// The latencies of async handlers, by request code.
@@ -112,13 +112,13 @@ pub(crate) struct Spreads {
     pub reads: [u64; 4],
 }
 
-impl Default for Spreads {
+impl Default for Distributions {
     fn default() -> Self {
-        Spreads { sizes: Buckets::SIZES, sends: Buckets::REQUESTS, tasks: Vec::new(), reads: [0; 4] }
+        Distributions { sizes: Buckets::SIZES, sends: Buckets::REQUESTS, tasks: Vec::new(), reads: [0; 4] }
     }
 }
 
-impl Spreads {
+impl Distributions {
     fn task(&mut self, code: i32) -> &mut Buckets {
         let at = self.tasks.iter().position(|task| task.0 == code).unwrap_or_else(|| {
             self.tasks.push((code, Buckets::REQUESTS));
@@ -127,7 +127,7 @@ impl Spreads {
         &mut self.tasks[at].1
     }
 
-    pub fn add(&mut self, more: &Spreads) {
+    pub fn add(&mut self, more: &Distributions) {
         self.sizes.add(&more.sizes);
         self.sends.add(&more.sends);
         more.tasks.iter().for_each(|(code, times)| self.task(*code).add(times));

@@ -1,7 +1,7 @@
 //! Completes a batch once it would survive a crash of the process: passes it to replication, makes it visible to
 //! consumers, and acknowledges it.
 use super::marks;
-use super::{Waiting, Writer, tell_all};
+use super::{PendingBatch, Writer, tell_all};
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
 use crate::shard::mesh::Msg;
@@ -12,7 +12,7 @@ use uringmq_store::io::glommio::OpKind;
 
 /// A batch that is written, but still waits for a sync or for the SyncStateSet.
 pub(super) struct Unsynced {
-    pub(super) waiting: Waiting,
+    pub(super) waiting: PendingBatch,
     pub(super) written: Written,
     pub(super) since: Instant,
     /// The batch's announcement, if it was already built for replication.
@@ -20,7 +20,7 @@ pub(super) struct Unsynced {
 }
 
 /// Publishes and acknowledges a written batch without waiting for a sync, for `ASYNC_FLUSH`.
-pub(super) fn announce(shard: &Shard, mut waiting: Waiting, written: Written) {
+pub(super) fn announce(shard: &Shard, mut waiting: PendingBatch, written: Written) {
     if shard.config.borrow().confirms() {
         return Unsynced::begin(shard, waiting, written).commit(shard, OpKind::Acked);
     }
@@ -40,7 +40,7 @@ pub(super) fn announce(shard: &Shard, mut waiting: Waiting, written: Written) {
 impl Unsynced {
     /// Acknowledges the `WAIT=false` messages of a written batch, and passes the batch to replication, which runs in
     /// parallel with the sync. `commit` handles the other messages.
-    pub(super) fn begin(shard: &Shard, mut waiting: Waiting, written: Written) -> Self {
+    pub(super) fn begin(shard: &Shard, mut waiting: PendingBatch, written: Written) -> Self {
         let (marks, since) = (&shard.marks, Instant::now());
         marks::advance_written(marks, written.to);
         waiting.acknowledge(shard, OpKind::Acked, None, |run| !run.wait_durable);

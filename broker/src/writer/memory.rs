@@ -2,7 +2,7 @@
 //! [ring](uringmq_store::commit_log::ring), and [`WriteBehind`] writes them to disk in large chunks. An append group
 //! that starts a segment or is too large bypasses the ring, and is acknowledged after its own disk write.
 use super::commit::announce;
-use super::{Waiting, Writer, await_checkpoint, refused_now, sync};
+use super::{PendingBatch, Writer, await_checkpoint, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
@@ -192,7 +192,7 @@ fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
     for (key, next) in writer.next.take() {
         log.set_next(key, next);
     }
-    let (mut waiting, refused) = (Waiting::new(), refused_now(shard));
+    let (mut waiting, refused) = (PendingBatch::new(), refused_now(shard));
     let mut inbox = writer.inbox.borrow_mut();
     while inbox.front().is_some_and(|group| log.ring_takes(group.bytes.len())) {
         waiting.place(shard, log, *inbox.pop_front().expect("front was there"), refused);
@@ -211,7 +211,7 @@ async fn write_alone(shard: &Rc<Shard>, behind: &WriteBehind) {
     let writer = shard.get::<Writer>();
     await_checkpoint(shard, writer).await;
     let group = writer.inbox.borrow_mut().pop_front().expect("only this task takes groups");
-    let mut waiting = Waiting::new();
+    let mut waiting = PendingBatch::new();
     behind.with_log(|log| waiting.place(shard, log, *group, refused_now(shard)));
     waiting.answer(shard, None, |_| false);
     if waiting.placed.is_empty() {

@@ -173,16 +173,16 @@ impl Writer {
 }
 
 /// The appends of one write batch that await their results, in log order.
-struct Waiting {
+struct PendingBatch {
     groups: Vec<AppendGroup>,
     /// `(index in groups, index in that group's runs, receipt)` for each append that was assigned a log offset.
     placed: Vec<(u32, u32, Receipt)>,
     refused: Vec<(ShardId, u32, Refusal)>,
 }
 
-impl Waiting {
+impl PendingBatch {
     fn new() -> Self {
-        Waiting { groups: Vec::new(), placed: Vec::new(), refused: Vec::new() }
+        PendingBatch { groups: Vec::new(), placed: Vec::new(), refused: Vec::new() }
     }
 
     /// The size of the log range that the accepted appends occupy.
@@ -205,10 +205,10 @@ impl Waiting {
     }
 
     /// Splits off the appends that start at or after the log offset `to`. Rejected appends stay in `self`.
-    fn split_off(&mut self, to: PhyOffset) -> Waiting {
+    fn split_off(&mut self, to: PhyOffset) -> PendingBatch {
         let keep = self.placed.partition_point(|(_, _, receipt)| receipt.phy < to);
         let mut placed = self.placed.split_off(keep);
-        let Some(&(group, run, _)) = placed.first() else { return Waiting::new() };
+        let Some(&(group, run, _)) = placed.first() else { return PendingBatch::new() };
         let split = self.groups[group as usize].split_off(run as usize);
         let mut groups = vec![split];
         groups.extend(self.groups.drain(group as usize + 1..));
@@ -218,7 +218,7 @@ impl Waiting {
             }
             *of -= group;
         }
-        Waiting { groups, placed, refused: Vec::new() }
+        PendingBatch { groups, placed, refused: Vec::new() }
     }
 
     fn place(&mut self, shard: &Shard, log: &mut Log, group: AppendGroup, refused: Option<Refusal>) {
@@ -435,7 +435,7 @@ fn refused_now(shard: &Shard) -> Option<Refusal> {
 pub async fn refuse_appends(shard: Rc<Shard>) {
     let writer = shard.get::<Writer>();
     while !writer.stopping.get() {
-        let mut waiting = Waiting::new();
+        let mut waiting = PendingBatch::new();
         let groups = std::mem::take(&mut *writer.inbox.borrow_mut());
         for group in groups {
             waiting.refused.extend(group.runs.iter().map(|run| (group.from, run.token, Refusal::Slave)));
@@ -536,11 +536,11 @@ mod tests {
 
     /// A batch at log offset 1000 with two groups. The first has three runs, of which the second was rejected, and the
     /// other has one.
-    fn waiting() -> Waiting {
+    fn waiting() -> PendingBatch {
         let receipt =
             |at| Receipt { phy: PhyOffset(at), queue_offset: QueueOffset(0), store_timestamp_ms: 0, replicated: true };
         let placed = vec![(0, 0, receipt(1000)), (0, 2, receipt(1020)), (1, 0, receipt(1040))];
-        Waiting { groups: vec![group(0, 3), group(100, 1)], placed, refused: Vec::new() }
+        PendingBatch { groups: vec![group(0, 3), group(100, 1)], placed, refused: Vec::new() }
     }
 
     #[test]
@@ -549,14 +549,14 @@ mod tests {
         assert_eq!(waiting.bytes(), 60);
         let ends = [1019, 1020, 1059, 1060, 2000].map(|to| waiting.end_of_run(PhyOffset(to)).map(|end| end.0));
         assert_eq!(ends, [None, Some(1020), Some(1040), Some(1060), Some(1060)]);
-        assert_eq!((Waiting::new().bytes(), Waiting::new().end_of_run(PhyOffset(9))), (0, None));
+        assert_eq!((PendingBatch::new().bytes(), PendingBatch::new().end_of_run(PhyOffset(9))), (0, None));
     }
 
     #[test]
     fn runs_behind_a_place_leave_with_all_that_is_theirs() {
         let mut kept = waiting();
         let rest = kept.split_off(PhyOffset(1020));
-        let tokens = |waiting: &Waiting| -> Vec<(u32, u64)> {
+        let tokens = |waiting: &PendingBatch| -> Vec<(u32, u64)> {
             let token = |&(g, r, receipt): &(u32, u32, Receipt)| {
                 (waiting.groups[g as usize].runs[r as usize].token, receipt.phy.0)
             };

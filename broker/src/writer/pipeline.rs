@@ -6,7 +6,7 @@
 //! fewer, larger writes and therefore sends its responses in fewer, larger batches.
 use super::commit::{Unsynced, announce};
 use super::marks;
-use super::{Waiting, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
+use super::{PendingBatch, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
@@ -33,15 +33,15 @@ const FLIGHTS_MAX: usize = 2;
 const FULL_FLIGHTS_MAX: usize = 16;
 /// The smallest batch that is written while another write or sync is in flight. A smaller batch waits and merges with
 /// later arrivals, because each write costs about 40 us of CPU time.
-const BESIDE_BYTES_MIN: usize = 192 * 1024;
-/// Replaces `BESIDE_BYTES_MIN` under `SYNC_FLUSH`. It is lower because the wait is longer.
+const CONCURRENT_WRITE_BYTES_MIN: usize = 192 * 1024;
+/// Replaces `CONCURRENT_WRITE_BYTES_MIN` under `SYNC_FLUSH`. It is lower because the wait is longer.
 const BESIDE_SYNCED_BYTES_MIN: usize = 64 * 1024;
 
 type Running<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// A write in flight, with the appends that wait for it.
-struct Flight {
-    waiting: Waiting,
+struct InFlightWrite {
+    waiting: PendingBatch,
     begun: Instant,
     /// The write includes a sync, so its data is durable on completion.
     synced: bool,
@@ -60,8 +60,8 @@ pub(super) struct Pipeline {
     log: Log,
     sync_flush: bool,
     /// The next batch: appends that have log offsets but have not been submitted to the disk.
-    filling: Waiting,
-    flights: VecDeque<Flight>,
+    filling: PendingBatch,
+    flights: VecDeque<InFlightWrite>,
     unsynced: VecDeque<Unsynced>,
     sync: Option<Sync>,
 }
@@ -69,7 +69,7 @@ pub(super) struct Pipeline {
 impl Pipeline {
     pub(super) fn new(shard: Rc<Shard>, log: Log, sync_flush: bool) -> Self {
         let (flights, unsynced) = (VecDeque::new(), VecDeque::new());
-        Pipeline { shard, log, sync_flush, filling: Waiting::new(), flights, unsynced, sync: None }
+        Pipeline { shard, log, sync_flush, filling: PendingBatch::new(), flights, unsynced, sync: None }
     }
 
     /// Runs until a stop is requested and every append has its result.
@@ -83,14 +83,14 @@ impl Pipeline {
                 continue;
             }
             if self.settle().await {
-                self.let_others_turn(writer).await;
+                self.yield_before_write(writer).await;
                 continue;
             }
             let busy = !self.flights.is_empty() || self.sync.is_some();
             if !busy && writer.inbox.borrow().is_empty() && writer.stopping.get() {
                 break;
             }
-            self.something(writer).await;
+            self.wait_for_event(writer).await;
         }
         writer.held.give_up(&shard);
         writer.stopped.set();
@@ -98,7 +98,7 @@ impl Pipeline {
 
     /// Yields for one event loop iteration if appends are pending and no write is in flight. The shard can then send
     /// responses and read more requests into the next batch.
-    async fn let_others_turn(&self, writer: &Writer) {
+    async fn yield_before_write(&self, writer: &Writer) {
         let awaited = self.log.pending() || !writer.inbox.borrow().is_empty();
         if awaited && self.flights.is_empty() {
             yield_to_io().await;
@@ -142,7 +142,8 @@ impl Pipeline {
             }
             return false;
         }
-        let is_large = self.filling.bytes() >= if self.sync_flush { BESIDE_SYNCED_BYTES_MIN } else { BESIDE_BYTES_MIN };
+        let is_large =
+            self.filling.bytes() >= if self.sync_flush { BESIDE_SYNCED_BYTES_MIN } else { CONCURRENT_WRITE_BYTES_MIN };
         let under_way = self.flights.len();
         let beside = under_way > 0 || self.sync.is_some();
         let is_full = !writer.inbox.borrow().is_empty();
@@ -158,7 +159,7 @@ impl Pipeline {
         }
         let synced = self.syncs_at_once();
         let flight = self.log.start(whole_to, synced);
-        let rest = whole_to.map_or_else(Waiting::new, |to| self.filling.split_off(to));
+        let rest = whole_to.map_or_else(PendingBatch::new, |to| self.filling.split_off(to));
         let waiting = mem::replace(&mut self.filling, rest);
         let begun = self.begin(&waiting);
         let shard = self.shard.clone();
@@ -167,7 +168,7 @@ impl Pipeline {
             flight.run().await
         });
         let landed = future::poll_once(&mut run).await;
-        self.flights.push_back(Flight { waiting, begun, synced, run, landed });
+        self.flights.push_back(InFlightWrite { waiting, begun, synced, run, landed });
         true
     }
 
@@ -181,7 +182,7 @@ impl Pipeline {
     }
 
     /// Records how long the batch's groups waited for their write, and returns the write's start time.
-    fn begin(&self, waiting: &Waiting) -> Instant {
+    fn begin(&self, waiting: &PendingBatch) -> Instant {
         let begun = Instant::now();
         waiting.groups.iter().for_each(|g| self.shard.stages.took(Stage::Wait, begun - g.stamps.taken));
         begun
@@ -190,7 +191,7 @@ impl Pipeline {
     /// Writes a batch with no other write in flight. This is required when rolling to a new segment, and after a failed
     /// write.
     async fn write_alone(&mut self) {
-        let mut waiting = mem::replace(&mut self.filling, Waiting::new());
+        let mut waiting = mem::replace(&mut self.filling, PendingBatch::new());
         let begun = self.begin(&waiting);
         let watch = self.shard.on_disk.watch.clone();
         let _pending = watch.begin();
@@ -229,7 +230,7 @@ impl Pipeline {
     /// batch.
     async fn give_up(&mut self, e: &StoreError) {
         let behind = mem::take(&mut self.flights);
-        let mut refused = vec![mem::replace(&mut self.filling, Waiting::new())];
+        let mut refused = vec![mem::replace(&mut self.filling, PendingBatch::new())];
         for flight in behind {
             if flight.landed.is_none() {
                 flight.run.await;
@@ -242,7 +243,7 @@ impl Pipeline {
 
     /// Handles a successful write: publishes the batch or, under `SYNC_FLUSH`, queues it for a sync unless it is
     /// durable.
-    fn written(&mut self, waiting: Waiting, written: Written, (begun, stage): (Instant, Stage)) {
+    fn written(&mut self, waiting: PendingBatch, written: Written, (begun, stage): (Instant, Stage)) {
         let shard = &self.shard;
         shard.waited_for_disk(stage, begun);
         shard.get::<Writer>().grown(shard, written.from, written.to);
@@ -289,7 +290,7 @@ impl Pipeline {
     }
 
     /// Waits until the oldest write or the sync completes, or the writer is woken by new appends or a stop request.
-    async fn something(&mut self, writer: &Writer) {
+    async fn wait_for_event(&mut self, writer: &Writer) {
         let ready = writer.ready.wait();
         let mut ready = std::pin::pin!(ready);
         poll_fn(|cx| {

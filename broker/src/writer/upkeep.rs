@@ -22,7 +22,7 @@ use uringmq_store::retention::{self, Policy, Situation};
 const RETRY_MS: u64 = 1000;
 /// After this long without appends, the log counts as idle, and the disk is free for warming (zeroing) the space ahead
 /// of the tail.
-const LULL: Duration = Duration::from_millis(100);
+const IDLE_AFTER: Duration = Duration::from_millis(100);
 /// Caps the pause between two steps of segment warming. Each pause is as long as the previous step took, which leaves
 /// half of the disk's time for appends.
 const WARM_PAUSE_MAX: Duration = Duration::from_millis(10);
@@ -81,7 +81,7 @@ pub async fn keep_segments(shard: Rc<Shard>) {
             }
         }
         let (keeper, before) = (&writer(&shard).keeper, writer(&shard).keeper.written());
-        let pause = if failing || keeper.in_lull() { Duration::from_millis(RETRY_MS) } else { LULL };
+        let pause = if failing || keeper.in_lull() { Duration::from_millis(RETRY_MS) } else { IDLE_AFTER };
         future::or(writer(&shard).tail_moved.wait(), async {
             sleep(pause).await;
             if keeper.written() == before {

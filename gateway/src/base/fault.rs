@@ -14,7 +14,7 @@ pub struct Fault {
 
 /// The remark prefixes of a broker's authentication and authorization errors. The response code alone is ambiguous,
 /// because it is also used for a topic or group that is disabled for everyone.
-const OF_ACCESS: [&str; 5] =
+const AUTH_REMARK_PREFIXES: [&str; 5] =
     ["User:", "username", "check signature", "Authorization", "org.apache.rocketmq.acl.common.AclException"];
 
 /// The remark prefix with which a slave or a stopping broker rejects a request.
@@ -37,7 +37,9 @@ impl Fault {
     pub fn of_response(code: i32, remark: Option<&str>) -> Self {
         let remark = remark.map_or_else(|| format!("response code {code}"), str::to_owned);
         let code = match code {
-            rc::NO_PERMISSION | rc::SYSTEM_ERROR if OF_ACCESS.iter().any(|start| remark.starts_with(start)) => {
+            rc::NO_PERMISSION | rc::SYSTEM_ERROR
+                if AUTH_REMARK_PREFIXES.iter().any(|start| remark.starts_with(start)) =>
+            {
                 Code::Unauthorized
             }
             rc::NO_MESSAGE => return Fault::new(Code::InvalidReceiptHandle, format!("{}: {remark}", Fault::EXPIRED)),
@@ -58,7 +60,7 @@ impl Fault {
     }
 
     /// Whether this is a client error (4xxxx) rather than a server error (5xxxx).
-    pub fn is_clients(&self) -> bool {
+    pub fn is_client_error(&self) -> bool {
         (self.code as i32) < Code::InternalError as i32
     }
 }

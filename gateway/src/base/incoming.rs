@@ -86,7 +86,7 @@ impl<'a> Incoming<'a> {
         };
         let mut properties = String::with_capacity(256);
         let to = &mut properties;
-        push_users(message, system, to)?;
+        push_user_properties(message, system, to)?;
         push_property(
             to,
             prop::UNIQ_KEY,
@@ -129,7 +129,7 @@ fn text<'a>(field: &str, text: &'a str, bytes_max: usize, code: Code) -> Outcome
 }
 
 /// Validates the user properties, tag and keys, and appends them to `to`.
-fn push_users(message: &Message, system: &SystemProperties, to: &mut String) -> Outcome<()> {
+fn push_user_properties(message: &Message, system: &SystemProperties, to: &mut String) -> Outcome<()> {
     let (users, tag) = (&message.user_properties, given(&system.tag));
     if users.len() > PROPERTIES_MAX {
         let why = format!("the message has {} user properties, limit {PROPERTIES_MAX}", users.len());

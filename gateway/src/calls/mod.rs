@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum timeout for a broker request, and the default for a call without a deadline.
-const PATIENCE_MAX: Duration = Duration::from_secs(30);
+const BROKER_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// Broker requests time out this long before the call's deadline, so that the client gets an error message instead of a
 /// bare timeout.
 const MARGIN: Duration = Duration::from_millis(100);
@@ -38,7 +38,9 @@ impl Call {
 
     /// Returns the timeout for a broker request, derived from the call's deadline.
     fn patience(&self) -> Duration {
-        self.caller.remaining().map_or(PATIENCE_MAX, |left| left.saturating_sub(MARGIN).clamp(MARGIN, PATIENCE_MAX))
+        self.caller
+            .remaining()
+            .map_or(BROKER_TIMEOUT_MAX, |left| left.saturating_sub(MARGIN).clamp(MARGIN, BROKER_TIMEOUT_MAX))
     }
 }
 

@@ -57,7 +57,7 @@ impl Drop for Batch {
         if !self.messages.is_empty() {
             let (client, handles) =
                 (self.client.clone(), self.messages.drain(..).map(|popped| popped.handle).collect());
-            tokio::spawn(async move { renewal::give_back(&client, handles, false).await });
+            tokio::spawn(async move { renewal::release(&client, handles, false).await });
         }
     }
 }
@@ -163,7 +163,7 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     call.cluster.budgets.responses.check(0)?;
     let broker = queue.broker.as_ref().map_or("", |broker| &broker.name);
     let route = call.cluster.route(topic).await?;
-    let target = route.readable(broker).inspect_err(|_| call.cluster.doubt_route(topic))?;
+    let target = route.readable(broker).inspect_err(|_| call.cluster.invalidate_route(topic))?;
     let group = call.cluster.group(target.address, group_name, false).await?;
     let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, request.batch_size.min(BATCH_MAX));
     // A UringMQ broker treats 0 as its own current time, so clock skew does not matter.
@@ -220,7 +220,7 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         let current = call.cluster.group(target.address, group_name, true).await;
         attempts_max = current.map_or(attempts_max, |group| group.attempts_max);
     }
-    let messages = sift(&client, all, &filter, attempts_max).await;
+    let messages = retain_deliverable(&client, all, &filter, attempts_max).await;
     if messages.is_empty() {
         return refuse(Code::MessageNotFound, "no match message");
     }
@@ -232,7 +232,12 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
 
 /// Returns the messages to deliver. Messages that have exhausted their attempts are dead-lettered, and messages that
 /// matched only by a tag hash collision are acknowledged.
-async fn sift(client: &Arc<Client>, all: Vec<Popped>, filter: &SubscriptionData, attempts_max: i32) -> Vec<Popped> {
+async fn retain_deliverable(
+    client: &Arc<Client>,
+    all: Vec<Popped>,
+    filter: &SubscriptionData,
+    attempts_max: i32,
+) -> Vec<Popped> {
     let matches = |popped: &Popped| {
         let tag = || message::property(outgoing::record_in(&popped.stored)?.properties, prop::TAGS);
         filter.tags_set.is_empty() || tag().is_some_and(|tag| filter.tags_set.iter().any(|wanted| wanted == tag))

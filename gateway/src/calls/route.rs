@@ -73,7 +73,7 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
     let topic = check::topic(&request.topic)?;
     call.caller.may_use(topic, Actions::PUB | Actions::SUB)?;
     let mut endpoints = endpoints_of(call, request.endpoints)?;
-    call.cluster.doubt_route(topic);
+    call.cluster.invalidate_route(topic);
     let route = call.cluster.route(topic).await?;
     withdraw_if_cut_off(call, &route, &mut endpoints);
     let takes_all = route.kind.is_none() || !call.cluster.settings.checks_message_type;
@@ -112,7 +112,7 @@ pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> O
     let mut endpoints = endpoints_of(call, request.endpoints)?;
     let route = call.cluster.route(topic).await?;
     withdraw_if_cut_off(call, &route, &mut endpoints);
-    let first = route.readable("").inspect_err(|_| call.cluster.doubt_route(topic))?;
+    let first = route.readable("").inspect_err(|_| call.cluster.invalidate_route(topic))?;
     let group = call.cluster.group(first.address, group, false).await?;
     let topics = call.client()?.role().map_or(1, |role| role.subscriptions.len().max(1));
     let share = (ASSIGNMENTS_MAX / topics / route.groups.len()).clamp(1, ASSIGNMENTS_OF_BROKER_MAX);

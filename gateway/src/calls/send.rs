@@ -83,7 +83,7 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
     }
     let client = call.client()?;
     if all.iter().any(|message| message.kind == MessageType::Transaction) {
-        Box::pin(session::publish(&client, topic)).await;
+        Box::pin(session::register_producer_topic(&client, topic)).await;
     }
     let entries = each(all.iter().map(|message| send_one(call, &client, topic, &route, message))).await;
     Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), |status| SendMessageResponse { status, entries }))
@@ -102,7 +102,7 @@ async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, mess
                 route.next_queue(|address| !call.cluster.is_avoided(address)).or_else(|_| route.next_queue(|_| true))
             }
         };
-        let stored = match target.inspect_err(|_| call.cluster.doubt_route(topic)) {
+        let stored = match target.inspect_err(|_| call.cluster.invalidate_route(topic)) {
             Ok(target) => store(call, client, topic, &target, message)
                 .await
                 .and_then(|stored| entry_of(&stored, &target, message)),

@@ -126,7 +126,7 @@ fn extend(client: &Client, mut role: Role, add: impl FnOnce(&mut Role)) -> Optio
 }
 
 /// Registers the client as a producer of `topic`, so that it receives the topic's transaction checks.
-pub async fn publish(client: &Client, topic: &str) {
+pub async fn register_producer_topic(client: &Client, topic: &str) {
     if !client.commands.is_attached() {
         client.expect_stream();
     }

@@ -83,7 +83,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
                     write(&entries).insert(key, entry);
                     Ok(value)
                 }
-                Err(fault) if fault.is_clients() => {
+                Err(fault) if fault.is_client_error() => {
                     write(&entries).remove(&key);
                     Err(fault)
                 }

@@ -63,7 +63,7 @@ impl Cluster {
         if check(&cached).is_ok() {
             return Ok(cached);
         }
-        self.doubt_route(topic);
+        self.invalidate_route(topic);
         self.route(topic).await.and_then(|route| check(&route).map(|()| route))
     }
 
@@ -73,12 +73,12 @@ impl Cluster {
         if since.elapsed() >= FAILOVER_MAX || left <= 4 * FAILOVER_POLL {
             return None;
         }
-        self.doubt_route(topic);
+        self.invalidate_route(topic);
         tokio::time::sleep(FAILOVER_POLL).await;
         self.route(topic).await.ok()
     }
 
-    pub fn doubt_route(&self, topic: &str) {
+    pub fn invalidate_route(&self, topic: &str) {
         self.routes.doubt(topic);
     }
 
@@ -100,8 +100,8 @@ impl Cluster {
             avoided.retain(|(known, _)| &**known != address);
             avoided.push((address.into(), Instant::now()));
         }
-        if fault.is_unsent || !fault.is_clients() || matches!(fault.code, Code::TopicNotFound | Code::Forbidden) {
-            self.doubt_route(topic);
+        if fault.is_unsent || !fault.is_client_error() || matches!(fault.code, Code::TopicNotFound | Code::Forbidden) {
+            self.invalidate_route(topic);
         }
     }
 

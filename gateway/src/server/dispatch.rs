@@ -232,7 +232,7 @@ impl Exchange {
         warn!(from = %self.peer.address, why = fault.message, "refused a gRPC client's settings");
         let status = match fault.code {
             Code::Unauthorized => Status::unauthenticated(&fault.message),
-            _ if fault.is_clients() => Status::invalid_argument(&fault.message),
+            _ if fault.is_client_error() => Status::invalid_argument(&fault.message),
             _ => Status::internal(&fault.message),
         };
         responses.send(Reply::from(fault).framed)?;

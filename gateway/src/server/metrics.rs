@@ -11,7 +11,7 @@ use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
 use uringmq_monitor::watch::Seen;
 
 #[derive(Default)]
-pub struct Figures {
+pub struct GatewayMetrics {
     pub connections: AtomicUsize,
     calls: [Stripe; 16],
 }
@@ -24,7 +24,7 @@ struct Stripe(Mutex<BTreeMap<&'static str, Calls>>);
 /// One method's latency histogram and its call counts by status code.
 type Calls = (Buckets, BTreeMap<Code, u64>);
 
-impl Figures {
+impl GatewayMetrics {
     pub fn note_call(&self, method: &'static str, code: Code, took: Duration) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static THREAD: usize = THREADS.fetch_add(1, Relaxed));
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn the_calls_of_all_threads_are_added_up() {
-        let figures = &Figures::default();
+        let figures = &GatewayMetrics::default();
         std::thread::scope(|scope| {
             for code in [Code::Ok, Code::Ok, Code::BadRequest].repeat(10) {
                 scope.spawn(move || figures.note_call("Send", code, Duration::ZERO));

@@ -28,7 +28,7 @@ const BLOCKING_THREADS_MAX: usize = 4;
 struct Gateway {
     cluster: Arc<Cluster>,
     clients: Arc<Clients>,
-    figures: metrics::Figures,
+    figures: metrics::GatewayMetrics,
 }
 
 /// Starts the gateway's threads, which run until the process ends. Once `stop` completes, the gateway accepts no new
@@ -57,7 +57,7 @@ pub fn start(
             gateway.clone(),
             Box::pin(stop),
         ));
-        runtime.spawn(keep_up(gateway));
+        runtime.spawn(run_periodic_tasks(gateway));
     }
     Ok(())
 }
@@ -82,7 +82,7 @@ fn start_thread(cpus: CpuSet) -> io::Result<Handle> {
     Ok(handle)
 }
 
-async fn keep_up(gateway: Arc<Gateway>) {
+async fn run_periodic_tasks(gateway: Arc<Gateway>) {
     loop {
         tokio::time::sleep(TICK).await;
         gateway.cluster.sweep();

@@ -1,14 +1,15 @@
 //! Reads a parsed request body with the conversions that fastjson applies, on which clients other than Java's rely.
+//! For each wanted type, it also accepts:
 //!
-//! | wanted | also accepted |
-//! | --- | --- |
-//! | integer | a number in quotes, with or without `,` separators; a fraction, which is truncated; a boolean; `""` and `"null"` as 0 |
-//! | boolean | `"true"` and `"false"` in any case, `"1"`, `"0"`, `"Y"`, `"N"`; a number, of which 1 is true; `""` and `"null"` as false |
-//! | text | a number or a boolean |
-//! | list | null elements, which are dropped |
-//! | object | null members, which count as absent; `[]` for an empty map |
-//! | enumeration | its name in any case, or its ordinal |
-//! | member name | any case, with any `_` and `-`, as fastjson 1 matches names; the exact name wins |
+//! - integer: a number in quotes, with or without `,` separators; a fraction, which is truncated; a boolean; `""` and
+//!   `"null"` as 0
+//! - boolean: `"true"` and `"false"` in any case, `"1"`, `"0"`, `"Y"`, `"N"`; a number, of which 1 is true; `""` and
+//!   `"null"` as false
+//! - text: a number or a boolean
+//! - list: null elements, which are dropped
+//! - object: null members, which count as absent; `[]` for an empty map
+//! - enumeration: its name in any case, or its ordinal
+//! - member name: any case, with any `_` and `-`, as fastjson 1 matches names; the exact name wins
 //!
 //! An error names the members that lead to the value.
 use serde::Deserialize;

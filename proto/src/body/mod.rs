@@ -215,13 +215,13 @@ impl<K: BareKey, V: Serialize> Serialize for BareMap<K, V> {
 
 impl<'de, K: BareKey, V: Deserialize<'de>> Deserialize<'de> for BareMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        d.deserialize_map(Filling(BareMap::default()))
+        d.deserialize_map(BareMapVisitor(BareMap::default()))
     }
 }
 
-struct Filling<K: Ord, V>(BareMap<K, V>);
+struct BareMapVisitor<K: Ord, V>(BareMap<K, V>);
 
-impl<'de, K: BareKey, V: Deserialize<'de>> Visitor<'de> for Filling<K, V> {
+impl<'de, K: BareKey, V: Deserialize<'de>> Visitor<'de> for BareMapVisitor<K, V> {
     type Value = BareMap<K, V>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -1,7 +1,7 @@
 //! Reads a configuration from its sources, and remembers where each value came from.
 use super::key::{Effect, most_similar};
 use super::listed::{Fault, Settings};
-use super::unmet::{self, Unmet};
+use super::unmet::{self, UnrecognizedSecuritySetting};
 use super::{ConfigError, Place, doubt, ignored, readable, security};
 use crate::properties;
 use std::collections::{BTreeMap, HashMap};
@@ -95,7 +95,7 @@ impl<C: Settings> Reader<C> {
         }
         let is_unknown = |key: &str| C::key(key).is_none() && C::ignored_default(key, 1).is_none();
         for (given, text) in self.given.iter().filter(|(key, _)| self.serves && is_unknown(key)) {
-            if let Some(Unmet { key, value, why }) = unmet::find::<C>(given, text) {
+            if let Some(UnrecognizedSecuritySetting { key, value, why }) = unmet::find::<C>(given, text) {
                 return Err(ConfigError::Value { place: loaded.place(given), key, value, why });
             }
         }

@@ -18,7 +18,7 @@ const ABBREVIATION_MIN: usize = 4;
 
 /// A security setting that would have no effect.
 #[non_exhaustive]
-pub struct Unmet {
+pub struct UnrecognizedSecuritySetting {
     pub key: String,
     /// The setting's value, masked if it is a secret.
     pub value: String,
@@ -28,7 +28,7 @@ pub struct Unmet {
 
 /// Searches the line of an unknown key for a security setting that would be ignored. The result quotes no other part of
 /// the line, which may hold secrets.
-pub fn find<C: Listed>(key: &str, value: &str) -> Option<Unmet> {
+pub fn find<C: Listed>(key: &str, value: &str) -> Option<UnrecognizedSecuritySetting> {
     // Skip lines that are comments in other file formats.
     if key.trim_start().starts_with([';', '/', '#', '\u{ff03}']) {
         return None;
@@ -50,7 +50,7 @@ pub fn find<C: Listed>(key: &str, value: &str) -> Option<Unmet> {
             Some(known) => format!("did you mean {}?", known.name),
             None => "docs/security.md has the keys of each server".to_owned(),
         };
-        Some(Unmet {
+        Some(UnrecognizedSecuritySetting {
             key: name.escape_debug().to_string(),
             value: security::shown(meant.map_or(name, |known| known.name), text).to_owned(),
             why: format!("asks for security, but is not understood; {remedy}"),

@@ -2,7 +2,7 @@
 //! memory for a response before it reads the data. As response memory fills up, connections with unsent responses are
 //! made to wait first, followed by those whose peer has not yet proved that it reads.
 use super::Conn;
-use super::pressure::Holding;
+use super::pressure::ConnectionUsage;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ const WAITER_BYTES: usize = 2048;
 
 #[derive(Default)]
 pub(crate) struct Backlog {
-    pub(crate) holding: Holding,
+    pub(crate) holding: ConnectionUsage,
     /// The size of the buffer that the write task is sending.
     pub(crate) buffer_bytes: Cell<usize>,
     pub(crate) sent_bytes: Cell<u64>,
@@ -53,9 +53,9 @@ impl Drop for Reserved {
 }
 
 /// A guard that keeps a waiting reservation counted in `wanted_bytes` until it is dropped.
-struct Wanted<'a>(&'a Conn, usize);
+struct PendingReservation<'a>(&'a Conn, usize);
 
-impl Drop for Wanted<'_> {
+impl Drop for PendingReservation<'_> {
     fn drop(&mut self) {
         let wanted = &self.0.backlog().wanted_bytes;
         wanted.set(wanted.get() - self.1);
@@ -63,7 +63,7 @@ impl Drop for Wanted<'_> {
     }
 }
 
-enum Verdict {
+enum Admission {
     Granted,
     /// The reservation must wait until this connection's earlier responses have been sent.
     Behind,
@@ -74,23 +74,23 @@ enum Verdict {
 impl Conn {
     /// Like [`Conn::reserve`], but returns `None` instead of waiting.
     pub fn try_reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
-        (self.backlog().line.is_empty() && matches!(self.judge(bytes), Verdict::Granted)).then(|| self.grant(bytes))
+        (self.backlog().line.is_empty() && matches!(self.judge(bytes), Admission::Granted)).then(|| self.grant(bytes))
     }
 
     /// Waits until memory for a response of `bytes` can be reserved. Returns `None` if the connection closes first.
     pub async fn reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
         let (backlog, shared) = (self.backlog(), self.shared());
-        let wanted = Wanted(self, bytes.max(WAITER_BYTES));
+        let wanted = PendingReservation(self, bytes.max(WAITER_BYTES));
         backlog.wanted_bytes.set(backlog.wanted_bytes.get() + wanted.1);
         let (own, mut common) = (backlog.line.waiter(), None);
         poll_fn(|cx| {
             if !self.is_open() {
                 return Poll::Ready(None);
             }
-            match if own.is_first() { self.judge(bytes) } else { Verdict::Behind } {
-                Verdict::Granted => return Poll::Ready(Some(self.grant(bytes))),
-                Verdict::Behind => common = None,
-                Verdict::Short => {
+            match if own.is_first() { self.judge(bytes) } else { Admission::Behind } {
+                Admission::Granted => return Poll::Ready(Some(self.grant(bytes))),
+                Admission::Behind => common = None,
+                Admission::Short => {
                     shared.responses.account.pool().note_shortage();
                     common.get_or_insert_with(|| shared.responses.line.waiter()).park(cx);
                 }
@@ -103,19 +103,19 @@ impl Conn {
         .await
     }
 
-    fn judge(&self, bytes: usize) -> Verdict {
+    fn judge(&self, bytes: usize) -> Admission {
         let (backlog, account) = (self.backlog(), &self.shared().responses.account);
         let has = self.unsent_bytes() + backlog.reserved_bytes.get();
         let is_full = backlog.holding.is_stalled();
         if has >= if is_full { SOCKET_BYTES } else { self.limits().out_bytes_high } {
-            return Verdict::Behind;
+            return Admission::Behind;
         }
         let will_read = !is_full && (bytes <= SOCKET_BYTES || backlog.sent_bytes.get() >= PROOF_BYTES);
         let quarters = 2 + usize::from(has == 0) + usize::from(will_read);
         match account.is_below(quarters) || (!is_full && has + bytes <= FREE_BYTES) {
-            true => Verdict::Granted,
-            false if is_full => Verdict::Behind,
-            false => Verdict::Short,
+            true => Admission::Granted,
+            false if is_full => Admission::Behind,
+            false => Admission::Short,
         }
     }
 

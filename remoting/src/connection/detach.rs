@@ -1,11 +1,11 @@
 //! Takes the socket out of a connection, so that another server can continue it with [`crate::listener::resume`].
-use super::{Conn, NOWHERE};
+use super::{Conn, IN_PROCESS_ADDR};
 use std::os::fd::OwnedFd;
 
 impl Conn {
     /// Whether the socket alone is enough to continue the connection. That excludes TLS and in-process connections.
     pub fn is_detachable(&self) -> bool {
-        self.is_open() && self.is_greeted.get() && self.tls.borrow().is_none() && self.local != NOWHERE
+        self.is_open() && self.is_greeted.get() && self.tls.borrow().is_none() && self.local != IN_PROCESS_ADDR
     }
 
     /// Whether no frame is partly read or written, and exactly `unanswered` requests still await a response.

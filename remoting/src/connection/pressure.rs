@@ -15,7 +15,7 @@ const STALL_ROUNDS: u64 = 8;
 
 /// A shard's account in one memory pool (requests or responses), and the tasks that wait for that memory.
 #[derive(Default)]
-pub(crate) struct Room {
+pub(crate) struct ShardBudget {
     pub(crate) account: Account,
     pub(crate) line: WaitQueue,
     shortages_seen: Cell<u64>,
@@ -23,24 +23,24 @@ pub(crate) struct Room {
     short_until: Cell<u64>,
 }
 
-/// One connection's memory usage in a [`Room`], and how long the connection has been stalled.
+/// One connection's memory usage in a [`ShardBudget`], and how long the connection has been stalled.
 #[derive(Default)]
-pub(crate) struct Holding {
+pub(crate) struct ConnectionUsage {
     bytes: Cell<usize>,
     /// The round of the connection's last progress, or `None` if it is not waiting for its peer.
     stalled_since: Cell<Option<u64>>,
 }
 
-impl Holding {
+impl ConnectionUsage {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    pub(crate) fn set(&self, room: &Room, bytes: usize) {
+    pub(crate) fn set(&self, room: &ShardBudget, bytes: usize) {
         room.account.set(room.account.own() + bytes - self.bytes.replace(bytes));
     }
 
-    pub(crate) fn stall(&self, room: &Room, round: u64) {
+    pub(crate) fn stall(&self, room: &ShardBudget, round: u64) {
         self.stalled_since.set(Some(round));
         if room.account.used().saturating_sub(self.bytes()) > room.account.limit() {
             room.account.pool().note_shortage();
@@ -60,9 +60,9 @@ impl Holding {
     }
 }
 
-impl Room {
+impl ShardBudget {
     pub(crate) fn new(account: Account) -> Self {
-        Room { account, ..Room::default() }
+        ShardBudget { account, ..ShardBudget::default() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -71,7 +71,7 @@ impl Room {
 
     /// During a shortage, closes stalled connections in descending order of bytes held times stall duration. Stops once
     /// this shard has freed its proportional share of the memory above three eighths of the limit.
-    pub(super) fn relieve(&self, conns: &Table, round: u64, of: fn(&Conn) -> &Holding, what: &str) {
+    pub(super) fn relieve(&self, conns: &Table, round: u64, of: fn(&Conn) -> &ConnectionUsage, what: &str) {
         let (account, shortages) = (&self.account, self.account.pool().shortages());
         if self.shortages_seen.replace(shortages) != shortages {
             self.short_until.set(round + 2 * STALL_ROUNDS);

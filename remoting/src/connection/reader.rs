@@ -89,7 +89,7 @@ impl<'a, S: Service> Reader<'a, S> {
         }
         if self.held_back {
             let rest = std::mem::take(&mut self.rest);
-            return self.hand_over(&rest);
+            return self.dispatch_frames(&rest);
         }
         let small_bytes = (self.conn.limits().read_bytes / 4).min(self.read_bytes());
         if self.need > small_bytes { self.read_large().await } else { self.read_small().await }
@@ -119,7 +119,7 @@ impl<'a, S: Service> Reader<'a, S> {
             Ok(_) if !self.conn.is_open() => Err(End::Closing),
             Ok(got) => {
                 scratch[..kept].copy_from_slice(&self.rest);
-                self.hand_over(&scratch[..kept + got]).map(|()| got)
+                self.dispatch_frames(&scratch[..kept + got]).map(|()| got)
             }
             Err(end) => Err(end),
         };
@@ -160,7 +160,7 @@ impl<'a, S: Service> Reader<'a, S> {
             }
         }
         self.conn.set_frame_since(None);
-        let handed = self.hand_over(&frame);
+        let handed = self.dispatch_frames(&frame);
         drop((frame, whole));
         yield_to_io().await;
         handed
@@ -168,7 +168,7 @@ impl<'a, S: Service> Reader<'a, S> {
 
     /// Waits until memory for the entire rest of a frame can be reserved. One frame per shard is always admitted, which
     /// guarantees progress.
-    async fn await_memory(&self) -> Result<Whole<'a>, End> {
+    async fn await_memory(&self) -> Result<ReservedFrame<'a>, End> {
         let conn: &'a Conn = self.conn;
         let (shared, place) = (conn.shared(), conn.shared().requests.line.waiter());
         conn.input().resume();
@@ -178,7 +178,7 @@ impl<'a, S: Service> Reader<'a, S> {
             }
             if shared.requests.account.is_below(4) || shared.whole_frames.get() == 0 {
                 shared.whole_frames.set(shared.whole_frames.get() + 1);
-                return Poll::Ready(Ok(Whole(conn)));
+                return Poll::Ready(Ok(ReservedFrame(conn)));
             }
             shared.requests.account.pool().note_shortage();
             shared.watch();
@@ -192,7 +192,7 @@ impl<'a, S: Service> Reader<'a, S> {
     }
 
     /// Dispatches the complete frames in `buf` until reading must pause, and buffers the remaining bytes.
-    fn hand_over(&mut self, buf: &[u8]) -> Result<(), End> {
+    fn dispatch_frames(&mut self, buf: &[u8]) -> Result<(), End> {
         let (mut at, mut handed) = (0, false);
         self.need = 0;
         self.held_back = false;
@@ -257,9 +257,9 @@ impl<'a, S: Service> Reader<'a, S> {
 }
 
 /// A guard that keeps a fully reserved frame counted in `Shared::whole_frames` until it is dropped.
-struct Whole<'a>(&'a Conn);
+struct ReservedFrame<'a>(&'a Conn);
 
-impl Drop for Whole<'_> {
+impl Drop for ReservedFrame<'_> {
     fn drop(&mut self) {
         let count = &self.0.shared().whole_frames;
         count.set(count.get() - 1);

@@ -15,11 +15,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A shard's rate limiter for rejected requests.
 #[derive(Default)]
-pub(crate) struct Pace {
+pub(crate) struct RefusalThrottle {
     free_at: Cell<Option<Instant>>,
 }
 
-impl Pace {
+impl RefusalThrottle {
     /// Returns how long a connection must pause after a read in which `bytes` of requests were rejected.
     pub(crate) fn pause(&self, now: Instant, bytes: usize) -> Option<Duration> {
         let queued = self.free_at.get().map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn heavy_connections_queue_up_to_a_limit_and_light_ones_do_not_wait() {
-        let (pace, now, ms) = (Pace::default(), Instant::now(), Duration::from_millis);
+        let (pace, now, ms) = (RefusalThrottle::default(), Instant::now(), Duration::from_millis);
         assert_eq!(pace.pause(now, 1_000_000), Some(ms(10)));
         assert_eq!(pace.pause(now + ms(4), 1_000_000), Some(ms(16)));
         assert_eq!(pace.pause(now + ms(4), 1024), None);

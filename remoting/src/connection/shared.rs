@@ -2,8 +2,8 @@
 //! frames and unsent responses, and the rate limit for warnings. An idle connection therefore owns no buffer, and a
 //! busy shard reuses memory that is in its CPU cache.
 use super::Conn;
-use super::pressure::{ROUND, Room};
-use super::refusals::Pace;
+use super::pressure::{ROUND, ShardBudget};
+use super::refusals::RefusalThrottle;
 use super::table::Table;
 use crate::Limits;
 use crate::memory::{Account, Pool};
@@ -31,11 +31,11 @@ const WOKEN: usize = 16;
 pub(crate) struct Shared {
     scratch: Cell<Vec<u8>>,
     spares: RefCell<Vec<Vec<u8>>>,
-    pub(crate) requests: Room,
-    pub(crate) responses: Room,
+    pub(crate) requests: ShardBudget,
+    pub(crate) responses: ShardBudget,
     /// The number of large incoming frames whose full size has been reserved.
     pub(crate) whole_frames: Cell<usize>,
-    pub(crate) refusals: Pace,
+    pub(crate) refusals: RefusalThrottle,
     /// Whether `requests` and `responses` use process-wide pools rather than this shard's own.
     is_common: bool,
     conns: RefCell<Weak<Table>>,
@@ -46,7 +46,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn within(requests: Arc<Pool>, responses: Arc<Pool>) -> Self {
-        let [requests, responses] = [requests, responses].map(|pool| Room::new(Account::new(pool)));
+        let [requests, responses] = [requests, responses].map(|pool| ShardBudget::new(Account::new(pool)));
         Shared { requests, responses, is_common: true, ..Shared::default() }
     }
 
@@ -129,7 +129,7 @@ impl Shared {
     }
 
     /// Logs a rate-limited warning about a connection that was closed because its peer misbehaved.
-    pub(crate) fn complain(&self, peer: SocketAddr, reason: &str) {
+    pub(crate) fn log_peer_fault(&self, peer: SocketAddr, reason: &str) {
         let line = || format!("{peer} {reason}; connection closed");
         if let Some(line) = self.complaints.borrow_mut().paced(Instant::now(), line) {
             warn!(target: "uringmq_remoting::shared", "{line}");

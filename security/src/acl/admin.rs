@@ -11,7 +11,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 
 /// The requester's privileges, and the broker settings that affect a management request.
-pub(super) struct Asker<'a> {
+pub(super) struct RequestContext<'a> {
     /// True for a super user, and for everyone while authentication is off.
     pub(super) may_change_supers: bool,
     pub(super) sees_passwords: bool,
@@ -47,7 +47,11 @@ fn named<'a>(cmd: &'a OwnedCommand, field: &str, in_body: Option<&'a str>) -> Re
 }
 
 /// Handles a get or list request. Returns `None` for any other request code.
-pub(super) fn read(table: &Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<Option<Response>, Response> {
+pub(super) fn read(
+    table: &Table,
+    cmd: &OwnedCommand,
+    asker: &RequestContext<'_>,
+) -> Result<Option<Response>, Response> {
     let filter = |field| cmd.get(field).unwrap_or_default().trim();
     Ok(Some(match cmd.code {
         request::AUTH_GET_USER => json(table.user(named(cmd, "username", None)?).map(|u| u.info(asker.sees_passwords))),
@@ -70,7 +74,7 @@ fn subject<'a>(table: &'a Table, subject: &str) -> Result<&'a User, Response> {
     user.map(|user| &**user).ok_or_else(|| refused(format!("The subject of {} is not exist.", echo(subject))))
 }
 
-pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<(), Response> {
+pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>) -> Result<(), Response> {
     match cmd.code {
         request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => put_user(table, cmd, asker),
         request::AUTH_DELETE_USER => {
@@ -93,7 +97,7 @@ pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -
     }
 }
 
-fn check_change(old: &User, asker: &Asker<'_>) -> Result<(), Response> {
+fn check_change(old: &User, asker: &RequestContext<'_>) -> Result<(), Response> {
     if old.is_super && !asker.may_change_supers {
         return Err(refused("The super user can only be update by super user"));
     }
@@ -103,7 +107,7 @@ fn check_change(old: &User, asker: &Asker<'_>) -> Result<(), Response> {
     }
 }
 
-fn put_user(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<(), Response> {
+fn put_user(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>) -> Result<(), Response> {
     let info: UserInfo = body(cmd, "a user")?;
     let name = named(cmd, "username", info.username.as_deref())?;
     let (old, creates) = (table.user(name).map(|user| &**user), cmd.code == request::AUTH_CREATE_USER);
@@ -129,7 +133,7 @@ fn put_user(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<
     Ok(())
 }
 
-fn delete_acl(table: &mut Table, cmd: &OwnedCommand, asker: &Asker<'_>) -> Result<(), Response> {
+fn delete_acl(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>) -> Result<(), Response> {
     let mut user = subject(table, named(cmd, "subject", None)?)?.clone();
     let before = user.policies.clone();
     match cmd.get("resource").filter(|text| !text.trim().is_empty()) {

@@ -3,10 +3,10 @@
 //!
 //! [`Keeper::table`] takes no lock. The methods that load or manage the table block, and must not run on a shard.
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "callers run it outside the shards")]
-use super::admin::{self, Asker};
+use super::admin::{self, RequestContext};
 use super::echo;
 use super::error::AclError;
-use super::plain::{Files, Place, Texts};
+use super::plain::{AclPaths, Files, Texts};
 use super::table::{Table, User};
 use super::wire::{AclInfo, UserInfo};
 use crate::config::{AclConfig, SecurityConfig, is_set};
@@ -51,7 +51,7 @@ pub struct Keeper {
     state: Mutex<State>,
     path: PathBuf,
     /// The location of the ACL 1.0 files, or `None` if ACL 1.0 is off.
-    plain: Option<Place>,
+    plain: Option<AclPaths>,
     inner: Option<Credentials>,
     authenticates: bool,
     authorizes: bool,
@@ -84,8 +84,8 @@ impl Keeper {
         home: Option<&Path>,
     ) -> Result<Self, AclError> {
         let place = || match home {
-            _ if is_set(&config.plain_file) => Ok(Place { main: config.plain_file.clone(), more: None }),
-            Some(home) => Ok(Place { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
+            _ if is_set(&config.plain_file) => Ok(AclPaths { main: config.plain_file.clone(), more: None }),
+            Some(home) => Ok(AclPaths { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
             None => Err(AclError::NoPlainFile),
         };
         let version = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
@@ -224,7 +224,7 @@ impl Keeper {
         if cmd.code == request::AUTH_LIST_USER && cmd.get(VERSION_FIELD) == Some(&version) {
             return Response::ok().with(VERSION_FIELD, version);
         }
-        let asker = Asker {
+        let asker = RequestContext {
             may_change_supers: by_super || !self.authenticates,
             sees_passwords: by_super,
             inner: self.inner.as_ref().map(Credentials::name),

@@ -129,7 +129,7 @@ fn items(text: &str) -> Vec<String> {
 }
 
 /// The location of the ACL 1.0 files.
-pub(super) struct Place {
+pub(super) struct AclPaths {
     pub(super) main: PathBuf,
     /// A directory with additional ACL files.
     pub(super) more: Option<PathBuf>,
@@ -138,7 +138,7 @@ pub(super) struct Place {
 /// The path and contents of each ACL file, main file first.
 pub(super) type Texts = Vec<(PathBuf, String)>;
 
-impl Place {
+impl AclPaths {
     pub(super) fn read(&self) -> Result<Texts, AclError> {
         let mut more = Vec::new();
         self.more.iter().filter(|dir| dir.is_dir()).try_for_each(|dir| find_yaml(dir, DEPTH_MAX, &mut more))?;

@@ -108,7 +108,7 @@ impl Contexts {
         let (mut provider, versions) = (provider(&config.ciphers)?, versions(&config.protocols)?);
         // Remove the suites of disabled versions, because the gateway infers the allowed TLS versions from the suites.
         provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
-        let maker = Maker { provider: Arc::new(provider), versions };
+        let maker = ConfigBuilder { provider: Arc::new(provider), versions };
         let own = || identity("tls.server", &config.server_chain, &config.server_key, &config.server_key_password);
         let nodes = || {
             let trusted = Trusted::read("tls.client.trustCertPath", &config.trusted_for_servers)?;
@@ -178,12 +178,12 @@ fn check(c: &SecurityConfig) -> Result<(), TlsError> {
     }
 }
 
-struct Maker {
+struct ConfigBuilder {
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
 }
 
-impl Maker {
+impl ConfigBuilder {
     fn clients(&self, config: &SecurityConfig, auth: ClientAuth) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         let trusted = Trusted::read("tls.server.trustCertPath", &config.trusted_for_clients)?;
         let Some(trusted) = trusted.filter(|_| auth != ClientAuth::None) else {

@@ -175,19 +175,19 @@ impl<F: File> Batch<F> {
     }
 
     /// Sizes the next buffer on the assumption that the next batch is about as large as this one.
-    fn expect_alike(&mut self) {
+    fn size_next_buffer(&mut self) {
         self.capacity = (2 * self.placed).next_power_of_two().max(CAPACITY_MIN).min(self.capacity_max);
     }
 
     /// Detaches the batch's only part for a pipelined write, and starts a new buffer with a copy of the last partial
     /// block. With `whole_blocks`, the detached part excludes that block, whose bytes remain pending. Otherwise it
     /// includes them.
-    pub(crate) fn take_off(&mut self, file: &F, whole_blocks: bool) -> Part<F> {
+    pub(crate) fn detach_part(&mut self, file: &F, whole_blocks: bool) -> Part<F> {
         let mut part = self.parts.pop().expect("there is always one");
         assert!(self.parts.is_empty(), "a batch that rolls is written alone");
         let from = align_down(part.at());
         let rest = (from - part.from) as usize..part.fill;
-        self.expect_alike();
+        self.size_next_buffer();
         self.parts.push(Part::new(file, self.capacity, from, part.segment_end, &part.bytes()[rest.clone()]));
         (self.kept, self.placed) = if whole_blocks { (0, rest.len()) } else { (rest.len(), 0) };
         if whole_blocks {
@@ -202,7 +202,7 @@ impl<F: File> Batch<F> {
         let from = align_down(last.at());
         let kept = last.at() - from;
         let begin = (from - last.from) as usize;
-        self.expect_alike();
+        self.size_next_buffer();
         self.begin_again(file, self.parts.len() - 1, begin..begin + kept as usize);
     }
 

@@ -34,13 +34,13 @@ pub struct Landed {
 
 /// Tracks the pipelined writes that are in flight.
 #[derive(Debug, Default)]
-pub(super) struct Air {
+pub(super) struct WritesInFlight {
     flights: usize,
     /// Whether the latest write includes the log's last partial block. If so, no other write may start.
     holds_tail: bool,
 }
 
-impl Air {
+impl WritesInFlight {
     pub(super) fn is_empty(&self) -> bool {
         self.flights == 0
     }
@@ -91,7 +91,7 @@ impl<I: Io> Appender<I> {
         let Filling { batch, segment } = self.filling.as_mut().expect("there is something to start");
         let to = whole_to.map_or(batch.end(), |to| to.0);
         assert!(shared.written.get() < to && to <= batch.end(), "{to} is no end of a run in this batch");
-        let part = batch.take_off(&segment.file, whole_to.is_some());
+        let part = batch.detach_part(&segment.file, whole_to.is_some());
         shared.busy_to.set(shared.busy_to.get().max(part.written_to()));
         self.air.flights += 1;
         self.air.holds_tail = whole_to.is_none();
@@ -128,7 +128,7 @@ impl<I: Io> Appender<I> {
     /// pipelined write has failed with `e` and all later writes have finished. After `NoSpace`, the discarded range is
     /// zeroed and the log stays usable.
     pub async fn give_up(&mut self, e: &StoreError) {
-        self.air = Air::default();
+        self.air = WritesInFlight::default();
         self.undo_offsets();
         let shared = self.shared.clone();
         let written = shared.written.get();

@@ -180,7 +180,7 @@ impl<I: Io> Keeper<I> {
             return Ok(self.min());
         }
         shared.sync_to(next).await?;
-        let taken = segment::take_out(&shared.io, &shared.places, start).await?;
+        let taken = segment::move_to_scratch(&shared.io, &shared.places, start).await?;
         shared.min.set(shared.min.get().max(next));
         segment::free(&shared.io, taken).await?;
         Ok(self.min())

@@ -15,7 +15,7 @@ mod paged;
 pub use paged::Extent;
 
 use crate::commit_log::batch::{align_down, align_up};
-use crate::commit_log::places::Places;
+use crate::commit_log::places::SegmentDirs;
 use crate::commit_log::segment::store_error;
 use crate::io::blocks;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
@@ -48,7 +48,7 @@ const PREFETCH_BYTES: usize = 4096;
 /// borrowed across an await.
 pub struct LogReader<I: Io> {
     io: I,
-    places: Places,
+    places: SegmentDirs,
     segment_bytes: u64,
     cache_bytes_max: usize,
     min: Cell<u64>,
@@ -146,7 +146,7 @@ impl<I: Io> LogReader<I> {
     pub fn new(io: I, config: &StoreConfig) -> Self {
         LogReader {
             io,
-            places: Places::of(config),
+            places: SegmentDirs::of(config),
             segment_bytes: config.segment_bytes,
             cache_bytes_max: config.read_cache_bytes,
             min: Cell::new(0),

@@ -1,6 +1,6 @@
 //! Reads and overwrites written parts of the commit log without any check or cache, for repairs.
 use crate::commit_log::batch::{align_down, align_up};
-use crate::commit_log::places::Places;
+use crate::commit_log::places::SegmentDirs;
 use crate::commit_log::segment::store_error;
 use crate::io::{ALIGN, Access, File, Io, Open, blocks, is_unreadable, write_all};
 use crate::{StoreConfig, StoreError};
@@ -11,13 +11,13 @@ pub(crate) const UNREADABLE: u8 = 0xFF;
 
 pub struct Patcher<I: Io> {
     io: I,
-    places: Places,
+    places: SegmentDirs,
     segment_bytes: u64,
 }
 
 impl<I: Io> Patcher<I> {
     pub fn new(io: I, config: &StoreConfig) -> Self {
-        Patcher { io, places: Places::of(config), segment_bytes: config.segment_bytes }
+        Patcher { io, places: SegmentDirs::of(config), segment_bytes: config.segment_bytes }
     }
 
     /// The bytes of a range within one segment, and the log offsets of its unreadable blocks.

@@ -92,20 +92,20 @@ async fn space_of<I: Io>(io: &I, dir: &Path) -> io::Result<Space> {
 
 /// All directories of the log, the writable ones first.
 #[derive(Clone, Debug)]
-pub(crate) struct Places {
+pub(crate) struct SegmentDirs {
     pub(crate) all: Vec<Place>,
     writable: usize,
 }
 
-impl Places {
+impl SegmentDirs {
     /// Lists the configured directories for reading only, without creating them.
-    pub(crate) fn of(config: &StoreConfig) -> Places {
+    pub(crate) fn of(config: &StoreConfig) -> SegmentDirs {
         let dirs = config.log_dirs();
-        Places { all: dirs.all().iter().map(|dir| Place::of(dir)).collect(), writable: dirs.writable().len() }
+        SegmentDirs { all: dirs.all().iter().map(|dir| Place::of(dir)).collect(), writable: dirs.writable().len() }
     }
 
     /// Prepares every directory for writing with [`Place::make`].
-    pub(crate) async fn make<I: Io>(io: &I, dirs: &LogDirs) -> Result<Places, StoreError> {
+    pub(crate) async fn make<I: Io>(io: &I, dirs: &LogDirs) -> Result<SegmentDirs, StoreError> {
         if dirs.writable().is_empty() {
             let what = "no commit log directory is writable".to_owned();
             return Err(StoreError::Refused { path: dirs.first().to_owned(), what });
@@ -119,7 +119,7 @@ impl Places {
                 io.sync_dir(dir).await.map_err(|e| file_failed("sync", dir, e))?;
             }
         }
-        Ok(Places { all, writable: dirs.writable().len() })
+        Ok(SegmentDirs { all, writable: dirs.writable().len() })
     }
 
     /// The directory, if the log has just one.

@@ -2,7 +2,7 @@
 //! before recovery, under the store's lock, and can be repeated after a crash.
 use super::batch::{align_down, align_up};
 use super::known_dirs;
-use super::places::Places;
+use super::places::SegmentDirs;
 use super::ring::{Marker, Ring, marker_path, remove_marker};
 use super::segment::{self, store_error};
 use crate::io::seeded::{Bug, bug};
@@ -84,7 +84,7 @@ async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Resu
         return Ok(Some(0));
     }
     let start = ring.written - ring.written % ring.segment_bytes;
-    let Some(segment) = segment::open(io, &Places::of(config), start, ring.segment_bytes).await? else {
+    let Some(segment) = segment::open(io, &SegmentDirs::of(config), start, ring.segment_bytes).await? else {
         return Ok(None);
     };
     let failed = |op| move |e| store_error(op, ring.written, e);

@@ -4,7 +4,7 @@
 //! segment is created in a sibling directory and renamed into place at full length, and an expired segment is renamed
 //! out before it is truncated.
 pub(crate) use crate::commit_log::places::name;
-use crate::commit_log::places::{Place, Places};
+use crate::commit_log::places::{Place, SegmentDirs};
 use crate::commit_log::retention::Room;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{ALIGN, Access, File, Io, Open, write_all};
@@ -66,7 +66,7 @@ pub(crate) fn store_error(op: &'static str, at: u64, source: io::Error) -> Store
 /// is tried.
 pub(crate) async fn make<I: Io>(
     io: &I,
-    places: &Places,
+    places: &SegmentDirs,
     (start, bytes): (u64, u64),
     room: Room,
 ) -> Result<Segment<I::File>, StoreError> {
@@ -130,7 +130,7 @@ pub(crate) async fn make_blank<I: Io>(io: &I, place: &Place, start: u64, bytes: 
 /// Opens the existing segment at `start`; `None` when there is none.
 pub(crate) async fn open<I: Io>(
     io: &I,
-    places: &Places,
+    places: &SegmentDirs,
     start: u64,
     bytes: u64,
 ) -> Result<Option<Segment<I::File>>, StoreError> {
@@ -148,7 +148,11 @@ pub(crate) async fn open<I: Io>(
 }
 
 /// Durably moves a segment from the log into the scratch directory. Returns the paths to pass to [`free`].
-pub(crate) async fn take_out<I: Io>(io: &I, places: &Places, start: u64) -> Result<Vec<PathBuf>, StoreError> {
+pub(crate) async fn move_to_scratch<I: Io>(
+    io: &I,
+    places: &SegmentDirs,
+    start: u64,
+) -> Result<Vec<PathBuf>, StoreError> {
     let holders = match places.only() {
         Some(place) => std::slice::from_ref(place),
         None => match places.find(io, start).await {
@@ -173,7 +177,7 @@ pub(crate) async fn take_out<I: Io>(io: &I, places: &Places, start: u64) -> Resu
     Ok(taken)
 }
 
-/// Deletes files that `take_out` moved to a scratch directory, truncating each in steps.
+/// Deletes files that `move_to_scratch` moved to a scratch directory, truncating each in steps.
 pub(crate) async fn free<I: Io>(io: &I, paths: Vec<PathBuf>) -> Result<(), StoreError> {
     for path in paths {
         free_in_steps(io, &path).await.map_err(|e| file_failed("remove", &path, e))?;

@@ -591,7 +591,7 @@ impl<I: Io> Index<I> {
         while let Some(this) = item.filter(|item| item.phy >= phy.0) {
             item = if number > 1 { items.item(number - 1).await? } else { None };
             let mut s = self.state.borrow_mut();
-            s.newest.as_mut().expect("only called with one").unput(&this, item.as_ref());
+            s.newest.as_mut().expect("only called with one").pop_item(&this, item.as_ref());
             number -= 1;
         }
         Ok(())

@@ -243,7 +243,7 @@ impl Table {
         }
     }
     /// Removes `item`, which must be the newest. `before` is the preceding item, if any.
-    pub fn unput(&mut self, item: &Item, before: Option<&Item>) {
+    pub fn pop_item(&mut self, item: &Item, before: Option<&Item>) {
         let number = self.header.count - 1;
         assert!(self.items.is_empty() && number > 0, "only what is in the file is taken out");
         let slot = self.layout.slot_of(item.hash) as usize;

@@ -126,7 +126,7 @@ impl GlommioIo {
     }
 
     /// Runs a blocking call on the executor's blocking thread, or inline during startup.
-    async fn away<R: Send + 'static>(&self, call: impl FnOnce() -> R + Send + 'static) -> R {
+    async fn run_blocking<R: Send + 'static>(&self, call: impl FnOnce() -> R + Send + 'static) -> R {
         if self.blocking { call() } else { glommio::executor().spawn_blocking(call).await }
     }
 }
@@ -154,7 +154,7 @@ impl Io for GlommioIo {
 
     async fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let dir = dir.to_owned();
-        self.away(move || {
+        self.run_blocking(move || {
             let mut names = std::fs::read_dir(dir)?
                 .map(|entry| entry.map(|e| PathBuf::from(e.file_name())))
                 .collect::<io::Result<Vec<_>>>()?;
@@ -166,39 +166,39 @@ impl Io for GlommioIo {
 
     async fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         let path = path.to_owned();
-        let found = self.away(move || std::fs::metadata(path)).await?;
+        let found = self.run_blocking(move || std::fs::metadata(path)).await?;
         let modified_ms = found.modified().map(ms_since_epoch)?;
         Ok(Metadata { bytes: found.len(), modified_ms, is_dir: found.is_dir() })
     }
 
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        self.away(move || std::fs::create_dir_all(path)).await
+        self.run_blocking(move || std::fs::create_dir_all(path)).await
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.away(move || std::fs::rename(from, to)).await
+        self.run_blocking(move || std::fs::rename(from, to)).await
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        self.away(move || std::fs::remove_file(path)).await
+        self.run_blocking(move || std::fs::remove_file(path)).await
     }
 
     async fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        self.away(move || std::fs::remove_dir(path)).await
+        self.run_blocking(move || std::fs::remove_dir(path)).await
     }
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        self.away(move || std::fs::File::open(dir)?.sync_all()).await
+        self.run_blocking(move || std::fs::File::open(dir)?.sync_all()).await
     }
 
     async fn sync_all(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        self.away(move || {
+        self.run_blocking(move || {
             let mut filesystems = BTreeMap::from([(std::fs::metadata(&dir)?.dev(), dir.clone())]);
             for path in std::fs::read_dir(&dir)?.flatten().map(|entry| entry.path()) {
                 if let Some(found) = std::fs::metadata(&path).ok().filter(std::fs::Metadata::is_dir) {
@@ -217,7 +217,7 @@ impl Io for GlommioIo {
     async fn set_modified(&self, path: &Path, ms: i64) -> io::Result<()> {
         let (path, time) =
             (path.to_owned(), std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms.max(0) as u64));
-        self.away(move || std::fs::File::open(path)?.set_modified(time)).await
+        self.run_blocking(move || std::fs::File::open(path)?.set_modified(time)).await
     }
 
     /// Probes by renaming a nonexistent file. The kernel compares the mounts before it looks up the file, so nothing
@@ -233,7 +233,7 @@ impl Io for GlommioIo {
 
     async fn space(&self, path: &Path) -> io::Result<Space> {
         let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes())?;
-        self.away(move || {
+        self.run_blocking(move || {
             // SAFETY: all-zero is a valid statvfs; the path is a C string and both pointers live through the call.
             let (failed, found) = unsafe {
                 let mut found: libc::statvfs = std::mem::zeroed();

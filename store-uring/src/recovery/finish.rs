@@ -18,7 +18,7 @@ impl<I: Io> Recovery<'_, I> {
         }
         self.keep_ends().await?;
         for i in 0..self.queues.len() {
-            self.keep_number(i).await?;
+            self.preserve_end_offset(i).await?;
             let q = &self.queues[i];
             if q.found.tail || !q.found.bad_files.is_empty() {
                 self.report.queues_cut += q.found.tail as u64;
@@ -67,7 +67,7 @@ impl<I: Io> Recovery<'_, I> {
 
     /// Preserves the end offset of a rebuilt queue whose records have all expired, by writing a hole entry just before
     /// that offset.
-    async fn keep_number(&mut self, i: usize) -> Result<(), StoreError> {
+    async fn preserve_end_offset(&mut self, i: usize) -> Result<(), StoreError> {
         let q = &self.queues[i];
         let gone_to = q.found.gone_to;
         if !q.has_only_its_end() {

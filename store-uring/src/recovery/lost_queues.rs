@@ -51,7 +51,7 @@ impl<I: Io> Recovery<'_, I> {
         let front_to = |q: &Queue<I>| if q.found.later_start { q.found.min_phy.unwrap_or(at) } else { 0 };
         let to = self.queues.iter().map(front_to).filter(|to| *to > min).max();
         if let Some(to) = to {
-            let lost = self.lost_fronts(min, to.min(self.segments.limit()), front_to).await?;
+            let lost = self.queues_missing_oldest_entries(min, to.min(self.segments.limit()), front_to).await?;
             for i in lost {
                 let q = &mut self.queues[i];
                 notes.push(format!("{}: its oldest entries are missing; rebuilding it", q.found.name()));
@@ -97,7 +97,7 @@ impl<I: Io> Recovery<'_, I> {
 
     /// Scans the log range `from..to` and returns the indexes of the queues that lost their oldest entries. Such a
     /// queue has a record before log offset `front_to(queue)` whose queue offset is below the queue's minimum.
-    async fn lost_fronts(
+    async fn queues_missing_oldest_entries(
         &self,
         from: u64,
         to: u64,

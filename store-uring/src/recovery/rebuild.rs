@@ -220,7 +220,7 @@ impl<I: Io> Recovery<'_, I> {
             let open: Vec<_> = piece.iter().filter_map(|i| self.queues[*i].open.as_ref()).collect();
             derived::flush_queues(&open, 1, open.len()).await?;
             open.iter().for_each(|queue| queue.close_idle());
-            if self.time_to_tell().is_some() {
+            if self.progress_due().is_some() {
                 tracing::info!(
                     written = n * LOOK_EVERY_QUEUES + piece.len(),
                     of = dirty.len(),

@@ -16,7 +16,7 @@
 use crate::io::seeded::{Bug, bug};
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable, write_all};
 use crate::state::beside;
-use crate::state::table_mark::{Content, Mark, Verdict};
+use crate::state::table_mark::{Content, TableChecksums, Verdict};
 use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ pub async fn save<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreEr
     let tmp = beside(path, ".tmp");
     let modified_ms = write_synced(io, &tmp, text, !bug(Bug::TableRenamedBeforeSync)).await?;
     let before = keep_previous(io, path).await?;
-    let mark = Mark { now: Content::of(text, modified_ms), before };
+    let mark = TableChecksums { now: Content::of(text, modified_ms), before };
     mark.write(io, path).await?;
     put(io, &tmp, path).await
 }
@@ -80,7 +80,7 @@ async fn put<I: Io>(io: &I, tmp: &Path, path: &Path) -> Result<(), StoreError> {
 /// instead. Returns the fingerprint to record for the backup.
 async fn keep_previous<I: Io>(io: &I, path: &Path) -> Result<Content, StoreError> {
     let backup = beside(path, ".bak");
-    let mark = Mark::read(io, path).await?;
+    let mark = TableChecksums::read(io, path).await?;
     let decayed = |text: &[u8], meta: &Metadata| mark.is_some_and(|mark| mark.judge(text, meta) == Verdict::Decayed);
     if let Some(Ok(previous)) = read_or_fault(io, path).await? {
         let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;
@@ -145,7 +145,7 @@ pub async fn load_or<I: Io, T>(
     broken: Broken,
     parse: impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Option<T>, StoreError> {
-    let mark = Mark::read(io, path).await?;
+    let mark = TableChecksums::read(io, path).await?;
     let main = main_file(io, path, mark, &parse).await?;
     let fault = match main {
         Some(Ok(table)) => return Ok(Some(table)),
@@ -172,7 +172,7 @@ pub async fn load_or<I: Io, T>(
 async fn main_file<I: Io, T>(
     io: &I,
     path: &Path,
-    mark: Option<Mark>,
+    mark: Option<TableChecksums>,
     parse: &impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Found<T>, StoreError> {
     let Some(text) = read_or_fault(io, path).await? else { return Ok(None) };
@@ -200,7 +200,7 @@ async fn main_file<I: Io, T>(
 async fn backup_file<I: Io, T>(
     io: &I,
     path: &Path,
-    mark: Option<Mark>,
+    mark: Option<TableChecksums>,
     parse: &impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Found<T>, StoreError> {
     let Some(text) = read_or_fault(io, &beside(path, ".bak")).await? else { return Ok(None) };

@@ -17,7 +17,7 @@ pub(crate) type Ends = BTreeMap<String, BTreeMap<u32, u64>>;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Marks {
+struct SavedQueueEnds {
     physic_ms: i64,
     logics_ms: i64,
     index_ms: i64,
@@ -42,7 +42,7 @@ pub async fn write<'a, I: Io>(
     for (topic, queue, max) in queues.into_iter().filter(|(_, _, max)| max.0 > 0) {
         ends.entry(topic.to_owned()).or_default().insert(queue, max.0);
     }
-    let marks = Marks {
+    let marks = SavedQueueEnds {
         physic_ms: checkpoint.physic_ms,
         logics_ms: checkpoint.logics_ms,
         index_ms: checkpoint.index_ms,
@@ -55,7 +55,7 @@ pub async fn write<'a, I: Io>(
 
 /// Loads the saved queue ends. Returns `None` if they are missing, corrupt, or belong to a different checkpoint.
 pub(crate) async fn read<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Result<Option<Ends>, StoreError> {
-    let parse = |text: &[u8]| serde_json::from_slice::<Marks>(text).map_err(|e| e.to_string());
+    let parse = |text: &[u8]| serde_json::from_slice::<SavedQueueEnds>(text).map_err(|e| e.to_string());
     let marks = match json_table::load(io, &path(root), parse).await {
         Ok(marks) => marks,
         Err(StoreError::Refused { path, what }) => {

@@ -58,7 +58,7 @@ impl Content {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct TableChecksums {
     pub now: Content,
     pub before: Content,
 }
@@ -78,7 +78,7 @@ fn path_of(table: &Path) -> PathBuf {
     beside(table, ENDING)
 }
 
-impl Mark {
+impl TableChecksums {
     fn encode(&self) -> String {
         let fields = format!("{} {} ", self.now.encode(), self.before.encode());
         assert_eq!(fields.len(), SUMMED_BYTES, "fields of a fixed width");
@@ -93,7 +93,7 @@ impl Mark {
             return None;
         }
         let mut fields = std::str::from_utf8(fields).ok()?.split_ascii_whitespace();
-        Some(Mark { now: Content::decode(&mut fields)?, before: Content::decode(&mut fields)? })
+        Some(TableChecksums { now: Content::decode(&mut fields)?, before: Content::decode(&mut fields)? })
     }
 
     /// Reads the checksum file of `table`. Returns `None` if it is missing or corrupt.
@@ -105,7 +105,7 @@ impl Mark {
             Err(e) => return Err(file_failed("open", &path, e)),
         };
         let mark = match file.read_at(0, LINE_BYTES).await {
-            Ok(line) => Mark::decode(line.as_ref()),
+            Ok(line) => TableChecksums::decode(line.as_ref()),
             Err(e) if is_unreadable(&e) => None,
             Err(e) => return Err(file_failed("read", &path, e)),
         };
@@ -147,26 +147,26 @@ mod tests {
 
     const META: Metadata = Metadata { bytes: 3, modified_ms: 1_700_000_000_123, is_dir: false };
 
-    fn mark() -> Mark {
-        Mark { now: Content::of(b"[2]", META.modified_ms), before: Content::of(b"[10]", 5) }
+    fn mark() -> TableChecksums {
+        TableChecksums { now: Content::of(b"[2]", META.modified_ms), before: Content::of(b"[10]", 5) }
     }
 
     #[test]
     fn the_line_comes_back_and_a_flipped_bit_voids_it() {
         let line = mark().encode();
         assert_eq!(line.len(), LINE_BYTES);
-        assert_eq!(Mark::decode(line.as_bytes()), Some(mark()));
-        let empty = Mark { now: mark().now, before: Content::default() };
-        assert_eq!(Mark::decode(empty.encode().as_bytes()), Some(empty));
+        assert_eq!(TableChecksums::decode(line.as_bytes()), Some(mark()));
+        let empty = TableChecksums { now: mark().now, before: Content::default() };
+        assert_eq!(TableChecksums::decode(empty.encode().as_bytes()), Some(empty));
         for bit in 0..(LINE_BYTES - 1) * 8 {
             let mut flipped = line.clone().into_bytes();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let read = Mark::decode(&flipped);
+            let read = TableChecksums::decode(&flipped);
             // Flipping the case of a hex digit does not change its value.
             assert!(read.is_none() || read == Some(mark()), "bit {bit}");
         }
-        assert_eq!(Mark::decode(&line.as_bytes()[..LINE_BYTES - 1]), None);
-        assert_eq!(Mark::decode(&[0; 4096]), None);
+        assert_eq!(TableChecksums::decode(&line.as_bytes()[..LINE_BYTES - 1]), None);
+        assert_eq!(TableChecksums::decode(&[0; 4096]), None);
     }
 
     #[test]
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(mark().judge(b"[3]", &META), Verdict::Decayed);
         assert_eq!(mark().judge(b"[3]", &Metadata { modified_ms: 9, ..META }), Verdict::Foreign);
         assert_eq!(mark().judge(b"[20]", &Metadata { bytes: 4, ..META }), Verdict::Foreign);
-        let none = Mark { now: mark().now, before: Content::default() };
+        let none = TableChecksums { now: mark().now, before: Content::default() };
         assert_eq!(none.judge(b"", &Metadata { bytes: 0, modified_ms: 0, is_dir: false }), Verdict::Foreign);
     }
 }

@@ -137,7 +137,7 @@ fn a_new_consumer_gets_the_newest_of_100_000_updates_after_kills_during_compacti
         server.kill();
         kills += usize::from(files(&queues).iter().any(is_compacting));
         server.settings = format!("{SETTINGS}\ncommitLogBytesMax={}\nshards={}", 2 * SEGMENT_BYTES, 1 + kills % 2);
-        server.start_again();
+        server.start_stopped();
         if kills == 3 {
             break;
         }
@@ -231,7 +231,7 @@ fn a_deleted_topic_leaves_nothing_to_its_successor() {
     // As if an Apache broker, which leaves these files alone, had deleted and recreated the topic.
     fs::create_dir_all(compacted.join("State/0")).unwrap();
     fs::write(run, bytes).unwrap();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(read(&mut server.client(), 0), ["0 z=9"]);
     assert!(server.log().contains("State/0.stale-"), "{}", server.log());
 }
@@ -243,10 +243,10 @@ fn a_queue_that_lost_its_files_goes_on_behind_its_kept_messages() {
     expire(&mut server.client(), &server.store());
     server.kill();
     fs::remove_dir_all(server.store().join("consumequeue")).unwrap();
-    server.start_again();
+    server.start_stopped();
     put(&mut server.client(), 0, "d", "6");
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(read(&mut server.client(), 0), [&NEWEST[..], &["5 d=6"]].concat());
 }
 
@@ -308,7 +308,7 @@ fn the_store_tools_read_kept_messages_and_damage_is_reported() {
     bytes[100] ^= 1;
     fs::write(&run, bytes).unwrap();
     assert!(String::from_utf8_lossy(&check().stdout).contains("WRONG   compacted/State/0/"), "{:?}", check());
-    server.start_again();
+    server.start_stopped();
     let pulled = server.client().pull(&Pull::at(TOPIC, 0, 0).now());
     assert!(pulled.code == response::SYSTEM_ERROR && pulled.remark.contains("damaged"), "{pulled:?}");
 }
@@ -317,7 +317,7 @@ fn from_fixture(name: &str, settings: &str) -> Server {
     let mut server = Server::stopped(&format!("compaction-{name}"), settings);
     let fixture = format!("{}/tests/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     unpack(Path::new(&fixture), &server.dir);
-    server.start_again();
+    server.start_stopped();
     server
 }
 
@@ -335,7 +335,7 @@ fn apaches_compaction_log_is_taken_over() {
     assert_eq!(first(&mut server.client()), "0 once=0");
     fs::remove_dir_all(server.store().join("compaction")).unwrap();
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     expire(&mut client, &server.store());
     let newest = (3900..4000).map(|n| format!("{n} k{}={n}", n % 100));

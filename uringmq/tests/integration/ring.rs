@@ -77,7 +77,7 @@ fn the_next_start_replays_the_ring_whatever_its_own_setting() {
         let (mut server, dir) = killed(name);
         assert_eq!(fs::metadata(&rings(&dir)[0]).unwrap().mode() & 0o777, 0o600);
         server.settings = server.settings.replace("MEMORY", later);
-        server.start_again();
+        server.start_stopped();
         assert_eq!(bodies(&mut server.client()), BODIES);
         assert!(report(&server).contains("bytes from the ring"), "{}", report(&server));
         assert_eq!(server.client().sent(TOPIC, 0, "", b"next").queue_offset, 3);
@@ -91,7 +91,7 @@ fn the_next_start_replays_the_ring_whatever_its_own_setting() {
 fn the_repair_report_says_when_the_ring_was_gone() {
     let (mut server, dir) = killed("ring-gone");
     fs::remove_file(&rings(&dir)[0]).unwrap();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(bodies(&mut server.client()), BODIES[..1]);
     assert!(report(&server).contains("is gone"), "{}", report(&server));
 }
@@ -104,11 +104,11 @@ fn a_ring_is_not_replayed_over_a_log_that_has_moved_on() {
     let hidden = fs::read(&marker).unwrap();
     fs::remove_file(&marker).unwrap();
     server.settings.clear();
-    server.start_again();
+    server.start_stopped();
     server.client().sent(TOPIC, 0, "", b"other");
     assert!(server.stop().success());
     fs::write(&marker, hidden).unwrap();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(bodies(&mut server.client()), [BODIES[0], b"other"]);
     assert!(report(&server).contains("the commit log has changed since"), "{}", report(&server));
     assert_eq!(rings(&dir), ring);
@@ -131,7 +131,7 @@ fn the_store_tool_replays_a_ring_but_not_into_a_copy_of_the_store() {
     assert_eq!(store_tool("dump", &server.store()).1.matches(TOPIC).count(), 3);
     assert_eq!(store_tool("replay", &server.store()), (Some(0), "the store has no ring\n".to_owned()));
     assert!(rings(&dir).is_empty());
-    server.start_again();
+    server.start_stopped();
     assert_eq!(bodies(&mut server.client()), BODIES);
 }
 
@@ -158,7 +158,7 @@ fn a_ring_of_format_1_is_replayed() {
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ring-format-1.tar.gz");
     crate::release::unpack(fixture.as_ref(), &server.dir);
     fs::write(ring, fs::read(server.dir.join("ring")).unwrap()).unwrap();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(bodies(&mut server.client()), BODIES);
 }
 
@@ -175,7 +175,7 @@ fn messages_of_any_size_are_readable_at_once_across_segments_and_without_a_tail_
         assert!(consumer.pull(&Pull::at(TOPIC, 0, offset).now()).messages[0].body == *body, "{offset}");
     }
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert!(server.client().pull_all(TOPIC, 0, 0, sent.len()).into_iter().map(|message| message.body).eq(sent));
 }
 

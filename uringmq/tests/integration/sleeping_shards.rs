@@ -70,7 +70,7 @@ fn what_other_shards_encode_for_shard_zero_arrives_once_and_in_order() {
         assert!(bodies.eq((0..1000).map(|number| number.to_string().into_bytes())), "{queue}");
     }
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     assert!(crate::common::stays(|| [0, 1, 2].map(|queue| server.client().bounds("T", queue).1) == [1000, 1000, 1]));
 }
 
@@ -79,7 +79,7 @@ fn the_index_survives_stops_and_kills_on_its_own_shard_and_on_shard_zero() {
     let mut server = Server::stopped("many-shards-index", "");
     for (round, shards) in [16, 16, 2, 16].into_iter().enumerate() {
         server.settings = format!("shards={shards}");
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         client.sent("T", 0, &props(&[("KEYS", "key")]), b"x");
         assert_eq!(client.query("T", "key", &[]).1.len(), round + 1);

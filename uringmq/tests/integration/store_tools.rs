@@ -454,7 +454,7 @@ fn derived_files_are_rebuilt_and_the_broker_goes_on() {
     assert!(after == before, "queue files differ");
     assert!(fs::read(root.join(index_file(&root))).unwrap() == index, "index files differ");
     assert!(!root.join("rebuild.new").exists() && !root.join("rebuild.old").exists() && !root.join("abort").exists());
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     client.must_succeed = true;
     assert_eq!(client.bounds(TOPIC, 1), (0, (MESSAGES / QUEUES as usize) as i64));
@@ -533,7 +533,7 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
     assert!(files_below(&store.join("consumequeue/%LMQ%a")) == light);
     assert!(store.join("consumequeue/%LMQ%b").is_dir());
     assert_eq!(check(&store).0, 0);
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(client.bounds("Batches", 0), (0, end));
     assert_eq!(client.bounds("%LMQ%b", 0), (0, 40));
@@ -573,7 +573,7 @@ fn units_of_extensions_are_checked_and_a_rebuild_does_without() {
     let rebuilt = tool(&["rebuild"], &store);
     assert_eq!(rebuilt.status.code(), Some(0), "{}", text(&rebuilt));
     assert_eq!(check(&store).0, 0);
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     let odd = client.pull(&Pull { count: 50, ..Pull::at("Plain", 0, 0).of("odd") });
     assert_eq!(odd.messages.len(), 20);

@@ -1,7 +1,7 @@
 //! Checks the key index against the commit log. Index items are in log order, so both are scanned side by side.
 use crate::store::files::{names, read_at};
 use crate::store::report::{Fault, Report};
-use crate::store::{Held, ToolError};
+use crate::store::{LockedStore, ToolError};
 use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::PathBuf;
@@ -96,7 +96,7 @@ impl IndexFile {
 
 /// Finds the layout that matches an index file's size. Tries the configured layout, Apache's default, and then a layout
 /// with the default ratio of items to slots.
-fn layout_of(held: &Held, bytes: u64) -> Option<Layout> {
+fn layout_of(held: &LockedStore, bytes: u64) -> Option<Layout> {
     let configured = held.config.as_ref().map(|c| Layout { slots: c.index_slots, items: c.index_items });
     let default = Layout { slots: DEFAULT_SLOTS, items: DEFAULT_ITEMS };
     let each = SLOT_BYTES as u64 + ITEMS_PER_SLOT * ITEM_BYTES as u64;
@@ -107,7 +107,7 @@ fn layout_of(held: &Held, bytes: u64) -> Option<Layout> {
 }
 
 /// Returns the layout of the newest index file, or `None` if there is no file or its layout is unknown.
-pub(crate) fn index_layout(held: &Held) -> Result<Option<Layout>, ToolError> {
+pub(crate) fn index_layout(held: &LockedStore) -> Result<Option<Layout>, ToolError> {
     let dir = held.root.join("index");
     let Some(name) = names(&dir)?.pop() else { return Ok(None) };
     let path = dir.join(&name);
@@ -116,7 +116,7 @@ pub(crate) fn index_layout(held: &Held) -> Result<Option<Layout>, ToolError> {
 }
 
 impl IndexCheck {
-    pub(super) fn open(held: &Held, log_min: u64, settled: u64, report: &mut Report) -> Result<Self, ToolError> {
+    pub(super) fn open(held: &LockedStore, log_min: u64, settled: u64, report: &mut Report) -> Result<Self, ToolError> {
         let dir = held.root.join("index");
         let mut waiting = Vec::new();
         for name in names(&dir)? {

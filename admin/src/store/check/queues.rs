@@ -1,7 +1,7 @@
 //! Checks the consume queues against the commit log. Every record must have its entry, and every entry its record.
 use crate::store::ToolError;
 use crate::store::check::units::Units;
-use crate::store::files::{Parts, data_from, file_name, has_lights, names, read_at, topic_forms};
+use crate::store::files::{SegmentFiles, data_from, file_name, has_light_queues, names, read_at, topic_forms};
 use crate::store::report::{Fault, Report};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ struct Queue {
     form: Form,
     /// The queue's directory, relative to the store root.
     dir: String,
-    files: Parts,
+    files: SegmentFiles,
     /// The reader of the queue's `consumequeue_ext` files. `None` for a batch queue.
     units: Option<Units>,
     /// The slot of the first entry in the read buffer `window`.
@@ -59,7 +59,7 @@ struct Queue {
 impl Queue {
     fn open(root: &Path, form: Form, topic: &str, queue: u32) -> Result<Queue, ToolError> {
         let dir = format!("{}/{topic}/{queue}", form.dir());
-        let files = Parts::list(&root.join(&dir))?;
+        let files = SegmentFiles::list(&root.join(&dir))?;
         let slot = files.first().div_ceil(form.entry_bytes() as u64);
         Ok(Queue {
             form,
@@ -226,7 +226,7 @@ impl Queues {
         }
         let mut batch: HashSet<String> = names(&root.join(Form::Batch.dir()))?.into_iter().collect();
         batch.extend(forms.into_iter().flatten().filter(|(_, form)| *form == Form::Batch).map(|(name, _)| name));
-        let lights = has_lights(root)?;
+        let lights = has_light_queues(root)?;
         let by_topic = BTreeMap::new();
         let mut queues = Queues { root: root.to_owned(), log_min, settled_below, topics, batch, lights, by_topic };
         for kind in Form::ALL.map(Form::dir) {

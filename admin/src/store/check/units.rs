@@ -1,6 +1,6 @@
 //! Reads the extension units (`consumequeue_ext`) that the entries of one consume queue point to.
 use crate::store::ToolError;
-use crate::store::files::{Parts, read_at};
+use crate::store::files::{SegmentFiles, read_at};
 use std::path::Path;
 use uringmq_store::EXTENSION_DIR;
 use uringmq_store::consume_queue::extension::{EXTENSION_FILE_BYTES_MIN, Read, Unit, place_of};
@@ -9,7 +9,7 @@ use uringmq_store::consume_queue::extension::{EXTENSION_FILE_BYTES_MIN, Read, Un
 const WINDOW_BYTES: u64 = 2 * EXTENSION_FILE_BYTES_MIN;
 
 pub(super) struct Units {
-    files: Parts,
+    files: SegmentFiles,
     /// The byte offset in the extension files at which the read buffer `window` starts.
     window_from: u64,
     window: Vec<u8>,
@@ -18,7 +18,7 @@ pub(super) struct Units {
 impl Units {
     /// Lists the extension files of a plain consume queue. The list is empty if the queue has no extension.
     pub(super) fn open(root: &Path, topic: &str, queue: u32) -> Result<Units, ToolError> {
-        let files = Parts::list(&root.join(EXTENSION_DIR).join(topic).join(queue.to_string()))?;
+        let files = SegmentFiles::list(&root.join(EXTENSION_DIR).join(topic).join(queue.to_string()))?;
         Ok(Units { files, window_from: 0, window: Vec::new() })
     }
 

@@ -14,7 +14,7 @@ use super::history::{Event, Impact, NO_EPOCH, Outcome};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// Maximum number of violations described in the report; the rest are only counted.
-const TOLD: usize = 20;
+const DESCRIPTIONS_MAX: usize = 20;
 /// A gap between two offset commits counts as at most this long, so that an outage does not use up `window_ms`.
 const GAP_MAX_MS: i64 = 1000;
 
@@ -78,7 +78,7 @@ pub(super) struct Verdict {
 impl Verdict {
     fn violation(&mut self, text: String) {
         self.violations += 1;
-        if self.told.len() < TOLD {
+        if self.told.len() < DESCRIPTIONS_MAX {
             self.told.push(text);
         }
     }
@@ -93,7 +93,7 @@ pub(super) fn check(events: &[Event], replicas: &[Replica], master: usize, rules
     sends(events, last, &places, rules, &mut verdict);
     epochs(events, last, &mut verdict);
     consumed(events, last, rules, &mut verdict);
-    going_back(events, rules, &mut verdict);
+    check_offset_regressions(events, rules, &mut verdict);
     verdict
 }
 
@@ -224,7 +224,7 @@ fn consumed(events: &[Event], last: &Replica, rules: &Rules, verdict: &mut Verdi
     }
 }
 
-fn going_back(events: &[Event], rules: &Rules, verdict: &mut Verdict) {
+fn check_offset_regressions(events: &[Event], rules: &Rules, verdict: &mut Verdict) {
     // All three maps are keyed by queue. `commits` holds (virtual time, offset) pairs, where virtual time skips periods
     // without commits. `clocks` holds the virtual and real time of the last commit. `next` holds the offset after the
     // last record read since the consumer resumed.

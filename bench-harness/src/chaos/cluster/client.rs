@@ -5,7 +5,7 @@ use super::history::{Event, History, NO_EPOCH, Outcome};
 use super::nodes::GROUP_NAME;
 use crate::chaos::kill::write_body;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, Outgoing, PullAsk, now_ms, number};
+use crate::support::peer::{Caller, Outgoing, PullRequest, now_ms, number};
 use futures_lite::future::or;
 use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
@@ -139,7 +139,7 @@ impl Clients {
         let Some(info) = all.replicas_info_table.remove(GROUP_NAME) else { return };
         let address = info.master_address.and_then(|address| address.parse().ok());
         let master = address.and_then(|address| self.plan.index(address));
-        self.history.controllers_say(info.master_epoch, master, info.in_sync_replicas.len());
+        self.history.record_group_state(info.master_epoch, master, info.in_sync_replicas.len());
     }
 
     async fn ask_routes(&self, index: usize) {
@@ -295,7 +295,7 @@ impl Clients {
         let mut next = known.unwrap_or(0);
         let (mut committed, mut committed_ms) = (next, now_ms());
         while !self.orders.ended() && self.orders.consume.load(Ordering::Relaxed) && !self.is_gone(peer) {
-            let ask = PullAsk { queue, offset: next, max_msgs: 32, hold: false };
+            let ask = PullRequest { queue, offset: next, max_msgs: 32, hold: false };
             let pulled = or(async { caller.pull(TOPIC, &ask).await.ok() }, self.gone(peer)).await?;
             let found: Vec<(i64, u64)> = pulled
                 .records(true)

@@ -26,7 +26,7 @@ pub(super) fn step(nodes: &Nodes, first: NodeId, seconds: i64) -> Result<(), Ben
         // Skip a node that has exited; the run reports that as a violation.
         while nodes.is_running(*id) {
             let asked = make_read(id.role, nodes.at(*id));
-            std::thread::sleep(super::wait::LOOK_EVERY);
+            std::thread::sleep(super::wait::POLL_INTERVAL);
             let read_s = clock.read_last().map_err(failed())?;
             if (set_s..=now_ms() / 1000).contains(&(read_s - shift)) {
                 break;

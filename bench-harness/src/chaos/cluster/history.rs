@@ -98,7 +98,7 @@ pub(super) enum Impact {
 
 /// The group's current state according to the controllers, and the clients' latest progress.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Live {
+pub(super) struct ClusterState {
     pub(super) epoch: i32,
     pub(super) master: Option<usize>,
     /// The size of the SyncStateSet.
@@ -125,7 +125,7 @@ struct Inner {
     masters: Vec<(i32, usize)>,
     /// The start time of the latest successful operation of each action.
     succeeded_ms: BTreeMap<(Workload, Action), i64>,
-    live: Live,
+    live: ClusterState,
     failed: Option<std::io::Error>,
 }
 
@@ -137,7 +137,7 @@ impl History {
             events: Vec::new(),
             masters: Vec::new(),
             succeeded_ms: BTreeMap::new(),
-            live: Live::default(),
+            live: ClusterState::default(),
             failed: None,
         };
         Ok(History { inner: Mutex::new(inner) })
@@ -170,7 +170,7 @@ impl History {
     }
 
     /// Records the group state that a leading controller reported. Reports with a stale epoch are ignored.
-    pub(super) fn controllers_say(&self, epoch: i32, master: Option<usize>, in_sync: usize) {
+    pub(super) fn record_group_state(&self, epoch: i32, master: Option<usize>, in_sync: usize) {
         self.with(|inner| {
             if epoch < inner.live.epoch {
                 return;
@@ -190,7 +190,7 @@ impl History {
         });
     }
 
-    pub(super) fn live(&self) -> Live {
+    pub(super) fn live(&self) -> ClusterState {
         self.with(|inner| inner.live)
     }
 

@@ -16,7 +16,7 @@ const EVIDENCE_MAX: usize = 12;
 
 /// The reason why an anomaly is tolerated instead of counted as a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Excuse {
+pub(super) enum ToleratedAnomaly {
     InFlight,
     ForgottenLock,
     ForgottenReset,
@@ -24,15 +24,17 @@ pub(super) enum Excuse {
     InterruptedCommit,
 }
 
-impl Excuse {
+impl ToleratedAnomaly {
     /// Returns the description that the report prints after the count of such anomalies.
     pub(super) fn text(self) -> &'static str {
         match self {
-            Excuse::InFlight => "repeats of what was in flight in a crash",
-            Excuse::ForgottenLock => "locks that the older master held only in memory",
-            Excuse::ForgottenReset => "pending resets of which the older master saved only the offset",
-            Excuse::ForgottenTimerDelivery => "repeats of timers of the slot in which the older master stopped",
-            Excuse::InterruptedCommit => "repeats of commits that the older master's stop interrupted",
+            ToleratedAnomaly::InFlight => "repeats of what was in flight in a crash",
+            ToleratedAnomaly::ForgottenLock => "locks that the older master held only in memory",
+            ToleratedAnomaly::ForgottenReset => "pending resets of which the older master saved only the offset",
+            ToleratedAnomaly::ForgottenTimerDelivery => {
+                "repeats of timers of the slot in which the older master stopped"
+            }
+            ToleratedAnomaly::InterruptedCommit => "repeats of commits that the older master's stop interrupted",
         }
     }
 }
@@ -42,7 +44,7 @@ impl Excuse {
 pub(super) struct Findings {
     pub(super) acknowledged: BTreeMap<Action, usize>,
     pub(super) indeterminate: usize,
-    pub(super) excused: BTreeMap<Excuse, usize>,
+    pub(super) excused: BTreeMap<ToleratedAnomaly, usize>,
     pub(super) violations: Vec<String>,
 }
 
@@ -63,7 +65,7 @@ impl Judge<'_> {
         self.findings.violations.push(format!("{:?} {}: {what}\n    {lines}", last.workload, last.key));
     }
 
-    fn violation_unless(&mut self, excuse: Option<Excuse>, what: &str, evidence: &[&Operation]) {
+    fn violation_unless(&mut self, excuse: Option<ToleratedAnomaly>, what: &str, evidence: &[&Operation]) {
         match excuse {
             Some(excuse) => *self.findings.excused.entry(excuse).or_default() += 1,
             None => self.violation(what, evidence),

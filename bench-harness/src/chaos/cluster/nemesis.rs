@@ -106,7 +106,7 @@ enum From {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum FaultAction {
     Kill,
     Pause,
     Cut { from: From, out: bool, into: bool },
@@ -130,7 +130,7 @@ enum What {
 /// A fault with its randomly chosen target, parameters and duration.
 pub(super) struct Fault {
     pub(super) kind: Kind,
-    what: What,
+    what: FaultAction,
     pub(super) target: NodeId,
     /// Whether the fault should cause a failover, in which case the run waits for a new master.
     pub(super) of_master: bool,
@@ -139,9 +139,9 @@ pub(super) struct Fault {
 }
 
 /// A seeded pseudo-random number generator.
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct SeededRng(pub(super) u64);
 
-impl Dice {
+impl SeededRng {
     pub(super) fn below(&mut self, end: u64) -> u64 {
         self.0 = mix(self.0);
         self.0 % end.max(1)
@@ -155,8 +155,9 @@ impl Dice {
 impl Fault {
     /// Chooses a fault of the given kind; `master` is the current master's index. With `masters_only`, the fault
     /// targets the master and forces a failover, where its kind allows that.
-    pub(super) fn choose(dice: &mut Dice, kind: Kind, master: usize, masters_only: bool) -> Fault {
-        let slave = |dice: &mut Dice| NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS);
+    pub(super) fn choose(dice: &mut SeededRng, kind: Kind, master: usize, masters_only: bool) -> Fault {
+        let slave =
+            |dice: &mut SeededRng| NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS);
         let target = match dice.below(10) {
             _ if kind == Kind::ReplaceController => NodeId::controller(0),
             any if matches!(kind, Kind::RollingRestart | Kind::ShortLog | Kind::EmptyLog) => {
@@ -175,41 +176,43 @@ impl Fault {
         };
         let long = masters_only || dice.below(2) == 0;
         let (what, costs) = match kind {
-            Kind::Kill => (What::Kill, true),
-            Kind::Pause => (What::Pause, long),
+            Kind::Kill => (FaultAction::Kill, true),
+            Kind::Pause => (FaultAction::Pause, long),
             Kind::Partition => {
                 let shapes: &[From] = match masters_only {
                     true => &[From::Everybody, From::Nodes, From::Controllers],
                     false => &[From::Everybody, From::Nodes, From::Controllers, From::Brokers],
                 };
                 let from = dice.pick(shapes);
-                (What::Cut { from, out: true, into: true }, from != From::Brokers)
+                (FaultAction::Cut { from, out: true, into: true }, from != From::Brokers)
             }
             Kind::OneWay => {
                 let out = dice.below(2) == 0;
-                (What::Cut { from: dice.pick(&[From::Everybody, From::Nodes]), out, into: !out }, true)
+                (FaultAction::Cut { from: dice.pick(&[From::Everybody, From::Nodes]), out, into: !out }, true)
             }
-            Kind::Slow => (What::Slow { kbit: dice.pick(&[200, 1000, 4000]) }, false),
-            Kind::DiskFull => (What::DiskFull, false),
-            Kind::SlowDisk => (What::SlowDisk { bytes: dice.pick(&[64 << 10, 512 << 10]) }, false),
+            Kind::Slow => (FaultAction::Slow { kbit: dice.pick(&[200, 1000, 4000]) }, false),
+            Kind::DiskFull => (FaultAction::DiskFull, false),
+            Kind::SlowDisk => (FaultAction::SlowDisk { bytes: dice.pick(&[64 << 10, 512 << 10]) }, false),
             // 30 s exceeds a heartbeat timeout, and an hour exceeds every timeout. The maximum is a day, so that the
             // steps in both directions together stay within `fileReservedTime`.
-            Kind::Clock => (What::Clock { seconds: dice.pick(&[30, 3600, 86_400]) * dice.pick(&[1, -1]) }, false),
-            Kind::ReplaceController => (What::ReplaceController { killed: dice.below(2) == 0 }, false),
-            Kind::ReplaceBroker => (What::ReplaceBroker, true),
-            Kind::Elect => (What::Elect { slave: slave(dice) }, true),
-            Kind::ElectJoiner => (What::ElectJoiner { slave: slave(dice), is_empty: dice.below(2) == 0 }, true),
-            Kind::Stop => (What::Stop, true),
-            Kind::RollingRestart => (What::Rolling, false),
-            Kind::Upgrade => (What::Upgrade, false),
-            Kind::StopAll => (What::StopAll, false),
-            Kind::KillAll => (What::KillAll, false),
+            Kind::Clock => {
+                (FaultAction::Clock { seconds: dice.pick(&[30, 3600, 86_400]) * dice.pick(&[1, -1]) }, false)
+            }
+            Kind::ReplaceController => (FaultAction::ReplaceController { killed: dice.below(2) == 0 }, false),
+            Kind::ReplaceBroker => (FaultAction::ReplaceBroker, true),
+            Kind::Elect => (FaultAction::Elect { slave: slave(dice) }, true),
+            Kind::ElectJoiner => (FaultAction::ElectJoiner { slave: slave(dice), is_empty: dice.below(2) == 0 }, true),
+            Kind::Stop => (FaultAction::Stop, true),
+            Kind::RollingRestart => (FaultAction::Rolling, false),
+            Kind::Upgrade => (FaultAction::Upgrade, false),
+            Kind::StopAll => (FaultAction::StopAll, false),
+            Kind::KillAll => (FaultAction::KillAll, false),
             Kind::ShortLog | Kind::EmptyLog => {
                 let loss = if kind == Kind::ShortLog { Loss::Tail } else { dice.pick(&[Loss::Log, Loss::Store]) };
-                (What::Lose { loss, kills_all: target != NodeId::broker(master) || dice.below(2) == 0 }, false)
+                (FaultAction::Lose { loss, kills_all: target != NodeId::broker(master) || dice.below(2) == 0 }, false)
             }
             Kind::BlockPort => {
-                (What::BlockPort { from: dice.pick(&[From::Brokers, From::Brokers, From::Everybody]) }, false)
+                (FaultAction::BlockPort { from: dice.pick(&[From::Brokers, From::Brokers, From::Everybody]) }, false)
             }
         };
         let of_master = costs && target == NodeId::broker(master);
@@ -231,44 +234,55 @@ impl Fault {
 
     pub(super) fn begin(&self, nodes: &mut Nodes, history: &History) -> Result<(), BenchError> {
         match self.what {
-            What::Kill | What::ReplaceBroker | What::ReplaceController { killed: true } => nodes.kill(self.target),
-            What::ReplaceController { killed: false } => {}
-            What::Pause => nodes.signal(self.target, Signal::SIGSTOP),
-            What::Cut { .. } => nodes.net.cut(&self.cuts())?,
-            What::Slow { kbit } => nodes.net.slow(self.target.host(), Some(kbit))?,
-            What::DiskFull => nodes.disks[self.target.index].fill()?,
-            What::SlowDisk { bytes } => nodes.disks[self.target.index].slow(Some(bytes))?,
-            What::Clock { seconds } => clocks::step(nodes, self.target, seconds)?,
-            What::Elect { slave } => elect::member(nodes, slave)?,
-            What::ElectJoiner { slave, is_empty } => elect::joiner(nodes, slave, is_empty)?,
-            What::Stop => nodes.stop(&[self.target])?,
-            What::Rolling => restart::rolling(nodes, history, self.target.index)?,
-            What::Upgrade => upgrade::group(nodes, history, self.target)?,
-            What::StopAll => nodes.stop(&nodes.current())?,
-            What::KillAll => nodes.kill_together(&nodes.current()),
-            What::Lose { loss, kills_all } => restart::with_loss(nodes, history, self.target, loss, kills_all)?,
-            What::BlockPort { from } => nodes.net.block(self.target.host(), &CLIENT_PORTS, &self.others(from), true)?,
+            FaultAction::Kill | FaultAction::ReplaceBroker | FaultAction::ReplaceController { killed: true } => {
+                nodes.kill(self.target)
+            }
+            FaultAction::ReplaceController { killed: false } => {}
+            FaultAction::Pause => nodes.signal(self.target, Signal::SIGSTOP),
+            FaultAction::Cut { .. } => nodes.net.cut(&self.cuts())?,
+            FaultAction::Slow { kbit } => nodes.net.slow(self.target.host(), Some(kbit))?,
+            FaultAction::DiskFull => nodes.disks[self.target.index].fill()?,
+            FaultAction::SlowDisk { bytes } => nodes.disks[self.target.index].slow(Some(bytes))?,
+            FaultAction::Clock { seconds } => clocks::step(nodes, self.target, seconds)?,
+            FaultAction::Elect { slave } => elect::member(nodes, slave)?,
+            FaultAction::ElectJoiner { slave, is_empty } => elect::joiner(nodes, slave, is_empty)?,
+            FaultAction::Stop => nodes.stop(&[self.target])?,
+            FaultAction::Rolling => restart::rolling(nodes, history, self.target.index)?,
+            FaultAction::Upgrade => upgrade::group(nodes, history, self.target)?,
+            FaultAction::StopAll => nodes.stop(&nodes.current())?,
+            FaultAction::KillAll => nodes.kill_together(&nodes.current()),
+            FaultAction::Lose { loss, kills_all } => restart::with_loss(nodes, history, self.target, loss, kills_all)?,
+            FaultAction::BlockPort { from } => {
+                nodes.net.block(self.target.host(), &CLIENT_PORTS, &self.others(from), true)?
+            }
         }
         Ok(())
     }
 
     pub(super) fn heal(&self, nodes: &mut Nodes) -> Result<(), BenchError> {
         match self.what {
-            What::Kill | What::Stop | What::StopAll | What::KillAll | What::Lose { .. } => nodes.start_stopped()?,
-            What::Elect { .. } | What::ElectJoiner { .. } | What::Rolling | What::Upgrade => {}
-            What::BlockPort { from } => {
+            FaultAction::Kill
+            | FaultAction::Stop
+            | FaultAction::StopAll
+            | FaultAction::KillAll
+            | FaultAction::Lose { .. } => nodes.start_stopped()?,
+            FaultAction::Elect { .. }
+            | FaultAction::ElectJoiner { .. }
+            | FaultAction::Rolling
+            | FaultAction::Upgrade => {}
+            FaultAction::BlockPort { from } => {
                 nodes.kill(self.target);
                 nodes.net.block(self.target.host(), &CLIENT_PORTS, &self.others(from), false)?;
                 nodes.start(self.target)?;
             }
-            What::Pause => nodes.signal(self.target, Signal::SIGCONT),
-            What::Cut { .. } => nodes.net.cut(&[])?,
-            What::Slow { .. } => nodes.net.slow(self.target.host(), None)?,
-            What::DiskFull => nodes.disks[self.target.index].empty(),
-            What::SlowDisk { .. } => nodes.disks[self.target.index].slow(None)?,
-            What::Clock { seconds } => clocks::step(nodes, self.target, -seconds)?,
-            What::ReplaceController { .. } => replace::oldest_controller(nodes)?,
-            What::ReplaceBroker => replace::broker(nodes, self.target)?,
+            FaultAction::Pause => nodes.signal(self.target, Signal::SIGCONT),
+            FaultAction::Cut { .. } => nodes.net.cut(&[])?,
+            FaultAction::Slow { .. } => nodes.net.slow(self.target.host(), None)?,
+            FaultAction::DiskFull => nodes.disks[self.target.index].empty(),
+            FaultAction::SlowDisk { .. } => nodes.disks[self.target.index].slow(None)?,
+            FaultAction::Clock { seconds } => clocks::step(nodes, self.target, -seconds)?,
+            FaultAction::ReplaceController { .. } => replace::oldest_controller(nodes)?,
+            FaultAction::ReplaceBroker => replace::broker(nodes, self.target)?,
         }
         Ok(())
     }
@@ -278,15 +292,15 @@ impl Fault {
         let node = self.target.host();
         let hosts = |ids: Vec<NodeId>| ids.into_iter().map(NodeId::host).filter(|host| *host != node).collect();
         match from {
-            From::Everybody => [vec![HOST], hosts(NodeId::everybody())].concat(),
-            From::Nodes => hosts(NodeId::everybody()),
+            From::Everybody => [vec![HOST], hosts(NodeId::all_nodes())].concat(),
+            From::Nodes => hosts(NodeId::all_nodes()),
             From::Controllers => hosts(NodeId::all(Role::Controller).collect()),
             From::Brokers => hosts(NodeId::all(Role::Broker).collect()),
         }
     }
 
     fn cuts(&self) -> Vec<Cut> {
-        let What::Cut { from, out, into } = self.what else { return Vec::new() };
+        let FaultAction::Cut { from, out, into } = self.what else { return Vec::new() };
         let node = self.target.host();
         let both = self.others(from).into_iter().flat_map(|other| [(out, (node, other)), (into, (other, node))]);
         both.filter_map(|(cut, pair)| cut.then_some(pair)).collect()
@@ -295,12 +309,12 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if matches!(self.what, What::StopAll | What::KillAll) {
+        if matches!(self.what, FaultAction::StopAll | FaultAction::KillAll) {
             return f.write_str(self.kind.word());
         }
         write!(f, "{} of {}", self.kind.word(), self.target)?;
         match self.what {
-            What::Cut { from, out, into } => {
+            FaultAction::Cut { from, out, into } => {
                 let from = format!("{from:?}").to_lowercase();
                 let way = match (out, into) {
                     (true, false) => ", what it sends",
@@ -309,19 +323,21 @@ impl fmt::Display for Fault {
                 };
                 write!(f, " from {from}{way}")
             }
-            What::Slow { kbit } => write!(f, ", {kbit} kbit/s"),
-            What::SlowDisk { bytes } => write!(f, ", {} KiB/s", bytes >> 10),
-            What::Clock { seconds } => write!(f, " and all others, {seconds:+} s"),
-            What::ReplaceController { killed: true } => write!(f, ", killed first"),
-            What::Elect { slave } | What::ElectJoiner { slave, is_empty: false } => write!(f, "'s successor, {slave}"),
-            What::ElectJoiner { slave, is_empty: true } => write!(f, "'s successor, an empty {slave}"),
-            What::Upgrade => write!(f, " and its slaves"),
-            What::Rolling => write!(f, " and then the others"),
-            What::Lose { loss, kills_all } => {
+            FaultAction::Slow { kbit } => write!(f, ", {kbit} kbit/s"),
+            FaultAction::SlowDisk { bytes } => write!(f, ", {} KiB/s", bytes >> 10),
+            FaultAction::Clock { seconds } => write!(f, " and all others, {seconds:+} s"),
+            FaultAction::ReplaceController { killed: true } => write!(f, ", killed first"),
+            FaultAction::Elect { slave } | FaultAction::ElectJoiner { slave, is_empty: false } => {
+                write!(f, "'s successor, {slave}")
+            }
+            FaultAction::ElectJoiner { slave, is_empty: true } => write!(f, "'s successor, an empty {slave}"),
+            FaultAction::Upgrade => write!(f, " and its slaves"),
+            FaultAction::Rolling => write!(f, " and then the others"),
+            FaultAction::Lose { loss, kills_all } => {
                 let loss = format!("{loss:?}").to_lowercase();
                 write!(f, ", which loses its {loss}{}", if kills_all { ", with all brokers killed" } else { "" })
             }
-            What::BlockPort { from } => write!(f, " for {}", format!("{from:?}").to_lowercase()),
+            FaultAction::BlockPort { from } => write!(f, " for {}", format!("{from:?}").to_lowercase()),
             _ => Ok(()),
         }
     }
@@ -334,7 +350,7 @@ mod tests {
     #[test]
     fn a_seed_gives_the_same_faults_and_all_kinds_come() {
         let texts = |seed: u64| -> Vec<String> {
-            let mut dice = Dice(seed);
+            let mut dice = SeededRng(seed);
             let kinds = Kind::value_variants().iter().cycle().take(200);
             kinds.map(|kind| Fault::choose(&mut dice, *kind, 1, false).to_string()).collect()
         };
@@ -354,19 +370,19 @@ mod tests {
             of_master: true,
             hold: Duration::ZERO,
         };
-        let both = fault(What::Cut { from: From::Brokers, out: true, into: true }).cuts();
+        let both = fault(FaultAction::Cut { from: From::Brokers, out: true, into: true }).cuts();
         assert_eq!(both, [(11, 12), (12, 11), (11, 13), (13, 11)]);
-        let out = fault(What::Cut { from: From::Controllers, out: true, into: false }).cuts();
+        let out = fault(FaultAction::Cut { from: From::Controllers, out: true, into: false }).cuts();
         assert_eq!(out, [21, 22, 23, 24, 25, 26].map(|controller| (11, controller)));
-        let all = fault(What::Cut { from: From::Everybody, out: false, into: true }).cuts();
+        let all = fault(FaultAction::Cut { from: From::Everybody, out: false, into: true }).cuts();
         assert_eq!(all.len(), 11);
         assert!(all.contains(&(HOST, 11)) && !all.contains(&(11, 11)));
-        assert!(!fault(What::Cut { from: From::Nodes, out: true, into: true }).cuts().contains(&(11, HOST)));
+        assert!(!fault(FaultAction::Cut { from: From::Nodes, out: true, into: true }).cuts().contains(&(11, HOST)));
     }
 
     #[test]
     fn a_run_for_failovers_meets_masters_only() {
-        let mut dice = Dice(1);
+        let mut dice = SeededRng(1);
         for kind in [Kind::Kill, Kind::Pause, Kind::Partition, Kind::OneWay].into_iter().cycle().take(100) {
             let fault = Fault::choose(&mut dice, kind, 2, true);
             assert!(fault.of_master && fault.target == NodeId::broker(2), "{fault}");

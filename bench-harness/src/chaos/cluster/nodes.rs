@@ -93,10 +93,10 @@ impl NodeId {
     /// The nodes that a run starts with.
     pub(super) fn founders() -> Vec<NodeId> {
         let founds = |id: &NodeId| id.role != Role::Controller || id.index < CONTROLLERS;
-        NodeId::everybody().into_iter().filter(founds).collect()
+        NodeId::all_nodes().into_iter().filter(founds).collect()
     }
 
-    pub(super) fn everybody() -> Vec<NodeId> {
+    pub(super) fn all_nodes() -> Vec<NodeId> {
         [Role::Controller, Role::Namesrv, Role::Broker].into_iter().flat_map(NodeId::all).collect()
     }
 }
@@ -142,7 +142,7 @@ pub(super) struct Nodes {
 impl Nodes {
     /// Writes the configurations; starts nothing.
     pub(super) fn new(setting: Setting, net: Net, disks: Vec<Disk>) -> Result<Nodes, BenchError> {
-        let nodes = NodeId::everybody().into_iter().map(|id| Node { id, server: None }).collect();
+        let nodes = NodeId::all_nodes().into_iter().map(|id| Node { id, server: None }).collect();
         let mut nodes = Nodes { nodes, setting, members: 0..CONTROLLERS, net, disks, clocks: Vec::new() };
         for node in &nodes.nodes {
             let dir = nodes.dir(node.id);

@@ -5,7 +5,7 @@ use super::client::{TOPIC, id_of};
 use super::nodes::{BROKERS, NodeId, Nodes, SEGMENT_BYTES};
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullAsk};
+use crate::support::peer::{Caller, PullRequest};
 use glommio::timer::Timer;
 use std::fs::File;
 use std::io;
@@ -84,7 +84,7 @@ async fn read_queue(broker: SocketAddr, queue: u32) -> Result<Queue, BenchError>
     let mut read = Queue { start, ids: Vec::new() };
     let (mut offset, mut empty) = (start, 0);
     while offset < end {
-        let pulled = caller.pull(TOPIC, &PullAsk { queue, offset, max_msgs: 32, hold: false }).await?;
+        let pulled = caller.pull(TOPIC, &PullRequest { queue, offset, max_msgs: 32, hold: false }).await?;
         let before = offset;
         for record in pulled.records(true) {
             let wrong = |why: String| BenchError::Wrong(format!("{broker}, queue {queue}, offset {offset}: {why}"));

@@ -1,6 +1,6 @@
 //! Rolling upgrade from a release that has no state log. Slaves of that release lack the latest state, so none may
 //! become master. They stay outside the SyncStateSet until the master runs the new binary on its own store.
-use super::history::{History, Live};
+use super::history::{ClusterState, History};
 use super::nodes::{BROKERS, NodeId, Nodes, Role};
 use super::{elect, wait};
 use crate::on_executor;
@@ -89,7 +89,7 @@ fn call(nodes: &Nodes, broker: NodeId, code: i32, body: String) -> Result<String
 /// Waits until `master` acknowledges a new send with a SyncStateSet of `members`, and then for [`PAUSE`].
 fn serve(history: &History, master: NodeId, members: usize) -> Result<(), BenchError> {
     let begun_ms = now_ms();
-    let serves = |live: Live| {
+    let serves = |live: ClusterState| {
         live.in_sync == members && live.acknowledged.is_some_and(|(at_ms, by)| at_ms >= begun_ms && by == master.index)
     };
     wait::require(&format!("{master} to serve as master with {members} in the SyncStateSet"), || {

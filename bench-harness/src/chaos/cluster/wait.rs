@@ -1,5 +1,5 @@
 //! Polling helpers for the main thread. Each wait has a timeout, and fails on SIGINT or SIGTERM.
-use super::history::{History, Live};
+use super::history::{ClusterState, History};
 use super::nodes::BROKERS;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
@@ -8,9 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 static STOPPED: AtomicBool = AtomicBool::new(false);
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest wait for all brokers to be in sync and serving, at startup and after a fault.
-pub(super) const WHOLE_MAX: Duration = Duration::from_secs(90);
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns whether `holds` became true in time.
 pub(super) fn until(most: Duration, mut holds: impl FnMut() -> bool) -> Result<bool, BenchError> {
@@ -22,15 +22,15 @@ pub(super) fn until(most: Duration, mut holds: impl FnMut() -> bool) -> Result<b
         if Instant::now() > deadline {
             return Ok(false);
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(true)
 }
 
-/// Waits until `holds` is true. Fails with a violation that names `what` after [`WHOLE_MAX`].
+/// Waits until `holds` is true. Fails with a violation that names `what` after [`RECOVERY_TIMEOUT`].
 pub(super) fn require(what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
-    let late = || BenchError::Wrong(format!("timed out after {WHOLE_MAX:?} waiting for {what}"));
-    until(WHOLE_MAX, holds)?.then_some(()).ok_or_else(late)
+    let late = || BenchError::Wrong(format!("timed out after {RECOVERY_TIMEOUT:?} waiting for {what}"));
+    until(RECOVERY_TIMEOUT, holds)?.then_some(()).ok_or_else(late)
 }
 
 pub(super) fn rest(time: Duration) -> Result<(), BenchError> {
@@ -40,7 +40,7 @@ pub(super) fn rest(time: Duration) -> Result<(), BenchError> {
 /// Waits until all brokers are in the SyncStateSet and a new send is acknowledged.
 pub(super) fn whole(history: &History) -> Result<(), BenchError> {
     let begun = now_ms();
-    let is_whole = |live: Live| {
+    let is_whole = |live: ClusterState| {
         live.in_sync == BROKERS && live.master.is_some() && live.acknowledged.is_some_and(|(at, _)| at >= begun)
     };
     require("the group to recover", || is_whole(history.live()))?;

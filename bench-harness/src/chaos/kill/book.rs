@@ -1,13 +1,13 @@
 //! Tracks sent and acknowledged messages, then reads each queue back and verifies it.
 use super::LoadArgs;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullAsk, mix};
+use crate::support::peer::{Caller, PullRequest, mix};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 /// Maximum number of violations described in the output; the rest are only counted.
-const FAULTS_TOLD: usize = 10;
+const DESCRIPTIONS_MAX: usize = 10;
 /// Length of the prefix of each body, which holds the message's number and size.
 const HEAD_BYTES: usize = 12;
 
@@ -22,10 +22,10 @@ pub(super) struct Totals {
 }
 
 /// The record of sent and acknowledged messages, and of the violations found.
-pub(super) struct Book {
+pub(super) struct SendLedger {
     /// Number of the next message.
     pub(super) next: u64,
-    pub(super) queues: Vec<QueueBook>,
+    pub(super) queues: Vec<QueueLedger>,
     /// The commit log offset of the newest acknowledged record.
     pub(super) newest: Option<u64>,
     /// A bitmap of the message numbers read back in this verification pass.
@@ -35,7 +35,7 @@ pub(super) struct Book {
     pub(super) fault_count: u64,
 }
 
-pub(super) struct QueueBook {
+pub(super) struct QueueLedger {
     /// The queue offset of `acknowledged[0]`.
     start: i64,
     /// The acknowledged message at each offset.
@@ -44,17 +44,17 @@ pub(super) struct QueueBook {
     stored_end: i64,
 }
 
-impl QueueBook {
+impl QueueLedger {
     /// Returns the offset after the last message that was acknowledged or read back.
     pub(super) fn acknowledged_end(&self) -> i64 {
         self.stored_end.max(self.start + self.acknowledged.len() as i64)
     }
 }
 
-impl Book {
+impl SendLedger {
     pub(super) fn new(starts: &[i64]) -> Self {
-        let queue = |start: &i64| QueueBook { start: *start, acknowledged: Vec::new(), stored_end: *start };
-        Book {
+        let queue = |start: &i64| QueueLedger { start: *start, acknowledged: Vec::new(), stored_end: *start };
+        SendLedger {
             next: 1,
             newest: None,
             queues: starts.iter().map(queue).collect(),
@@ -67,7 +67,7 @@ impl Book {
 
     pub(super) fn fault(&mut self, text: String) {
         self.fault_count += 1;
-        if self.faults.len() < FAULTS_TOLD {
+        if self.faults.len() < DESCRIPTIONS_MAX {
             self.faults.push(text);
         }
     }
@@ -125,7 +125,7 @@ pub(super) struct Verdict {
 pub(super) async fn verify(
     args: &LoadArgs,
     broker: SocketAddr,
-    book: &Rc<RefCell<Book>>,
+    book: &Rc<RefCell<SendLedger>>,
     from: &[i64],
 ) -> Result<Verdict, BenchError> {
     let caller = Caller::dial(broker).await?;
@@ -133,7 +133,7 @@ pub(super) async fn verify(
     for (queue, from) in from.iter().enumerate() {
         let mut offset = *from;
         loop {
-            let ask = PullAsk { queue: queue as u32, offset, max_msgs: 32, hold: false };
+            let ask = PullRequest { queue: queue as u32, offset, max_msgs: 32, hold: false };
             let pulled = caller.pull(&args.topic, &ask).await?;
             if pulled.end {
                 break;
@@ -179,7 +179,7 @@ pub(super) async fn verify(
 }
 
 /// Verifies that a message read back is intact, is no duplicate, and is the one acknowledged at its offset.
-fn judge(book: &mut Book, queue: usize, offset: i64, body: &[u8], size: usize, verdict: &mut Verdict) {
+fn judge(book: &mut SendLedger, queue: usize, offset: i64, body: &[u8], size: usize, verdict: &mut Verdict) {
     let id = body.first_chunk::<8>().map_or(0, |id| u64::from_be_bytes(*id));
     let mut expected = Vec::new();
     if id != 0 && id < book.next {
@@ -205,7 +205,7 @@ fn judge(book: &mut Book, queue: usize, offset: i64, body: &[u8], size: usize, v
 }
 
 /// Records the queue's end offset, and counts the messages acknowledged beyond it as lost.
-fn close_queue(book: &mut Book, queue: usize, from: i64, end: i64, max: i64, verdict: &mut Verdict) {
+fn close_queue(book: &mut SendLedger, queue: usize, from: i64, end: i64, max: i64, verdict: &mut Verdict) {
     if max != end {
         verdict.gaps += 1;
         book.fault(format!("queue {queue}: read to offset {end}, but the broker says it ends at {max}"));
@@ -245,15 +245,15 @@ mod tests {
     const SIZE: usize = 100;
 
     /// A book with three messages acknowledged at offsets 5, 6 and 7 of queue 0, and one more sent.
-    fn book() -> Book {
-        let mut book = Book::new(&[5]);
+    fn book() -> SendLedger {
+        let mut book = SendLedger::new(&[5]);
         book.next = 5;
         (1..=3).for_each(|id| book.acknowledge(0, 4 + id, id as u64));
         assert_eq!((book.fault_count, book.totals.acknowledged), (0, 3));
         book
     }
 
-    fn read(book: &mut Book, verdict: &mut Verdict, offset: i64, id: u64) {
+    fn read(book: &mut SendLedger, verdict: &mut Verdict, offset: i64, id: u64) {
         let mut body = Vec::new();
         write_body(&mut body, id, SIZE);
         judge(book, 0, offset, &body, SIZE, verdict);

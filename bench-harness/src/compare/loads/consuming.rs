@@ -1,6 +1,6 @@
 //! Consumer loads: lagging, POP and tailing consumers.
-use super::Figure::{BytesRead, Cpu, MsgPerS, P50, P99};
-use super::Wanted::{AtMost, Nothing, Own, Times};
+use super::Goal::{AtMost, Nothing, Own, Times};
+use super::Metric::{BytesRead, Cpu, MsgPerS, P50, P99};
 use super::{Row, row};
 
 pub(in crate::compare) struct Consuming {

@@ -1,6 +1,6 @@
 //! The loads that show what TLS, ACL and gRPC cost.
-use super::Figure::{Cpu, MsgPerS};
-use super::Wanted::Nothing;
+use super::Goal::Nothing;
+use super::Metric::{Cpu, MsgPerS};
 use super::{Row, row};
 
 #[derive(Clone, Copy, PartialEq)]

@@ -9,7 +9,7 @@ use crate::model::ops::{Group, Topic, Verdict};
 use crate::model::reference::{Delivery, Position, RETRIES_MAX, Settlement, Source};
 use crate::model::subject::{Addresses, DELAY_LEVEL_MS};
 use crate::support::error::BenchError;
-use crate::support::peer::PullAsk;
+use crate::support::peer::PullRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::offset::{GetMaxOffset, QueryConsumerOffset, UpdateConsumerOffset};
@@ -71,7 +71,7 @@ impl PullConsumer {
         }
         let (offset, mut handles) = (self.progress(topic, queue_id).next, Vec::new());
         if most > 0 {
-            let ask = PullAsk { queue: queue_id as u32, offset, max_msgs: most, hold: false };
+            let ask = PullRequest { queue: queue_id as u32, offset, max_msgs: most, hold: false };
             let header = PullMessage { consumer_group: self.group.name(), ..ask.header(topic) };
             let pulled = self.link.call(request::PULL_MESSAGE, &header.ext(), b"")?;
             let next = field(&pulled, "nextBeginOffset").map_err(|_| BenchError::refused("a pull", &pulled))?;

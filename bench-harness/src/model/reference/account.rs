@@ -5,7 +5,7 @@ use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Topic, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A pending delivery: one that the broker must or may still make to the group.
-struct Debt {
+struct PendingDelivery {
     delivery: Delivery,
     /// Whether the delivery is required. After a race, such as a late acknowledgement, it is optional and may happen at
     /// most once.
@@ -17,9 +17,9 @@ struct Debt {
     may_be_pulled: bool,
 }
 
-impl Debt {
+impl PendingDelivery {
     fn new(delivery: Delivery, is_certain: bool) -> Self {
-        Debt { delivery, is_certain, not_before_ms: 0, lease: None, may_be_pulled: false }
+        PendingDelivery { delivery, is_certain, not_before_ms: 0, lease: None, may_be_pulled: false }
     }
 
     fn is_retry(&self) -> bool {
@@ -34,13 +34,13 @@ fn offset_in(delivery: &Delivery, topic: Topic, queue: u32) -> Option<u64> {
     }
 }
 
-pub(crate) struct Account {
+pub(crate) struct GroupState {
     group: Group,
     /// The group's consumption mode, or `None` while the group does not exist.
     mode: Option<Mode>,
     /// The topics that the group has begun to consume.
     topics: BTreeSet<Topic>,
-    debts: Vec<Debt>,
+    debts: Vec<PendingDelivery>,
     /// Every delivery so far. The index is the serial of its lease.
     history: Vec<Delivery>,
     /// The deliveries that the next kill may cause to be repeated. A kill copies them to `repeatable`, the set of
@@ -52,9 +52,9 @@ pub(crate) struct Account {
     dead_letters: BTreeMap<Id, (u32, u32)>,
 }
 
-impl Account {
+impl GroupState {
     pub(super) fn new(group: Group) -> Self {
-        Account {
+        GroupState {
             group,
             mode: None,
             topics: BTreeSet::new(),
@@ -80,7 +80,7 @@ impl Account {
         Err(symptom.because(format!("{} {details}", self.group)))
     }
 
-    fn doubt(&mut self, selects: impl Fn(&Debt) -> bool) {
+    fn doubt(&mut self, selects: impl Fn(&PendingDelivery) -> bool) {
         self.debts.iter_mut().for_each(|debt| debt.is_certain &= !selects(debt));
     }
 
@@ -127,7 +127,8 @@ impl Account {
                 BTreeSet::from_iter(self.debts.iter().filter_map(|debt| offset_in(&debt.delivery, topic, queue)));
             let is_gap = |offset: &u64| owed.first().is_some_and(|first| first < offset) && !owed.contains(offset);
             let gaps = log.bounds(topic, queue).filter(is_gap);
-            self.debts.extend(gaps.map(|offset| Debt::new(log.at(topic, Position { queue, offset }), false)));
+            self.debts
+                .extend(gaps.map(|offset| PendingDelivery::new(log.at(topic, Position { queue, offset }), false)));
         }
     }
 
@@ -141,18 +142,20 @@ impl Account {
         for queue in 0..QUEUES_MAX {
             let bounds = log.bounds(topic, queue);
             let is_certain = bounds.start == 0 && queue < log.readable_queues(topic);
-            self.debts.extend(bounds.map(|offset| Debt::new(log.at(topic, Position { queue, offset }), is_certain)));
+            self.debts.extend(
+                bounds.map(|offset| PendingDelivery::new(log.at(topic, Position { queue, offset }), is_certain)),
+            );
         }
     }
 
     pub(super) fn stored(&mut self, delivery: Delivery) {
         if self.topics.contains(&delivery.topic) {
-            self.debts.push(Debt::new(delivery, true));
+            self.debts.push(PendingDelivery::new(delivery, true));
         }
     }
 
     pub(super) fn topic_deleted(&mut self, topic: Topic, now_ms: i64) {
-        let has_left = |debt: &Debt| debt.may_be_pulled && debt.not_before_ms <= now_ms + CLOCK_SLACK_MS;
+        let has_left = |debt: &PendingDelivery| debt.may_be_pulled && debt.not_before_ms <= now_ms + CLOCK_SLACK_MS;
         self.debts.retain(|debt| debt.delivery.topic != topic || has_left(debt));
         self.doubt(|debt| debt.delivery.topic == topic);
         let has_pulled = self.has_pulled;
@@ -167,7 +170,7 @@ impl Account {
         for offset in to.offset..log.bounds(topic, to.queue).end {
             let delivery = log.at(topic, Position { offset, ..to });
             self.doubt(|debt| debt.is_retry() && debt.delivery.id == delivery.id);
-            self.debts.push(Debt::new(delivery, true));
+            self.debts.push(PendingDelivery::new(delivery, true));
         }
     }
 
@@ -185,7 +188,7 @@ impl Account {
     /// Drops the pending deliveries of expired messages. Retries that were still waiting in the broker at `closed_ms`,
     /// when the last expired segment was closed, must survive.
     pub(super) fn expired(&mut self, log: &Log, closed_ms: i64) {
-        let is_gone = |debt: &Debt| match debt.delivery.source {
+        let is_gone = |debt: &PendingDelivery| match debt.delivery.source {
             Source::Queue(position) => position.offset < log.bounds(debt.delivery.topic, position.queue).start,
             Source::Retry => false,
         };
@@ -230,15 +233,16 @@ impl Account {
 
     /// Removes the pending delivery that matches `delivery`, or fails if none is due. Copies of a message are
     /// indistinguishable, so this picks the match that leaves the weakest requirement on the broker.
-    fn take_debt(&mut self, log: &Log, delivery: Delivery, now_ms: i64) -> Result<Debt, Fault> {
+    fn take_debt(&mut self, log: &Log, delivery: Delivery, now_ms: i64) -> Result<PendingDelivery, Fault> {
         let wrong = |symptom, why: &str| self.fault(symptom, format!("received {delivery}, {why}"));
         let Some(topic) = log.topic_of(delivery.id) else { return wrong(Symptom::Misdelivered, "which nobody sent") };
-        let is_pulled = |debt: &Debt| self.mode == Some(Mode::Pull) && debt.lease.is_some() && debt.not_before_ms == 0;
+        let is_pulled =
+            |debt: &PendingDelivery| self.mode == Some(Mode::Pull) && debt.lease.is_some() && debt.not_before_ms == 0;
         let owed = || self.debts.iter().enumerate().filter(|(_, debt)| debt.delivery == delivery && !is_pulled(debt));
         let due = owed().filter(|(_, debt)| debt.not_before_ms <= now_ms + CLOCK_SLACK_MS);
         match due.min_by_key(|(_, debt)| (!debt.is_certain, debt.not_before_ms)) {
             Some((index, _)) => Ok(self.debts.remove(index)),
-            None if self.repeatable.contains(&delivery) => Ok(Debt::new(delivery, false)),
+            None if self.repeatable.contains(&delivery) => Ok(PendingDelivery::new(delivery, false)),
             None if topic != delivery.topic => wrong(Symptom::Misdelivered, &format!("which was sent to {topic}")),
             None if log.is_deleted(delivery.id) => wrong(Symptom::Resurrected, "which was deleted with its topic"),
             None if owed().next().is_some() => wrong(Symptom::Early, "which should still be invisible"),
@@ -255,7 +259,8 @@ impl Account {
     /// serial of at least `first_serial`.
     fn check_order(&self, delivery: Delivery, first_serial: usize) -> Result<(), Fault> {
         let Source::Queue(Position { queue, offset }) = delivery.source else { return Ok(()) };
-        let is_earlier = |debt: &&Debt| offset_in(&debt.delivery, delivery.topic, queue).is_some_and(|at| at < offset);
+        let is_earlier =
+            |debt: &&PendingDelivery| offset_in(&debt.delivery, delivery.topic, queue).is_some_and(|at| at < offset);
         match self.debts.iter().filter(is_earlier).find(|debt| debt.is_certain && debt.lease < Some(first_serial)) {
             Some(debt) => {
                 let symptom = if debt.lease.is_some() { Symptom::OutOfOrder } else { Symptom::Skipped };
@@ -284,9 +289,10 @@ impl Account {
             (_, Verdict::Ack | Verdict::DeadLetter, None) => self.doubt(|debt| debt.delivery.id == id),
             _ if lease.until_ms.is_none() => {
                 self.debts.retain(|debt| debt.lease != Some(lease.serial));
-                let retry = Debt::new(Delivery { source: Source::Retry, ..lease.delivery }, !log.is_deleted(id));
+                let retry =
+                    PendingDelivery::new(Delivery { source: Source::Retry, ..lease.delivery }, !log.is_deleted(id));
                 self.exposed.insert(retry.delivery);
-                self.debts.push(Debt { not_before_ms: again_ms, may_be_pulled: true, ..retry });
+                self.debts.push(PendingDelivery { not_before_ms: again_ms, may_be_pulled: true, ..retry });
             }
             (_, _, Some(index)) => (self.debts[index].not_before_ms, lease.until_ms) = (again_ms, Some(again_ms)),
             (_, _, None) => {
@@ -314,7 +320,7 @@ impl Account {
 
     /// Fails if a required retry, delivery from a readable queue, or dead letter is outstanding.
     pub(crate) fn check_drained(&self, log: &Log) -> Result<(), Fault> {
-        let is_reachable = |debt: &&Debt| match debt.delivery.source {
+        let is_reachable = |debt: &&PendingDelivery| match debt.delivery.source {
             Source::Queue(position) => position.queue < log.readable_queues(debt.delivery.topic),
             Source::Retry => true,
         };

@@ -10,24 +10,24 @@ pub(crate) use events::*;
 pub(crate) use log::Promise;
 
 use super::ops::{Group, Topic};
-use account::Account;
+use account::GroupState;
 use log::Log;
 
 pub(crate) struct Model {
     pub(crate) log: Log,
-    accounts: Vec<Account>,
+    accounts: Vec<GroupState>,
 }
 
 impl Model {
     pub(crate) fn new() -> Self {
-        Model { log: Log::default(), accounts: Group::ALL.iter().copied().map(Account::new).collect() }
+        Model { log: Log::default(), accounts: Group::ALL.iter().copied().map(GroupState::new).collect() }
     }
 
-    pub(super) fn account(&self, group: Group) -> &Account {
+    pub(super) fn account(&self, group: Group) -> &GroupState {
         &self.accounts[group as usize]
     }
 
-    pub(super) fn update<T>(&mut self, group: Group, change: impl FnOnce(&mut Account, &Log) -> T) -> T {
+    pub(super) fn update<T>(&mut self, group: Group, change: impl FnOnce(&mut GroupState, &Log) -> T) -> T {
         change(&mut self.accounts[group as usize], &self.log)
     }
 
@@ -51,6 +51,6 @@ impl Model {
 
     pub(super) fn killed(&mut self, now_ms: i64) {
         self.log.killed(now_ms);
-        self.accounts.iter_mut().for_each(Account::killed);
+        self.accounts.iter_mut().for_each(GroupState::killed);
     }
 }

@@ -23,7 +23,7 @@ const PAUSE_LAST: Duration = Duration::from_secs(8);
 
 /// The changes not yet registered with a NameServer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum News {
+pub enum PendingChanges {
     #[default]
     Nothing,
     /// Topics created or updated since the last registration.
@@ -32,12 +32,12 @@ pub enum News {
     Everything,
 }
 
-impl News {
+impl PendingChanges {
     pub fn add(&mut self, topics: &[Arc<str>]) {
         match self {
-            News::Everything => {}
-            News::Nothing => *self = News::Topics(topics.iter().cloned().collect()),
-            News::Topics(known) => known.extend(topics.iter().cloned()),
+            PendingChanges::Everything => {}
+            PendingChanges::Nothing => *self = PendingChanges::Topics(topics.iter().cloned().collect()),
+            PendingChanges::Topics(known) => known.extend(topics.iter().cloned()),
         }
     }
 }
@@ -58,7 +58,7 @@ pub struct Server {
     pub done: Progress,
     pub health: Cell<Health>,
     conn: RefCell<Option<Rc<Conn>>>,
-    news: RefCell<News>,
+    news: RefCell<PendingChanges>,
     bell: Event,
     /// Whether this NameServer was removed from the list in use.
     removed: Cell<bool>,
@@ -86,7 +86,7 @@ impl Server {
             done: Progress::default(),
             health: Cell::new(Health::New),
             conn: RefCell::default(),
-            news: RefCell::new(News::Everything),
+            news: RefCell::new(PendingChanges::Everything),
             bell: Event::default(),
             removed: Cell::new(false),
             failures: Cell::new(0),
@@ -101,11 +101,11 @@ impl Server {
     }
 
     pub fn tell_everything(&self) {
-        *self.news.borrow_mut() = News::Everything;
+        *self.news.borrow_mut() = PendingChanges::Everything;
         self.bell.set();
     }
 
-    pub fn take_news(&self) -> News {
+    pub fn take_news(&self) -> PendingChanges {
         std::mem::take(&mut *self.news.borrow_mut())
     }
 
@@ -123,7 +123,7 @@ impl Server {
         if let Some(at) = self.not_before.take() {
             Timer::new(at.saturating_duration_since(Instant::now())).await;
         }
-        if *self.news.borrow() != News::Nothing {
+        if *self.news.borrow() != PendingChanges::Nothing {
             return;
         }
         let bell = self.bell.wait();
@@ -145,7 +145,7 @@ impl Server {
         if let Some(conn) = self.conn.take() {
             conn.close("registration failed");
         }
-        *self.news.borrow_mut() = News::Everything;
+        *self.news.borrow_mut() = PendingChanges::Everything;
         let failures = self.failures.get();
         self.failures.set(failures.saturating_add(1));
         self.not_before.set(Some(Instant::now() + pause_after(failures)));
@@ -222,24 +222,24 @@ mod tests {
 
     #[test]
     fn news_gather_and_everything_swallows_them() {
-        let mut news = News::Nothing;
+        let mut news = PendingChanges::Nothing;
         news.add(&names(&["a"]));
         news.add(&names(&["b", "a"]));
-        assert_eq!(news, News::Topics(names(&["a", "b"]).into_iter().collect()));
-        let mut news = News::Everything;
+        assert_eq!(news, PendingChanges::Topics(names(&["a", "b"]).into_iter().collect()));
+        let mut news = PendingChanges::Everything;
         news.add(&names(&["a"]));
-        assert_eq!(news, News::Everything);
+        assert_eq!(news, PendingChanges::Everything);
     }
 
     #[test]
     fn a_failure_makes_it_due_for_everything_after_a_growing_pause() {
         let server = Server::new(HostPort { host: "10.0.0.1".to_owned(), port: 9876 });
-        assert_eq!(server.take_news(), News::Everything, "a new one knows nothing");
+        assert_eq!(server.take_news(), PendingChanges::Everything, "a new one knows nothing");
         assert!(server.succeeded() && !server.succeeded());
         server.tell(&names(&["a"]));
         assert!(server.failed(), "the first of a row");
         assert!(!server.failed());
-        assert_eq!(server.take_news(), News::Everything);
+        assert_eq!(server.take_news(), PendingChanges::Everything);
         assert_eq!(server.health.get(), Health::Down);
         assert!(server.succeeded(), "it is back");
         assert_eq!((pause_after(0), pause_after(1), pause_after(30)), (PAUSE_FIRST, PAUSE_FIRST * 2, PAUSE_LAST));

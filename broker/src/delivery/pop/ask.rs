@@ -2,7 +2,7 @@
 //! the response.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::placement::ShardId;
-use crate::delivery::pop::rests::Visit;
+use crate::delivery::pop::rests::RemainingKey;
 use crate::delivery::pop::take::{self, Ask, Mode, Part, Taken, Target};
 use crate::delivery::pop::{Pop, handover};
 use crate::metadata::attributes;
@@ -365,7 +365,7 @@ async fn take_all(shard: &Rc<Shard>, ask: &Arc<Ask>, groups: Vec<(ShardId, Vec<T
     let (mut all, rests) = (Taken::default(), &shard.get::<Pop>().rests);
     rests.expire(shard.now_ms());
     for (owner, targets) in groups {
-        let visit = Visit::of(shard, ask, &targets);
+        let visit = RemainingKey::of(shard, ask, &targets);
         if all.count() >= want
             && let Some(rest) = visit.as_ref().and_then(|visit| rests.get(visit))
         {

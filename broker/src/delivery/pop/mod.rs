@@ -82,7 +82,7 @@ pub struct Pop {
     leases: lease::Leases,
     lease_file: lease_file::LeaseFile,
     readers: handover::Readers,
-    rests: rests::Rests,
+    rests: rests::RemainingCache,
     /// Set by retention to make the revive readers copy open checkpoints stored before this commit log offset.
     /// Otherwise 0.
     carry_before: Cell<u64>,

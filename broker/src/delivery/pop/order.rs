@@ -22,7 +22,7 @@ const OFFSETS_MAX: usize = 64;
 /// The batch delivered by a group's last ordered pop of a queue. If the previous batch had out-of-order
 /// acknowledgements, its remaining messages are included too, and the unacknowledged ones count as visible.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Given {
+struct OrderedBatch {
     attempt: String,
     pop_ms: i64,
     invisible_ms: i64,
@@ -40,11 +40,11 @@ struct Given {
     uncounted: BTreeSet<i64>,
 }
 
-impl Given {
+impl OrderedBatch {
     fn of(info: &OrderInfo) -> Self {
         let first = info.offsets.first().copied().unwrap_or(0);
         let rest = info.offsets.iter().skip(1).map(|offset| first.saturating_add(*offset));
-        Given {
+        OrderedBatch {
             attempt: info.attempt.clone(),
             pop_ms: info.pop_ms,
             invisible_ms: info.invisible_ms,
@@ -52,7 +52,7 @@ impl Given {
             acked: info.acked as u64,
             counts: info.counts.0.clone(),
             visible_ms: info.visible_ms.0.clone(),
-            ..Given::default()
+            ..OrderedBatch::default()
         }
     }
 
@@ -93,7 +93,7 @@ impl Given {
 
     /// If this batch redelivers part of `before`, merges in the rest of `before`, so that its out-of-order
     /// acknowledgements are kept.
-    fn inherit(&mut self, before: &Given) {
+    fn inherit(&mut self, before: &OrderedBatch) {
         let Some(first) = self.offsets.first().copied() else { return };
         if !before.has_acked_ahead() || first < before.next() {
             return;
@@ -140,7 +140,7 @@ pub enum Acked {
 
 #[derive(Default)]
 pub struct Orders {
-    given: RefCell<HashMap<(QueueKey, Arc<str>), Given>>,
+    given: RefCell<HashMap<(QueueKey, Arc<str>), OrderedBatch>>,
     dirty: Cell<bool>,
     pub(crate) unlogged: RefCell<Unlogged<(QueueKey, Arc<str>)>>,
 }
@@ -178,7 +178,8 @@ impl Orders {
             true => counts.values().copied().min().unwrap_or(0),
             false => 0,
         };
-        let mut next = Given { attempt, pop_ms, invisible_ms, offsets, counts: counts.clone(), ..Given::default() };
+        let mut next =
+            OrderedBatch { attempt, pop_ms, invisible_ms, offsets, counts: counts.clone(), ..OrderedBatch::default() };
         next.inherit(last);
         *last = next;
         self.changed(key, group);
@@ -247,7 +248,7 @@ impl Orders {
         if given.is_empty() {
             return Vec::new();
         }
-        let rest = given.get(&(key, group.clone())).into_iter().flat_map(Given::rest);
+        let rest = given.get(&(key, group.clone())).into_iter().flat_map(OrderedBatch::rest);
         rest.filter(|one| one.1 == acked).map(|one| one.0).collect()
     }
 
@@ -299,7 +300,7 @@ impl Orders {
     }
 
     pub(crate) fn logged(&self, key: QueueKey, group: &Arc<str>) -> Option<OrderInfo> {
-        self.given.borrow().get(&(key, group.clone())).map(Given::stored)
+        self.given.borrow().get(&(key, group.clone())).map(OrderedBatch::stored)
     }
 
     /// Applies a row of the state log: replaces the group's batch, or removes it if `info` is `None`.
@@ -307,7 +308,7 @@ impl Orders {
         let (mut given, row) = (self.given.borrow_mut(), (key, group.clone()));
         self.unlogged.borrow_mut().remove(&row);
         given.remove(&row);
-        given.extend(info.map(|info| (row, Given::of(&info))));
+        given.extend(info.map(|info| (row, OrderedBatch::of(&info))));
         self.dirty.set(true);
     }
 
@@ -323,9 +324,9 @@ impl Orders {
     pub fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
         self.dirty.set(false);
         let mut given = self.given.borrow_mut();
-        let is_needed = |last: &Given| now_ms - last.pop_ms < KEPT_MS || last.has_acked_ahead();
+        let is_needed = |last: &OrderedBatch| now_ms - last.pop_ms < KEPT_MS || last.has_acked_ahead();
         given.retain(|(key, _), last| topics.by_id(key.topic).is_some() && is_needed(last));
-        let row = |((key, group), last): (&(QueueKey, Arc<str>), &Given)| {
+        let row = |((key, group), last): (&(QueueKey, Arc<str>), &OrderedBatch)| {
             let name = &topics.by_id(key.topic)?.name;
             // Lite topics can be very numerous, so their fully acknowledged batches are not saved.
             let is_saved = names::lite_parts(name).is_none() || last.blocked_to_ms().is_some();
@@ -346,7 +347,7 @@ impl Orders {
                 if placement::owner(key, shards) != me {
                     continue;
                 }
-                given.insert((key, group.into()), Given::of(info));
+                given.insert((key, group.into()), OrderedBatch::of(info));
             }
         }
     }

@@ -26,9 +26,10 @@ use uringmq_proto::types::{QueueKey, TopicId};
 
 /// A wait list is rechecked at least this often, even without a notification.
 const RECHECK_MS: i64 = 2000;
-/// The pause after `VAIN_TRIES` consecutive attempts found nothing, although the queues' owners reported messages.
+/// The pause after `EMPTY_ATTEMPTS_MAX` consecutive attempts found nothing, although the queues' owners reported
+/// messages.
 const PAUSE_MS: i64 = 50;
-const VAIN_TRIES: u32 = 2;
+const EMPTY_ATTEMPTS_MAX: u32 = 2;
 
 /// A long-polling request.
 pub enum Waiter {
@@ -75,7 +76,7 @@ fn refused(e: &BrokerError) -> Response {
 /// Identifies a wait list by topic, group and queue id (-1 for any queue).
 type LineKey = (Arc<str>, Arc<str>, i32);
 
-struct Line {
+struct WaitList {
     key: LineKey,
     waiting: RefCell<VecDeque<Rc<Waiter>>>,
     rung: Event,
@@ -83,9 +84,9 @@ struct Line {
 
 #[derive(Default)]
 pub struct Parked {
-    lines: RefCell<HashMap<LineKey, Rc<Line>>>,
+    lines: RefCell<HashMap<LineKey, Rc<WaitList>>>,
     /// The wait lists to wake when a topic gets messages.
-    by_topic: RefCell<HashMap<TopicId, Vec<Rc<Line>>>>,
+    by_topic: RefCell<HashMap<TopicId, Vec<Rc<WaitList>>>>,
     total: Cell<usize>,
 }
 
@@ -106,7 +107,7 @@ impl Watched {
 }
 
 /// Serves the requests of a wait list until it is empty, and then removes the list.
-async fn serve(shard: Rc<Shard>, line: Rc<Line>) {
+async fn serve(shard: Rc<Shard>, line: Rc<WaitList>) {
     let mut watching = Vec::new();
     let (mut try_first, mut vain) = (false, 0);
     loop {
@@ -120,7 +121,7 @@ async fn serve(shard: Rc<Shard>, line: Rc<Line>) {
             continue;
         }
         let watched = watch(&shard, &line, &mut watching).await;
-        if watched.available && vain < VAIN_TRIES {
+        if watched.available && vain < EMPTY_ATTEMPTS_MAX {
             try_first = true;
             continue;
         }
@@ -139,7 +140,7 @@ async fn serve(shard: Rc<Shard>, line: Rc<Line>) {
 }
 
 /// Responds to the waiters whose deadline has passed, or to all at shutdown. Drops waiters whose connection has closed.
-async fn answer_overdue(shard: &Rc<Shard>, line: &Line) {
+async fn answer_overdue(shard: &Rc<Shard>, line: &WaitList) {
     let (now_ms, stops) = (shard.now_ms(), shard.doors.is_closed());
     let mut overdue = Vec::new();
     {
@@ -161,7 +162,7 @@ async fn answer_overdue(shard: &Rc<Shard>, line: &Line) {
 
 /// Tries to serve the first waiter, and returns whether it got a response. Only the list's own task removes waiters, so
 /// the first one stays the same across awaits.
-async fn try_one(shard: &Rc<Shard>, line: &Line) -> bool {
+async fn try_one(shard: &Rc<Shard>, line: &WaitList) -> bool {
     let Some(waiter) = line.waiting.borrow().front().cloned() else { return false };
     let answer = match &*waiter {
         Waiter::Pop(job) => match job.refresh(shard) {
@@ -183,13 +184,13 @@ async fn try_one(shard: &Rc<Shard>, line: &Line) -> bool {
 }
 
 /// Checks the wait list's queues, and registers with their owning shards to be woken when they change.
-async fn watch(shard: &Rc<Shard>, line: &Rc<Line>, watching: &mut Vec<TopicId>) -> Watched {
+async fn watch(shard: &Rc<Shard>, line: &Rc<WaitList>, watching: &mut Vec<TopicId>) -> Watched {
     let Some(first) = line.waiting.borrow().front().cloned() else { return Watched::default() };
     let pops = matches!(*first, Waiter::Pop(_));
     look_all(shard, first.job(), pops, Some((line, watching))).await.unwrap_or_default()
 }
 
-fn unwatch(shard: &Shard, line: &Rc<Line>, watching: &[TopicId]) {
+fn unwatch(shard: &Shard, line: &Rc<WaitList>, watching: &[TopicId]) {
     let mut by_topic = shard.get::<Pop>().parked.by_topic.borrow_mut();
     for topic in watching {
         if let Some(lines) = by_topic.get_mut(topic) {
@@ -212,7 +213,7 @@ async fn look_all(
     shard: &Rc<Shard>,
     job: &Job,
     pops: bool,
-    ring: Option<(&Rc<Line>, &mut Vec<TopicId>)>,
+    ring: Option<(&Rc<WaitList>, &mut Vec<TopicId>)>,
 ) -> Option<Watched> {
     let targets = job.targets(shard, 0, false);
     let from = ring.is_some().then_some(shard.id);
@@ -306,7 +307,7 @@ pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
         line.rung.set();
         return true;
     }
-    let line = Rc::new(Line { key: key.clone(), waiting: RefCell::new([waiter].into()), rung: Event::default() });
+    let line = Rc::new(WaitList { key: key.clone(), waiting: RefCell::new([waiter].into()), rung: Event::default() });
     parked.lines.borrow_mut().insert(key, line.clone());
     glommio::spawn_local(serve(shard.clone(), line)).detach();
     true
@@ -351,7 +352,7 @@ pub fn rung(shard: &Shard, topic: Option<TopicId>) {
 
 /// Called when the topic `name` is created or changed. If it may be a POP retry topic, wakes this shard's pops that
 /// wait on the original topic.
-pub(crate) fn ring_retried(shard: &Shard, name: &str) {
+pub(crate) fn wake_for_retry_topic(shard: &Shard, name: &str) {
     let Some(rest) = name.strip_prefix(names::RETRY_PREFIX) else { return };
     for (at, _) in rest.match_indices(['_', '+']) {
         shard.topic(&rest[at + 1..]).inspect(|retried| rung(shard, Some(retried.id)));

@@ -14,7 +14,7 @@ const ENTRIES_MAX: usize = 4096;
 
 /// The cache key: the queues of one topic that a group's pop reads on one shard.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct Visit {
+pub(super) struct RemainingKey {
     lowest: QueueKey,
     count: usize,
     group: Arc<str>,
@@ -22,7 +22,7 @@ pub(super) struct Visit {
     moved_ms: i64,
 }
 
-impl Visit {
+impl RemainingKey {
     /// Returns `None` if the result is never cached: for a peek, and for this shard's own queues.
     pub fn of(shard: &Shard, ask: &Ask, targets: &[Target]) -> Option<Self> {
         let lowest = targets
@@ -31,17 +31,17 @@ impl Visit {
             .min()
             .filter(|key| ask.mode != Mode::Peek && shard.owner(*key) != shard.id)?;
         let moved_ms = shard.generations.borrow().moved_before_ms(&targets[0].topic.name, &ask.group.name);
-        Some(Visit { lowest, count: targets.len(), group: ask.group.name.clone(), moved_ms })
+        Some(RemainingKey { lowest, count: targets.len(), group: ask.group.name.clone(), moved_ms })
     }
 }
 
 #[derive(Default)]
-pub(super) struct Rests {
-    known: RefCell<HashMap<Visit, i64>>,
+pub(super) struct RemainingCache {
+    known: RefCell<HashMap<RemainingKey, i64>>,
     since_ms: Cell<i64>,
 }
 
-impl Rests {
+impl RemainingCache {
     pub fn expire(&self, now_ms: i64) {
         if !(0..PERIOD_MS).contains(&(now_ms - self.since_ms.get())) {
             self.since_ms.set(now_ms);
@@ -49,11 +49,11 @@ impl Rests {
         }
     }
 
-    pub fn get(&self, visit: &Visit) -> Option<i64> {
+    pub fn get(&self, visit: &RemainingKey) -> Option<i64> {
         self.known.borrow().get(visit).copied()
     }
 
-    pub fn set(&self, visit: Visit, rest: i64) {
+    pub fn set(&self, visit: RemainingKey, rest: i64) {
         let mut known = self.known.borrow_mut();
         if known.len() < ENTRIES_MAX {
             known.insert(visit, rest);

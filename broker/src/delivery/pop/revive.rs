@@ -59,7 +59,7 @@ pub async fn start(shard: &Rc<Shard>) {
 }
 
 /// The reader of one revive queue.
-struct Follower {
+struct ReviveReader {
     shard: Rc<Shard>,
     key: QueueKey,
     queue: i32,
@@ -93,11 +93,11 @@ pub(crate) async fn unsettled_queues(shard: &Rc<Shard>) -> u64 {
 }
 
 async fn run(shard: Rc<Shard>) {
-    let mut followers: Vec<Follower> = Vec::new();
+    let mut followers: Vec<ReviveReader> = Vec::new();
     let mut unstarted = Vec::from_iter(queue_keys(&shard).into_iter().filter(|key| shard.owner(*key) == shard.id));
     while !shard.doors.is_closed() {
         for key in std::mem::take(&mut unstarted) {
-            match Follower::start(&shard, key).await {
+            match ReviveReader::start(&shard, key).await {
                 Ok(follower) => followers.push(follower),
                 Err(e) => {
                     note_failure(&shard, &e.into());
@@ -124,7 +124,7 @@ fn note_failure(shard: &Shard, e: &BrokerError) {
 }
 
 /// Reads each revive queue to its end, and revives the checkpoints that are due.
-async fn round(shard: &Rc<Shard>, followers: &mut [Follower]) -> Result<(), BrokerError> {
+async fn round(shard: &Rc<Shard>, followers: &mut [ReviveReader]) -> Result<(), BrokerError> {
     for follower in followers.iter_mut() {
         follower.read().await?;
         follower.carry().await?;
@@ -156,13 +156,13 @@ async fn round(shard: &Rc<Shard>, followers: &mut [Follower]) -> Result<(), Brok
     Ok(())
 }
 
-impl Follower {
+impl ReviveReader {
     /// Resumes at the saved offset, and loads the keys of the checkpoints settled shortly before it.
     async fn start(shard: &Rc<Shard>, key: QueueKey) -> Result<Self, StoreError> {
         let (min, max) = shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0));
         let next = progress::next(shard, key);
         let table = Table::default();
-        let mut follower = Follower { shard: shard.clone(), key, queue: key.queue as i32, next, table };
+        let mut follower = ReviveReader { shard: shard.clone(), key, queue: key.queue as i32, next, table };
         let known = follower.look_back(min).await?;
         if max > next || known > 0 {
             info!(queue = key.queue, from = next, to = max, known, "resuming revive queue");

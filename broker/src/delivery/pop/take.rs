@@ -26,7 +26,7 @@ use uringmq_store::consume_queue::Form;
 
 /// The maximum number of reads of one queue per pop. A read is repeated if the group's offset was out of range, or if
 /// it found only messages that the group must not receive.
-const LOOKS: usize = 64;
+const READS_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -177,7 +177,7 @@ fn pull_of(ask: &Ask, key: QueueKey, offset: i64, want: usize) -> PullAsk {
 /// The number of messages from the group's offset to the end of the queue.
 async fn pop_rest(shard: &Rc<Shard>, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
     let offset = pop_offset(shard, ask, target).await?;
-    Ok(behind(shard, target.key(), offset))
+    Ok(remaining(shard, target.key(), offset))
 }
 
 /// The time until which the queue is blocked for this ordered pop, or `None` if it is not blocked.
@@ -203,10 +203,10 @@ pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<
 pub fn pop_again_in_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
     let now_ms = shard.now_ms();
     let free_ms = shard.get::<Pop>().orders.blocked_to_ms(key, group, None, now_ms).unwrap_or(now_ms);
-    (behind(shard, key, shard.offsets.get(key, group).unwrap_or(0)) > 0).then_some(free_ms - now_ms)
+    (remaining(shard, key, shard.offsets.get(key, group).unwrap_or(0)) > 0).then_some(free_ms - now_ms)
 }
 
-fn behind(shard: &Shard, key: QueueKey, offset: i64) -> i64 {
+fn remaining(shard: &Shard, key: QueueKey, offset: i64) -> i64 {
     shard.queues.get(key).map_or(0, |queue| (queue.cq.max().0 as i64 - offset).max(0))
 }
 
@@ -237,12 +237,12 @@ async fn take_one(
     }
     match ask.mode {
         Mode::Ordered if blocked(shard, ask, key).is_some() => return Ok(0),
-        Mode::Pop if pop_full_to_ms(shard, key, group).is_some() => return Ok(behind(shard, key, offset)),
+        Mode::Pop if pop_full_to_ms(shard, key, group).is_some() => return Ok(remaining(shard, key, offset)),
         Mode::Pop | Mode::Ordered | Mode::Peek => {}
     }
     let first = offset;
-    for _ in 0..LOOKS {
-        offset = whole(shard, key, offset).await?;
+    for _ in 0..READS_MAX {
+        offset = align_to_record(shard, key, offset).await?;
         let pull = pull_of(ask, key, offset, want);
         let mut look = shard.look(&pull).await?;
         shard.prefetch_after(&pull, &look.positions, look.next);
@@ -278,7 +278,7 @@ async fn take_one(
         }
     }
     // Peeked messages still count as remaining.
-    Ok(behind(shard, key, if ask.mode == Mode::Peek { first } else { offset }))
+    Ok(remaining(shard, key, if ask.mode == Mode::Peek { first } else { offset }))
 }
 
 /// Whether an offset reset or a deletion has happened since the pop began.
@@ -369,7 +369,7 @@ async fn note_taken(
 
 /// Aligns `offset` to the start of the batch record that contains it or, in a compaction topic, to the next surviving
 /// record.
-async fn whole(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerError> {
+async fn align_to_record(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerError> {
     match shard.queues.get(key).filter(|queue| queue.cq.form() == Form::Batch || queue.compacted().is_some()) {
         Some(queue) => Ok(entry_from(shard, &queue, offset.max(0) as u64).await?.map_or(offset, |at| at.base as i64)),
         None => Ok(offset),

@@ -64,7 +64,7 @@ impl Carried {
 
 /// Encodes a source's commit log offset for the prepared transaction offset field of its copy. Unlike a property, that
 /// field cannot be set by a client.
-pub(super) fn naming(source: PhyOffset) -> i64 {
+pub(super) fn encode_source(source: PhyOffset) -> i64 {
     !(source.0 as i64)
 }
 

@@ -161,7 +161,7 @@ impl<'r> Source<'r> {
             text = message::without(record.properties, &[prop::CRC32]);
         }
         let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
-        let prepared_transaction_offset = carried::naming(self.unit.phy);
+        let prepared_transaction_offset = carried::encode_source(self.unit.phy);
         let copy = NewMessage { prepared_transaction_offset, ..NewMessage::copy_of(record, &topic, 0, &text) };
         append::gather(shard, &copy).map(Some)
     }

@@ -38,7 +38,7 @@ impl Counts {
 
     /// Replaces all counts.
     fn set(&self, counted: &BTreeMap<String, i64>, now_ms: i64) {
-        self.nothing_waits(now_ms);
+        self.reset(now_ms);
         counted.iter().for_each(|(topic, count)| self.add(topic, *count, now_ms));
     }
 
@@ -64,7 +64,7 @@ impl Counts {
     }
 
     /// Resets all counts to zero.
-    fn nothing_waits(&self, now_ms: i64) {
+    fn reset(&self, now_ms: i64) {
         for metric in self.topics.borrow_mut().values_mut().filter(|metric| metric.count != 0) {
             *metric = TimerMetric { count: 0, time_stamp: now_ms };
         }

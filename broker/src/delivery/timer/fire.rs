@@ -5,7 +5,7 @@ use super::{count, follow, note_failure, note_skip, sleep, sleep_or, stops, swee
 use crate::base::error::stopping;
 use crate::delivery::append::{self, live_destination};
 use crate::delivery::delivered::{self, Delivery};
-use crate::delivery::due_copies::{self, Uncopied};
+use crate::delivery::due_copies::{self, CopyError};
 use crate::delivery::timer::Timers;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -92,7 +92,7 @@ async fn deliver_open(shard: &Rc<Shard>, open: &mut Vec<(PhyOffset, Waiting)>, t
                 continue;
             }
         };
-        match is_owed(shard, phy, &bytes, &waiting) {
+        match needs_delivery(shard, phy, &bytes, &waiting) {
             true => due.push((phy, waiting, bytes)),
             false => delivered::record_finished(shard, phy),
         }
@@ -121,11 +121,11 @@ async fn deliver_open(shard: &Rc<Shard>, open: &mut Vec<(PhyOffset, Waiting)>, t
                 count(if waiting.rolls { &timers.rolled } else { &timers.delivered });
                 timers.near.borrow_mut().done(waiting.slot_ms, counted(&bytes));
             }
-            Err(Uncopied::Never(why)) => {
+            Err(CopyError::Never(why)) => {
                 delivered::record_finished(shard, phy);
                 skip(shard, phy, &waiting, counted(&bytes), why);
             }
-            Err(Uncopied::NotNow(e)) => {
+            Err(CopyError::NotNow(e)) => {
                 failed = failed.or(Some(e));
                 left.push((phy, Waiting { record: Some(bytes), ..waiting }));
             }
@@ -159,7 +159,7 @@ fn counted(bytes: &[u8]) -> Option<&str> {
 
 /// Whether the message still has to be delivered. If it was recalled, was already delivered or is not a valid timer,
 /// marks it as finished and returns false.
-fn is_owed(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> bool {
+fn needs_delivery(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> bool {
     let give_up = |why| {
         skip(shard, phy, waiting, counted(bytes), why);
         false
@@ -189,9 +189,9 @@ fn is_owed(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> bo
 }
 
 /// Adds the copy of a due message to the append group. Runs on any shard, but a rolling timer requires shard 0.
-fn gather(shard: &Shard, bytes: &[u8], waiting: &Waiting) -> Result<Gathered, Uncopied> {
+fn gather(shard: &Shard, bytes: &[u8], waiting: &Waiting) -> Result<Gathered, CopyError> {
     let record = due_copies::parse(bytes)?;
-    let (topic, queue) = live_destination(shard, &record, names::WHEEL_TIMER_TOPIC).map_err(Uncopied::Never)?;
+    let (topic, queue) = live_destination(shard, &record, names::WHEEL_TIMER_TOPIC).map_err(CopyError::Never)?;
     Ok(if waiting.rolls { roll(shard, &record) } else { copy(shard, &record, waiting, &topic, queue) }?)
 }
 
@@ -203,11 +203,17 @@ fn copy(
     queue: u32,
 ) -> Result<Gathered, StoreError> {
     let text = delivered_text(record.properties, waiting.write_ms, shard.now_ms());
-    match append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, topic, queue, &text))) {
+    match append::gather(
+        shard,
+        &delivered::with_source_offset(shard, record, NewMessage::copy_of(record, topic, queue, &text)),
+    ) {
         // The enqueue and dequeue timestamps do not fit, so deliver the message without them.
         Err(StoreError::TooLarge { .. }) => {
             let text = message::without(record.properties, &[prop::CRC32]);
-            append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, topic, queue, &text)))
+            append::gather(
+                shard,
+                &delivered::with_source_offset(shard, record, NewMessage::copy_of(record, topic, queue, &text)),
+            )
         }
         gathered => gathered,
     }
@@ -231,7 +237,7 @@ fn delivered_text(properties: &str, enqueued_ms: i64, now_ms: i64) -> String {
 fn roll(shard: &Shard, record: &Record<'_>) -> Result<Gathered, StoreError> {
     let topic = shard.topic(names::WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
     let text = rolled_text(record, shard.get::<Timers>().store().wheel.precision_ms());
-    append::gather(shard, &delivered::naming(shard, record, NewMessage::copy_of(record, &topic, 0, &text)))
+    append::gather(shard, &delivered::with_source_offset(shard, record, NewMessage::copy_of(record, &topic, 0, &text)))
 }
 
 /// The properties of a timer that is stored in the timer topic again. `TIMER_DELIVER_MS` is set to the exact due time,

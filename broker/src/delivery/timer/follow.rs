@@ -145,7 +145,7 @@ pub(super) fn own_slot(record: &Record<'_>, times: &Times, precision_ms: i64, wi
 
 /// An upper bound on the slot that a master chose for a message stored at `stored_ms`. A message that was due soon may
 /// have been enqueued up to `LATE_MS` late, on a later slot.
-fn slot_then(out_ms: i64, stored_ms: i64, window_ms: i64) -> i64 {
+fn latest_master_slot(out_ms: i64, stored_ms: i64, window_ms: i64) -> i64 {
     slot_for(out_ms, stored_ms, stored_ms.saturating_add(LATE_MS), window_ms).0
 }
 
@@ -160,7 +160,7 @@ pub fn master_delivered(
     let slot = |ms| floor_ms(ms, config.timer_precision_ms);
     let window_ms = config.timer_roll_window_slots.saturating_mul(config.timer_precision_ms);
     record.queue_offset < enqueued_to
-        && slot_then(slot(times.out_ms), slot(record.store_timestamp_ms), window_ms) < done_ms
+        && latest_master_slot(slot(times.out_ms), slot(record.store_timestamp_ms), window_ms) < done_ms
 }
 
 /// Timer messages that are written to the timer log and added to the wheel together.
@@ -169,10 +169,10 @@ struct Batch<'s> {
     write_ms: i64,
     /// For each slot that the batch touches, the timer log offset of its newest unit.
     ends: HashMap<i64, u64>,
-    hung: Vec<Hung>,
+    hung: Vec<PendingUnit>,
 }
 
-struct Hung {
+struct PendingUnit {
     at: u64,
     unit: Unit,
     slot_ms: i64,
@@ -244,7 +244,7 @@ impl<'s> Batch<'s> {
         let due_ms = if rolls { slot_ms } else { times.due_ms };
         let (topic, delete_key) = (topic.to_owned(), delete_key.map(str::to_owned));
         let order = carried::order_of(&record);
-        self.hung.push(Hung { at, unit, slot_ms, due_ms, order, topic, delete_key, record: bytes.into() });
+        self.hung.push(PendingUnit { at, unit, slot_ms, due_ms, order, topic, delete_key, record: bytes.into() });
     }
 
     /// Writes the units to the timer log, then adds them to the wheel.
@@ -252,7 +252,7 @@ impl<'s> Batch<'s> {
         let timers = self.shard.get::<Timers>();
         let written = self.write_units().await;
         for hung in self.hung {
-            hang(self.shard, hung);
+            add_to_wheel(self.shard, hung);
         }
         timers.writing_from_ms.set(None);
         written
@@ -272,7 +272,7 @@ impl<'s> Batch<'s> {
     }
 }
 
-fn hang(shard: &Shard, hung: Hung) {
+fn add_to_wheel(shard: &Shard, hung: PendingUnit) {
     let timers = shard.get::<Timers>();
     let wheel = &timers.store().wheel;
     let unit = hung.unit;
@@ -339,9 +339,9 @@ mod tests {
     #[test]
     fn where_a_master_hung_a_message_is_told_from_when_it_stored_it() {
         let window = 172_800_000;
-        assert_eq!(slot_then(90_000, 50_000, window), 90_000);
-        assert_eq!(slot_then(52_000, 50_000, window), 50_000 + LATE_MS, "it may have come late");
-        assert_eq!(slot_then(50_000 + 2 * window, 50_000, window), 50_000 + window, "it rolled");
+        assert_eq!(latest_master_slot(90_000, 50_000, window), 90_000);
+        assert_eq!(latest_master_slot(52_000, 50_000, window), 50_000 + LATE_MS, "it may have come late");
+        assert_eq!(latest_master_slot(50_000 + 2 * window, 50_000, window), 50_000 + window, "it rolled");
     }
 
     #[test]

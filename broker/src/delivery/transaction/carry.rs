@@ -1,7 +1,7 @@
 //! Copies open half messages out of an expiring segment. They are requeued as for a check, but their check count stays
 //! the same. Op messages need no copies, because each is newer than the half messages that it lists.
 use super::halves::State;
-use super::{HalfMessages, flush_ops, half_in, put_back, queue_of};
+use super::{HalfMessages, flush_ops, half_in, queue_of, requeue};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::escape::{self, Item};
 use crate::delivery::{append, system_queue};
@@ -54,7 +54,7 @@ async fn copy_batch(shard: &Rc<Shard>, key: QueueKey, end: PhyOffset, tally: &mu
     let records = system_queue::read_in_order(shard, open.map(|(_, entry)| (entry.phy, entry.bytes))).await?;
     let open = records.iter().filter_map(|bytes| half_in(bytes));
     let open: Vec<_> = open.filter(|half| waits(half.queue_offset as u64) && !append::is_orphan(shard, half)).collect();
-    for (half, copy) in open.iter().zip(join_all(open.iter().map(|half| put_back(shard, half, 0))).await) {
+    for (half, copy) in open.iter().zip(join_all(open.iter().map(|half| requeue(shard, half, 0))).await) {
         if copy?.is_some() {
             tally.add_copy(half.bytes);
         }

@@ -13,7 +13,7 @@ const OLD_OFFSETS_MAX: usize = 17;
 
 /// The state of a half message that is no longer open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum EndState {
     /// A commit or rollback is in progress.
     Claimed,
     /// Committed or rolled back, but not yet recorded in an op message.
@@ -48,7 +48,7 @@ pub struct Halves {
     /// The position of the check scan. No half message before this offset is open.
     next: u64,
     /// The claimed and ended half messages at or after `next`.
-    ended: HashMap<u64, Fate>,
+    ended: HashMap<u64, EndState>,
     /// Maps each older offset of a requeued half message to its newest offset.
     newest: HashMap<u64, u64>,
     /// Maps the newest offset of a requeued half message to its older offsets, oldest first.
@@ -93,8 +93,8 @@ impl Halves {
     pub fn state(&self, offset: u64) -> State {
         match self.ended.get(&offset) {
             _ if self.newest.contains_key(&offset) => State::Settled,
-            Some(Fate::Ended | Fate::Written(_)) => State::Settled,
-            Some(Fate::Claimed) => State::Claimed,
+            Some(EndState::Ended | EndState::Written(_)) => State::Settled,
+            Some(EndState::Claimed) => State::Claimed,
             None => State::Open,
         }
     }
@@ -107,7 +107,7 @@ impl Halves {
         match self.ended.entry(at) {
             Entry::Occupied(_) => Claim::Ended,
             Entry::Vacant(free) => {
-                free.insert(Fate::Claimed);
+                free.insert(EndState::Claimed);
                 Claim::Open
             }
         }
@@ -116,7 +116,7 @@ impl Halves {
     /// Releases a claim after a failed commit or rollback, which reopens the half message.
     pub fn give_back(&mut self, offset: u64) {
         let at = self.newest(offset);
-        if self.ended.get(&at) == Some(&Fate::Claimed) {
+        if self.ended.get(&at) == Some(&EndState::Claimed) {
             self.ended.remove(&at);
         }
     }
@@ -124,8 +124,8 @@ impl Halves {
     /// Marks a claimed half message as ended, and queues its offset for the next op message.
     pub fn end(&mut self, offset: u64) {
         let at = self.newest(offset);
-        if self.ended.get(&at) == Some(&Fate::Claimed) {
-            self.ended.insert(at, Fate::Ended);
+        if self.ended.get(&at) == Some(&EndState::Claimed) {
+            self.ended.insert(at, EndState::Ended);
             self.unwritten.push(at);
         }
     }
@@ -158,8 +158,8 @@ impl Halves {
         let mut named = 0;
         for offset in offsets.iter().filter(|offset| **offset >= self.next) {
             // A half message that several op messages list counts only for the first.
-            if !matches!(self.ended.get(offset), Some(Fate::Written(_))) {
-                self.ended.insert(*offset, Fate::Written(op));
+            if !matches!(self.ended.get(offset), Some(EndState::Written(_))) {
+                self.ended.insert(*offset, EndState::Written(op));
                 named += 1;
             }
         }
@@ -172,11 +172,11 @@ impl Halves {
     pub fn moved(&mut self, old: u64, new: u64) {
         match self.ended.get(&old) {
             // During recovery, an op message may list the copy already.
-            _ if matches!(self.ended.get(&new), Some(Fate::Written(_))) => {}
+            _ if matches!(self.ended.get(&new), Some(EndState::Written(_))) => {}
             None => {}
-            Some(Fate::Claimed) => drop(self.ended.insert(new, Fate::Claimed)),
-            Some(Fate::Ended | Fate::Written(_)) => {
-                self.ended.insert(new, Fate::Ended);
+            Some(EndState::Claimed) => drop(self.ended.insert(new, EndState::Claimed)),
+            Some(EndState::Ended | EndState::Written(_)) => {
+                self.ended.insert(new, EndState::Ended);
                 self.unwritten.push(new);
             }
         }
@@ -204,7 +204,7 @@ impl Halves {
     pub fn pass(&mut self, offset: u64) {
         debug_assert_ne!(self.state(offset), State::Claimed, "it may be given back");
         self.next = self.next.max(offset + 1);
-        if let Some(Fate::Written(op)) = self.ended.remove(&offset)
+        if let Some(EndState::Written(op)) = self.ended.remove(&offset)
             && let Some(named) = self.ops.get_mut(&op)
         {
             *named -= 1;

@@ -9,7 +9,7 @@ const RESERVED_HOURS_MIN: u32 = 72;
 
 /// What the check scan should do with an open half message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum CheckAction {
     /// Stop the scan: this message, and therefore every later one, is too recent to check.
     Nothing,
     /// Requeue the message without a check, because the immunity time that its producer set has not elapsed.
@@ -38,24 +38,24 @@ impl Policy {
     }
 }
 
-pub(super) fn need_of(half: &Record<'_>, now_ms: i64, policy: &Policy) -> Need {
+pub(super) fn need_of(half: &Record<'_>, now_ms: i64, policy: &Policy) -> CheckAction {
     let property = |name| message::property(half.properties, name);
     if property(prop::REAL_TOPIC).is_none_or(str::is_empty) || number_of(half, prop::REAL_QID).is_none() {
-        return Need::Discard("REAL_TOPIC or REAL_QID is missing or invalid");
+        return CheckAction::Discard("REAL_TOPIC or REAL_QID is missing or invalid");
     }
     if number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) >= policy.checks_max {
-        return Need::Discard("transactionCheckMax reached");
+        return CheckAction::Discard("transactionCheckMax reached");
     }
     if now_ms.saturating_sub(first_store_ms(half)) > policy.reserved_ms {
-        return Need::Discard("older than fileReservedTime");
+        return CheckAction::Discard("older than fileReservedTime");
     }
     let age_ms = now_ms.saturating_sub(half.born_timestamp_ms);
     // A negative age, as after the clock was set back, does not count as young: the message may be older than it seems.
     let young = |limit_ms: i64| (0..=limit_ms).contains(&age_ms);
     match property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS) {
-        Some(text) if young(immunity_ms(text, policy.timeout_ms)) => Need::Time,
-        None if young(policy.timeout_ms) => Need::Nothing,
-        _ => Need::Check,
+        Some(text) if young(immunity_ms(text, policy.timeout_ms)) => CheckAction::Time,
+        None if young(policy.timeout_ms) => CheckAction::Nothing,
+        _ => CheckAction::Check,
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     const POLICY: Policy = Policy { timeout_ms: 6000, checks_max: 3, reserved_ms: 3_600_000 };
 
     /// The decision at `now_ms` for a half message with these properties and a born time of 1 ms.
-    fn need(now_ms: i64, properties: &[(&str, &str)]) -> Need {
+    fn need(now_ms: i64, properties: &[(&str, &str)]) -> CheckAction {
         let mut text = String::new();
         let given = |name| properties.iter().any(|(known, _)| *known == name);
         let usual = [("REAL_TOPIC", "T"), ("REAL_QID", "0")].into_iter().filter(|(name, _)| !given(*name));
@@ -90,26 +90,31 @@ mod tests {
 
     #[test]
     fn a_half_is_checked_when_it_is_old_enough() {
-        for (now, want) in [(1, Need::Nothing), (6001, Need::Nothing), (6002, Need::Check), (0, Need::Check)] {
+        for (now, want) in [
+            (1, CheckAction::Nothing),
+            (6001, CheckAction::Nothing),
+            (6002, CheckAction::Check),
+            (0, CheckAction::Check),
+        ] {
             assert_eq!(need(now, &[]), want, "{now}");
         }
-        assert!(matches!(need(3_600_002, &[]), Need::Discard(_)));
+        assert!(matches!(need(3_600_002, &[]), CheckAction::Discard(_)));
     }
 
     #[test]
     fn immunity_is_counted_in_seconds_and_costs_no_check() {
         let immune = |seconds, now| need(now, &[(prop::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]);
         for (seconds, now, want) in [
-            ("30", 1, Need::Time),
-            ("30", 30_001, Need::Time),
-            ("30", 30_002, Need::Check),
-            ("0", 2, Need::Check),
-            ("-1", 6001, Need::Time),
-            ("-1", 6002, Need::Check),
-            ("abc", 6001, Need::Time),
-            ("abc", 6002, Need::Check),
-            ("-5", 2, Need::Check),
-            ("9223372036854775807", 1_000_000, Need::Time),
+            ("30", 1, CheckAction::Time),
+            ("30", 30_001, CheckAction::Time),
+            ("30", 30_002, CheckAction::Check),
+            ("0", 2, CheckAction::Check),
+            ("-1", 6001, CheckAction::Time),
+            ("-1", 6002, CheckAction::Check),
+            ("abc", 6001, CheckAction::Time),
+            ("abc", 6002, CheckAction::Check),
+            ("-5", 2, CheckAction::Check),
+            ("9223372036854775807", 1_000_000, CheckAction::Time),
         ] {
             assert_eq!(immune(seconds, now), want, "{seconds} s, {now}");
         }
@@ -123,10 +128,10 @@ mod tests {
             [("REAL_TOPIC", "T"), ("REAL_QID", "-1")],
             [("REAL_TOPIC", "T"), ("REAL_QID", "abc")],
         ] {
-            assert!(matches!(need(7000, &odd), Need::Discard(_)), "{odd:?}");
+            assert!(matches!(need(7000, &odd), CheckAction::Discard(_)), "{odd:?}");
         }
         for (times, want) in [("2", true), ("3", false), ("999", false), ("x", true)] {
-            let checked = need(7000, &[(prop::TRANSACTION_CHECK_TIMES, times)]) == Need::Check;
+            let checked = need(7000, &[(prop::TRANSACTION_CHECK_TIMES, times)]) == CheckAction::Check;
             assert_eq!(checked, want, "{times}");
         }
         assert!(half_in(b"").is_none() && half_in(&testing::record("T", "")).is_none());

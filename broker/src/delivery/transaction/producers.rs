@@ -38,7 +38,7 @@ pub(super) fn ask_producer(shard: &Rc<Shard>, half: &Record<'_>, properties: &st
     let turn = service.turn.get();
     service.turn.set(turn.wrapping_add(1));
     let Some(conn) = producers.get(turn % producers.len().max(1)) else { return };
-    let Some(body) = question(shard, half, properties, copy) else { return };
+    let Some(body) = check_request_body(shard, half, properties, copy) else { return };
     service.checks.set(service.checks.get() + 1);
     let mut offset_id = String::new();
     message::write_offset_id(&mut offset_id, shard.store_host, copy.phy.0);
@@ -56,7 +56,7 @@ pub(super) fn ask_producer(shard: &Rc<Shard>, half: &Record<'_>, properties: &st
 }
 
 /// Encodes the body of a check request: the copy's record, with its real topic and queue id.
-fn question(shard: &Shard, half: &Record<'_>, properties: &str, copy: &Receipt) -> Option<Vec<u8>> {
+fn check_request_body(shard: &Shard, half: &Record<'_>, properties: &str, copy: &Receipt) -> Option<Vec<u8>> {
     let real = NewRecord {
         topic: message::property(properties, prop::REAL_TOPIC)?,
         queue_id: number_of(half, prop::REAL_QID)? as u32,

@@ -37,7 +37,7 @@ const REQUEST_BYTES_MAX: usize = 8192;
 
 /// The popped records, and the `orderCountInfo` entry of each.
 #[derive(Default)]
-struct Given {
+struct PoppedMessages {
     body: Vec<u8>,
     counts: Vec<String>,
 }
@@ -66,7 +66,7 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         let next = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
         let (reserved, given) = match next.is_some_and(|at| at <= Instant::now()) {
             true => (Some(shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?), take_due(shard, h, &ask).await?),
-            false => (None, Given::default()),
+            false => (None, PoppedMessages::default()),
         };
         let left_ms = until_ms.saturating_sub(shard.now_ms());
         if !given.body.is_empty() {
@@ -99,7 +99,7 @@ fn with_members<T>(shard: &Shard, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Me
     shard.get::<Lite>().registry.borrow_mut().members_mut(h.topic, h.consumer_group).map(f)
 }
 
-fn answer(code: i32, ask: &Ask, given: Given) -> Response {
+fn answer(code: i32, ask: &Ask, given: PoppedMessages) -> Response {
     let remark = if code == code::SUCCESS { FOUND } else { NOTHING };
     Response { code, remark: Some(remark.into()), ..Response::ok() }
         .with("popTime", ask.pop_ms)
@@ -145,8 +145,8 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Ask, B
 
 /// Pops the client's ready queues until the count or size limit is reached. Only queues that were ready at the start
 /// are used, so none is popped twice.
-async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> Result<Given, BrokerError> {
-    let (mut all, begun, want) = (Given::default(), Instant::now(), h.max_msg_num as usize);
+async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> Result<PoppedMessages, BrokerError> {
+    let (mut all, begun, want) = (PoppedMessages::default(), Instant::now(), h.max_msg_num as usize);
     while all.counts.len() < want && all.body.len() < BODY_BYTES_ENOUGH {
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.take_before(begun));
         let Some(queue) = due.flatten() else { break };
@@ -181,9 +181,9 @@ async fn take_one(
     ask: &Arc<Ask>,
     target: Target,
     (want, bytes): (usize, usize),
-) -> Result<Given, BrokerError> {
+) -> Result<PoppedMessages, BrokerError> {
     let taken = take::take_more(owner.clone(), ask.clone(), vec![target], want, bytes).await;
-    let mut given = Given::default();
+    let mut given = PoppedMessages::default();
     for part in &taken.parts {
         for (offset, _) in read_part(owner, part, &mut given.body).await? {
             let before = part.counts.as_ref().and_then(|(counts, _)| counts.get(&offset));

@@ -2,7 +2,7 @@
 //! consumed. Runs on shard 0 of a master, whether or not metrics are exported.
 use super::Figures;
 use super::backlog::{first_from, topic_at_stake};
-use super::forecast::{Cause, HOUR_MS, Outlook, Removal};
+use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
@@ -123,7 +123,7 @@ fn rate_with(samples: &mut FillRate, now_ms: i64, bytes: u64) -> f64 {
 }
 
 /// The segments that will be deleted within `unconsumedExpiryWarningHours`, keyed by end offset.
-type Doomed = BTreeMap<u64, Removal>;
+type ExpiringSegments = BTreeMap<u64, Removal>;
 
 async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreError> {
     let (doomed, mut risks) = (Arc::new(doomed(shard, growth).await?), Risks::default());
@@ -136,8 +136,8 @@ async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreErr
     Ok(risks)
 }
 
-async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreError> {
-    let (config, mut doomed) = (shard.config(), Doomed::new());
+async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<ExpiringSegments, StoreError> {
+    let (config, mut doomed) = (shard.config(), ExpiringSegments::new());
     if config.expiry_warning_hours == 0 {
         return Ok(doomed);
     }
@@ -147,7 +147,7 @@ async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Doomed, StoreE
     let closed = shard.run_on(shard.writer_shard, closed).await.transpose()?.unwrap_or_default();
     let (now_ms, log) = (shard.now_ms(), (shard.marks.min().0, shard.marks.readable().0));
     let clock = Local.timestamp_millis_opt(now_ms).single().map_or(0, |now| now.num_seconds_from_midnight());
-    let outlook = Outlook {
+    let outlook = RetentionForecast {
         policy: config.retention_policy(),
         segment_bytes: config.segment_bytes,
         now_ms,
@@ -176,7 +176,7 @@ async fn writable_space(shard: &Shard, dirs: &LogDirs) -> Option<Space> {
     spaces.reduce(|a, b| Space { total_bytes: a.total_bytes + b.total_bytes, free_bytes: a.free_bytes + b.free_bytes })
 }
 
-async fn risks_on(owner: Rc<Shard>, doomed: Arc<Doomed>) -> Result<Risks, StoreError> {
+async fn risks_on(owner: Rc<Shard>, doomed: Arc<ExpiringSegments>) -> Result<Risks, StoreError> {
     let (mut risks, mut first_safe) = (Risks::default(), HashMap::<QueueKey, u64>::new());
     let horizon = doomed.last_key_value().map_or(0, |(end, _)| *end);
     for index in 0.. {

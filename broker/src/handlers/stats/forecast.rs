@@ -30,7 +30,7 @@ pub(super) struct Removal {
     pub cause: Cause,
 }
 
-pub(super) struct Outlook {
+pub(super) struct RetentionForecast {
     pub policy: Policy,
     pub segment_bytes: u64,
     pub now_ms: i64,
@@ -44,7 +44,7 @@ pub(super) struct Outlook {
     pub disk_rate: f64,
 }
 
-impl Outlook {
+impl RetentionForecast {
     /// Predicts the removal of a closed segment, given its start offset and last write time. `None` if no rule will
     /// remove it.
     pub fn removal(&self, (start, modified_ms): (PhyOffset, i64)) -> Option<Removal> {
@@ -106,8 +106,8 @@ mod tests {
     use uringmq_store::retention::{Situation, decide};
 
     /// At 01:30, with 20 closed segments of 10 bytes, on a disk of 1000 that is half full.
-    fn outlook() -> Outlook {
-        Outlook {
+    fn outlook() -> RetentionForecast {
+        RetentionForecast {
             policy: crate::config::BrokerConfig::default().retention_policy(),
             segment_bytes: 10,
             now_ms: 0,
@@ -119,7 +119,7 @@ mod tests {
         }
     }
 
-    fn hours(outlook: &Outlook, segment: u64, age_hours: i64) -> Option<(f64, Cause)> {
+    fn hours(outlook: &RetentionForecast, segment: u64, age_hours: i64) -> Option<(f64, Cause)> {
         let removal = outlook.removal((PhyOffset(segment * 10), -age_hours * HOUR_MS))?;
         Some((removal.in_ms as f64 / HOUR_MS as f64, removal.cause))
     }
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn growth_removes_young_segments() {
-        let mut outlook = Outlook { log_rate: 50.0, ..outlook() };
+        let mut outlook = RetentionForecast { log_rate: 50.0, ..outlook() };
         assert_eq!(
             [0, 9, 14].map(|at| hours(&outlook, at, 1).unwrap()),
             [7.0, 7.0, 8.0].map(|left| (left, Cause::Disk))

@@ -4,7 +4,7 @@ use super::samples::{Sample, Samples};
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
-use crate::shard::traffic::{Count, Counted, Counters, SERIES_MAX, Series, Spreads, Totals, no_times};
+use crate::shard::traffic::{Count, Counted, Counters, Distributions, SERIES_MAX, Series, Totals, no_times};
 use hashbrown::DefaultHashBuilder;
 use hdrhistogram::Histogram;
 use indexmap::IndexMap;
@@ -43,14 +43,14 @@ fn tick_of(uptime: Duration) -> u32 {
 
 /// The history of one traffic series. Only buckets with traffic are stored, so an idle series needs no updates.
 #[derive(Default)]
-struct Past {
+struct SeriesHistory {
     since: u32,
     total: Count,
     /// For each window, its buckets by their first tick.
     buckets: [VecDeque<(u32, Count)>; 3],
 }
 
-impl Past {
+impl SeriesHistory {
     fn add(&mut self, tick: u32, count: Count) {
         self.total += count;
         for window in [MINUTE, HOUR, DAY] {
@@ -95,9 +95,9 @@ pub(crate) struct History {
     as_of: Cell<Duration>,
     latest: Cell<Sample>,
     pub samples: RefCell<Samples>,
-    series: RefCell<IndexMap<Series, Past, DefaultHashBuilder>>,
+    series: RefCell<IndexMap<Series, SeriesHistory, DefaultHashBuilder>>,
     /// The distributions of message sizes, latencies and read sources since startup.
-    pub spreads: RefCell<Spreads>,
+    pub spreads: RefCell<Distributions>,
     /// A send latency histogram for each tick of the last minute.
     send_times: RefCell<VecDeque<(u32, Histogram<u64>)>>,
     /// The highest send latency since startup.
@@ -154,7 +154,7 @@ impl History {
 
     /// Returns `(bucket start in ms, messages per second)` points for the last minute, hour and day.
     pub fn chart(&self, series: &Series, now_ms: i64) -> Vec<Vec<(i64, f64)>> {
-        let (all, idle) = (self.series.borrow(), Past::default());
+        let (all, idle) = (self.series.borrow(), SeriesHistory::default());
         let steps = |window| all.get(series).unwrap_or(&idle).steps(window, self.as_of.get());
         [MINUTE, HOUR, DAY].map(|window| steps(window).map(|(ago_ms, rate)| (now_ms - ago_ms, rate)).collect()).into()
     }
@@ -201,7 +201,8 @@ impl History {
     }
 
     async fn forget_idle(&self, shard: &Shard, now: u32) {
-        let is_recent = |past: &Past| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
+        let is_recent =
+            |past: &SeriesHistory| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
         let count = self.series.borrow().len();
         for index in (0..count).rev() {
             pace(index, STATISTICS_ROWS).await;
@@ -244,7 +245,9 @@ impl History {
     fn add(&self, tick: u32, series: Series, count: Count) {
         let mut all = self.series.borrow_mut();
         if all.len() < SERIES_MAX || all.contains_key(&series) {
-            all.entry(series).or_insert_with(|| Past { since: tick, ..Past::default() }).add(tick, count);
+            all.entry(series)
+                .or_insert_with(|| SeriesHistory { since: tick, ..SeriesHistory::default() })
+                .add(tick, count);
         } else if !self.has_warned.replace(true) {
             warn!("statistics are kept for {SERIES_MAX} topics and subscriptions; further ones show no rates");
         }
@@ -279,14 +282,14 @@ pub(crate) async fn rate(shard: &Rc<Shard>, series: Series) -> f64 {
 mod tests {
     use super::*;
 
-    fn rates(past: &Past, uptime_s: u64) -> [(u64, f64); 3] {
+    fn rates(past: &SeriesHistory, uptime_s: u64) -> [(u64, f64); 3] {
         let within = |window| past.within(window, Duration::from_secs(uptime_s));
         [MINUTE, HOUR, DAY].map(within).map(|(sum, seconds)| (sum.messages, sum.messages as f64 / seconds))
     }
 
     #[test]
     fn a_steady_load_has_its_rate_in_every_window_and_then_ages_out() {
-        let mut past = Past { since: 100, ..Past::default() };
+        let mut past = SeriesHistory { since: 100, ..SeriesHistory::default() };
         (100..103).for_each(|tick| past.add(tick, Count::of(90, 0)));
         assert_eq!(rates(&past, 1030), [(270, 9.0); 3]);
         let steps = Vec::from_iter(past.steps(MINUTE, Duration::from_secs(1029)));
@@ -300,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_first_message_is_spread_over_a_tick() {
-        let mut past = Past { since: 5, ..Past::default() };
+        let mut past = SeriesHistory { since: 5, ..SeriesHistory::default() };
         past.add(5, Count::of(1, 0));
         assert_eq!(rates(&past, 50), [(1, 0.1); 3]);
     }

@@ -21,7 +21,7 @@ use uringmq_proto::types::QueueKey;
 
 /// Each shard's time budget for reading messages to find the age of backlogs. Remaining rows are reported without an
 /// age.
-const DATING_MAX: Duration = Duration::from_millis(40);
+const LAG_AGE_BUDGET: Duration = Duration::from_millis(40);
 
 /// Collects the topic, group and offset rows in `scope`. Call on shard 0, after [`History::collect`]. Light queues are
 /// omitted, because there may be millions.
@@ -153,7 +153,7 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
         }
         // For groups that consumed a deleted topic, all of the recreated topic is lag, even before they have an offset
         // on it.
-        let heirs = generations.heirs_of(&topic.name).filter(|group| scope.has_group(group));
+        let heirs = generations.former_consumers_of(&topic.name).filter(|group| scope.has_group(group));
         let owed = heirs.flat_map(|group| backlog::own_queues(&owner, &topic).map(move |key| (key, group.clone())));
         for ((key, group), step) in owed.zip(&mut steps) {
             pace(step, STATISTICS_ROWS).await;
@@ -191,7 +191,7 @@ async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, dated: u64, spent: 
     if first == dated {
         return row.oldest_ms;
     }
-    let since = (*spent < DATING_MAX).then(Instant::now)?;
+    let since = (*spent < LAG_AGE_BUDGET).then(Instant::now)?;
     let stored_ms = store_time_at(owner, &queue, first).await.ok().flatten();
     *spent += since.elapsed();
     stored_ms.inspect(|stored_ms| owner.offsets.date(row.key, &row.group, first, *stored_ms))

@@ -3,8 +3,8 @@
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 mod resign;
 
-use super::beats::Beats;
-use super::call::Line;
+use super::beats::Heartbeats;
+use super::call::ControllerConnection;
 use super::identity::{self, Files, Identity, IdentityError};
 use super::roster::Roster;
 use super::{AlterError, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, Who};
@@ -92,8 +92,8 @@ pub struct Agent {
     resignation: Resignation,
     id: Option<i64>,
     registered: bool,
-    leader: Option<Line>,
-    beats: Beats,
+    leader: Option<ControllerConnection>,
+    beats: Heartbeats,
     view: View,
     /// The commit log's last epoch at startup. Cleared once this broker has a role.
     own: Option<i32>,
@@ -135,7 +135,7 @@ impl Agent {
                 Err(e) => agent.complain(&e),
             }
             agent.beat();
-            if let Some(role) = agent.id.and_then(|id| agent.view.role_of(id)).filter(|_| !agent.lies_low()) {
+            if let Some(role) = agent.id.and_then(|id| agent.view.role_of(id)).filter(|_| !agent.awaits_new_epoch()) {
                 break role;
             }
             std::thread::sleep(LOOK_SOON.min(agent.times.look));
@@ -174,7 +174,7 @@ impl Agent {
     ) -> io::Result<Self> {
         let ms = |ms: u64| Duration::from_millis(ms);
         let controllers = Roster::open(config)?;
-        let beats = Beats::start(config, who.clone(), told, &controllers.all())?;
+        let beats = Heartbeats::start(config, who.clone(), told, &controllers.all())?;
         Ok(Agent {
             who,
             controllers,
@@ -232,7 +232,7 @@ impl Agent {
                     was_unverified = false;
                     self.beat();
                 }
-                self.look_and_tell(&running, stop);
+                self.poll_and_publish(&running, stop);
                 look = Instant::now() + if self.view.master.is_none() { LOOK_SOON } else { self.times.look };
             }
             let wait = look.saturating_duration_since(Instant::now());
@@ -256,7 +256,7 @@ impl Agent {
 
     /// Whether the controller missed this broker's restart, and still lists it as master of the epoch that it led
     /// before. The broker then sends no heartbeats until the controller has timed it out and begun a new epoch.
-    fn lies_low(&self) -> bool {
+    fn awaits_new_epoch(&self) -> bool {
         self.leads() && !in_sync::may_lead(self.own, self.view.epoch)
     }
 
@@ -266,12 +266,12 @@ impl Agent {
 
     /// Sends one heartbeat to every controller, so that a future leader also knows which brokers are alive.
     fn beat(&self) {
-        if let Some(id) = self.id.filter(|_| !self.lies_low()) {
+        if let Some(id) = self.id.filter(|_| !self.awaits_new_epoch()) {
             self.beats.once(id);
         }
     }
 
-    fn look_and_tell(&mut self, running: &Role, stop: &StopHandle) {
+    fn poll_and_publish(&mut self, running: &Role, stop: &StopHandle) {
         let before = self.view.clone();
         let requests = Vec::from_iter(self.resignation.requests.1.drain());
         if *running != Role::Slave {
@@ -315,7 +315,7 @@ impl Agent {
                 Ok(()) | Err(AskError::Refused { .. }) => {} // the controller may not know the group yet
                 Err(e) => return Err(e),
             }
-            if self.lies_low() {
+            if self.awaits_new_epoch() {
                 return Err(AskError::LiesLow(self.view.epoch));
             }
         }
@@ -543,13 +543,14 @@ impl Agent {
         unreachable!("the last try returns")
     }
 
-    fn find_leader(&mut self) -> Result<Line, AskError> {
+    fn find_leader(&mut self) -> Result<ControllerConnection, AskError> {
         let mut why = "controllerAddr has no address".to_owned();
         for at in self.controllers.all() {
-            let asked = Line::connect(&self.transport, &at).map_err(CallError::from).and_then(|mut line| {
-                let answer = line.call(request::CONTROLLER_GET_METADATA_INFO, &[], &[])?;
-                Ok((answer, line))
-            });
+            let asked =
+                ControllerConnection::connect(&self.transport, &at).map_err(CallError::from).and_then(|mut line| {
+                    let answer = line.call(request::CONTROLLER_GET_METADATA_INFO, &[], &[])?;
+                    Ok((answer, line))
+                });
             let (answer, line) = match asked {
                 Ok(asked) => asked,
                 Err(e) => {
@@ -567,7 +568,7 @@ impl Agent {
             match leader
                 .parse::<HostPort>()
                 .map_err(io::Error::other)
-                .and_then(|at| Line::connect(&self.transport, &at))
+                .and_then(|at| ControllerConnection::connect(&self.transport, &at))
             {
                 Ok(line) => return Ok(line),
                 Err(e) => why = format!("{leader}: {e}"),

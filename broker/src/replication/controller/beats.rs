@@ -53,7 +53,7 @@ struct Thread {
 }
 
 /// Owns the heartbeat threads, which end when this is dropped.
-pub struct Beats {
+pub struct Heartbeats {
     content: Arc<Content>,
     threads: Vec<Thread>,
     leave: flume::Sender<(HostPort, TcpStream)>,
@@ -61,7 +61,7 @@ pub struct Beats {
     sockets: flume::Receiver<(HostPort, TcpStream)>,
 }
 
-impl Beats {
+impl Heartbeats {
     /// Starts the heartbeat threads, reusing any sockets inherited across a restart. They send nothing until `once` or
     /// `keep_on` is called.
     pub fn start(config: &BrokerConfig, who: Who, told: Arc<Told>, controllers: &[HostPort]) -> io::Result<Self> {
@@ -75,7 +75,7 @@ impl Beats {
             steady: OnceLock::new(),
         });
         let (leave, sockets) = flume::unbounded(); // holds at most one socket per thread
-        let mut beats = Beats { content, threads: Vec::new(), leave, sockets };
+        let mut beats = Heartbeats { content, threads: Vec::new(), leave, sockets };
         let mut kept = Kept::take_over().0;
         for at in controllers {
             let stream = kept.extract_if(.., |(of, _)| of == at).next().map(|(_, stream)| stream);

@@ -28,15 +28,15 @@ pub fn tell(transport: &Transport, stream: &mut Stream, code: i32, ext: &[(&str,
 }
 
 /// A connection whose requests are signed with the broker's credentials.
-pub struct Line {
+pub struct ControllerConnection {
     transport: Arc<Transport>,
     client: Client,
 }
 
-impl Line {
+impl ControllerConnection {
     pub fn connect(transport: &Arc<Transport>, at: &HostPort) -> io::Result<Self> {
         let client = Client::new(connect(transport, at)?, Framing::default()).with_response_timeout(RESPONSE_TIMEOUT);
-        Ok(Line { transport: transport.clone(), client })
+        Ok(ControllerConnection { transport: transport.clone(), client })
     }
 
     /// Returns the response, whatever its code.

@@ -18,7 +18,7 @@ fn close_on_exec(fd: RawFd, on: bool) -> io::Result<()> {
 }
 
 /// Keeps a descriptor open across `exec`, and returns its number.
-pub(crate) fn bequeath(fd: OwnedFd) -> io::Result<RawFd> {
+pub(crate) fn keep_across_exec(fd: OwnedFd) -> io::Result<RawFd> {
     close_on_exec(fd.as_raw_fd(), false).map(|()| fd.into_raw_fd())
 }
 
@@ -38,7 +38,8 @@ impl Kept {
 
     /// Keeps the sockets open across `exec`, and returns the value for [`Kept::VARIABLE`].
     pub fn hand_on(self) -> String {
-        let entry = |(at, stream): (HostPort, TcpStream)| Some(format!("{at}={}", bequeath(stream.into()).ok()?));
+        let entry =
+            |(at, stream): (HostPort, TcpStream)| Some(format!("{at}={}", keep_across_exec(stream.into()).ok()?));
         self.0.into_iter().filter_map(entry).collect::<Vec<_>>().join(",")
     }
 

@@ -16,7 +16,7 @@ pub use kept::Kept;
 
 use crate::base::disk_watch::DiskWatch;
 use crate::base::lease::MasterLease;
-use crate::replication::standing::Standing;
+use crate::replication::standing::ReplicaState;
 use crate::shard::components::{Component, Slot};
 use arc_swap::ArcSwapOption;
 use std::collections::BTreeSet;
@@ -118,7 +118,7 @@ impl Told {
 
     /// Like `set_log`, but an unverified log reports a marker instead of its confirm offset. A replica that lacks older
     /// data reports an end of 0, so that elections rank it last in its epoch.
-    pub(crate) fn set_log_of(&self, standing: Standing, end: u64, confirm: u64) {
+    pub(crate) fn set_log_of(&self, standing: ReplicaState, end: u64, confirm: u64) {
         let end = if standing.lacks_history { 0 } else { end };
         self.set_log(end, if standing.unverified { UNVERIFIED_LOG as u64 } else { confirm });
     }
@@ -136,7 +136,7 @@ pub struct Replicas {
     /// The view from which this broker's role was decided at startup.
     pub first: View,
     /// The state of this replica's log at startup.
-    pub(crate) standing: Standing,
+    pub(crate) standing: ReplicaState,
     pub(crate) lease: Arc<MasterLease>,
     /// This slave is in the SyncStateSet, and has caught up since it last connected.
     pub(crate) is_in_sync: Arc<AtomicBool>,

@@ -18,7 +18,7 @@ pub(super) struct Window {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Mended {
+pub(super) struct RepairResult {
     /// The log offset of the first record that was not examined.
     pub next: u64,
     /// The size in bytes of the record at `next` if it extends past the window; otherwise 0.
@@ -73,8 +73,8 @@ impl Window {
     }
 
     /// Repairs the local copy, starting with the record at log offset `start`.
-    pub fn mend(&mut self, start: u64) -> Mended {
-        let ((voted, ties), mut mended) = (self.vote(), Mended::default());
+    pub fn mend(&mut self, start: u64) -> RepairResult {
+        let ((voted, ties), mut mended) = (self.vote(), RepairResult::default());
         let (mut at, mut result) = ((start - self.from) as usize, self.own.clone());
         let copies = Vec::from_iter([&voted, &self.own].into_iter().chain(&self.others));
         while at < self.own.len() {
@@ -111,7 +111,7 @@ impl Window {
             at += bytes;
         }
         self.own = result;
-        Mended { next: self.from + at as u64, ..mended }
+        RepairResult { next: self.from + at as u64, ..mended }
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
         log
     }
 
-    fn mend(own: Vec<u8>, others: &[Vec<u8>]) -> (Vec<u8>, Mended) {
+    fn mend(own: Vec<u8>, others: &[Vec<u8>]) -> (Vec<u8>, RepairResult) {
         let mut window =
             Window { from: 0, segment_end: SEGMENT as u64, limit: SEGMENT as u64, own, others: others.to_vec() };
         let mended = window.mend(0);
@@ -167,9 +167,12 @@ mod tests {
     #[test]
     fn every_byte_is_repaired_from_two_peers_and_none_is_copied_from_a_damaged_one() {
         for at in 0..SEGMENT {
-            let untouched = Mended { next: SEGMENT as u64, ..Mended::default() };
-            let repaired =
-                Mended { repaired: vec![(at - at % RECORD) as u64], next: SEGMENT as u64, ..Mended::default() };
+            let untouched = RepairResult { next: SEGMENT as u64, ..RepairResult::default() };
+            let repaired = RepairResult {
+                repaired: vec![(at - at % RECORD) as u64],
+                next: SEGMENT as u64,
+                ..RepairResult::default()
+            };
             assert_eq!(mend(damaged(&[at]), &[damaged(&[(at + 7) % SEGMENT]), damaged(&[])]), (damaged(&[]), repaired));
             assert_eq!(mend(damaged(&[]), &[damaged(&[at]), damaged(&[])]), (damaged(&[]), untouched));
         }
@@ -194,6 +197,6 @@ mod tests {
     #[test]
     fn a_record_beyond_the_window_is_left_for_the_next() {
         let (_, mended) = mend(damaged(&[])[..150].to_vec(), &[]);
-        assert_eq!(mended, Mended { next: 100, wants: RECORD, ..Mended::default() });
+        assert_eq!(mended, RepairResult { next: 100, wants: RECORD, ..RepairResult::default() });
     }
 }

@@ -1,5 +1,5 @@
 //! Compares a window of the log with the peers' copies, and writes the corrections.
-use super::mend::{Mended, Window};
+use super::mend::{RepairResult, Window};
 use super::{Healing, copies};
 use crate::base::aside::aside;
 use crate::control::Control;
@@ -93,8 +93,8 @@ fn replace_block(window: &mut Window, block: u64) -> bool {
     copy.map(|copy| window.own[range].copy_from_slice(copy)).is_some()
 }
 
-fn report(shard: &Shard, mended: &Mended) {
-    let (healing, Mended { repaired, unrepaired, .. }) = (Healing::of(shard), mended);
+fn report(shard: &Shard, mended: &RepairResult) {
+    let (healing, RepairResult { repaired, unrepaired, .. }) = (Healing::of(shard), mended);
     healing.repaired.update(|count| count + repaired.len() as u64);
     healing.unrepaired.update(|count| count + unrepaired.len() as u64);
     if let Some(first) = repaired.first() {

@@ -26,9 +26,9 @@ use uringmq_remoting::listener::Seat;
 pub(super) const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection that closes when it is dropped.
-pub(super) struct Introduced(Rc<Conn>);
+pub(super) struct MasterConnection(Rc<Conn>);
 
-impl Drop for Introduced {
+impl Drop for MasterConnection {
     fn drop(&mut self) {
         self.0.close("nothing more is forwarded");
     }
@@ -41,8 +41,8 @@ pub(super) async fn introduce(
     master: &str,
     peer: SocketAddr,
     service: Rc<impl Service>,
-) -> Result<Introduced, SyncError> {
-    let link = Introduced(calls::connect_with(shard, conns, master, service).await?);
+) -> Result<MasterConnection, SyncError> {
+    let link = MasterConnection(calls::connect_with(shard, conns, master, service).await?);
     let address = peer.to_string();
     calls::call(&link.0, request::FORWARD_FOR_CLIENT, &ForwardForClient { client_address: &address }.ext()).await?;
     Ok(link)
@@ -104,7 +104,7 @@ async fn ask_client(client: Rc<Conn>, link: Rc<Conn>, asked: OwnedCommand) {
 }
 
 pub(super) struct Link {
-    conn: Introduced,
+    conn: MasterConnection,
     exchange: Rc<Exchange>,
     _seat: Seat,
 }

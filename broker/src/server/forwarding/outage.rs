@@ -31,7 +31,7 @@ impl Outage {
         self.0.take();
     }
 
-    pub fn is_hopeless(&self, master: Option<&str>, now: Instant) -> bool {
+    pub fn should_fail_fast(&self, master: Option<&str>, now: Instant) -> bool {
         let applies = |known: &Failures| known.master.as_deref() == master && now < known.last + PROBE;
         self.0.borrow().as_ref().is_some_and(|known| applies(known) && now >= known.deadline)
     }
@@ -45,12 +45,12 @@ mod tests {
     fn only_a_long_outage_of_the_same_master_is_hopeless() {
         let (outage, master, begun) = (Outage::default(), Some("a"), Instant::now());
         outage.note_failure(master, false, begun);
-        assert!(!outage.is_hopeless(master, begun));
+        assert!(!outage.should_fail_fast(master, begun));
         let late = begun + HOLD_MAX;
         outage.note_failure(master, false, late);
-        assert!(outage.is_hopeless(master, late));
-        assert!(!outage.is_hopeless(Some("b"), late) && !outage.is_hopeless(master, late + PROBE));
+        assert!(outage.should_fail_fast(master, late));
+        assert!(!outage.should_fail_fast(Some("b"), late) && !outage.should_fail_fast(master, late + PROBE));
         outage.note_failure(master, false, late + MEMORY);
-        assert!(!outage.is_hopeless(master, late + MEMORY));
+        assert!(!outage.should_fail_fast(master, late + MEMORY));
     }
 }

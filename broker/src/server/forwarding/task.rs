@@ -88,7 +88,7 @@ fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
         Mode::Serve => true,
         Mode::Hold => false,
         Mode::Forward => {
-            !shard.config.borrow().forward_to_master || state.outage.is_hopeless(target(shard).as_deref(), now)
+            !shard.config.borrow().forward_to_master || state.outage.should_fail_fast(target(shard).as_deref(), now)
         }
     };
     drop_abandoned(client);
@@ -112,7 +112,7 @@ fn note_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
     let is_final = matches!(error, Some(SyncError::Refused { answered, .. }) if !is_temporary(answered));
     let (outage, now) = (&Forwarding::of(shard).outage, Instant::now());
     outage.note_failure(Some(master), is_final, now);
-    if outage.is_hopeless(Some(master), now) {
+    if outage.should_fail_fast(Some(master), now) {
         let error = error.map_or("no response".to_owned(), |error| error.to_string());
         warn!(master, error, "failed to forward requests to the master; refusing them");
     }

@@ -5,7 +5,7 @@ use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::replication::controller::{Agent, Replicas, Role, Told, Who};
 use crate::replication::epoch_file;
-use crate::replication::standing::Standing;
+use crate::replication::standing::ReplicaState;
 use crate::server::error::RoleError;
 use glommio::Placement;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) fn take_role(
     let mut own = read.clone();
     own.cut(end);
     let told = Arc::new(Told::default());
-    let standing = Standing::read(&config.store_root, &read, end, opened.clean);
+    let standing = ReplicaState::read(&config.store_root, &read, end, opened.clean);
     told.set_log_of(standing, end, end);
     told.epoch.store(own.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
     let who = Who {

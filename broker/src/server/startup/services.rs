@@ -1,5 +1,5 @@
 //! Loads the stored state on shard 0, then starts the listeners and the broker's background services.
-use super::{Beside, Parts};
+use super::{Beside, ShardContext};
 use crate::access;
 use crate::control::{self, Control};
 use crate::delivery::delay;
@@ -28,7 +28,7 @@ use uringmq_store::{StoreError, cut};
 
 pub(super) async fn start_services(
     shard: &Rc<Shard>,
-    parts: &Parts,
+    parts: &ShardContext,
     bound: Bound,
     fast: Option<Bound>,
     inherited: Vec<Socket>,
@@ -110,7 +110,7 @@ pub(super) async fn start_services(
     Ok(addr)
 }
 
-async fn resume(parts: &Parts, clients: Vec<Socket>) {
+async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
     for Socket { kind, fd, unread } in clients {
         if let Kind::Client { peer, fast } = kind {
             listener::resume(if fast { &parts.fast_spread } else { &parts.spread }, fd, peer, unread).await;

@@ -1,6 +1,6 @@
 //! The main function of a shard's thread: builds the shard, spawns its tasks and serves until shutdown.
 use super::services::start_services;
-use super::{First, Parts};
+use super::{ShardContext, ShardZeroContext};
 use crate::access::Access;
 use crate::base::placement::{self, ShardId};
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
@@ -40,7 +40,7 @@ use uringmq_store::open;
 /// thousands of new queues takes tens of seconds on a slow disk.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
-pub(super) async fn run_shard(id: ShardId, parts: Parts, first: Option<First>, ha: Option<Bound>) {
+pub(super) async fn run_shard(id: ShardId, parts: ShardContext, first: Option<ShardZeroContext>, ha: Option<Bound>) {
     let outcome = parts.outcome.clone();
     match start_shard(id, &parts).await {
         Ok(shard) => {
@@ -63,7 +63,7 @@ pub(super) async fn run_shard(id: ShardId, parts: Parts, first: Option<First>, h
     }
 }
 
-async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError> {
+async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, OpenError> {
     let io = Io::new();
     let config = &parts.config;
     let opened = &parts.opened;
@@ -158,7 +158,7 @@ async fn start_shard(id: ShardId, parts: &Parts) -> Result<Rc<Shard>, OpenError>
     Ok(shard)
 }
 
-async fn open_index(io: &Io, parts: &Parts) -> Result<Index, StoreError> {
+async fn open_index(io: &Io, parts: &ShardContext) -> Result<Index, StoreError> {
     let index = Index::open(io.clone(), &parts.store).await?;
     open::index_again(io, &parts.store, &parts.opened, &index).await?;
     Ok(index)
@@ -213,7 +213,7 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
 }
 
 /// Serves requests until shutdown. Shard 0 also starts the services and runs the shutdown sequence.
-async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
+async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroContext>) {
     for (spread, fast) in [(parts.spread.clone(), false), (parts.fast_spread.clone(), true)] {
         let service = Rc::new(BrokerService { shard: shard.clone(), fast });
         let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
@@ -227,13 +227,13 @@ async fn serve(shard: Rc<Shard>, parts: Parts, first: Option<First>) {
         ))
         .detach();
     }
-    let Some(First { bound, fast, connections, departure, beside, guest, ready, started }) = first else {
+    let Some(ShardZeroContext { bound, fast, connections, departure, beside, guest, ready, started }) = first else {
         // The other shards stop when shard 0 has closed what depends on them.
         shard.gate.closed().await;
         return;
     };
     let opened = match (start_services(&shard, &parts, bound, fast, connections, beside).await, guest) {
-        (Ok(addr), Some((guest, host))) => guest::welcome(&shard, guest, host).await.map(|()| addr),
+        (Ok(addr), Some((guest, host))) => guest::start_embedded_service(&shard, guest, host).await.map(|()| addr),
         (opened, _) => opened,
     };
     match opened {

@@ -49,7 +49,7 @@ impl Handle {
     }
 
     /// Returns the parsed receipt and the topic that stores the message, which may be a POP retry topic.
-    fn valid(&self) -> Outcome<(Receipt<'_>, String)> {
+    fn receipt_and_topic(&self) -> Outcome<(Receipt<'_>, String)> {
         let (receipt, Subject { group, topic }) = (self.receipt()?, &*self.subject);
         let stored_in = match receipt.source {
             Source::Topic => topic.clone(),
@@ -75,7 +75,7 @@ impl Handle {
     }
 
     async fn acknowledge_alone(&self, client: &Client, is_strict: bool) -> Outcome<Frame> {
-        let (receipt, topic) = self.valid()?;
+        let (receipt, topic) = self.receipt_and_topic()?;
         let header = AckMessage {
             consumer_group: &self.subject.group,
             topic: &topic,
@@ -109,7 +109,7 @@ impl Handle {
         suspend: bool,
         first_pop_ms: Option<i64>,
     ) -> Outcome<Handle> {
-        let (receipt, topic) = self.valid()?;
+        let (receipt, topic) = self.receipt_and_topic()?;
         let header = ChangeInvisibleTime {
             consumer_group: &self.subject.group,
             topic: &topic,
@@ -137,7 +137,7 @@ impl Handle {
     /// Stores the message as a dead letter, and then acknowledges it. An expired handle is accepted, because clients
     /// retry a rejected call forever.
     pub async fn dead_letter(&self, client: &Client) -> Outcome<()> {
-        let (receipt, topic) = self.valid()?;
+        let (receipt, topic) = self.receipt_and_topic()?;
         let Some(offset) = self.log_offset(&receipt).filter(|offset| *offset >= 0) else {
             return refuse(Code::InvalidReceiptHandle, "receipt_handle has no commit log offset");
         };

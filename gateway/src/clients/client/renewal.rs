@@ -125,7 +125,7 @@ pub fn tick(client: &Arc<Client>) {
 }
 
 /// Releases messages for redelivery after a short delay. The delivery counts as an attempt only if `were_seen` is set.
-pub async fn give_back(client: &Client, handles: Vec<Handle>, were_seen: bool) {
+pub async fn release(client: &Client, handles: Vec<Handle>, were_seen: bool) {
     let give = |handle| async move {
         let claim = client.renewals.claim(handle).await;
         if let Err(fault) = claim.handle().renew(client, GIVEN_BACK_MS, !were_seen).await {
@@ -142,5 +142,5 @@ pub async fn give_all_back(client: &Client) {
     for slot in slots.into_values() {
         handles.extend(slot.lock().await.take().map(|renewed| renewed.handle));
     }
-    give_back(client, handles, true).await;
+    release(client, handles, true).await;
 }

@@ -49,7 +49,7 @@ impl Span {
 
 /// A block index entry: the position, length and checksum of one block in a run file.
 #[derive(Clone, Copy)]
-struct Fence {
+struct BlockIndexEntry {
     /// The queue offset just after the block's last message.
     end: u64,
     at: u64,
@@ -59,7 +59,7 @@ struct Fence {
 
 pub(super) struct Run {
     pub span: Span,
-    fences: Rc<[Fence]>,
+    fences: Rc<[BlockIndexEntry]>,
 }
 
 fn damaged(path: &Path) -> StoreError {
@@ -98,14 +98,14 @@ fn list_start(end: &[u8], length: u64) -> Option<u64> {
 
 /// Parses the block index from `end`, the file's contents from position `list_at` onward. Returns `None` if it is
 /// corrupt.
-fn fences_of(end: &[u8], list_at: u64) -> Option<Rc<[Fence]>> {
+fn fences_of(end: &[u8], list_at: u64) -> Option<Rc<[BlockIndexEntry]>> {
     let (list, last) = end.split_last_chunk::<8>()?;
     let mut at = 0;
     let fences = list.chunks_exact(FENCE_BYTES).map(|fence| {
         let bytes = u32::from_be_bytes(number(fence, 8));
         let (end, crc) = (u64::from_be_bytes(number(fence, 0)), u32::from_be_bytes(number(fence, 12)));
         at += u64::from(bytes);
-        Fence { end, at: at - u64::from(bytes), bytes, crc }
+        BlockIndexEntry { end, at: at - u64::from(bytes), bytes, crc }
     });
     let fences = fences.collect();
     (crc32fast::hash(list) == u32::from_be_bytes(number(last, 0)) && at == list_at).then_some(fences)
@@ -120,7 +120,8 @@ pub fn is_run(name: &str) -> bool {
 pub fn records_of(file: &[u8]) -> Option<&[u8]> {
     let list_at = list_start(file, file.len() as u64)?;
     let (records, list) = file.split_at(list_at as usize);
-    let matches = |fence: &Fence| crc32fast::hash(&records[fence.at as usize..][..fence.bytes as usize]) == fence.crc;
+    let matches =
+        |fence: &BlockIndexEntry| crc32fast::hash(&records[fence.at as usize..][..fence.bytes as usize]) == fence.crc;
     fences_of(list, list_at)?.iter().all(matches).then_some(records)
 }
 
@@ -163,7 +164,7 @@ impl Run {
 pub(super) struct Reader<'a, F> {
     file: F,
     path: PathBuf,
-    fences: &'a [Fence],
+    fences: &'a [BlockIndexEntry],
 }
 
 impl<F: File> Reader<'_, F> {
@@ -233,7 +234,7 @@ pub struct Draft<I: Io> {
     from: u64,
     end: u64,
     block: Vec<u8>,
-    fences: Vec<Fence>,
+    fences: Vec<BlockIndexEntry>,
     written: u64,
     synced: u64,
 }
@@ -272,7 +273,7 @@ impl<I: Io> Draft<I> {
         let block = std::mem::take(&mut self.block);
         if !block.is_empty() {
             let (bytes, crc) = (block.len() as u32, crc32fast::hash(&block));
-            self.fences.push(Fence { end: self.end, at: self.written, bytes, crc });
+            self.fences.push(BlockIndexEntry { end: self.end, at: self.written, bytes, crc });
         }
         self.write(&block).await
     }

@@ -19,7 +19,7 @@ pub async fn judge(io: SimIo, plan: &Plan, model: &Model, sure: usize, what: &st
     judge_index_times(&io, &plan.config.root, what);
     let opened = Machine::open(io.clone(), &plan.config).await;
     let machine = opened.unwrap_or_else(|e| panic!("{what}: does not open: {e}"));
-    let told = Told(&machine.opened.report, machine.opened.min.0, machine.opened.end.0);
+    let told = ReportOnPanic(&machine.opened.report, machine.opened.min.0, machine.opened.end.0);
     let count = judge_log(&machine, model, sure, what);
     judge_damage(&machine, model, count, what);
     judge_queues(&machine, model, count, what).await;
@@ -46,9 +46,9 @@ fn judge_index_times(io: &SimIo, root: &Path, what: &str) {
 }
 
 /// Prints the repair report and the log's bounds if a check panics.
-struct Told<'a>(&'a RepairReport, u64, u64);
+struct ReportOnPanic<'a>(&'a RepairReport, u64, u64);
 
-impl Drop for Told<'_> {
+impl Drop for ReportOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() && std::thread::current().name() != Some(super::seeded_bugs::THREAD) {
             eprintln!("log {}..{}, {:?}", self.1, self.2, self.0);

@@ -60,7 +60,7 @@ impl fmt::Display for Totals {
 }
 
 /// State shared between a scenario and the disk callback that checks each crash point.
-struct Court {
+struct CrashChecker {
     plan: RefCell<Plan>,
     model: Rc<RefCell<Model>>,
     totals: RefCell<Totals>,
@@ -72,7 +72,7 @@ struct Court {
 pub fn run(seed: u64) -> Totals {
     let mut random = Random::new(seed.wrapping_mul(0x9E37_79B9));
     let plan = Plan::new(&mut random, seed);
-    let court = Rc::new(Court {
+    let court = Rc::new(CrashChecker {
         plan: RefCell::new(plan.clone()),
         model: Rc::default(),
         totals: RefCell::default(),
@@ -85,7 +85,7 @@ pub fn run(seed: u64) -> Totals {
         io.plant_dir(&plan.config.commit_log_dir);
     }
     let changes = (!super::ONCE_FAILED.contains(&seed)).then(|| Random::new(seed ^ 0xC0A6_6E5E));
-    let mut life = Life { court: court.clone(), plan, random, changes, io, armed: false };
+    let mut life = Scenario { court: court.clone(), plan, random, changes, io, armed: false };
     block_on(life.run(seed));
     let mut totals = court.totals.borrow_mut();
     totals.seeds = 1;
@@ -93,7 +93,7 @@ pub fn run(seed: u64) -> Totals {
     *totals
 }
 
-impl Court {
+impl CrashChecker {
     fn plan(&self) -> Plan {
         self.plan.borrow().clone()
     }
@@ -177,8 +177,8 @@ impl Court {
     }
 }
 
-struct Life {
-    court: Rc<Court>,
+struct Scenario {
+    court: Rc<CrashChecker>,
     plan: Plan,
     random: Random,
     /// Random source for setting changes between restarts. `None` for the `ONCE_FAILED` seeds, so that they reproduce
@@ -190,7 +190,7 @@ struct Life {
     armed: bool,
 }
 
-impl Life {
+impl Scenario {
     async fn run(&mut self, seed: u64) {
         let mut machine = self.start(format!("seed {seed}, first start")).await;
         for step_number in 0..STEPS {

@@ -11,7 +11,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 /// Longest wait for a start; a loaded machine needs seconds.
-const PATIENCE: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The binary under test: this build, unless `URINGMQ_BIN` has the absolute path of another.
 pub fn binary() -> &'static str {
@@ -60,8 +60,8 @@ impl Running {
                 }
             }
         });
-        self.said = ready.recv_timeout(PATIENCE).map_err(|e| match e {
-            RecvTimeoutError::Timeout => format!("not ready after {PATIENCE:?}; {}", self.log()),
+        self.said = ready.recv_timeout(START_TIMEOUT).map_err(|e| match e {
+            RecvTimeoutError::Timeout => format!("not ready after {START_TIMEOUT:?}; {}", self.log()),
             RecvTimeoutError::Disconnected => format!("it ended before it was ready; {}", self.log()),
         })?;
         Ok(self)

@@ -65,7 +65,7 @@ impl Popped {
 }
 
 #[derive(Debug)]
-pub struct PopAnswer {
+pub struct PopResponse {
     pub code: i32,
     pub remark: String,
     pub rest: i64,
@@ -73,7 +73,7 @@ pub struct PopAnswer {
     pub messages: Vec<Popped>,
 }
 
-impl PopAnswer {
+impl PopResponse {
     /// The message bodies, sorted.
     pub fn bodies(&self) -> Vec<String> {
         let mut bodies: Vec<String> = self.messages.iter().map(Popped::body).collect();
@@ -84,7 +84,7 @@ impl PopAnswer {
     fn of(answer: OwnedCommand, group: &str) -> Self {
         let text = |key: &str| answer.get(key).unwrap_or_default().to_owned();
         let messages = if answer.code == 0 { handles(&answer, group) } else { Vec::new() };
-        PopAnswer {
+        PopResponse {
             code: answer.code,
             rest: text("restNum").parse().unwrap_or(i64::MIN),
             counts: text("orderCountInfo"),
@@ -173,11 +173,11 @@ impl Client {
         self.ask(200_050, 0, &ext, b"")
     }
 
-    pub fn popped(&mut self, opaque: i32, group: &str) -> PopAnswer {
-        PopAnswer::of(self.answer_to(opaque), group)
+    pub fn popped(&mut self, opaque: i32, group: &str) -> PopResponse {
+        PopResponse::of(self.answer_to(opaque), group)
     }
 
-    pub fn pop(&mut self, pop: &Pop<'_>) -> PopAnswer {
+    pub fn pop(&mut self, pop: &Pop<'_>) -> PopResponse {
         let opaque = self.ask_pop(pop);
         self.popped(opaque, pop.group)
     }

@@ -127,7 +127,7 @@ impl Server {
     /// Starts a server on an empty store. `settings` holds configuration lines that override the defaults for tests.
     pub fn start(name: &str, settings: &str) -> Self {
         let mut server = Server::stopped(name, settings);
-        server.start_again();
+        server.start_stopped();
         server
     }
 
@@ -144,7 +144,7 @@ impl Server {
     }
 
     /// Starts the stopped server on its existing store, on new ports.
-    pub fn start_again(&mut self) {
+    pub fn start_stopped(&mut self) {
         self.try_start().unwrap_or_else(|why| panic!("it does not start: {why}"));
     }
 

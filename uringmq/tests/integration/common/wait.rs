@@ -1,7 +1,7 @@
 //! Polls for a condition until a deadline.
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Sleeps between two polls. Busy polling would take CPU time from the server that the test is waiting for.
@@ -12,7 +12,7 @@ pub fn pause() {
 /// Polls until `holds` returns true. Returns false if the deadline passes first.
 #[must_use]
 pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         if Instant::now() >= deadline {
             return false;

@@ -23,13 +23,13 @@ fn json(text: &[u8]) -> String {
     }
 }
 
-struct Talk {
+struct Session {
     addr: SocketAddr,
     client: Client,
     brokers: HashMap<String, Client>,
 }
 
-impl Talk {
+impl Session {
     /// Renders a response on one line: code, sorted header fields and body. The controller's address is replaced by
     /// `HERE`.
     fn shown(&self, answer: &OwnedCommand) -> String {
@@ -88,7 +88,7 @@ impl Talk {
 /// Apache, and the response.
 fn talk(addr: SocketAddr) -> Vec<(String, bool, String)> {
     let steps = std::fs::read_to_string(here("steps.txt")).expect("the steps");
-    let mut talk = Talk { addr, client: Client::connect(addr), brokers: HashMap::new() };
+    let mut talk = Session { addr, client: Client::connect(addr), brokers: HashMap::new() };
     let (mut answers, mut differs) = (Vec::new(), false);
     for line in steps.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.split_once(' ').expect("two words") {
@@ -124,7 +124,7 @@ fn ours_answers_as_apaches() {
     );
     controller.start(&conf).expect("a controller");
     let addr = SocketAddr::from(([127, 0, 0, 1], port));
-    super::led_by(&[addr]);
+    super::await_leader(&[addr]);
     let text = std::fs::read_to_string(here("apache-5.5.0.txt")).expect("Apache's answers");
     let mut apaches = text.lines();
     for (request, differs, ours) in talk(addr) {

@@ -1,5 +1,5 @@
 //! Tests a single controller and its decisions about brokers. Plain connections stand in for the brokers.
-use super::{alter, apply_id, beat, elect, led_by, state, until, view};
+use super::{alter, apply_id, await_leader, beat, elect, state, until, view};
 use crate::common::{Client, Process, free_port, test_dir};
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener};
@@ -10,32 +10,32 @@ use uringmq_proto::frame::{self, Split};
 const GROUP: &str = "broker-a";
 const LONG_MS: u64 = 600_000;
 
-pub struct Alone {
+pub struct SingleController {
     process: Process,
     addr: SocketAddr,
 }
 
-pub fn start(name: &str, more: &str) -> Alone {
+pub fn start(name: &str, more: &str) -> SingleController {
     let addr = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let mut process = Process::new("controller", test_dir(name));
     let conf = format!("listenPort={}\ncontrollerStorePath={}\n{more}\n", addr.port(), process.store().display());
     process.start(&conf).expect("a controller without peers");
-    led_by(&[addr]);
-    Alone { process, addr }
+    await_leader(&[addr]);
+    SingleController { process, addr }
 }
 
-impl Alone {
+impl SingleController {
     pub fn client(&self) -> Client {
         Client::connect(self.addr)
     }
 }
 
 /// The port of a simulated broker, which receives `NOTIFY_BROKER_ROLE_CHANGED`.
-struct Ear(TcpListener);
+struct NotificationListener(TcpListener);
 
-impl Ear {
-    fn new() -> Ear {
-        Ear(TcpListener::bind("127.0.0.1:0").expect("a port"))
+impl NotificationListener {
+    fn new() -> NotificationListener {
+        NotificationListener(TcpListener::bind("127.0.0.1:0").expect("a port"))
     }
 
     fn address(&self) -> String {
@@ -55,7 +55,7 @@ impl Ear {
 
 /// Registers brokers 1 (the master), 2 and 3, all in the SyncStateSet. Broker 2 has a longer log than broker 3.
 /// `master_ms` is the master's heartbeat timeout.
-fn led(alone: &Alone, addresses: [&str; 3], master_ms: u64) -> (Client, [Client; 3]) {
+fn register_group(alone: &SingleController, addresses: [&str; 3], master_ms: u64) -> (Client, [Client; 3]) {
     let mut client = alone.client();
     let mut brokers = [alone.client(), alone.client(), alone.client()];
     for (n, address) in addresses.iter().enumerate() {
@@ -74,9 +74,9 @@ fn led(alone: &Alone, addresses: [&str; 3], master_ms: u64) -> (Client, [Client;
 #[test]
 fn a_master_whose_connection_ends_is_followed_by_the_longest_log() {
     let alone = start("controller-close", "");
-    let (two, three) = (Ear::new(), Ear::new());
+    let (two, three) = (NotificationListener::new(), NotificationListener::new());
     let (mut client, [one, mut second, third]) =
-        led(&alone, ["127.0.0.1:1", &two.address(), &three.address()], LONG_MS);
+        register_group(&alone, ["127.0.0.1:1", &two.address(), &three.address()], LONG_MS);
     for ear in [&two, &three] {
         let first = ear.notice();
         assert_eq!(
@@ -122,7 +122,7 @@ fn a_master_whose_connection_ends_is_followed_by_the_longest_log() {
 #[test]
 fn a_master_that_gives_no_sign_for_its_time_is_replaced() {
     let alone = start("controller-silent", "scanNotActiveBrokerInterval=100\nnotifyBrokerRoleChanged=false");
-    let (mut client, _brokers) = led(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], 300);
+    let (mut client, _brokers) = register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], 300);
     until("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
     assert!(alone.process.log().contains("broker heartbeat timed out"));
 }
@@ -130,7 +130,8 @@ fn a_master_that_gives_no_sign_for_its_time_is_replaced() {
 #[test]
 fn a_member_that_comes_back_leads_without_being_asked() {
     let alone = start("controller-back", "scanInactiveMasterInterval=100");
-    let (mut client, [one, two, three]) = led(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
+    let (mut client, [one, two, three]) =
+        register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
     drop((two, three));
     until("only 1 is alive", || {
         state(&mut client, GROUP).in_sync_replicas.iter().all(|r| r.alive == (r.broker_id == 1))
@@ -145,7 +146,8 @@ fn a_member_that_comes_back_leads_without_being_asked() {
 #[test]
 fn unclean_elections_are_switched_on_at_run_time_and_the_switch_is_kept() {
     let mut alone = start("controller-unclean", "");
-    let (mut client, [one, _second, _third]) = led(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
+    let (mut client, [one, _second, _third]) =
+        register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
     assert_eq!(alter(&mut client, GROUP, 1, (1, 2), &[1]), 0);
     drop(one);
     until("no master", || view(&mut client, GROUP).0.is_none());
@@ -159,7 +161,7 @@ fn unclean_elections_are_switched_on_at_run_time_and_the_switch_is_kept() {
     assert!(kept.lines().any(|line| line == "enableElectUncleanMaster=true"), "{kept}");
     alone.process.kill();
     alone.process.start(&kept).expect("it starts on what it wrote");
-    led_by(&[alone.addr]);
+    await_leader(&[alone.addr]);
     let mut client = alone.client();
     assert_eq!(view(&mut client, GROUP).0, Some(2));
     let config = String::from_utf8(client.ok(1010, &[], b"").body).unwrap();

@@ -1,5 +1,5 @@
 //! Tests a controller embedded in a NameServer (enableControllerInNamesrv).
-use super::{apply_id, led_by};
+use super::{apply_id, await_leader};
 use crate::common::{Client, Process, free_port, test_dir};
 use std::net::SocketAddr;
 
@@ -21,7 +21,7 @@ fn a_name_server_and_its_controller_are_one_process_with_one_file() {
     let before = process.log().len();
     process.start(&conf).expect("a name server");
     let addr = SocketAddr::from(([127, 0, 0, 1], port));
-    led_by(&[addr]);
+    await_leader(&[addr]);
     let mut controller = Client::connect(addr);
     apply_id(&mut controller, "broker-a", 1, "127.0.0.1:1");
     assert_eq!(controller.call(1009, &[], b"scanInactiveMasterInterval=4000").code, 16, "one file, one writer");
@@ -32,7 +32,7 @@ fn a_name_server_and_its_controller_are_one_process_with_one_file() {
     assert!(log.contains("myKey is not a known key") && !log.contains("controllerDLegerPeers is not"), "{log}");
     assert!(process.stop().success(), "{}", process.log());
     process.start(&conf).expect("it starts again");
-    led_by(&[addr]);
+    await_leader(&[addr]);
     let next = Client::connect(addr).ok(1012, &[("clusterName", "c"), ("brokerName", "broker-a")], b"");
     assert_eq!(next.get("nextBrokerId"), Some("2"));
 }

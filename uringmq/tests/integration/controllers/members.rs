@@ -1,5 +1,5 @@
 //! Changes the controllers' Raft membership through `uringmq admin`. `failover/replacing.rs` does so with real brokers.
-use super::{admin, apply_id, beat, led_by, until};
+use super::{admin, apply_id, await_leader, beat, until};
 use crate::common::{Client, Node, binary, eventually, free_port, test_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ impl Controllers {
 
     /// Waits until the controllers `among` agree that one of them is the leader, and returns its number.
     pub fn leader(&self, among: &[u64]) -> u64 {
-        among[led_by(&Vec::from_iter(among.iter().map(|n| self.addrs[n])))]
+        among[await_leader(&Vec::from_iter(among.iter().map(|n| self.addrs[n])))]
     }
 
     /// Runs a subcommand against controller `n`.

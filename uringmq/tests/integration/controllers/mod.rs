@@ -17,7 +17,7 @@ use uringmq_proto::fastjson;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Waits until all controllers in `addrs` report the same leader, which must be one of them. Returns its index.
-pub fn led_by(addrs: &[SocketAddr]) -> usize {
+pub fn await_leader(addrs: &[SocketAddr]) -> usize {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let named: Vec<Option<SocketAddr>> = addrs

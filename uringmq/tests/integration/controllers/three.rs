@@ -1,5 +1,5 @@
 //! Three controllers: committed state survives any kill that leaves their files intact.
-use super::{alter, apply_id, beat, elect, led_by, state, view};
+use super::{alter, apply_id, await_leader, beat, elect, state, view};
 use crate::common::{Client, Process, eventually, free_port, test_dir};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -53,7 +53,7 @@ impl Three {
     /// Waits for a leader, and returns its index and a client connected to it.
     fn leader(&self) -> (usize, Client) {
         let running = self.running();
-        let addr = running[led_by(&running)];
+        let addr = running[await_leader(&running)];
         (self.addrs.iter().position(|one| *one == addr).expect("one of them"), Client::connect(addr))
     }
 

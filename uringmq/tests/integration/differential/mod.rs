@@ -61,7 +61,7 @@ fn written(path: &Path) -> Vec<(String, String)> {
 }
 
 /// Removes the remark lines, which start with `#` and are not compared.
-fn judged(answers: &str) -> String {
+fn without_remarks(answers: &str) -> String {
     answers
         .lines()
         .filter(|line| !line.trim_start().starts_with('#'))
@@ -124,14 +124,14 @@ fn compare(shards: u16, write: bool) {
             count += 1;
             let (name, apache) = &apaches[at];
             assert_eq!(name, &case.name, "{area}: the answers are of other cases; run ./test.sh differential");
-            let same = judged(answers) == judged(apache);
+            let same = without_remarks(answers) == without_remarks(apache);
             match &case.differs {
                 None if !same => faults.push(format!("{area}: {name}\n--- apache\n{apache}\n--- ours\n{answers}")),
                 Some(why) if same => faults.push(format!("{area}: {name}: no longer differs ({why})")),
                 _ => {}
             }
-            let was = before.get(at).map(|(_, was)| judged(was));
-            if case.differs.is_some() && was.as_ref() != Some(&judged(answers)) {
+            let was = before.get(at).map(|(_, was)| without_remarks(was));
+            if case.differs.is_some() && was.as_ref() != Some(&without_remarks(answers)) {
                 faults.push(format!("{area}: {name}: ours was\n{}\n--- and is\n{answers}", was.unwrap_or_default()));
             }
         }

@@ -1,23 +1,27 @@
 //! The script language of the cases. A case is a line `== name` followed by one command per line:
 //!
-//! | command | effect |
-//! | --- | --- |
-//! | `topic NAME QUEUES [PERM [ATTRIBUTES]]` | creates a topic; must succeed |
-//! | `send TOPIC QUEUE BODY [PROPERTY:VALUE]... [FIELD=VALUE]...` | `SEND_MESSAGE_V2`; `FIELD` is a one-letter header field, or `code` |
-//! | `batch TOPIC QUEUE BODY,BODY... [PROPERTY:VALUE]... [FIELD=VALUE]...` | a batch send; `BODY` may be `body/PROPERTY:VALUE/...` |
-//! | `pull TOPIC QUEUE OFFSET [FIELD=VALUE]...` | `PULL_MESSAGE`, held for up to 15 s unless `sysFlag=4` |
-//! | `pop TOPIC GROUP [FIELD=VALUE]...` | `POP_MESSAGE` from any queue, not held unless `pollTime` is set; the next command waits for its commit |
-//! | `beat GROUP TOPIC TYPE EXPRESSION [FROM_WHERE]` | `HEART_BEAT` |
-//! | `bind GROUP TOPIC [ATTRIBUTE=VALUE]...` | creates a group for the topic's lite topics; must succeed |
-//! | `sub TOPIC GROUP CLIENT ACTION LITE,LITE... [TYPE:VALUE]` | `LITE_SUBSCRIPTION_CTL` |
-//! | `lpop TOPIC GROUP CLIENT [FIELD=VALUE]...` | `POP_LITE_MESSAGE`, held for up to 15 s unless `pollTime` says otherwise |
-//! | `lack TOPIC GROUP LITE OFFSET [FIELD=VALUE]...` | `ACK_MESSAGE` with the handle of the last `lpop` that returned messages |
-//! | `notice` | waits for a request from the broker |
-//! | `settle TOPIC QUEUE MAX` | waits until the queue's maximum offset is MAX |
-//! | `readable TOPIC QUEUE OFFSET` | waits until a pull finds that message; the Apache broker fills a compaction log after the queue |
-//! | `> CODE [FIELD=VALUE]... [\| BODY]` | sends any request |
-//! | `keep NAME FIELD`, `keep NAME @FIELD` | sets `$NAME` to that field of the last response, or to the log offset in it |
-//! | `client NAME` | switches to another connection; the one named `namesrv` goes to the NameServer |
+//! - `topic NAME QUEUES [PERM [ATTRIBUTES]]`: creates a topic; must succeed
+//! - `send TOPIC QUEUE BODY [PROPERTY:VALUE]... [FIELD=VALUE]...`: `SEND_MESSAGE_V2`; `FIELD` is a one-letter header
+//!   field, or `code`
+//! - `batch TOPIC QUEUE BODY,BODY... [PROPERTY:VALUE]... [FIELD=VALUE]...`: a batch send; `BODY` may be
+//!   `body/PROPERTY:VALUE/...`
+//! - `pull TOPIC QUEUE OFFSET [FIELD=VALUE]...`: `PULL_MESSAGE`, held for up to 15 s unless `sysFlag=4`
+//! - `pop TOPIC GROUP [FIELD=VALUE]...`: `POP_MESSAGE` from any queue, not held unless `pollTime` is set; the next
+//!   command waits for its commit
+//! - `beat GROUP TOPIC TYPE EXPRESSION [FROM_WHERE]`: `HEART_BEAT`
+//! - `bind GROUP TOPIC [ATTRIBUTE=VALUE]...`: creates a group for the topic's lite topics; must succeed
+//! - `sub TOPIC GROUP CLIENT ACTION LITE,LITE... [TYPE:VALUE]`: `LITE_SUBSCRIPTION_CTL`
+//! - `lpop TOPIC GROUP CLIENT [FIELD=VALUE]...`: `POP_LITE_MESSAGE`, held for up to 15 s unless `pollTime` says
+//!   otherwise
+//! - `lack TOPIC GROUP LITE OFFSET [FIELD=VALUE]...`: `ACK_MESSAGE` with the handle of the last `lpop` that returned
+//!   messages
+//! - `notice`: waits for a request from the broker
+//! - `settle TOPIC QUEUE MAX`: waits until the queue's maximum offset is MAX
+//! - `readable TOPIC QUEUE OFFSET`: waits until a pull finds that message; the Apache broker fills a compaction log
+//!   after the queue
+//! - `> CODE [FIELD=VALUE]... [\| BODY]`: sends any request
+//! - `keep NAME FIELD`, `keep NAME @FIELD`: sets `$NAME` to that field of the last response, or to the log offset in it
+//! - `client NAME`: switches to another connection; the one named `namesrv` goes to the NameServer
 //!
 //! `@name` is a name private to the case. `\s` in a value is a space. A line that starts with `#` is a comment.
 use super::shown::{self, Names};

@@ -1,7 +1,7 @@
 //! Timers, delayed messages and half messages outlive their segment, but not their topic or group. The tests set the
 //! broker's clock forward to make them due.
 use super::retry::send_back;
-use super::timers::{TIMER, comes_to_wait};
+use super::timers::{TIMER, await_pending_timers};
 use crate::common::halves::{COMMIT, ROLLBACK, end, join, next_check, send_half, try_end};
 use crate::common::{Client, Message, Pair, Pull, Server, eventually, now_ms, props, send_ext, stays, until};
 use crate::operating::{Http, PROM};
@@ -25,7 +25,7 @@ fn start(name: &str, settings: &str) -> (Server, Clock, Client) {
     let mut server = Server::stopped(&format!("carrying-{name}"), &format!("{SETTINGS}\n{PROM}{settings}"));
     let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
     server.through = clock.through();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     client.create_topic(TOPIC, 1);
     (server, clock, client)
@@ -33,7 +33,7 @@ fn start(name: &str, settings: &str) -> (Server, Clock, Client) {
 
 fn kill_and_start(server: &mut Server) -> Client {
     server.kill();
-    server.start_again();
+    server.start_stopped();
     server.client()
 }
 
@@ -137,14 +137,14 @@ fn a_timer_before_the_saved_read_time_survives_a_kill() {
     let (mut server, clock, _) = start("behind-saved", "timerFlushIntervalMs=3600000");
     clock.set(7200).expect("set");
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     clock.set(0).expect("set");
     let mut client = server.client();
     send_timer(&mut client, "early", now_ms() + HOUR_MS);
-    comes_to_wait(&mut client, TOPIC, 1);
+    await_pending_timers(&mut client, TOPIC, 1);
     server.kill();
     clock.set(7200).expect("set");
-    server.start_again();
+    server.start_stopped();
     receives(&mut server.client(), TOPIC, ["early"]);
 }
 
@@ -159,14 +159,14 @@ fn timers_and_recalls_outlive_their_segments() {
     recall(&mut client, &handles[2]);
     send_timer(&mut client, "c", due_ms);
     turn_over(&mut client);
-    comes_to_wait(&mut client, TOPIC, 6);
+    await_pending_timers(&mut client, TOPIC, 6);
     let mut client = kill_and_start(&mut server);
     assert_eq!(client.bounds(TOPIC, 0).1, 0);
     clock.set(3600).expect("set");
     assert_eq!(receives(&mut client, TOPIC, ["a", "b", "c"]).prop("CARRIED_ORDER"), None);
     clock.set(61 * 3600).expect("set");
     receives(&mut client, TOPIC, ["a", "b", "c", "rolls"]);
-    comes_to_wait(&mut client, TOPIC, 0);
+    await_pending_timers(&mut client, TOPIC, 0);
     assert!(!server.log().contains("skipped timer"), "{}", server.log());
 }
 
@@ -197,7 +197,7 @@ fn delayed_messages_and_retries_keep_their_time_and_order() {
     clock.set(1800).expect("set");
     turn_over(&mut client);
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     turn_over(&mut client);
     assert_eq!((client.bounds(TOPIC, 0).1, client.bounds("%RETRY%g", 0).1), (0, 0));
@@ -263,7 +263,7 @@ fn a_stop_or_kill_while_timers_are_copied_repeats_none() {
         }
         client = kill_and_start(&mut server);
     }
-    comes_to_wait(&mut client, TOPIC, 6000);
+    await_pending_timers(&mut client, TOPIC, 6000);
     clock.set(3600).expect("set");
     receives(&mut client, TOPIC, 0..6000);
 }
@@ -278,7 +278,7 @@ fn timers_that_become_due_while_they_are_copied_come_once() {
     assert!(eventually(|| client.bounds(TIMER, 0).1 > 5000));
     set(&mut client, "timerStopDequeue=false");
     receives(&mut client, TOPIC, 0..5000);
-    comes_to_wait(&mut client, TOPIC, 0);
+    await_pending_timers(&mut client, TOPIC, 0);
 }
 
 #[test]
@@ -291,10 +291,10 @@ fn a_clean_stop_within_a_slot_repeats_no_timer() {
     assert!(eventually(|| client.bounds(TOPIC, 0).1 > 0));
     for _ in 0..2 {
         assert!(server.stop().success());
-        server.start_again();
+        server.start_stopped();
     }
     receives(&mut server.client(), TOPIC, ["first", "last"]);
-    comes_to_wait(&mut server.client(), TOPIC, 0);
+    await_pending_timers(&mut server.client(), TOPIC, 0);
 }
 
 fn assert_under_ceiling(server: &Server) {
@@ -316,7 +316,7 @@ fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
     for _ in 0..3 {
         turn_over_within(&mut client, limit, 3 * waiting_bytes + limit);
     }
-    comes_to_wait(&mut client, TOPIC, 1000 * thousands as i64);
+    await_pending_timers(&mut client, TOPIC, 1000 * thousands as i64);
     limit_log(&mut client, limit);
     until("copying ends without traffic", || {
         let log = log_range(&mut client);
@@ -359,7 +359,7 @@ fn only_a_full_disk_drops_waiting_messages_and_reports_them() {
         assert_metric(&server, DROPPED, kind, count);
     }
     assert!(eventually(|| server.log().matches("disk full: dropped waiting messages").count() == 3));
-    comes_to_wait(&mut client, TOPIC, 0);
+    await_pending_timers(&mut client, TOPIC, 0);
 }
 
 /// The master copies its pending messages out of expiring segments, and then its slave is promoted. With
@@ -434,7 +434,7 @@ fn waiting_messages_do_not_reach_a_recreated_topic_or_group() {
             turn_over(&mut client);
         }
         assert!(server.stop().success());
-        server.start_again();
+        server.start_stopped();
         let (mut client, mut producer) = (server.client(), server.client());
         assert_ne!(try_end(&mut client, "p", &half, COMMIT, false).code, 0);
         join(&mut producer, "p");

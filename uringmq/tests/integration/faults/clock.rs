@@ -9,7 +9,7 @@ pub fn start(name: &str, settings: &str) -> (Server, Clock) {
     assert!(server.stop().success());
     let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
     server.through = clock.through();
-    server.start_again();
+    server.start_stopped();
     (server, clock)
 }
 

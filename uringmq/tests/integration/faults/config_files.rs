@@ -54,7 +54,7 @@ fn a_doubtful_name_only_warns_over_an_existing_store_and_its_pops_are_acknowledg
     server.client().sent("Kept", 0, "", b"x");
     assert!(server.stop().success());
     server.settings = "brokerName=broker-a #master".to_owned();
-    server.start_again();
+    server.start_stopped();
     assert!(server.log().contains("includes the comment '#master'"), "{}", server.log());
     let mut client = server.client();
     let mut popped = client.pop_all(&Pop::of("Kept", "g"), 1).remove(0);

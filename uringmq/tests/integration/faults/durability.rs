@@ -40,7 +40,7 @@ fn operations(path: &Path) -> Vec<Op> {
 }
 
 /// Counts the writes that started while another was in flight. Panics if two concurrent writes overlap in the log.
-fn beside_each_other(ops: &[Op]) -> usize {
+fn count_concurrent_writes(ops: &[Op]) -> usize {
     let (mut under_way, mut beside): (Vec<(u64, u64)>, _) = (Vec::new(), 0);
     for op in ops {
         let (from, to) = (op.at, op.at + op.bytes);
@@ -62,7 +62,7 @@ fn beside_each_other(ops: &[Op]) -> usize {
 
 /// Maps the offset of each acknowledged record to the kind of acknowledgement. Panics if a record was acknowledged
 /// before it was written or, for `AckedDurable`, before it was synced.
-fn judge(ops: &[Op]) -> HashMap<u64, String> {
+fn verify_acknowledgements(ops: &[Op]) -> HashMap<u64, String> {
     let mut written: Vec<(u64, u64, usize)> = Vec::new(); // start offset, end offset, index of the `WriteEnd`
     // By segment: the indexes of each `SyncStart` and its `SyncEnd`.
     let mut syncs: HashMap<u64, Vec<(usize, usize)>> = HashMap::new();
@@ -155,8 +155,8 @@ fn acknowledgements_follow_their_writes(flush: &str, shards: u32) {
 
     assert!(server.stop().success());
     let operations = operations(&log);
-    let recorded = judge(&operations);
-    assert!(beside_each_other(&operations) > 0, "one write at a time");
+    let recorded = verify_acknowledgements(&operations);
+    assert!(count_concurrent_writes(&operations) > 0, "one write at a time");
     assert!(acknowledged.len() as u64 == CLIENTS * SENDS);
     for (at, waited) in acknowledged {
         let kind = recorded.get(&at).unwrap_or_else(|| panic!("no acknowledgement of {at} is recorded"));
@@ -203,14 +203,14 @@ fn an_acknowledgement_too_early_is_found() {
     let op = |kind: &str, at, bytes| Op { kind: kind.to_owned(), at, bytes, segment: 0 };
     let right =
         || vec![op("WriteEnd", 0, 4096), op("SyncStart", 0, 0), op("SyncEnd", 0, 0), op("AckedDurable", 100, 200)];
-    assert_eq!(judge(&right()).len(), 1);
+    assert_eq!(verify_acknowledgements(&right()).len(), 1);
     for (from, to) in [(3, 2), (3, 0)] {
         let mut wrong = right();
         let acked = wrong.remove(from);
         wrong.insert(to, acked);
-        assert!(std::panic::catch_unwind(|| judge(&wrong)).is_err(), "{to}");
+        assert!(std::panic::catch_unwind(|| verify_acknowledgements(&wrong)).is_err(), "{to}");
     }
     let mut early = right();
     early.swap(0, 1); // the sync was submitted before the write was complete
-    assert!(std::panic::catch_unwind(|| judge(&early)).is_err());
+    assert!(std::panic::catch_unwind(|| verify_acknowledgements(&early)).is_err());
 }

@@ -131,7 +131,7 @@ fn pulls_ask_the_bit_maps_first_and_miss_nothing() {
                 0 => assert!(server.stop().success()),
                 _ => server.kill(),
             }
-            server.start_again();
+            server.start_stopped();
             client = server.client();
             client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
             let before = passed_by_bits(&mut client);
@@ -142,7 +142,7 @@ fn pulls_ask_the_bit_maps_first_and_miss_nothing() {
         }
         assert!(server.stop().success());
         check_store(&server);
-        server.start_again();
+        server.start_stopped();
         server.check_healthy("bit maps");
     }
 }
@@ -162,7 +162,7 @@ fn a_store_with_extensions_is_read_without_them_too() {
     assert!(server.stop().success());
     check_store(&server);
     server.settings = server.settings.replace("enableConsumeQueueExt=true", "enableConsumeQueueExt=false");
-    server.start_again();
+    server.start_stopped();
     client = server.client();
     client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
     check_reads(&mut client, 60);
@@ -174,7 +174,7 @@ fn a_store_with_extensions_is_read_without_them_too() {
     // messages.
     server.kill();
     std::fs::remove_dir_all(server.store().join("consumequeue_ext")).expect("the extensions");
-    server.start_again();
+    server.start_stopped();
     client = server.client();
     client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
     for queue in 0..3 {
@@ -195,7 +195,7 @@ fn a_delayed_message_without_its_unit_is_not_early() {
     client.sent("Delayed", 0, &props(&[("DELAY", "2")]), b"later");
     assert!(server.stop().success());
     std::fs::remove_dir_all(server.store().join("consumequeue_ext")).expect("the extensions");
-    server.start_again();
+    server.start_stopped();
     client = server.client();
     let found = delivered(&mut client);
     assert!(found == b"later" && sent.elapsed() >= Duration::from_secs(8), "{:?}", sent.elapsed());

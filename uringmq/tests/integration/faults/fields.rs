@@ -22,7 +22,7 @@ pub struct Field {
 
 /// The format of a request's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Takes {
+pub enum BodyFormat {
     /// A message payload, or no body.
     Bytes,
     /// A JSON object, which is required unless `may_be_bare` is set.
@@ -37,7 +37,7 @@ pub struct Request {
     pub fields: &'static [Field],
     /// A valid body, sent while the header fields are tested.
     pub body: &'static str,
-    pub takes: Takes,
+    pub takes: BodyFormat,
     /// Whether the request is also valid without a body.
     pub may_be_bare: bool,
     /// `(field, value)` pairs that are not tried, because they are valid but would block the test.
@@ -62,11 +62,11 @@ const fn may(name: &'static str, kind: Kind, good: &'static str) -> Field {
 }
 
 const fn head(code: i32, fields: &'static [Field]) -> Request {
-    Request { code, fields, body: "", takes: Takes::Bytes, may_be_bare: false, spared: &[] }
+    Request { code, fields, body: "", takes: BodyFormat::Bytes, may_be_bare: false, spared: &[] }
 }
 
 const fn with_body(code: i32, body: &'static str) -> Request {
-    Request { body, takes: Takes::Object, ..head(code, &[]) }
+    Request { body, takes: BodyFormat::Object, ..head(code, &[]) }
 }
 
 const fn message(code: i32, fields: &'static [Field]) -> Request {
@@ -270,7 +270,7 @@ pub const BROKER: &[Request] = &[
     with_body(41, "{\"clientId\":\"c\",\"consumerGroup\":\"g\",\"mqSet\":[]}"),
     with_body(42, "{\"clientId\":\"c\",\"consumerGroup\":\"g\",\"mqSet\":[]}"),
     head(17, CREATE),
-    Request { takes: Takes::Object, may_be_bare: true, ..head(513, CREATE) },
+    Request { takes: BodyFormat::Object, may_be_bare: true, ..head(513, CREATE) },
     with_body(18, "{\"topicConfigList\":[]}"),
     head(215, &[must("topic", Text, "P-gone")]),
     head(351, &[must("topic", Text, "P"), may("lo", Bool, "true")]),
@@ -380,7 +380,7 @@ pub const BROKER: &[Request] = &[
     head(315, &[must("statsName", Text, "TOPIC_PUT_NUMS"), must("statsKey", Text, "P")]),
     head(31000, &[may("topic", Text, "P"), may("consumerGroup", Text, "g"), may("nodeOnly", Bool, "false")]),
     // An unknown key only causes a warning, so this body changes no setting.
-    Request { takes: Takes::Lines, ..with_body(25, "someUnknownKey=1") },
+    Request { takes: BodyFormat::Lines, ..with_body(25, "someUnknownKey=1") },
     head(26, &[]),
     head(28, &[]),
     head(306, &[]),
@@ -504,6 +504,6 @@ pub const NAMESRV: &[Request] = &[
     head(311, &[]),
     head(312, &[]),
     head(313, &[]),
-    Request { takes: Takes::Lines, ..with_body(318, "someUnknownKey=1") },
+    Request { takes: BodyFormat::Lines, ..with_body(318, "someUnknownKey=1") },
     head(319, &[]),
 ];

@@ -132,7 +132,7 @@ fn expressions_choose_by_properties_hot_and_cold() {
             }
             if round == "hot" {
                 assert!(server.stop().success());
-                server.start_again();
+                server.start_stopped();
                 client = server.client();
             }
         }

@@ -101,7 +101,7 @@ fn fills_refuses_and_heals(flush: &str) {
     assert_eq!(client.pull_all("Full", 0, 0, stored).len(), stored);
     server.check_healthy("a full disk");
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().pull_all("Full", 0, 0, stored).len(), stored, "after kill -9");
     drop(server);
     drop(disk);
@@ -284,7 +284,7 @@ fn starts_on_a_full_disk(clean: bool) {
     }
     if clean {
         assert!(server.stop().success());
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         for queue in 0..4 {
             client.send_many("Full", queue, "", 100);
@@ -300,7 +300,7 @@ fn starts_on_a_full_disk(clean: bool) {
     let ballast = fill(&disk);
     let mut large = 0;
     for round in 0..2 {
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         for queue in 0..4 {
             let all = client.pull_all("Full", queue, 0, if queue == 0 { count + large } else { count });
@@ -320,7 +320,7 @@ fn starts_on_a_full_disk(clean: bool) {
     assert_eq!(client.pull_all("Full", 1, count as i64, 1)[0].body, b"room again");
     server.check_healthy("a start on a full disk");
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     for (queue, count) in [count + large, count + 1, count, count].into_iter().enumerate() {
         client.pull_all("Full", queue as i32, 0, count);

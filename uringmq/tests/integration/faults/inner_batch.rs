@@ -90,7 +90,7 @@ fn survives(clean: bool, shards: usize) {
             true => assert!(server.stop().success()),
             false => server.kill(),
         }
-        server.start_again();
+        server.start_stopped();
         client = server.client();
         (0..).zip(&stored).for_each(|(queue, stored)| check(&mut client, queue, stored));
     }
@@ -147,7 +147,7 @@ fn lost_and_damaged_queue_files_are_built_again() {
                         // Stop cleanly first, so that recovery takes the synced entries from the checkpoint instead of
                         // scanning the log for them.
                         assert!(server.stop().success());
-                        server.start_again();
+                        server.start_stopped();
                         client = server.client();
                         fill(&mut client, 0, &mut stored, 2);
                         server.kill();
@@ -157,7 +157,7 @@ fn lost_and_damaged_queue_files_are_built_again() {
                 if clean || n != 4 {
                     damage(&server.store());
                 }
-                server.start_again();
+                server.start_stopped();
                 client = server.client();
                 check(&mut client, 0, &stored);
                 assert_eq!(client.pull_all("Plain", 0, 0, plain).len(), plain, "damage {n}, clean {clean}");
@@ -207,7 +207,7 @@ fn a_queue_begins_at_a_whole_record_when_old_segments_go() {
                 true => assert!(server.stop().success()),
                 false => server.kill(),
             }
-            server.start_again();
+            server.start_stopped();
             client = server.client();
             let mut all = read_all(&mut client, TOPIC, 0);
             while client.bounds(TOPIC, 0).0 != all[0].queue_offset {
@@ -241,7 +241,7 @@ fn a_deleted_topic_may_come_back_with_the_other_kind_of_queues() {
         client.create_topic(TOPIC, 1);
         client.send_many(TOPIC, 0, "", 7);
         server.kill();
-        server.start_again();
+        server.start_stopped();
         client = server.client();
         assert_eq!(client.pull_all(TOPIC, 0, 0, 7).len(), 7);
         assert!(!batch.join(TOPIC).exists() && plain.join(TOPIC).exists());
@@ -250,7 +250,7 @@ fn a_deleted_topic_may_come_back_with_the_other_kind_of_queues() {
         let mut stored = Stored::new();
         fill(&mut client, 0, &mut stored, 12);
         server.kill();
-        server.start_again();
+        server.start_stopped();
         check(&mut server.client(), 0, &stored);
         assert!(batch.join(TOPIC).exists() && !plain.join(TOPIC).exists());
         server.check_healthy("a topic of another kind");
@@ -280,7 +280,7 @@ fn pops_advance_by_whole_records() {
         let lost = client.pop(&short);
         assert_eq!(lost.messages[0].message.queue_offset, 15);
         server.kill();
-        server.start_again();
+        server.start_stopped();
         client = server.client();
         let rest = client.pop_all(&Pop { count: 32, invisible_ms: 60_000, ..Pop::of(TOPIC, "poppers").held() }, 3);
         let mut bodies: Vec<String> = rest.iter().map(|p| p.body()).collect();

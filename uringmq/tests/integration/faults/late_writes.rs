@@ -69,7 +69,7 @@ fn writes_of_a_killed_broker_do_not_arrive_over_those_of_the_next() {
     leave_under_way(&mut clients);
     server.kill();
 
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     let (_, kept) = client.bounds(TOPIC, 0);
     assert!(kept >= 100, "{kept}");
@@ -81,7 +81,7 @@ fn writes_of_a_killed_broker_do_not_arrive_over_those_of_the_next() {
     }
     // Restart, so that the messages come from disk instead of the tail cache, and recovery reports any damage.
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(client.bounds(TOPIC, 0), (0, kept + SENDS_AFTER as i64));
     assert_eq!(client.pull_all(TOPIC, 0, kept, SENDS_AFTER).len(), SENDS_AFTER);

@@ -9,7 +9,7 @@ pub const SETTINGS: &str = "shards=4\nflushConsumerOffsetInterval=3600000";
 
 pub fn kill_and_start(server: &mut Server) -> Client {
     server.kill();
-    server.start_again();
+    server.start_stopped();
     server.client()
 }
 
@@ -69,7 +69,7 @@ fn queries_find_no_message_of_a_deleted_topic() {
     server.kill();
     std::fs::remove_file(server.store().join("config/generations.json")).unwrap();
     let _ = std::fs::remove_file(server.store().join("config/generations.json.bak"));
-    server.start_again();
+    server.start_stopped();
     check(server.client());
 }
 
@@ -181,7 +181,7 @@ fn a_reset_outlasts_a_kill_and_a_consumer_that_keeps_running() {
     let pulled = client.pull(&pull);
     assert_eq!((pulled.code, pulled.next), (OFFSET_MOVED, 0));
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().pull(&Pull { offset: 0, ..pull }).messages.len(), 5, "a reset is taken once");
 }
 

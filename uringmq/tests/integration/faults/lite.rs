@@ -106,7 +106,7 @@ fn restart(server: &mut Server, clean: bool) -> Client {
         true => assert!(server.stop().success()),
         false => server.kill(),
     }
-    server.start_again();
+    server.start_stopped();
     server.client()
 }
 
@@ -391,7 +391,7 @@ fn waiting_messages_reach_lite_topics_that_a_restart_has_forgotten() {
     assert!(server.stop().success());
     std::thread::sleep(Duration::from_secs(2)); // so that all messages become due in one batch
     server.settings = server.settings.replace("timerStopDequeue=true", "");
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     halves::end(&mut client, "producers", &half, halves::COMMIT);
     wait_for_end(&mut client, "P", 0, 81);

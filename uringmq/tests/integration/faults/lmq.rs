@@ -75,7 +75,7 @@ fn survives(clean: bool, shards: usize) {
                 server.kill();
             }
         }
-        server.start_again();
+        server.start_stopped();
         client = server.client();
         check(&mut client, &all);
         assert_eq!(client.committed("%LMQ%g", "%LMQ%a", 0), Some(at));
@@ -119,7 +119,7 @@ fn light_queues_are_built_again_from_the_log() {
                 false => server.kill(),
             }
             std::fs::remove_dir_all(server.store().join("consumequeue")).expect("the queues");
-            server.start_again();
+            server.start_stopped();
             client = server.client();
             check(&mut client, &[("%LMQ%a", &bodies)]);
         }
@@ -163,7 +163,7 @@ fn names_that_are_no_light_queues_are_refused() {
     wait_for_end(&mut client, "%LMQ%a", 1);
     assert_eq!(client.bounds("T", 0), (0, 1));
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().pull_all("%LMQ%a", 0, 0, 1)[0].body, b"good");
     server.check_healthy("names of light queues");
 }
@@ -180,7 +180,7 @@ fn any_safe_file_name_works_over_restarts_and_a_rebuild() {
     client.create_topic("T", 1);
     client.send_many("T", 0, &in_lights(&lights.join(",")), 5);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     client = server.client();
     client.ok(352, &[("group", "g")], b"");
     let rows = || lights.iter().flat_map(|light| (1..).zip(groups).map(move |(at, group)| (light.as_str(), group, at)));
@@ -213,7 +213,7 @@ fn any_safe_file_name_works_over_restarts_and_a_rebuild() {
             assert!(output.status.success(), "{tool}: {output:?}");
         }
         assert!(lights.iter().all(|light| server.store().join("consumequeue").join(light).is_dir()));
-        server.start_again();
+        server.start_stopped();
         client = server.client();
         check(&mut client);
     }
@@ -251,7 +251,7 @@ fn the_quota_says_how_many_there_are() {
     assert!(sent.remark.contains("maxLmqConsumeQueueNum") && sent.remark.contains('2'), "{}", sent.remark);
     client.sent("T", 0, &in_lights("%LMQ%b"), b"x");
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(client.send("T", 0, &in_lights("%LMQ%c"), b"x").code, 1);
     client.delete_topic("%LMQ%a");
@@ -272,7 +272,7 @@ fn delayed_messages_come_into_light_queues_late() {
         wait_for_end(&mut client, "%LMQ%a", 1);
         assert_eq!(client.pull_all("%LMQ%a", 0, 0, 1)[0].body, b"now");
         server.kill();
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         wait_for_end(&mut client, "%LMQ%a", 2);
         assert_eq!(client.pull_all("%LMQ%a", 0, 1, 1)[0].body, b"late");
@@ -322,7 +322,7 @@ fn a_half_message_comes_into_light_queues_once_it_is_committed() {
     bodies.push("kept".to_owned());
     check(&mut client, &[("%LMQ%h", &bodies), ("%LMQ%i", &vec!["kept".to_owned()])]);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     check(&mut client, &[("%LMQ%h", &bodies), ("%LMQ%i", &vec!["kept".to_owned()])]);
     end(&mut client, &late, "8");

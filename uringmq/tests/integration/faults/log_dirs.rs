@@ -20,7 +20,7 @@ fn started(name: &str, more: &str) -> (Server, [PathBuf; 2]) {
     let mut server = Server::stopped(name, "");
     let dirs = [server.store().join("commitlog"), server.store().with_file_name("second")];
     server.settings = settings(&dirs, more);
-    server.start_again();
+    server.start_stopped();
     server.client().create_topic(TOPIC, 1);
     (server, dirs)
 }
@@ -114,7 +114,7 @@ fn the_store_tools_read_and_rebuild_all_directories() {
         let (status, said) = tool(&server, &[word]);
         assert_eq!(status, 0, "{word}: {said}");
     }
-    server.start_again();
+    server.start_stopped();
     assert_all_there(&server, 10);
 }
 
@@ -138,7 +138,7 @@ fn a_missing_directory_stops_the_start_the_tools_and_the_doctor_and_costs_nothin
 
     fs::rename(&away, &dirs[1]).unwrap();
     server.settings = settings(&[dirs[1].clone(), dirs[0].clone()], "");
-    server.start_again();
+    server.start_stopped();
     assert_all_there(&server, 5);
     let guards = dirs.each_ref().map(|dir| dir.join(GUARD).is_symlink());
     assert_eq!(guards, [false, true], "the Apache broker stops at a second stale guard");
@@ -172,7 +172,7 @@ fn a_directory_that_vanishes_is_reported_and_sends_go_on() {
     fs::rename(&away, &dirs[1]).unwrap();
     assert!(logs(&server, "directory is usable again", &dirs[1]), "{}", server.log());
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_all_there(&server, 16);
 }
 
@@ -196,7 +196,7 @@ fn sends_are_refused_only_when_all_disks_are_full() {
     send(&server, 16..22);
     assert_eq!(dirs.each_ref().map(|dir| segments(dir).len()), [before[0] + 2, before[1] + 4]);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_all_there(&server, 22);
     drop(server);
 }

@@ -32,7 +32,7 @@ fn with_locked_memory(name: &str, settings: &str, kib: u32) -> Option<Server> {
 
 fn thirty_two_shards_start_within(kib: u32) {
     let Some(mut server) = with_locked_memory(&format!("machines-32-{kib}"), "shards=32", kib) else { return };
-    server.start_again();
+    server.start_stopped();
     server.check_healthy("a start with little locked memory");
     assert!(server.log().contains("could be registered"), "{}", server.log());
 }
@@ -53,7 +53,7 @@ fn the_default_number_of_shards_follows_the_locked_memory() {
     let cores = std::thread::available_parallelism().unwrap().get();
     let cpus = uringmq_broker::machine::usable_cpus().iter().map(usize::to_string).collect::<Vec<_>>().join(",");
     let Some(mut server) = with_locked_memory("machines-fewer", &format!("cpuSet={cpus}"), 640) else { return };
-    server.start_again();
+    server.start_stopped();
     server.check_healthy("a start with fewer shards");
     assert!(cores == 1 || server.log().contains("so 1 shards are started instead of"), "{}", server.log());
     let Some(mut server) = with_locked_memory("machines-too-many", "shards=8", 640) else { return };
@@ -68,7 +68,7 @@ fn the_advised_locked_memory_registers_the_buffers() {
         infos.filter(|info| info.contains("UserBufs:\t1")).count()
     };
     let Some(mut server) = with_locked_memory("machines-advice", "shards=1", 8192) else { return };
-    server.start_again();
+    server.start_stopped();
     assert_eq!(rings_with_buffers(&server), 0);
     let log = server.log();
     let advised = log.split_once("ulimit -l ").and_then(|(_, rest)| rest.split(',').next()?.parse().ok()).expect(&log);
@@ -77,7 +77,7 @@ fn the_advised_locked_memory_registers_the_buffers() {
     let limited =
         machine_allows_locked_memory(advised).then(|| with_locked_memory("machines-advised", "shards=1", advised));
     let mut server = limited.flatten().unwrap_or_else(|| Server::stopped("machines-advised", "shards=1"));
-    server.start_again();
+    server.start_stopped();
     if !server.log().contains("locked-memory") {
         // The kernel omits the `UserBufs` line from `fdinfo` while a ring is busy.
         assert!(eventually(|| rings_with_buffers(&server) == 3), "{}", server.log());
@@ -91,7 +91,7 @@ fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
     let Some(limited) = needs::wrapper("prlimit --nofile=4096") else { return };
     let mut server = Server::stopped("machines-files", "shards=8");
     server.through = limited;
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     client.create_topic("Wide", QUEUES);
     for queues in Vec::from_iter(0..QUEUES).chunks(250) {
@@ -101,7 +101,7 @@ fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
         queues.iter().for_each(|_| assert_eq!(client.receive().unwrap().code, 0));
     }
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     // After a restart, every pull has to read its consume queue file.
     let mut client = server.client();
     client.pull(&Pull::at("Wide", 0, 0));
@@ -122,7 +122,7 @@ fn connections_beyond_the_budget_are_closed_and_logged() {
     let Some(limited) = needs::wrapper("prlimit --nofile=512") else { return };
     let mut server = Server::stopped("machines-connections", "shards=1");
     server.through = limited;
-    server.start_again();
+    server.start_stopped();
     let is_served = |client: &mut Client| {
         client.ask(305, 0, &[], b"");
         client.receive().is_some()
@@ -144,7 +144,7 @@ fn the_broker_starts_where_minor_zero_of_its_device_is_a_partition() {
     let script = format!("mount -t tmpfs none /sys/dev/block; mkdir /sys/dev/block/{major}:0");
     let Some(mounted) = needs::mounts(&script) else { return };
     server.through = mounted;
-    server.start_again();
+    server.start_stopped();
     server.check_healthy("a start on an odd device");
 }
 
@@ -165,7 +165,7 @@ fn a_store_on_ramfs_is_refused() {
 #[test]
 fn a_store_on_tmpfs_causes_a_warning() {
     let Some(mut server) = with_store_on("tmpfs") else { return };
-    server.start_again();
+    server.start_stopped();
     assert!(server.log().contains("store is in memory (tmpfs)"), "{}", server.log());
 }
 
@@ -180,7 +180,7 @@ fn a_filesystem_without_fallocate_works() {
     let mut client = server.client();
     (0..30).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().pull_all("T", 0, 0, 30).len(), 30);
 }
 
@@ -208,7 +208,7 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
     server.check_healthy("a start");
     server.kill();
     server.through.clone_from(&through);
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     (0..15).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
     client.ok(25, &[], b"brokerIP2=localhost");
@@ -222,7 +222,7 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
     let mut controller = Node::new("controller", test_dir("machines-seccomp-controller"), conf, port);
     controller.through = through;
     controller.start();
-    crate::controllers::led_by(&[controller.addr]);
+    crate::controllers::await_leader(&[controller.addr]);
     crate::controllers::apply_id(&mut controller.client(), "g", 1, "127.0.0.1:1");
     finish(&mut controller);
 

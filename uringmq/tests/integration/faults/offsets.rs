@@ -39,7 +39,7 @@ fn f01_a_question_about_offsets_changes_none() {
             true => assert!(server.stop().success()),
             false => server.kill(),
         }
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         for (group, offset) in [("g1", 3), ("g2", 7)] {
             assert_eq!(client.committed(group, "Asked", 0), Some(offset), "{group} after a restart");
@@ -188,7 +188,7 @@ fn f05_offsets_of_an_unknown_topic_go_when_it_is_made() {
     let text = std::fs::read_to_string(&table).expect("the offsets");
     assert!(text.contains("\"Known@f05\""), "{text}");
     std::fs::write(&table, text.replace("\"Known@f05\"", "\"Ghost@f05\"")).expect("written");
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     client.create_topic("Ghost", 1);
     assert_eq!(client.stored_offset("f05", "Ghost", 0), None);
@@ -196,7 +196,7 @@ fn f05_offsets_of_an_unknown_topic_go_when_it_is_made() {
     client.pull_all("Ghost", 0, 0, 3);
     assert!(lags(&mut client, "f05", "Ghost").iter().all(|lag| (0..=3).contains(lag)));
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().committed("f05", "Ghost", 0), Some(0), "none is stored: the queue begins at 0");
     server.check_healthy("F05");
 }

@@ -301,7 +301,7 @@ fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
             true => server.kill(),
             false => assert!(server.stop().success()),
         }
-        server.start_again();
+        server.start_stopped();
     };
     let mut client = server.client();
     client.create_topic("kept", 4);
@@ -377,7 +377,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     client.acked("g", &first[0]);
     assert_eq!(client.committed("g", "ordered", 1), Some(1));
     server.stop();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     let answer = client.pop(&Pop { attempt: "two", ..pop }.held());
     assert_eq!(
@@ -456,7 +456,7 @@ fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
     let fourth = waiter.popped(opaque, "g").messages;
     assert_eq!((left.len(), fourth.len()), (2, 2));
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     let mut seen: BTreeSet<String> = [first, second, third, fourth.clone()].concat().iter().map(Popped::body).collect();
     fourth.iter().for_each(|popped| client.acked("g", popped));
@@ -501,7 +501,7 @@ fn priorities_come_first(name: &str, settings: &str) {
     };
     assert_eq!(one_by_one(&mut client, 3), ["p5", "p9", "p4"]);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     send(&mut client, 8);
     assert_eq!(one_by_one(&mut client, 5), ["p8", "p3", "p2", "p1", "p0"]);

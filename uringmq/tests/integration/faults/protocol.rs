@@ -1,5 +1,5 @@
 //! Tests how the broker and the NameServer handle malformed frames, headers and bodies.
-use super::fields::{BROKER, Kind, NAMESRV, Request, Takes};
+use super::fields::{BROKER, BodyFormat, Kind, NAMESRV, Request};
 use crate::common::{Client, Lease, Server, Shared, frame_of_parts, json_frame};
 use std::net::SocketAddr;
 use uringmq_proto::command::OwnedCommand;
@@ -211,9 +211,9 @@ fn p06_bodies_that_are_none_get_an_answer() {
                         // With a valid header, an invalid body alone must cause an error.
                         let header_right = !ext.is_empty() || request.fields.is_empty();
                         let amiss = match request.takes {
-                            Takes::Object => body != b"{}" && !(body.is_empty() && request.may_be_bare),
-                            Takes::Lines => body.is_empty(),
-                            Takes::Bytes => false,
+                            BodyFormat::Object => body != b"{}" && !(body.is_empty() && request.may_be_bare),
+                            BodyFormat::Lines => body.is_empty(),
+                            BodyFormat::Bytes => false,
                         };
                         assert!(!(header_right && amiss) || answer.code != 0, "{of}");
                     }

@@ -34,7 +34,7 @@ fn a_missing_segment_costs_only_its_own_messages() {
         }
         let mut want: Vec<u8> = (0..20).chain(30..35).collect();
         for next in [35, 36] {
-            server.start_again();
+            server.start_stopped();
             let mut client = server.client();
             assert_eq!(drain(&mut client, "T").iter().map(|body| body[0]).collect::<Vec<_>>(), want);
             assert_eq!(client.sent("T", 0, "", &[next]).queue_offset, i64::from(next));
@@ -61,11 +61,11 @@ fn a_log_that_was_moved_to_another_disk_is_found_through_its_symlink() {
         assert!(Command::new("mv").arg(server.store().join(name)).arg(&disk.0).status().unwrap().success());
         std::os::unix::fs::symlink(disk.0.join(name), server.store().join(name)).unwrap();
     }
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     (0..30).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     assert_eq!(drain(&mut server.client(), "T").len(), 31);
 }
 
@@ -81,7 +81,7 @@ fn tables_that_are_only_in_rocksdb_stop_the_start_and_fail_the_check() {
         assert!(said.contains("config/rdb") && said.contains("rocksDBConfigToJson"), "{said}");
     }
     fs::write(server.store().join("config/topics.json"), r#"{"topicConfigTable":{}}"#).unwrap();
-    server.start_again();
+    server.start_stopped();
     assert!(server.log().contains("no consumerOffset.json beside it, so that table starts empty"), "{}", server.log());
 }
 
@@ -128,7 +128,7 @@ fn nothing_is_hidden(name: &str, before: &str, change: &str) {
     assert!(server.stop().success());
 
     server.settings += &format!("\n{change}");
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(drain(&mut client, "Plain").len(), 30);
     assert_eq!(client.pull(&Pull::at("Plain", 0, 29).of("Tag")).messages.len(), 1);
@@ -192,7 +192,7 @@ fn the_newest_offsets_count_however_often_light_queues_are_switched() {
     let mut server = Server::stopped("relayout-offsets", "");
     for (round, on) in [false, true, false, true].into_iter().enumerate() {
         server.settings = format!("enableLmq={on}\nenableMultiDispatch=true");
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         client.create_topic("T", 1);
         client.ok(200, &[], br#"{"groupName":"g"}"#);
@@ -214,7 +214,7 @@ fn the_timer_precision_changes_once_no_timer_is_pending() {
         wait_for_end(&mut client, "Later", 0, round);
         assert!(server.stop().success());
         server.settings = format!("timerPrecisionMs={precision}");
-        server.start_again();
+        server.start_stopped();
         let shown = String::from_utf8(server.client().ok(26, &[], b"").body).unwrap();
         assert!(shown.contains(&format!("timerPrecisionMs={precision}\n")), "{}", server.log());
         assert_eq!(server.client().bounds("T", 0).1, round, "nothing is delivered again");

@@ -49,7 +49,7 @@ fn survives(clean: bool) {
         true => assert!(server.stop().success()),
         false => server.kill(),
     }
-    server.start_again();
+    server.start_stopped();
 
     let mut client = server.client();
     wait_for_end(&mut client, "Kept", 0, 103);
@@ -103,14 +103,14 @@ fn queues_of_unknown_topics_are_cleaned_for_good() {
     let mut topics: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
     assert!(topics["topicConfigTable"].as_object_mut().expect("a table").remove("Lost").is_some());
     std::fs::write(&table, topics.to_string()).expect("written");
-    server.start_again();
+    server.start_stopped();
     let queues = server.store().join("consumequeue");
     assert!(queues.join("Lost").exists(), "it may be listed again one day");
     server.client().ok(316, &[], b"");
     assert!(!queues.join("Lost").exists());
     server.kill();
     std::fs::remove_dir_all(&queues).expect("the queues");
-    server.start_again();
+    server.start_stopped();
     assert!(!queues.join("Lost").exists());
     let mut client = server.client();
     assert_eq!(client.pull_all("Kept", 0, 0, 5).len(), 5);

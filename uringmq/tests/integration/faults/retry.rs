@@ -130,7 +130,7 @@ fn s11_what_just_fits_blocks_no_level() {
     client.sent("Large", 0, &small, b"small behind the retry");
     comes(&mut client, "Large", delivered, b"small behind the retry");
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     client.sent("Large", 0, &small, b"small after a restart");
     let at = comes(&mut client, "Large", delivered, b"small after a restart");
@@ -181,7 +181,7 @@ fn retry_policies_of_groups_are_kept() {
     for restarted in [false, true] {
         if restarted {
             server.kill();
-            server.start_again();
+            server.start_stopped();
         }
         let mut client = server.client();
         for (group, policy) in policies {

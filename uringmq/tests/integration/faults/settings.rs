@@ -65,7 +65,7 @@ fn lowering_max_message_size_loses_no_stored_message() {
     assert!(server.stop().success());
 
     server.settings += "\nmaxMessageSize=65536";
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(client.send("Plain", 0, "", &body).code, 13, "the limit holds for new messages");
     halves::end(&mut client, "producers", &half, COMMIT);

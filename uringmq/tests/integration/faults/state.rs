@@ -123,7 +123,7 @@ fn a10_a_damaged_table_gives_way_to_its_backup() {
     for (what, damage) in damages {
         copy_all(&saved, &config);
         TABLES.iter().for_each(|(name, needle)| damage(&config.join(name), needle));
-        server.start_again();
+        server.start_stopped();
         check(&server, what);
         server.kill();
     }
@@ -132,7 +132,7 @@ fn a10_a_damaged_table_gives_way_to_its_backup() {
     for (n, (name, _)) in TABLES.iter().enumerate() {
         std::fs::write(config.join(format!("{name}.bak")), ["{", "{}"][n % 2]).expect("written");
     }
-    server.start_again();
+    server.start_stopped();
     check(&server, "bad and newer backups");
 }
 
@@ -161,7 +161,7 @@ fn a10_with_both_bad_it_refuses_and_names_the_table() {
     }
     server.settings.push_str("\nstartWithoutBrokenTables=true");
     let restarted_ms = crate::common::now_ms();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(client.stored_offset("kept-group", "Kept", 0), None, "the offsets are gone, as the operator said");
     client.create_topic("Kept", 2);
@@ -181,7 +181,7 @@ fn a_table_that_was_edited_is_used_and_told() {
     let text = std::fs::read_to_string(&path).expect("a table");
     assert!(text.contains("43"), "{text}");
     std::fs::write(&path, text.replace("43", "17")).expect("written"); // same length, but a new modification time
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().committed("kept-group", "Kept", 0), Some(17));
     let log = server.log();
     assert!(log.contains("table was written by another") && log.contains("consumerOffset.json"), "{log}");
@@ -193,7 +193,7 @@ fn check_offset_survives(server: &mut Server) {
     assert_eq!(server.client().commit("kept-group", "Kept", 0, 18).code, 0);
     assert!(server.stop().success());
     let told = server.log().matches("table was written by another").count();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().committed("kept-group", "Kept", 0), Some(18));
     assert_eq!(server.log().matches("table was written by another").count(), told, "no warning about our own");
     server.check_healthy("an edited table");
@@ -208,7 +208,7 @@ fn d03_delay_offsets_ahead_of_their_queue_stop_no_level() {
         let text =
             format!(r#"{{"dataVersion":{{"counter":1,"stateVersion":0,"timestamp":1}},"offsetTable":{{1:{offset}}}}}"#);
         std::fs::write(config.join("delayOffset.json"), text).expect("written");
-        server.start_again();
+        server.start_stopped();
         assert!(server.log().contains(offset), "a warning names it: {}", server.log());
         delayed_message_comes(&mut server.client(), offset.as_bytes());
         server.check_healthy(offset);

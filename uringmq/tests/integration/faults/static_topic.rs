@@ -99,7 +99,7 @@ fn survives(shards: usize) {
         assert_eq!(stored(&mut client), Some(3), "round {round}");
         if round == 0 {
             server.kill();
-            server.start_again();
+            server.start_stopped();
             client = connect(&server);
         }
     }

@@ -163,7 +163,7 @@ fn s12_damaged_queue_files_are_made_again() {
             let files = queue_files(&server.store(), "Damaged");
             assert!(!files.is_empty());
             damage(&files);
-            server.start_again();
+            server.start_stopped();
             let mut client = server.client();
             let of = format!("{what}, stopped {}", if clean { "in order" } else { "by kill -9" });
             let all = client.pull_all("Damaged", 0, 0, count);
@@ -198,7 +198,7 @@ fn s14_light_queue_names_lead_to_no_directory() {
     assert!(!server.dir.join("x").exists() && !server.dir.join("store/x").exists());
     assert_eq!(client.sent("Plain", 0, "", b"after").queue_offset, 5);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(server.client().pull_all("Plain", 0, 0, 6)[5].body, b"after");
     server.check_healthy("S14");
 }
@@ -239,7 +239,7 @@ fn s15_what_follows_a_damaged_tail_is_kept() {
             _ => file.set_len(inside).expect("cut"),
         }
         drop(file);
-        server.start_again();
+        server.start_stopped();
         kept.pop();
         let mut client = server.client();
         assert_eq!(client.bounds("Tail", 0), (0, kept.len() as i64), "round {round}: {}", server.log());

@@ -98,7 +98,7 @@ fn waiting(client: &mut Client, topic: &str) -> i64 {
 }
 
 /// Waits until the topic has `want` pending timers. A delivered message can be pulled shortly before the count drops.
-pub fn comes_to_wait(client: &mut Client, topic: &str, want: i64) {
+pub fn await_pending_timers(client: &mut Client, topic: &str, want: i64) {
     let came = eventually(|| waiting(client, topic) == want);
     assert!(came, "{topic}: {} wait, not {want}", waiting(client, topic));
 }
@@ -256,7 +256,7 @@ fn a_recalled_message_does_not_come() {
     let pulled = client.pull(&Pull::at("recalled", 0, 1));
     assert_eq!(keys(&pulled.messages), ["later"]);
     assert_eq!(call(&mut client, "recalled", &handle).code, 604, "it is too late");
-    comes_to_wait(&mut client, "recalled", 0);
+    await_pending_timers(&mut client, "recalled", 0);
     // The count stays at 0 while further slots are processed.
     let until_ms = now_ms() + 2500;
     while now_ms() < until_ms {
@@ -294,11 +294,11 @@ fn what_waits_survives_restarts_and_kills() {
         // Later messages may be due already on a slow machine. `check_times` verifies that none was early.
         assert_eq!(keys(&wait_for(&mut client, "again", 1)[..1]), ["done"]);
         server.stop();
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         assert_eq!(keys(&wait_for(&mut client, "again", 2)[..2]), ["done", "while-away"]);
         server.kill();
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         let delivered = wait_until(&mut client, "again", "after");
         check_times(&mut client, &delivered);
@@ -307,7 +307,7 @@ fn what_waits_survives_restarts_and_kills() {
         // If the timer wheel file is lost, the pending timers are recovered from the timer log.
         server.stop();
         std::fs::remove_file(server.store().join("timerwheel")).expect("a wheel");
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         assert_eq!(waiting(&mut client, "again"), 2);
         send(&mut client, "again", "new", &[("TIMER_DELAY_MS", "100")]);
@@ -344,7 +344,7 @@ fn no_acknowledged_message_is_lost_by_kills() {
             sent.push(key);
         }
         server.kill();
-        server.start_again();
+        server.start_stopped();
     }
     let mut client = server.client();
     send(&mut client, "kills", "last", &[("TIMER_DELAY_MS", "3000")]);
@@ -412,7 +412,7 @@ fn what_is_too_far_for_the_window_is_enqueued_anew() {
     assert_eq!(keys(&delivered), ["near", "far"]);
     assert_eq!((delivered[0].prop("TIMER_ROLL_TIMES"), delivered[1].prop("TIMER_ROLL_TIMES")), (None, Some("1")));
     check_times(&mut client, &delivered);
-    comes_to_wait(&mut client, "rolled", 0);
+    await_pending_timers(&mut client, "rolled", 0);
     server.check_healthy("a roll");
 }
 
@@ -455,7 +455,7 @@ fn progress_is_told_in_apaches_bytes() {
     }
     send(&mut client, "check", "now", &[("TIMER_DELAY_MS", "100")]);
     wait_for(&mut client, "check", 1);
-    comes_to_wait(&mut client, "check", 3);
+    await_pending_timers(&mut client, "check", 3);
     server.stop();
     let bytes = std::fs::read(server.store().join("config/timercheck")).expect("the file");
     let number = |field: usize| i64::from_be_bytes(bytes[field * 8..field * 8 + 8].try_into().expect("8 bytes"));
@@ -463,7 +463,7 @@ fn progress_is_told_in_apaches_bytes() {
     assert!(number(0) % 1000 == 0 && number(6) > 0);
     let log = std::fs::read(server.store().join("timerlog/00000000000000000000")).expect("the log");
     assert_eq!((log.len(), &log[..4]), (104_857_600, [0, 0, 0, 52].as_slice()));
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     let answered = client.ok(60, &[], b"").body;
     assert_eq!((answered.len(), &answered[8..32]), (56, &bytes[8..32]));
@@ -492,28 +492,28 @@ fn a_start_does_not_read_what_waits() {
         }
     };
     some(&mut client, 600);
-    comes_to_wait(&mut client, "many", 600);
+    await_pending_timers(&mut client, "many", 600);
     server.stop();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(figure(&mut client, "timerStartWalked"), 0, "after a clean stop");
-    comes_to_wait(&mut client, "many", 600);
+    await_pending_timers(&mut client, "many", 600);
     some(&mut client, 20);
-    comes_to_wait(&mut client, "many", 620);
+    await_pending_timers(&mut client, "many", 620);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     let walked = figure(&mut client, "timerStartWalked");
     assert!((0..=40).contains(&walked), "{walked} units read, and 20 came after the clean stop");
-    comes_to_wait(&mut client, "many", 620);
+    await_pending_timers(&mut client, "many", 620);
     // If the `timermetrics` file is lost, the counts of pending timers are rebuilt.
     server.stop();
     for end in ["", ".bak", ".sum"] {
         drop(std::fs::remove_file(server.store().join(format!("config/timermetrics{end}"))));
     }
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
-    comes_to_wait(&mut client, "many", 620);
+    await_pending_timers(&mut client, "many", 620);
     send(&mut client, "many", "soon", &[("TIMER_DELAY_MS", "100")]);
     assert_eq!(keys(&wait_for(&mut client, "many", 1)), ["soon"]);
     server.check_healthy("many timers");

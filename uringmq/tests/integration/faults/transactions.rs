@@ -6,7 +6,7 @@ use crate::common::halves::{
 use crate::common::{Client, Message, Pull, Server, props, stays};
 
 pub const OP: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
-pub const ASIDE: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
+pub const DISCARD_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 /// Settings under which half messages are checked quickly, and discarded after three checks.
 const QUICK: &str = "transactionTimeOut=500\ntransactionCheckInterval=300\ntransactionCheckMax=3\ntransactionOpBatchInterval=100\n\
                      flushConsumerOffsetInterval=1000";
@@ -34,7 +34,7 @@ fn keys(messages: &[Message]) -> Vec<String> {
 
 /// Waits for `count` discarded half messages in `TRANS_CHECK_MAX_TIME_TOPIC`, which is created with the first of them.
 fn aside(client: &mut Client, count: usize) -> Vec<Message> {
-    let (mut all, mut pull) = (Vec::new(), Pull::at(ASIDE, 0, 0));
+    let (mut all, mut pull) = (Vec::new(), Pull::at(DISCARD_TOPIC, 0, 0));
     for _ in 0..1000 {
         let pulled = client.pull(&pull);
         all.extend(pulled.messages);
@@ -302,7 +302,7 @@ fn t04_what_is_over_is_not_checked_after_a_restart() {
         } else {
             assert!(server.stop().success());
         }
-        server.start_again();
+        server.start_stopped();
         let (mut client, mut producer) = (server.client(), server.client());
         join(&mut producer, "p");
         let marker = format!("marker{round}");
@@ -366,7 +366,7 @@ fn open_halves_survive_kill_nine_as_one() {
         join(&mut producer, "p");
         checks_until(&mut producer, "k7", 2); // so that the kill interrupts a round of checks
         server.kill();
-        server.start_again();
+        server.start_stopped();
     }
     let (mut client, mut producer) = (server.client(), server.client());
     for (n, half) in halves.iter().enumerate().take(10) {

@@ -143,7 +143,7 @@ fn kill_9_under_load_loses_nothing_acknowledged() {
         for _ in 0..4 {
             await_more(count);
             server.kill();
-            server.start_again();
+            server.start_stopped();
             *port.lock().unwrap() = port_of(&server);
         }
     });

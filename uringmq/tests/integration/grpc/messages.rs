@@ -158,7 +158,7 @@ fn a_transaction_can_be_ended_after_a_restart() {
     let (mut server, grpc) = serve("grpc-transaction", "transactionTimeOut=3600000", &["t:TRANSACTION"]);
     let [rolled_back, committed] = ["rolled back", "committed"].map(|text| grpc.send(&half(text)).transaction_id);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let grpc = Grpc::connect(&server);
     grpc.await_route("t", 2);
     assert_eq!(

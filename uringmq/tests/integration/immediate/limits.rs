@@ -105,7 +105,7 @@ fn message_size(key: &Key) {
     key.set(&mut client, "134217728");
     client.sent("Huge", 0, "", &huge);
     assert!(server.stop().success());
-    server.start_again(); // `maxMessageSize` is 65536 again
+    server.start_stopped(); // `maxMessageSize` is 65536 again
     let mut client = server.client();
     assert!(client.pull_all("Huge", 0, 0, 1)[0].body == huge);
     assert!(client.pop_all(&Pop::of("Huge", "g"), 1)[0].message.body == huge);

@@ -66,7 +66,7 @@ fn killed(name: &str) -> Server {
     // Retry, because the broker may merge the journals into the JSON files just before the kill.
     let has_journals = (0..10).any(|_| {
         let _ = fs::remove_dir_all(server.store());
-        server.start_again();
+        server.start_stopped();
         change_tables(&mut server.client());
         server.kill();
         has_journaled_changes(&server)
@@ -93,7 +93,7 @@ fn verify_files(server: &Server) {
 
 /// Starts the server, which must serve the changes of [`change_tables`] and merge its journals into the JSON files.
 pub fn verify(server: &mut Server) {
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     verify_tables(&topics(&mut client), &groups(&mut client));
     assert_eq!(client.pull_all("Auto", 0, 0, 1)[0].body, b"acknowledged");
@@ -140,7 +140,7 @@ fn a_journal_is_not_replayed_over_a_table_that_another_broker_wrote_since() {
     let mut server = killed("limits-journal-outdated");
     let later = json!({"dataVersion": {"counter": 1, "timestamp": i64::MAX}, "topicConfigTable": {"Theirs": {}}});
     fs::write(config(&server, "topics.json"), later.to_string()).unwrap();
-    server.start_again();
+    server.start_stopped();
     let table = topics(&mut server.client()).topic_config_table;
     assert!(table.contains_key("Theirs") && !table.contains_key("Auto"));
     assert!(
@@ -154,7 +154,7 @@ fn a_table_is_registered_in_parts_and_known_topics_follow_a_change_of_permission
     let all = names("T", 2500, 4);
     create_topics(&mut server.client(), &all);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut namesrv = server.namesrv_client();
     let mut all_have = |perm: i32| {
         all.iter().step_by(100).chain(all.last()).all(|topic| {

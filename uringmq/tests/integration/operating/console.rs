@@ -2,7 +2,7 @@
 use super::{Http, admin};
 use crate::common::{Client, Pull, Server, eventually};
 use crate::faults::retry::send_back;
-use crate::security::{Closed, add_user, secured};
+use crate::security::{SecuritySetup, add_user, secured};
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
 use uringmq_security::Transport;
@@ -23,7 +23,7 @@ fn result(http: &Http, path: &str) -> Value {
 }
 
 /// Creates a dead letter for group `g`, and returns the form body for `POST /api/resend` that resends it.
-pub fn bury(server: &Server, client: &mut Client) -> String {
+pub fn create_dead_letter(server: &Server, client: &mut Client) -> String {
     client.create_topic("T", 1);
     client.sent("T", 0, "", b"secret body");
     let message = client.pull_all("T", 0, 0, 1).remove(0);
@@ -41,7 +41,7 @@ pub fn bury(server: &Server, client: &mut Client) -> String {
 fn bodies_from_another_host_and_every_change_need_a_login() {
     let server = Server::start("console-rights", "consoleAllowedHosts=mq.example.com");
     let (http, mut client) = (Http::of(&server), server.client());
-    let (form, file) = (bury(&server, &mut client), server.store().join("config/consolePassword"));
+    let (form, file) = (create_dead_letter(&server, &mut client), server.store().join("config/consolePassword"));
     assert!(http.addr.ip().is_loopback() && eventually(|| file.exists()));
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0);
     let password = std::fs::read_to_string(&file).unwrap();
@@ -85,7 +85,7 @@ fn a_loopback_console_refuses_foreign_host_names_unless_they_are_listed() {
     ] {
         server.kill();
         server.settings = format!("consoleAllowedHosts={list}");
-        server.start_again();
+        server.start_stopped();
         let http = Http::of(&server);
         let statuses = |line| hosts.map(|host| http.call(line, &[&format!("Host: {host}")], "").0);
         assert_eq!(["GET /", "GET /api/topics", "GET /metrics"].map(statuses), [expected; 3], "{list}");
@@ -121,9 +121,9 @@ fn with_acl_only_a_super_user_sees_anything() {
 #[test]
 fn a_closed_cluster_serves_the_console_by_tls_and_admin_with_its_files() {
     let mut server = Server::stopped("console-closed", "");
-    let closed = Closed::make(&server.dir, "security");
+    let closed = SecuritySetup::make(&server.dir, "security");
     server.settings = closed.settings.clone();
-    server.start_again();
+    server.start_stopped();
     let tools = closed.dir.join("tools.yml");
     let password = uringmq_security::signature::Credentials::from_file(&tools).unwrap().secret().to_owned();
     let http = Http { transport: Transport::for_client(None, true).unwrap(), ..Http::of(&server) };
@@ -133,7 +133,7 @@ fn a_closed_cluster_serves_the_console_by_tls_and_admin_with_its_files() {
     let tls = format!("--tls-ca {}", closed.dir.join("ca.pem").display());
     let refusal = |line: &str| String::from_utf8(super::try_admin(server.namesrv, line).stderr).unwrap();
     assert!(refusal("lag").contains("--tls") && refusal(&format!("lag {tls}")).contains("--credentials"));
-    let other = Closed::make(&server.dir, "other").dir.join("ca.pem");
+    let other = SecuritySetup::make(&server.dir, "other").dir.join("ca.pem");
     assert!(refusal(&format!("topicList --tls-ca {}", other.display())).contains("certificate"));
     let run = |line: &str| admin(server.namesrv, &format!("{line} {tls} --credentials {}", tools.display()));
     run("createUser -c DefaultCluster -u app -p first -t Normal");

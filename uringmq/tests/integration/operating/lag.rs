@@ -72,7 +72,7 @@ fn popped_messages_are_lag_until_they_are_acknowledged() {
     assert!(Http::of(&server).metric("rocketmq_consumer_lag_latency", &[("topic", "T")]) >= Some(waited_ms as f64));
 
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     assert!(eventually(|| metrics(&server, &[]) == [7, 5]), "{:?}", metrics(&server, &[]));
     server.client().batch_ack("g", &popped);
     assert_eq!(metrics(&server, &[]), [2, 0]);

@@ -21,7 +21,7 @@ fn stopped(name: &str) -> Server {
 }
 
 fn write(server: &mut Server) {
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     for topic in ["Delayed", "Timed", "Transactions", "Popped", "Recreated", "Reset", "Filler"] {
         client.create_topic(topic, 1);
@@ -52,7 +52,7 @@ fn write(server: &mut Server) {
 fn verify(server: &mut Server) {
     let [offset, phy] = serde_json::from_value(read_notes(server)["openHalf"].take()).expect("two numbers");
     let (clock, shift_s) = rewind_clock(server);
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     assert_eq!(["Popped", "Timed", "Delayed"].map(|topic| client.bounds(topic, 0)), [(2, 2), (0, 0), (0, 0)]);
     let pulled = client.pull(&Pull { group: "g", ..Pull::at("Reset", 0, 2) });

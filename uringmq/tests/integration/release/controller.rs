@@ -2,7 +2,7 @@
 use super::{End, FIXTURES, export, fixtures, unpack, writer};
 use crate::common::{Client, Process, free_port, test_dir};
 use crate::controllers::members::Controllers;
-use crate::controllers::{alter, apply_id, beat, elect, led_by, state, until, view};
+use crate::controllers::{alter, apply_id, await_leader, beat, elect, state, until, view};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -23,7 +23,7 @@ fn start(process: &mut Process, snapshot_entries: u64) -> Client {
     for group in ["in-snapshot", "in-log"] {
         beat(&mut client, group, 1, ALIVE_MS, 0);
     }
-    led_by(&[addr]);
+    await_leader(&[addr]);
     client
 }
 

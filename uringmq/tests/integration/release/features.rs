@@ -51,7 +51,7 @@ fn segment_of(server: &Server, offset: u64) -> PathBuf {
 
 /// Creates a user, sends messages, and expires them from the commit log.
 fn write_history(server: &mut Server) {
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     add_user(&mut client, "app", &["Topic:S* Pub", "Topic:State Pub Deny"]);
     compaction::create(&mut client, "1");
@@ -70,7 +70,7 @@ fn start_and_capture_kept_ends(server: &mut Server) -> PathBuf {
     let captured = server.dir.join("kept-ends");
     fs::write(&captured, "").unwrap();
     fs::hard_link(&captured, server.dir.join(format!("{KEPT_ENDS}.tmp"))).unwrap();
-    server.start_again();
+    server.start_stopped();
     assert_ne!(fs::read(&captured).unwrap(), b"", "{}", server.log());
     captured
 }

@@ -3,7 +3,7 @@
 use super::{fixtures, output_dir, writer};
 use crate::common::{Server, binary, eventually};
 use crate::operating::Http;
-use crate::operating::console::{PAGE, bury, log_in};
+use crate::operating::console::{PAGE, create_dead_letter, log_in};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -84,9 +84,9 @@ impl Site {
     fn start(name: &str, binary: &Path) -> Self {
         let mut server = Server::stopped(name, "shards=2\nbrokerName=broker-a\nconsolePassword=console-s3cret");
         server.binary = binary.to_owned();
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
-        let resend = bury(&server, &mut client);
+        let resend = create_dead_letter(&server, &mut client);
         let message_id = client.sent("T", 0, "", b"unread").msg_id;
         client.pull_all("T", 0, 0, 2);
         assert_eq!(client.commit("g", "T", 0, 1).code, 0);

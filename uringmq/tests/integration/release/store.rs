@@ -70,11 +70,11 @@ fn write_history(server: &Server) {
 }
 
 fn write(server: &mut Server, end: End) {
-    server.start_again();
+    server.start_stopped();
     write_history(server);
     End::Stopped.apply(server);
 
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     for (queue, offset) in [(0, 17), (1, 19)] {
         assert_eq!(client.commit(GROUP, "Plain", queue, offset).code, 0);
@@ -120,7 +120,7 @@ fn verify(server: &mut Server) {
     let notes = read_notes(server);
     let number = |value: &Value| value.as_i64().expect("a number");
     let (clock, shift_s) = rewind_clock(server);
-    server.start_again();
+    server.start_stopped();
     let mut client = server.client();
     verify_tables_and_plain_messages(server, &mut client);
 

@@ -1,5 +1,5 @@
 //! Regression tests for replication faults known from RocketMQ deployments, using raw connections to the HA port.
-use super::{FLUSH_SLAVE_TIMEOUT, TOPIC, WAITING, number, number_of, until};
+use super::{FLUSH_SLAVE_TIMEOUT, TOPIC, WAITING, master_log_end, number, until};
 use crate::common::{Client, Pair, props, send_ext};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -43,7 +43,7 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
     client.create_topic(TOPIC, 1);
     unacknowledged(&mut client, "no replica");
     for lie in [i64::MAX, -1, i64::MIN, 0] {
-        let lie = if lie == 0 { number_of(&mut client) + 1 } else { lie };
+        let lie = if lie == 0 { master_log_end(&mut client) + 1 } else { lie };
         let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
         report(&mut slave, lie).expect("sent");
         assert!(dropped(&mut slave), "{lie}");
@@ -52,7 +52,7 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
     // An invalid offset is also rejected after a valid first report.
     for lie in [i64::MAX, 1 << 40] {
         let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
-        report(&mut slave, number_of(&mut client)).expect("sent");
+        report(&mut slave, master_log_end(&mut client)).expect("sent");
         report(&mut slave, lie).expect("sent");
         assert!(dropped(&mut slave), "{lie}");
         unacknowledged(&mut client, &format!("{lie} as the second report"));
@@ -87,9 +87,9 @@ fn what_a_replica_was_not_sent_counts_for_nothing() {
     assert_eq!(head[..8], 1_i64.to_be_bytes(), "it is fed from where it asked");
     // The replica stops reading, but reports the next message as soon as the master has stored it.
     let mut at_master = pair.master.client();
-    let before = number_of(&mut at_master);
+    let before = master_log_end(&mut at_master);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"nobody has it");
-    let end = until("the message in the log", || Some(number_of(&mut at_master)).filter(|end| *end > before));
+    let end = until("the message in the log", || Some(master_log_end(&mut at_master)).filter(|end| *end > before));
     report(&mut slave, end).expect("sent");
     assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
     until("the master's word", || pair.master.log().contains("the commit logs have diverged").then_some(()));
@@ -112,7 +112,7 @@ fn three_copies_need_two_replicas_not_two_connections() {
     let mut first = connect(0);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"one has it");
     confirm_next(&mut first);
-    let mut second = connect(number_of(&mut at_master));
+    let mut second = connect(master_log_end(&mut at_master));
     assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"two have it");
     confirm_next(&mut first);
@@ -140,7 +140,7 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
     unacknowledged(&mut client, "no replica");
-    let end = number_of(&mut client);
+    let end = master_log_end(&mut client);
     let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
     slave.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
     // 110 heartbeats take nearly three times `haHousekeepingInterval`.

@@ -219,7 +219,7 @@ fn an_empty_slave_begins_with_the_last_segment() {
     for n in 0..900 {
         let body = format!("{n} {}", "x".repeat(3000));
         client.sent(TOPIC, 0, &unwaited, body.as_bytes());
-        offsets.push(number_of(&mut client));
+        offsets.push(master_log_end(&mut client));
     }
     pair.slave.start();
     client.sent(TOPIC, 0, "", b"in step");
@@ -272,7 +272,7 @@ fn readers_before_its_first(pair: &mut Pair, first: i64) {
 }
 
 /// The maximum offset of the master's commit log.
-fn number_of(client: &mut Client) -> i64 {
+fn master_log_end(client: &mut Client) -> i64 {
     number(client, 907, "masterCommitLogMaxOffset")
 }
 
@@ -508,10 +508,10 @@ fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
 }
 
 /// The bodies of all successfully sent messages, by queue id and queue offset.
-type Book = Arc<Mutex<BTreeMap<(i32, i64), String>>>;
+type AckedMessages = Arc<Mutex<BTreeMap<(i32, i64), String>>>;
 
 /// Sends to one queue until `stop` is set, reconnecting as needed, and records each successful send in `book`.
-fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &AtomicU64, book: &Book) {
+fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &AtomicU64, book: &AckedMessages) {
     let mut client = None;
     for n in 0.. {
         if stop.load(Ordering::Relaxed) {
@@ -545,7 +545,7 @@ fn killed_under_load(name: &str, flush: &str) {
     until("the topic at the slave", || {
         (pair.slave.client().call(351, &[("topic", TOPIC)], b"").code == 0).then_some(())
     });
-    let (book, stop, count) = (Book::default(), Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let (book, stop, count) = (AckedMessages::default(), Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let addr = pair.master.addr;
     let writers: Vec<_> = (0..4)
         .map(|queue| {

@@ -1,7 +1,7 @@
 //! A slave whose log has diverged from its master's reports this, or truncates to the last common offset if
 //! slaveTruncateBytesMax allows.
 use super::state::start_slave;
-use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, WAITING, number_of, pulled, same_logs, until};
+use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, WAITING, master_log_end, pulled, same_logs, until};
 use crate::common::{Client, Pair, Pull, props};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,7 +39,7 @@ fn report(pair: &Pair) -> BTreeMap<String, serde_json::Value> {
 
 /// The truncation in the slave's repair report: its offset, and the numbers of bytes and of non-state records removed.
 /// Asserts that the removed bytes were saved to a file.
-pub fn reported_cut(pair: &Pair) -> (u64, u64, u64) {
+pub fn reported_truncation(pair: &Pair) -> (u64, u64, u64) {
     let report = report(pair);
     let cut = &report["ordered_cut"];
     let number = |name: &str| cut[name].as_u64().unwrap_or_else(|| panic!("no {name} in {cut}"));
@@ -51,12 +51,12 @@ pub fn reported_cut(pair: &Pair) -> (u64, u64, u64) {
 }
 
 /// Asserts that the slave is in sync: its log equals the master's from offset `from`, and it serves the same messages.
-pub fn in_step(pair: &Pair, from: u64) {
+pub fn assert_in_sync(pair: &Pair, from: u64) {
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 2);
     let waited = client.send(TOPIC, 0, "", b"in step");
     assert_eq!(waited.code, 0, "{waited:?}");
-    let end = number_of(&mut client) as u64;
+    let end = master_log_end(&mut client) as u64;
     same_logs(pair, from, end);
     for queue in 0..2 {
         let (min, max) = client.bounds(TOPIC, queue);
@@ -82,7 +82,7 @@ pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     client.create_topic(TOPIC, 2);
     send(&mut client, 30, "kept", 1000);
     assert_eq!(client.send(TOPIC, 0, "", b"the last that is kept").code, 0);
-    let kept_to = number_of(&mut client) as u64;
+    let kept_to = master_log_end(&mut client) as u64;
     assert!(pair.master.stop().success());
     let copy = pair.master.dir.join("copy");
     copy_dir(&pair.master.store(), &copy);
@@ -119,8 +119,8 @@ fn cut_back(name: &str, mode: &str, offset: Option<i64>) {
     let (mut pair, kept_to) = ahead(name, &format!("{CUT}\n{mode}\noffsetCheckInSlave=true"), 800);
     let pid = pair.slave.pid();
     pair.master.start();
-    in_step(&pair, 0);
-    let (at, bytes, records) = reported_cut(&pair);
+    assert_in_sync(&pair, 0);
+    let (at, bytes, records) = reported_truncation(&pair);
     assert_eq!((at, records), (kept_to, 800));
     assert!(bytes > 2 << 20, "{bytes} bytes");
     assert_eq!(pair.slave.pid(), pid);
@@ -133,7 +133,7 @@ fn cut_back(name: &str, mode: &str, offset: Option<i64>) {
     assert_eq!((beyond.code, beyond.next), (PULL_OFFSET_MOVED, slave.bounds(TOPIC, 0).1));
     assert!(pair.slave.stop().success());
     pair.slave.start();
-    in_step(&pair, 0);
+    assert_in_sync(&pair, 0);
 }
 
 /// Both brokers accepted writes as masters, and their logs diverge for more than one segment.
@@ -146,7 +146,7 @@ fn a_slave_that_took_writes_as_a_master_is_cut_back_to_what_both_have() {
     client.create_topic(TOPIC, 2);
     send(&mut client, 700, "of both", 2000);
     assert_eq!(client.send(TOPIC, 0, "", b"the last of both").code, 0);
-    let agreed = number_of(&mut client) as u64;
+    let agreed = master_log_end(&mut client) as u64;
     assert!(agreed > 1 << 20);
     pair.master.kill();
     assert!(pair.slave.stop().success());
@@ -166,8 +166,8 @@ fn a_slave_that_took_writes_as_a_master_is_cut_back_to_what_both_have() {
     pair.master.start();
     send(&mut pair.master.client(), 1500, "of the first, who stays", 2500);
     pair.slave.start();
-    in_step(&pair, 0);
-    let (at, _, records) = reported_cut(&pair);
+    assert_in_sync(&pair, 0);
+    let (at, _, records) = reported_truncation(&pair);
     assert_eq!((at, records), (agreed, 603));
     let mut slave = pair.slave.client();
     assert!(slave.query(TOPIC, "of the second", &[]).1.is_empty());
@@ -183,8 +183,8 @@ fn what_is_more_than_the_limit_stays_until_it_is_raised() {
     assert!(pair.slave.log().contains("slaveTruncateBytesMax=5000 does not allow"), "{}", pair.slave.log());
     assert_eq!(pulled(&pair.slave, 0, 0, 16 + 20).len(), 36, "it keeps what it has");
     pair.slave.client().ok(25, &[], CUT.as_bytes());
-    in_step(&pair, 0);
-    assert_eq!(reported_cut(&pair).0, kept_to);
+    assert_in_sync(&pair, 0);
+    assert_eq!(reported_truncation(&pair).0, kept_to);
 }
 
 /// Kills the slave after each step of the truncation and of the restart that performs it.
@@ -217,7 +217,7 @@ fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
         pair.slave.kill();
     }
     pair.slave.start();
-    in_step(&pair, 0);
+    assert_in_sync(&pair, 0);
     assert!(pair.slave.log().contains(&format!("log cut at {kept_to}")));
 }
 

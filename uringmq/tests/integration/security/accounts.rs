@@ -23,7 +23,7 @@ fn start(name: &str, settings: &str) -> (Server, PathBuf) {
     assert!(server.refusal().contains("plain_acl.yml"));
     std::fs::create_dir_all(server.dir.join("conf/acl")).unwrap();
     std::fs::write(&file, ACCOUNTS).unwrap();
-    server.start_again();
+    server.start_stopped();
     (server, file)
 }
 
@@ -75,7 +75,7 @@ fn an_administrator_edits_accounts_and_white_addresses() {
     assert_eq!(operator.call(53, &[("globalWhiteAddrs", "*"), ("aclFileFullPath", "other.yml")], b"").code, 211);
     assert!(operator.ok(52, &[], b"").get("version").unwrap().contains("\"counter\":3"));
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut unsigned = signing(server.broker, "newcomer", "no secret is needed from here");
     assert_eq!(["a", "b"].map(|topic| unsigned.send(topic, 0, "", b"x").code), [0, 1]);
     assert_eq!(login(server.broker, "orders-app").send("orders", 0, "", b"x").code, 1);

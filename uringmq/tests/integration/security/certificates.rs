@@ -1,7 +1,7 @@
 //! Keys and certificates as OpenSSL writes them, their expiry and their host names. Each test generates its own.
 use super::doors::gives_log;
 use super::tls::answers;
-use super::{Closed, SECRET};
+use super::{SECRET, SecuritySetup};
 use crate::common::{Node, Process, Server, eventually, free_port, needs, test_dir, uringmq};
 use crate::operating::{Http, PROM};
 use std::fs;
@@ -211,7 +211,7 @@ fn a_certificate_of_the_authority_for_another_host_is_not_a_node() {
 #[test]
 fn the_grpc_port_has_its_own_rule_for_client_certificates() {
     let mut server = Server::stopped("security-grpc-certificates", "");
-    let (closed, port) = (Closed::make(&server.dir, "tls"), free_port());
+    let (closed, port) = (SecuritySetup::make(&server.dir, "tls"), free_port());
     let (anonymous, known) = (closed.client(None), closed.client(Some(closed.dir.join("client"))));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let serves_grpc = |transport: &Transport| {
@@ -228,7 +228,7 @@ fn the_grpc_port_has_its_own_rule_for_client_certificates() {
         server.kill();
         let rules = format!("tls.server.need.client.auth={remoting}\ntls.grpc.need.client.auth={grpc}");
         server.settings = format!("{}grpcPort={port}\n{rules}", closed.settings);
-        server.start_again();
+        server.start_stopped();
         assert!(serves_grpc(&known));
         assert_eq!([answers(server.broker, &anonymous), serves_grpc(&anonymous)], admits, "{rules}");
         let is_about_it = |line: &str| line.contains("TLS handshake") && line.contains("tls.grpc.need.client.auth");

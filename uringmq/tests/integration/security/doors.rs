@@ -1,6 +1,6 @@
 //! Tests access control on the HA port and the controller, and failover in a fully secured cluster.
 use super::tls::answers;
-use super::{Closed, add_user, assert_refused};
+use super::{SecuritySetup, add_user, assert_refused};
 use crate::common::{Client, Node, Server, free_port, needs, test_dir, until};
 use crate::failover::group::Group;
 use crate::failover::{ALL_ACK, kill_masters_under_load};
@@ -26,11 +26,11 @@ pub(super) fn gives_log(server: &Server, transport: &Transport) -> bool {
 #[test]
 fn the_ha_port_gives_the_log_to_nodes_only() {
     let mut server = Server::stopped("security-ha", "");
-    let (ours, theirs) = (Closed::make(&server.dir, "ours"), Closed::make(&server.dir, "theirs"));
+    let (ours, theirs) = (SecuritySetup::make(&server.dir, "ours"), SecuritySetup::make(&server.dir, "theirs"));
     let mut restart = |settings: &str| {
         server.kill();
         server.settings = format!("haSendHeartbeatInterval=100\n{settings}");
-        server.start_again();
+        server.start_stopped();
         let showing = |stem: std::path::PathBuf| {
             let mut config = SecurityConfig::default();
             config.assign("haTlsEnable", "true").unwrap().unwrap();
@@ -49,7 +49,7 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
 
     server.kill();
     server.settings.clear();
-    server.start_again();
+    server.start_stopped();
     let mut config = SecurityConfig::default();
     config.assign("haTlsEnable", "true").unwrap().unwrap();
     (config.server_chain, config.server_key) = (ours.dir.join("node.pem"), ours.dir.join("node.key"));
@@ -60,7 +60,7 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
 
 #[test]
 fn a_closed_group_fails_over_and_loses_nothing() {
-    let closed = Closed::make(&test_dir("security-failover-keys"), "keys");
+    let closed = SecuritySetup::make(&test_dir("security-failover-keys"), "keys");
     let _login = Client::log_in(closed.client(None));
     let mut group = Group::start_with("security-failover", 3, ALL_ACK, &closed.settings);
     add_user(&mut group.client_of_master(), "app", &["Topic:failover Get"]);
@@ -86,7 +86,7 @@ fn a_closed_group_fails_over_and_loses_nothing() {
 #[test]
 fn closed_controllers_elect_a_leader() {
     let dir = test_dir("security-controllers");
-    let closed = Closed::make(&dir, "keys");
+    let closed = SecuritySetup::make(&dir, "keys");
     let _login = Client::log_in(closed.client(None));
     let ports = [(); 3].map(|()| free_port());
     let peers = Vec::from_iter(ports.iter().enumerate().map(|(n, port)| format!("n{n}-127.0.0.1:{port}"))).join(";");
@@ -120,14 +120,14 @@ fn an_allow_list_closes_the_name_server_and_the_controller() {
 #[test]
 fn a_server_that_other_hosts_can_reach_says_so_once() {
     let mut server = Server::stopped("security-open", "");
-    let closed = Closed::make(&server.dir, "keys");
+    let closed = SecuritySetup::make(&server.dir, "keys");
     // Run the server in its own network namespace, so that binding 0.0.0.0 exposes nothing.
     let Some(isolated) = needs::namespaces("--net") else { return };
     server.through = isolated;
     let mut warnings = |settings: &str| {
         let before = if server.dir.join("log").exists() { server.log().len() } else { 0 };
         settings.clone_into(&mut server.settings);
-        server.start_again();
+        server.start_stopped();
         server.kill();
         Vec::from_iter(server.log()[before..].lines().filter(|line| line.contains("any host")).map(str::to_owned))
     };

@@ -57,7 +57,7 @@ fn yaml_files_may_be_utf16_or_have_gbk_comments_but_no_gbk_values() {
         server.kill();
         fs::write(&acl, accounts).unwrap();
         fs::write(&tools, keys).unwrap();
-        server.start_again();
+        server.start_stopped();
         let mut operator = login(server.broker, "operator");
         operator.create_topic("T", 1);
         operator.ok(50, &NEWCOMER, b"");
@@ -75,7 +75,7 @@ fn yaml_files_may_be_utf16_or_have_gbk_comments_but_no_gbk_values() {
 fn an_account_in_two_files_comes_from_the_acl_directory_and_is_deleted_from_both() {
     let mut server = with_accounts("security-files-twice");
     fs::write(server.dir.join("conf/acl/plain_acl.yml"), ACCOUNTS.replace("orders-app-s3cret", "preferred")).unwrap();
-    server.start_again();
+    server.start_stopped();
     assert!(server.log().contains("an account is in two ACL files"));
     let codes = |server: &Server| {
         ["orders-app-s3cret", "preferred", "updated"]
@@ -86,7 +86,7 @@ fn an_account_in_two_files_comes_from_the_acl_directory_and_is_deleted_from_both
     assert_eq!(codes(&server), [1, 1, 0]);
     login(server.broker, "operator").ok(51, &[("accessKey", "orders-app")], b"");
     server.kill();
-    server.start_again();
+    server.start_stopped();
     assert_eq!(codes(&server), [1, 1, 1]);
 }
 
@@ -97,10 +97,10 @@ fn a_bind_mounted_acl_file_is_saved_unless_it_is_read_only() {
         let script = format!("mount --bind -o {option} conf/plain_acl.yml conf/plain_acl.yml");
         let Some(mounted) = needs::mounts(&script) else { return };
         server.through = mounted;
-        server.start_again();
+        server.start_stopped();
         assert_eq!(login(server.broker, "operator").call(50, &NEWCOMER, b"").code, code);
         server.kill();
-        server.start_again();
+        server.start_stopped();
         assert_eq!(login(server.broker, "newcomer").send("T", 0, "", b"x").code == 0, code == 0);
     }
 }

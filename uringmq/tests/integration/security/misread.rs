@@ -59,7 +59,7 @@ fn the_tls_file_and_updates_follow_the_same_rule() {
         assert!(server.refusal().contains(&format!("tls.properties line 1: {key}")), "{}", server.log());
     }
     server.settings.clear();
-    server.start_again();
+    server.start_stopped();
     for (mut client, code) in [(server.client(), 25), (server.namesrv_client(), 318)] {
         let refused = client.call(code, &[], b"aclEnabled=true");
         assert!(refused.code == 1 && refused.remark.unwrap().contains("asks for security"));

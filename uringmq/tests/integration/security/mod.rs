@@ -69,17 +69,17 @@ fn assert_refused(answer: &OwnedCommand, why: &str) {
 
 /// The output of `uringmq admin secure`: a directory of certificates and credentials, and the server settings that use
 /// them.
-pub struct Closed {
+pub struct SecuritySetup {
     pub dir: PathBuf,
     pub settings: String,
 }
 
-impl Closed {
+impl SecuritySetup {
     pub fn make(parent: &Path, name: &str) -> Self {
         let dir = parent.join(name);
         let made = uringmq().args(["admin", "secure", "--dir"]).arg(&dir).output().unwrap();
         assert!(made.status.success(), "{made:?}");
-        Closed { settings: std::fs::read_to_string(dir.join("security.conf")).unwrap(), dir }
+        SecuritySetup { settings: std::fs::read_to_string(dir.join("security.conf")).unwrap(), dir }
     }
 
     /// A TLS transport that signs as the administrator and verifies servers. `shows` is the path, without extension, of

@@ -1,5 +1,5 @@
 //! TLS on the remoting ports, and the PROXY protocol.
-use super::{Closed, NO_PERMISSION, add_user, login, secured};
+use super::{NO_PERMISSION, SecuritySetup, add_user, login, secured};
 use crate::common::{Client, Server, eventually, json_frame, send_ext};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -51,12 +51,12 @@ fn messages_of_every_size_pass_whole() {
 #[test]
 fn certificates_are_verified_on_both_ends_and_reloaded() {
     let mut server = Server::stopped("security-tls-certificates", "");
-    let (ours, theirs) = (Closed::make(&server.dir, "ours"), Closed::make(&server.dir, "theirs"));
+    let (ours, theirs) = (SecuritySetup::make(&server.dir, "ours"), SecuritySetup::make(&server.dir, "theirs"));
     for entry in std::fs::read_dir(&ours.dir).unwrap() {
         assert_eq!(entry.unwrap().metadata().unwrap().permissions().mode() & 0o077, 0);
     }
     server.settings = format!("{}tls.server.need.client.auth=require", ours.settings);
-    server.start_again();
+    server.start_stopped();
     let own = ours.client(Some(ours.dir.join("client")));
     let mut earlier = Client::through(server.broker, &own).unwrap();
     earlier.sent("T", 0, "", b"x");
@@ -93,7 +93,7 @@ fn keys_come_from_the_tls_file_too_and_a_promise_without_its_files_stops_the_sta
     }
     std::fs::write(server.dir.join("tls.properties"), "tls.server.mode=enforcing\ntls.protocols=TLSv1.2").unwrap();
     "tls.config.file=tls.properties".clone_into(&mut server.settings);
-    server.start_again();
+    server.start_stopped();
     assert!(
         !answers(server.broker, &Arc::default()) && answers(server.broker, &Transport::for_client(None, true).unwrap())
     );
@@ -115,7 +115,7 @@ fn a_proxy_header_counts_only_from_a_listed_address() {
     }
     server.kill();
     server.settings = server.settings.replace("127.0.0.0/8", "10.0.0.1");
-    server.start_again();
+    server.start_stopped();
     for header in [V1, V2] {
         let mut client = login(server.broker, "app");
         client.raw(header);

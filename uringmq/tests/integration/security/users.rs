@@ -14,7 +14,7 @@ fn users_and_policies_survive_kill_9_in_a_private_file() {
     root.ok(3008, &[("subject", "User:app"), ("resource", "Topic:gone")], b"");
     root.ok(3002, &[("username", "root")], br#"{"password":"changed"}"#);
     server.kill();
-    server.start_again();
+    server.start_stopped();
     let mut app = login(server.broker, "app");
     let codes = ["a", "abc", "ab", "far", "gone"].map(|topic| app.send(topic, 0, "", b"x").code);
     assert_eq!(codes, [0, 0, NO_PERMISSION, NO_PERMISSION, NO_PERMISSION]);
@@ -35,7 +35,7 @@ fn the_table_of_format_1_opens() {
     std::fs::create_dir_all(server.store().join("config")).unwrap();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/access-control-format-1.json");
     std::fs::copy(fixture, server.store().join("config/accessControl.json")).unwrap();
-    server.start_again();
+    server.start_stopped();
     let mut app = login(server.broker, "app");
     assert_eq!(["a", "ab", "other"].map(|topic| app.send(topic, 0, "", b"x").code), [0, NO_PERMISSION, 0]);
     assert_refused(&login(server.broker, "former").call(28, &[], b""), "disabled");

@@ -141,7 +141,7 @@ fn every_address_of_a_name_is_a_name_server() {
     hosts.say("127.0.0.1 names.test\n127.0.0.2 names.test");
     let settings = "fetchNameSrvAddrByDnsLookup=true\nupdateNameServerAddrPeriod=1000";
     let mut broker = master(&dir, "broker-a", &[format!("names.test:{port}")], settings);
-    broker.through = hosts.seen_by();
+    broker.through = hosts.wrapper();
     broker.start();
     broker.client().create_topic(TOPIC, 1);
     [&first, &second].into_iter().for_each(|names| routed(names, TOPIC, &["broker-a"]));

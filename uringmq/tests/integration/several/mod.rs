@@ -186,7 +186,7 @@ fn a_name_servers_new_address_is_found() {
     [&mut by_address, &mut first, &mut second].into_iter().for_each(|names| names.start());
     let all = [format!("names.test:{port}"), by_address.addr.to_string()];
     let mut broker = master(&dir, "broker-a", &all, "updateNameServerAddrPeriod=1000");
-    broker.through = hosts.seen_by();
+    broker.through = hosts.wrapper();
     broker.start();
     broker.client().create_topic(TOPIC, QUEUES);
     routed(&by_address, TOPIC, &["broker-a"]);

@@ -28,7 +28,7 @@ impl Hosts {
 
     /// A wrapper for [`crate::common::Process::through`] under which a process uses this hosts file. Without root, the
     /// process runs as root of its own user namespace.
-    pub fn seen_by(&self) -> Vec<String> {
+    pub fn wrapper(&self) -> Vec<String> {
         // `RESOLV_MULTI` makes the resolver return all addresses of a name that has several lines.
         let env = ["env", "RESOLV_MULTI=on", &format!("HOSTS_DIR={}", self.dir.display())].map(str::to_owned);
         [&env[..], &self.mounted].concat()

@@ -1,7 +1,7 @@
 //! Checks that each timer, delayed or transactional message reaches its topic exactly once or never, as the reference
 //! model requires.
 use super::timeline::Timeline;
-use super::{Excuse, Judge};
+use super::{Judge, ToleratedAnomaly};
 use crate::chaos::cluster::operation::{Action, Operation, Workload};
 use crate::model::ops::Topic;
 use crate::model::reference::{Entry, Fault, Model, Promise, Symptom};
@@ -28,7 +28,7 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     let ended = history.iter().copied().filter(is_end).find(|end| end.is_acknowledged());
     let copies = Vec::from_iter(history.iter().filter(|operation| operation.action == Action::Receive));
     for (index, pair) in copies.windows(2).enumerate() {
-        let excuse = may_repeat(timeline, sent, ended, pair[0]).then_some(Excuse::InFlight);
+        let excuse = may_repeat(timeline, sent, ended, pair[0]).then_some(ToleratedAnomaly::InFlight);
         let excuse = excuse.or_else(|| repeated_by_upgrade(timeline, history, pair[1]).filter(|_| index == 0));
         judge.violation_unless(excuse, "was delivered twice", history);
     }
@@ -51,16 +51,20 @@ fn may_repeat(timeline: &Timeline<'_>, sent: &Operation, ended: Option<&Operatio
 /// Returns the reason to tolerate a duplicate delivery, if an upgrade explains it. Release 42f71ec saves timer progress
 /// only in whole slots. Its shutdown also writes the last op message without waiting for commits in progress, so a
 /// transaction can be delivered and yet stay open.
-fn repeated_by_upgrade(timeline: &Timeline<'_>, history: &[&Operation], repeat: &Operation) -> Option<Excuse> {
+fn repeated_by_upgrade(
+    timeline: &Timeline<'_>,
+    history: &[&Operation],
+    repeat: &Operation,
+) -> Option<ToleratedAnomaly> {
     let mut at_older_master = history.iter().filter(|operation| timeline.spans_upgrade(operation, repeat));
     match repeat.workload {
         Workload::Timers | Workload::NewTopicTimers => {
             let sent = at_older_master.find(|operation| operation.action == Action::Send)?;
-            timeline.is_in_last_slot(sent.due_ms).then_some(Excuse::ForgottenTimerDelivery)
+            timeline.is_in_last_slot(sent.due_ms).then_some(ToleratedAnomaly::ForgottenTimerDelivery)
         }
         Workload::Transactions => {
             let commit = at_older_master.find(|operation| operation.action == Action::Commit)?;
-            timeline.failed_in_restart(commit).then_some(Excuse::InterruptedCommit)
+            timeline.failed_in_restart(commit).then_some(ToleratedAnomaly::InterruptedCommit)
         }
         _ => None,
     }

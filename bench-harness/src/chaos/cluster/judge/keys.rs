@@ -1,7 +1,7 @@
 //! Checks that each read of a key returns its last acknowledged value, or that of a later indeterminate change. A read
 //! does not prove a value durable, because a master shows changes before its slaves have them.
 use super::timeline::Timeline;
-use super::{Excuse, Judge};
+use super::{Judge, ToleratedAnomaly};
 use crate::chaos::cluster::operation::{ABSENT, Action, Operation, RESET_PENDING, Workload};
 
 pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
@@ -31,12 +31,14 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
 
 /// Returns the reason to tolerate an unexpected `read`, if an upgrade explains it. Release 42f71ec saves neither queue
 /// locks nor the fact that an offset reset is pending. It does save the reset's offset.
-fn forgotten_in_upgrade(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> Option<Excuse> {
+fn forgotten_in_upgrade(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> Option<ToleratedAnomaly> {
     let binding = earlier.iter().rposition(|change| change.action != Action::Read && change.is_acknowledged());
     let mut candidates = earlier[binding.unwrap_or(0)..].iter().filter(|change| timeline.spans_upgrade(change, read));
     candidates.find_map(|change| match change.action {
-        Action::Lock if read.value == ABSENT => Some(Excuse::ForgottenLock),
-        Action::Reset if change.value.strip_suffix(RESET_PENDING) == Some(&read.value) => Some(Excuse::ForgottenReset),
+        Action::Lock if read.value == ABSENT => Some(ToleratedAnomaly::ForgottenLock),
+        Action::Reset if change.value.strip_suffix(RESET_PENDING) == Some(&read.value) => {
+            Some(ToleratedAnomaly::ForgottenReset)
+        }
         _ => None,
     })
 }

@@ -1,6 +1,6 @@
 //! Checks that a popped message is redelivered until it is acknowledged, but never while invisible or after the
 //! acknowledgement. The reference model cannot check this, because it needs the response to every pop.
-use super::{Excuse, Judge};
+use super::{Judge, ToleratedAnomaly};
 use crate::chaos::cluster::operation::{Action, Operation, RETRY, Workload};
 use crate::model::reference::CLOCK_SLACK_MS;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
         };
         let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop);
         // Stop checking: from here on the message has two copies, which the history cannot tell apart.
-        return judge.violation_unless(is_excused.then_some(Excuse::InFlight), what, history);
+        return judge.violation_unless(is_excused.then_some(ToleratedAnomaly::InFlight), what, history);
     }
 }
 

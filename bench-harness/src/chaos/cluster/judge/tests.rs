@@ -98,7 +98,10 @@ fn an_upgrade_undoes_no_change() {
 #[test]
 fn an_upgrade_repeats_only_the_last_slot_of_timers_and_only_once() {
     let history = |due| vec![at(90, Send).due(due), at(due, Receive), at(102, Receive)];
-    assert_eq!(findings(Timers, Upgrade, &history(100)).excused, [(Excuse::ForgottenTimerDelivery, 1)].into());
+    assert_eq!(
+        findings(Timers, Upgrade, &history(100)).excused,
+        [(ToleratedAnomaly::ForgottenTimerDelivery, 1)].into()
+    );
     fails(Timers, Upgrade, &history(98), "twice");
     fails(Timers, Upgrade, &history(101), "twice");
     fails(Timers, Planned, &history(100), "twice");
@@ -109,7 +112,7 @@ fn an_upgrade_repeats_only_the_last_slot_of_timers_and_only_once() {
 fn an_upgrade_repeats_only_a_commit_that_it_interrupts() {
     let history = |commit| [at(90, Send), commit, at(101, Receive), at(102, Commit), at(102, Receive)];
     let interrupted = findings(Transactions, Upgrade, &history(at(100, Commit).failed()));
-    assert_eq!(interrupted.excused, [(Excuse::InterruptedCommit, 1)].into());
+    assert_eq!(interrupted.excused, [(ToleratedAnomaly::InterruptedCommit, 1)].into());
     fails(Transactions, Upgrade, &history(at(100, Commit)), "twice");
     fails(Transactions, Upgrade, &history(at(95, Commit).failed()), "twice");
 }
@@ -117,7 +120,7 @@ fn an_upgrade_repeats_only_a_commit_that_it_interrupts() {
 #[test]
 fn an_upgrade_frees_locks_only_at_the_restart_of_the_older_master() {
     let history = |locked, taken| [at(locked, Lock).of("held"), at(taken, Read).of(ABSENT)];
-    assert_eq!(findings(Locks, Upgrade, &history(70, 101)).excused, [(Excuse::ForgottenLock, 1)].into());
+    assert_eq!(findings(Locks, Upgrade, &history(70, 101)).excused, [(ToleratedAnomaly::ForgottenLock, 1)].into());
     fails(Locks, Upgrade, &history(70, 100), "two holders");
     fails(Locks, Upgrade, &[history(70, 101), history(101, 102)].concat(), "two holders");
     for (broker, epoch) in [(2, 2), (1, 3)] {
@@ -132,7 +135,7 @@ fn an_upgrade_frees_locks_only_at_the_restart_of_the_older_master() {
 fn an_upgrade_keeps_the_offset_of_a_pending_reset() {
     let history =
         |reset, read| [at(1, Commit).of("40"), at(reset, Reset).of("7, reset pending"), at(102, Read).of(read)];
-    assert_eq!(findings(Offsets, Upgrade, &history(99, "7")).excused, [(Excuse::ForgottenReset, 1)].into());
+    assert_eq!(findings(Offsets, Upgrade, &history(99, "7")).excused, [(ToleratedAnomaly::ForgottenReset, 1)].into());
     fails(Offsets, Upgrade, &history(99, "40"), "read '40'");
     fails(Offsets, Upgrade, &history(101, "7"), "read '7'");
     fails(Offsets, Planned, &history(99, "7"), "read '7'");

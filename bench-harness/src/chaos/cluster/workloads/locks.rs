@@ -45,7 +45,7 @@ fn lock(session: &mut Session, key: usize, client: usize) -> Option<bool> {
 
 /// Locks a queue that should be free, with retries. A refusal yields `Some(false)` only if it is prompt and lies
 /// between two replicated sends; otherwise the outcome is unknown (`None`).
-fn insist(session: &mut Session, key: usize, client: usize) -> Option<bool> {
+fn lock_with_retries(session: &mut Session, key: usize, client: usize) -> Option<bool> {
     // The second request is a renewal, which must not succeed before the grant is confirmed.
     if lock(session, key, client)? || lock(session, key, client)? {
         return Some(true);
@@ -70,7 +70,8 @@ impl Queue {
 
     fn contend(&mut self, session: &mut Session, key: usize) -> Option<()> {
         let (client, begun_ms) = (session.serial(), session.last.done_ms);
-        let outcome = if self.clients.is_empty() { insist(session, key, client) } else { lock(session, key, client) };
+        let outcome =
+            if self.clients.is_empty() { lock_with_retries(session, key, client) } else { lock(session, key, client) };
         if self.granted_ms.is_some_and(|granted_ms| session.last.done_ms - granted_ms > TRUSTED_MS) {
             self.clients.push(client);
             return self.unlock(session, key);

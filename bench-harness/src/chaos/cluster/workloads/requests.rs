@@ -1,7 +1,7 @@
 //! The requests that several workloads send. All messages go to queue 0, and their body is their number.
 use super::session::Session;
 use crate::model::clients::{id_in, records, unique_key};
-use crate::support::peer::{Outgoing, PullAsk, topic_header};
+use crate::support::peer::{Outgoing, PullRequest, topic_header};
 use serde_json::json;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
@@ -65,7 +65,7 @@ impl Session {
 
     /// Pulls up to 32 messages from `offset`, and returns the queue offset and id of each.
     pub(super) fn pull(&mut self, group: &str, topic: &str, offset: i64) -> Option<Vec<(i64, usize)>> {
-        let ask = PullAsk { queue: 0, offset, max_msgs: 32, hold: false };
+        let ask = PullRequest { queue: 0, offset, max_msgs: 32, hold: false };
         let header = PullMessage { consumer_group: group, ..ask.header(topic) };
         let empty = [response::PULL_NOT_FOUND, response::PULL_OFFSET_MOVED, response::TOPIC_NOT_EXIST];
         let pulled = self.call(request::PULL_MESSAGE, &header.ext(), b"", &empty)?;

@@ -73,13 +73,13 @@ fn drain(client: &mut Client, topic: &str, group: &str) -> Vec<String> {
 
 fn kill(server: &mut Server) -> Client {
     server.kill();
-    server.start_again();
+    server.start_stopped();
     server.client()
 }
 
 fn restart(server: &mut Server) -> Client {
     assert!(server.stop().success());
-    server.start_again();
+    server.start_stopped();
     server.client()
 }
 

@@ -3,7 +3,7 @@
 use super::tap::commands;
 use super::{goes_idle, stays};
 use crate::common::{Client, eventually, until};
-use crate::controllers::alone::{self, Alone};
+use crate::controllers::alone::{self, SingleController};
 use crate::controllers::{apply_id, beat, elect, state};
 use crate::immediate::Key;
 use crate::several::silent::accepting;
@@ -24,7 +24,7 @@ probes! { CONTROLLER:
 }
 
 struct Controller {
-    server: Alone,
+    server: SingleController,
     client: Client,
     /// A non-blocking listener whose address all simulated brokers register.
     brokers: TcpListener,

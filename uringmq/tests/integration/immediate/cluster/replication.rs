@@ -193,8 +193,8 @@ fn truncate_bytes(key: &Key) {
     pair.master.start();
     assert!(eventually(|| pair.slave.log().contains("slaveTruncateBytesMax=0 does not allow")));
     key.set(&mut pair.slave.client(), "1000000");
-    truncation::in_step(&pair, 0);
-    assert_eq!(truncation::reported_cut(&pair).0, kept_to);
+    truncation::assert_in_sync(&pair, 0);
+    assert_eq!(truncation::reported_truncation(&pair).0, kept_to);
 }
 
 fn remote_escape(key: &Key) {

@@ -3,7 +3,7 @@ use super::{HOUR_MS, Key, SETTINGS, TOPIC, allow_time, end_of, start};
 use crate::common::{Client, Pull, eventually, now_ms, props};
 use crate::faults::clock;
 use crate::faults::restart::wait_for_end;
-use crate::faults::timers::{TIMER, comes_to_wait, figure};
+use crate::faults::timers::{TIMER, await_pending_timers, figure};
 use uringmq_proto::body::{self, offset::DelayOffsetTable};
 use uringmq_proto::recall;
 
@@ -39,9 +39,9 @@ fn roll_window(key: &Key) {
     let mut client = server.client();
     client.create_topic(TOPIC, 1);
     let is_rolled = |client: &mut Client, offset: i64| {
-        comes_to_wait(client, TOPIC, 0);
+        await_pending_timers(client, TOPIC, 0);
         assert_eq!(send_in(client, 600_000), 0);
-        comes_to_wait(client, TOPIC, 1);
+        await_pending_timers(client, TOPIC, 1);
         clock.set((offset + 1) * 700).expect("the clock is set");
         wait_for_end(client, TOPIC, 0, offset + 1);
         client.pull_all(TOPIC, 0, offset, 1)[0].prop("TIMER_ROLL_TIMES").is_some()
@@ -57,7 +57,7 @@ fn slot_limit(key: &Key) {
     let same_slot = props(&[("TIMER_DELIVER_MS", &(now_ms() + HOUR_MS).to_string())]);
     for waiting in 1..=3 {
         client.sent(TOPIC, 0, &same_slot, b"accepted");
-        comes_to_wait(&mut client, TOPIC, waiting);
+        await_pending_timers(&mut client, TOPIC, waiting);
     }
     key.set(&mut client, "1");
     let refused = client.send(TOPIC, 0, &same_slot, b"rejected");
@@ -99,7 +99,7 @@ fn stop_enqueue(key: &Key) {
 fn stop_dequeue(key: &Key) {
     let (_server, mut client) = start(key, "timerStopDequeue=true");
     assert_eq!(send_in(&mut client, 50), 0);
-    comes_to_wait(&mut client, TOPIC, 1);
+    await_pending_timers(&mut client, TOPIC, 1);
     allow_time();
     assert_eq!(end_of(&mut client, TOPIC), 0);
     key.set(&mut client, "false");

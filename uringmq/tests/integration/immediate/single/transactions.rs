@@ -3,7 +3,7 @@ use super::{HOUR_MS, Key, TOPIC, allow_time, end_of, start};
 use crate::common::halves::{HALF, Half, ROLLBACK, end, join, next_check, send_half, try_send_half};
 use crate::common::{Client, Pull, eventually};
 use crate::faults::restart::wait_for_end;
-use crate::faults::transactions::{ASIDE, OP};
+use crate::faults::transactions::{DISCARD_TOPIC, OP};
 
 probes! { BROKER:
     reject_transactions => "rejectTransactionMessage",
@@ -47,8 +47,8 @@ fn check_limit(key: &Key) {
     join(&mut producer, "p");
     let checks_until_discarded = |client: &mut Client, offset: i64| {
         begin(client);
-        assert!(eventually(|| end_of(client, ASIDE) > offset));
-        client.pull_all(ASIDE, 0, offset, 1)[0].prop("TRANSACTION_CHECK_TIMES").expect("a count").to_owned()
+        assert!(eventually(|| end_of(client, DISCARD_TOPIC) > offset));
+        client.pull_all(DISCARD_TOPIC, 0, offset, 1)[0].prop("TRANSACTION_CHECK_TIMES").expect("a count").to_owned()
     };
     assert_eq!(checks_until_discarded(&mut client, 0), "1");
     key.set(&mut client, "3");

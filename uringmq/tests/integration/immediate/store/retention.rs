@@ -64,14 +64,14 @@ impl Broker {
         let root = disk.as_ref().map_or_else(|| server.store(), |disk| disk.0.join("store"));
         server.settings =
             format!("{SETTINGS}\nmappedFileSizeCommitLog={SEGMENT_BYTES}\nstorePathRootDir={}", root.display());
-        server.start_again();
+        server.start_stopped();
         let mut client = server.client();
         client.create_topic(TOPIC, 1);
         (0..SEGMENTS).for_each(|_| drop(client.sent(TOPIC, 0, "", &vec![7; SEGMENT_BYTES / 2])));
         // A segment is kept until the checkpoint is past it, and a clean stop writes one.
         assert!(server.stop().success());
         server.settings = format!("{}\n{settings}", server.settings);
-        server.start_again();
+        server.start_stopped();
         Broker { client: server.client(), server, root, _disk: disk }
     }
 
@@ -207,7 +207,7 @@ fn full_warning_hours(key: &Key) {
     let clock = Clock::make(&broker.server.dir.join("clock")).expect("a clock");
     assert!(broker.server.stop().success());
     broker.server.through = clock.through();
-    broker.server.start_again();
+    broker.server.start_stopped();
     broker.client = broker.server.client();
     // The early refusal shows that retention has taken its first sample of disk use.
     assert!(eventually(|| broker.client.send(TOPIC, 0, "", b"x").code == SERVICE_NOT_AVAILABLE));
