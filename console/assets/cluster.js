@@ -25,8 +25,8 @@ export function overview() {
     const ready = data.brokers.filter((broker) => broker.state === "ready").length;
     figures.replaceChildren(
       ...tiles([
-        ["Sent a second, last minute", rate(sum(data.brokers, "inRate"))],
-        ["Delivered a second, last minute", rate(sum(data.brokers, "outRate"))],
+        ["Messages in per second, last minute", rate(sum(data.brokers, "inRate"))],
+        ["Messages out per second, last minute", rate(sum(data.brokers, "outRate"))],
         ["Lag of all groups", count(data.lag)],
         ["Brokers ready", `${ready} of ${data.brokers.length}`],
       ]),
@@ -35,7 +35,7 @@ export function overview() {
     brokers.fill(data.brokers);
     lags.fill(data.lags);
   };
-  return { title: "Cluster", nodes: [figures, card("Messages a second", load), card("Brokers", brokers), card("Largest lags", lags)], call: "overview", update };
+  return { title: "Cluster", nodes: [figures, card("Messages per second", load), card("Brokers", brokers), card("Largest lags", lags)], call: "overview", update };
 }
 
 function list(title, call, key, columns, isSystem) {
@@ -81,7 +81,7 @@ export function topic({ name }) {
   };
   const update = ({ total, groups: rows, brokers: parts }) => {
     figures.replaceChildren(
-      ...tiles([["Sent a second, last minute", rate(total.inRate)], ["Sent since the start", count(total.inTotal)], ["Stored", count(total.stored)], ["Lag of all groups", count(total.lag ?? 0)]]),
+      ...tiles([["Messages in per second, last minute", rate(total.inRate)], ["Sent since the start", count(total.inTotal)], ["Stored", count(total.stored)], ["Lag of all groups", count(total.lag ?? 0)]]),
     );
     live.push(...(rates([total.inTotal, total.outTotal]) ?? [total.inRate, total.outRate]));
     last = parts;
@@ -89,7 +89,7 @@ export function topic({ name }) {
     readers.fill(rows);
     brokers.fill(parts);
   };
-  const controls = el("div", { className: "actions" }, el("h2", {}, "Messages a second"), el("a", { href: href("messages", { topic: name }) }, "Newest messages"), window);
+  const controls = el("div", { className: "actions" }, el("h2", {}, "Messages per second"), el("a", { href: href("messages", { topic: name }) }, "Newest messages"), window);
   return { title: name, section: "topics", nodes: [figures, card(null, controls, live, history), card("Groups", readers), card("Brokers", brokers)], call: "topic", update };
 }
 
@@ -107,7 +107,7 @@ export function group({ name }) {
     const behind = sum(data.topics, "lag");
     const oldest = Math.max(0, ...data.topics.map((row) => row.oldestMs ?? 0));
     figures.replaceChildren(
-      ...tiles([["Lag", count(behind)], ["Oldest waiting", oldest ? span(oldest) : "–"], ["Delivered a second, last minute", rate(sum(data.topics, "outRate"))], ["Members", count(data.members.length)]]),
+      ...tiles([["Lag", count(behind)], ["Oldest waiting", oldest ? span(oldest) : "–"], ["Messages out per second, last minute", rate(sum(data.topics, "outRate"))], ["Members", count(data.members.length)]]),
     );
     const found = data.findings.map(({ cause, remedy }) => el("div", { className: "finding" }, el("b", {}, cause), el("div", {}, remedy)));
     findings.replaceChildren(...(found.length ? found : [note(behind ? "No fault was found: its queues are being pulled." : "It is not behind.")]));

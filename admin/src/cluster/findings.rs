@@ -77,7 +77,7 @@ pub fn of(report: &Report) -> Vec<Finding> {
         if let Some(rate) = topic.map(|topic| topic.put.rate).filter(|rate| !is_explained && row.got.rate < rate * 0.9)
         {
             add(
-                format!("{place} gets {rate:.1} messages a second, and the group takes {:.1}.", row.got.rate),
+                format!("{place} gets {rate:.1} messages per second, and the group consumes {:.1}.", row.got.rate),
                 "Add consumer threads, or members up to the number of queues.",
             );
         }
@@ -168,7 +168,7 @@ mod tests {
         let old = Queue { age_ms: Some(60_000), in_flight: 1, puller: Some("a".into()), ..pulled.clone() };
         assert_eq!(causes(Queue::default(), &[]), ["No consumer of the group is connected."]);
         assert_eq!(causes(Queue::default(), &one), ["Queue 3 of T on b: nobody pulls."]);
-        assert_eq!(causes(pulled.clone(), &one), ["T on b gets 5.0 messages a second, and the group takes 0.0."]);
+        assert_eq!(causes(pulled.clone(), &one), ["T on b gets 5.0 messages per second, and the group consumes 0.0."]);
         assert_eq!(
             causes(old.clone(), &one),
             ["Queue 3 of T on b: a has pulled a message that is 60 s old and not committed."]

@@ -27,13 +27,13 @@ const REFUSED_SHOWN: f64 = 0.5;
 /// The table's rows: load key, title and metrics.
 const LINES: &[(&str, &str, &[Metric])] = &[
     ("closed", "8 x 32, msg/s", &[MsgPerS]),
-    ("closed", "8 x 32, processor time a message in µs", &[Cpu]),
+    ("closed", "8 x 32, CPU time per message in µs", &[Cpu]),
     ("closed-100b", "8 x 32, 100 B, msg/s", &[MsgPerS]),
     ("batch", "8 x 8, batches of 32, msg/s", &[MsgPerS]),
     ("large", "8 x 2, 128 KiB, msg/s", &[MsgPerS]),
     ("one", "1 x 1, msg/s", &[MsgPerS]),
     ("open-10k", "10,000 msg/s, p50 / p99 in ms", &[P50, P99]),
-    ("open-10k", "10,000 msg/s, processor time a message in µs", &[Cpu]),
+    ("open-10k", "10,000 msg/s, CPU time per message in µs", &[Cpu]),
     ("open-30k", "30,000 msg/s, p50 / p99 in ms", &[P50, P99]),
     ("drain", "Drain by 8 connections, msg/s", &[MsgPerS]),
     ("drain-evicted", "Drain, evicted, msg/s", &[MsgPerS]),
@@ -48,7 +48,7 @@ const LINES: &[(&str, &str, &[Metric])] = &[
     ("fanout", "2,000 msg/s to 10 groups, send to receipt, p50 / p99 in ms", &[P50, P99]),
     ("mixed", "Mixed, send to receipt, p50 / p99 in ms", &[P50, P99]),
     ("pop", "Pop and acknowledge, msg/s", &[MsgPerS]),
-    ("pop", "Pop and acknowledge, processor time a message in µs", &[Cpu]),
+    ("pop", "Pop and acknowledge, CPU time per message in µs", &[Cpu]),
 ];
 
 fn sends() -> impl Iterator<Item = &'static Sends> {

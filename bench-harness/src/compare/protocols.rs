@@ -157,7 +157,7 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
     }
     let (secs, rounds, notes) = (args.secs, args.rounds, table::notes(measured, &sides));
     out + &format!(
-        "\nEach cell has messages of 1 KiB per second, and the server's processor time per message in µs. Each figure is the median of \
+        "\nEach cell has messages of 1 KiB per second, and the server's CPU time per message in µs. Each figure is the median of \
          {rounds} alternating rounds of {secs} s.{notes}\n"
     )
 }

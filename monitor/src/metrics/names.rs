@@ -68,7 +68,7 @@ metrics! {
     LOGS_SET_ASIDE = Gauge "uringmq_replication_logs_set_aside" [] "Old commit logs of fresh starts that were still on disk at this start";
     DRAINING = Gauge "uringmq_draining" [] "1 while `admin drain` has stopped new sends";
     SLAVE_LAG = Gauge "uringmq_replication_lag_bytes" [] "On a master, what its slowest slave has not confirmed";
-    CORE_CPU = Counter "uringmq_core_cpu_seconds_total" [core] "Processor time of each shard";
+    CORE_CPU = Counter "uringmq_core_cpu_seconds_total" [core] "CPU time of each shard";
     CORE_CONNECTIONS = Gauge "uringmq_core_connections" [core] "Connections of each shard";
     PROXY_UP = Gauge "rocketmq_proxy_up" [] "1 while the gRPC port is open";
     GRPC_CALLS = Counter "uringmq_grpc_calls_total" [method code] "gRPC calls, by the status code of their response";
