@@ -41,7 +41,7 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::record::{BLANK_BYTES_MIN, patch};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 
-/// Approximate window, in writes, of the moving average of the write size.
+/// Roughly the number of recent writes that the moving average `write_bytes_mean` covers.
 const MEAN_OF_WRITES: u64 = 64;
 /// Number of segments before the active one that may be unsynced. Opening the log syncs them.
 const UNSYNCED_SEGMENTS_MAX: u64 = 2;
@@ -68,15 +68,15 @@ pub struct Written {
 /// Appends records to the commit log. A store has one appender, owned by the writer shard.
 pub struct Appender<I: Io> {
     shared: Rc<Shared<I>>,
-    /// The batch being filled. `None` before the first record.
+    /// The write batch that new records are added to. `None` before the first record.
     filling: Option<Filling<I::File>>,
     next: HashMap<QueueKey, u64>,
     /// Undo log of queue offset assignments, oldest first. Applied if a buffered or in-flight batch fails.
     undo: VecDeque<Undo>,
     air: flight::WritesInFlight,
     store_timestamp_ms: i64,
-    /// Ranges `(from, to)` that failed batches may have written past the end of the log, in log order. `from` is
-    /// block-aligned.
+    /// Commit log ranges `(from, to)` past the log's end that failed writes may have left bytes in. They must be zeroed
+    /// before the next write. Sorted, and each `from` is block-aligned.
     soiled: Vec<(u64, u64)>,
     ring: Option<ring::Ring>,
 }
@@ -94,7 +94,7 @@ struct Filling<F: File> {
     segment: Rc<Segment<F>>,
 }
 
-/// State shared between the appender and its [`Keeper`], which runs on the same core.
+/// State shared between the appender and its background maintenance handle ([`Keeper`]), which runs on the same core.
 struct Shared<I: Io> {
     io: I,
     places: SegmentDirs,
@@ -108,8 +108,8 @@ struct Shared<I: Io> {
     written: Cell<u64>,
     durable: Cell<u64>,
     poisoned: Cell<Option<(&'static str, PhyOffset)>>,
-    /// The bytes of the log's last partial block. Set when the active segment is ready for writes, and taken by the
-    /// first batch.
+    /// The bytes of the log's last, partly filled 4 KiB block, which the first write must repeat because direct I/O
+    /// writes whole blocks. Set when the active segment is ready for writes, and taken by the first batch.
     tail: RefCell<Option<Vec<u8>>>,
     ready: Cell<bool>,
     /// Open segments, oldest first: full segments that are not yet synced, the active segment, and the preallocated
@@ -119,7 +119,8 @@ struct Shared<I: Io> {
     made: Progress,
     /// Async lock that serializes syncs, because the kernel reports a writeback failure to only one of them.
     syncing: Turn,
-    /// End offset of all log writes submitted to the disk.
+    /// The commit log offset up to which appends have been submitted to the disk. Writing zeros ahead of the tail must
+    /// stay beyond it.
     busy_to: Cell<u64>,
     /// Offset at which warming (writing zeros ahead of the tail) resumes. Earlier blocks are already written or are
     /// left to appends.
@@ -164,7 +165,8 @@ impl<I: Io> Appender<I> {
         shared.remove_segments_after(end.0).await?;
         shared.sync_closed(end.0).await?;
         match shared.make_ready().await {
-            Err(StoreError::NoSpace(_)) => {} // The keeper retries later.
+            // A full disk must not fail startup. `Keeper::step` prepares the segment later.
+            Err(StoreError::NoSpace(_)) => {}
             done => done?,
         }
         Ok(Appender {
@@ -179,8 +181,8 @@ impl<I: Io> Appender<I> {
         })
     }
 
-    /// Returns the maintenance handle, which creates, warms, syncs and deletes segments. Its methods run as tasks on
-    /// the writer shard, concurrently with `write`.
+    /// Returns the maintenance handle, which creates, pre-zeroes, syncs and deletes segments. Its methods run as tasks
+    /// on the writer shard, concurrently with `write`.
     pub fn keeper(&self) -> Keeper<I> {
         Keeper { shared: self.shared.clone() }
     }
@@ -241,8 +243,8 @@ impl<I: Io> Appender<I> {
         self.place_stamped((key, count), records, lens)
     }
 
-    /// Like `place_counted`, but does not read the clock. The store time is the bound set by
-    /// [`Appender::set_store_timestamp_min`].
+    /// Adds records to the current batch like `place_counted`, but without reading the clock. Their store time is the
+    /// highest value passed to [`Appender::set_store_timestamp_min`] so far.
     pub fn place_stamped(
         &mut self,
         (key, count): (QueueKey, u64),
@@ -273,8 +275,8 @@ impl<I: Io> Appender<I> {
         })
     }
 
-    /// Reserves the next `count` offsets of a queue for the most recently placed record, and returns the first. The
-    /// reservation is rolled back if that record's batch fails.
+    /// Reserves the next `count` offsets of queue `key` for the record last added to the batch, and returns the first.
+    /// The reservation is rolled back if that batch fails to be written.
     pub fn take_offsets(&mut self, key: QueueKey, count: u64) -> u64 {
         let at = self.filling.as_ref().map_or(0, |filling| filling.batch.end() - 1);
         take_offsets(&mut self.next, &mut self.undo, at, (key, count))
@@ -351,8 +353,8 @@ impl<I: Io> Appender<I> {
         Ok(())
     }
 
-    /// Creates the first batch. Fails with `NoSpace` if the log was opened on a full disk and the keeper has not yet
-    /// prepared the active segment.
+    /// Creates the first write batch. Fails with `NoSpace` if the log was opened on a full disk and background
+    /// maintenance has not yet prepared the active segment.
     fn begin(&mut self) -> Result<(), StoreError> {
         let shared = &self.shared;
         let end = shared.written.get();
@@ -391,8 +393,8 @@ impl<I: Io> Appender<I> {
             Err(e) => {
                 let Some(Filling { batch, segment }) = &mut self.filling else { return Err(e) };
                 if batch.kept_to() != from {
-                    // The batch began with the remainder of an earlier pipelined write, so rewinding its buffer is not
-                    // enough.
+                    // An earlier pipelined write already put the first bytes of this batch's records on the disk.
+                    // Rewinding the buffer would keep those bytes, so discard everything after the written watermark.
                     self.give_up(&e).await;
                     return Err(e);
                 }
@@ -686,7 +688,8 @@ impl<I: Io> Shared<I> {
         self.check_poison()?;
         if self.durable.get() < to {
             self.sync_segments(to).await?;
-            // A pipelined synchronous write may have advanced the watermark past `to` in the meantime.
+            // An `O_DSYNC` write that completed during the sync may have moved the durable watermark past `to`, and the
+            // watermark must never decrease.
             self.durable.set(self.durable.get().max(to));
             self.close_synced();
         }
@@ -705,7 +708,8 @@ impl<I: Io> Shared<I> {
         Ok(())
     }
 
-    /// Syncs one segment. Any failure poisons the log, even a full disk, because it is unknown which writes were lost.
+    /// Syncs one segment. Any failure, even a full disk, disables writes until a restart, because it is unknown which
+    /// writes were lost.
     async fn sync_segment(&self, segment: &Segment<I::File>) -> Result<(), StoreError> {
         let failed = |source| self.poison(StoreError::Io { op: "sync", at: PhyOffset(segment.start), source });
         segment.file.datasync().await.map_err(failed)

@@ -91,9 +91,11 @@ pub async fn sync_queues<I: Io>(
     Ok(())
 }
 
-/// Writes a checkpoint that covers `index_ms` (the result of `Index::prepare`), then the index headers. `now` is the
-/// current checkpoint. It is rewritten even if it already covers the headers, because a kill or a failed sync may have
-/// left it only in the page cache.
+/// Writes the key index's file headers, after raising the checkpoint's index timestamp to `index_ms` (from
+/// `Index::prepare`). The order matters, because the Apache broker deletes index files newer than that timestamp.
+///
+/// `now` is the current checkpoint. If headers are pending, it is rewritten even when unchanged, because a kill or a
+/// failed sync may have left it only in the page cache.
 pub(crate) async fn commit_index<I: Io>(
     io: &I,
     root: &Path,

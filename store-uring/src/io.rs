@@ -91,8 +91,8 @@ pub trait Io: Clone + 'static {
     async fn remove_dir(&self, path: &Path) -> io::Result<()>;
     /// Makes the directory's entries durable.
     async fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Makes all data and directory entries durable on the file system containing `dir`, and on those of its immediate
-    /// subdirectories. One call replaces thousands of individual file syncs.
+    /// Syncs the whole file system that contains `dir`, and any other file system that holds an immediate subdirectory
+    /// of `dir`. One call replaces thousands of individual file syncs.
     async fn sync_all(&self, dir: &Path) -> io::Result<()>;
     async fn space(&self, path: &Path) -> io::Result<Space>;
     /// False when a file cannot be renamed from one directory into the other, because they are on different mounts.

@@ -137,7 +137,7 @@ pub struct StoreConfig {
     pub delay_levels_ms: Vec<u64>,
     /// Maximum size of a record that can be appended.
     pub record_bytes_max: usize,
-    /// Maximum record bytes batched into one commit log write. A single larger run of records is written alone.
+    /// Maximum record bytes batched into one commit log write. A single append that is larger is written alone.
     pub batch_bytes_max: usize,
     /// How far ahead of the tail a fresh segment is written with zeros; 0 switches it off.
     pub warm_ahead_bytes: u64,
@@ -161,8 +161,8 @@ impl StoreConfig {
     pub fn queue_dir(&self, form: Form, topic: &str, queue: u32) -> PathBuf {
         self.root.join(form.dir()).join(topic).join(queue.to_string())
     }
-    /// Constructs the consume queue with bounds `at`, attaching its extension if enabled. See
-    /// [`ConsumeQueue::with_pending`] for `pending`.
+    /// Constructs the consume queue with bounds `at`, attaching its `consumequeue_ext` files if enabled. `pending`
+    /// holds the last entries if recovery could not write them; see [`ConsumeQueue::with_pending`].
     pub fn queue<I: Io>(
         &self,
         io: I,

@@ -54,7 +54,8 @@ pub(crate) struct Recovery<'a, I: Io> {
     /// Maps a topic and queue id to an index into `queues`.
     by_name: HashMap<String, HashMap<u32, usize>>,
     index: Option<Index<I>>,
-    /// Records below this offset are already in the key index. `keys_from` is its value before the scan.
+    /// Records below this commit log offset are already in the key index; it advances during the scan. `keys_from` is
+    /// the offset at which reindexing began.
     index_from: u64,
     keys_from: u64,
     /// The checkpoint as it is on the disk.
@@ -81,9 +82,11 @@ struct Queue<I: Io> {
     /// The queue offset just after the last message.
     max: u64,
     last_phy: Option<u64>,
-    /// Whether the queue has a gap, so its records are skipped until a rescan from an earlier offset.
+    /// Whether the scan found queue offsets missing from this queue. Its records are then skipped until the log is
+    /// rescanned from an earlier position.
     waiting: bool,
-    /// Entries whose queue offsets went backwards, held until a second record confirms that the topic was recreated.
+    /// Scanned entries, with their queue offsets, that lie below the queue's end. They are held back until the next
+    /// record shows whether the topic was recreated or the offset is a duplicate.
     renumbered: Vec<(u64, Entry)>,
     /// Entries for which there was no room on the disk.
     pending: Vec<Entry>,
@@ -209,7 +212,8 @@ impl<'a, I: Io> Recovery<'a, I> {
             self.report.note(format!("no record at checkpoint offset {known}; scanning its segment from the start"));
         }
         if self.clean && known == 0 {
-            // `refine_start` raises this start using the consume queues.
+            // The checkpoint has no offset. Start at the log's beginning for now; `refine_start` then moves the start
+            // to the newest record in any consume queue.
             return Ok(Start { at: min, trust_below: u64::MAX, mark: 0 });
         }
         let at = self.segment_to_start_at(&mut cursor, known).await?;
@@ -260,9 +264,11 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(())
     }
 
-    /// Whether these queue files are left over from an interrupted topic deletion. Files without a valid entry count as
-    /// left over only if the log still has every record since the deletion, so that a recreated topic's offsets can be
-    /// rebuilt without their names.
+    /// Whether these queue files are left over from an interrupted topic deletion, meaning that their last entry
+    /// predates the deletion.
+    ///
+    /// Files without a valid entry may belong to a recreated topic, and their names may be the only trace of its queue
+    /// offset. They count as left over only if the log still has every record since the deletion.
     fn is_left_by_deletion(&self, found: &QueueFound) -> bool {
         let before = |below: &u64| found.last_phy.map_or(*below > self.segments.min(), |last| last < *below);
         self.deleted.get(&found.topic).is_some_and(before)
@@ -352,7 +358,8 @@ impl<'a, I: Io> Recovery<'a, I> {
 
     async fn cut_index(&mut self) -> Result<(), StoreError> {
         match &self.index {
-            // Truncate only before the first scan. A rescan would just index the same records again.
+            // Truncate the index only before the first log scan. Doing so before a rescan would only cause the same
+            // records to be indexed again.
             Some(index) if self.report.records == 0 => {
                 self.keys_from = self.index_from;
                 index.cut(PhyOffset(self.index_from)).await
@@ -380,13 +387,14 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(())
     }
 
-    /// Whether a recovery has lowered the checkpoint and not finished. It may have crashed before it marked the store
-    /// as running.
+    /// Whether an unfinished recovery moved the checkpoint back. This can be true even without an `abort` file, because
+    /// recovery creates that file only afterwards.
     fn was_interrupted(&self) -> bool {
         self.checkpoint.logics_phy < self.checkpoint.lowered_from
     }
 
-    /// Whether a scan start derived from the checkpoint's timestamp could be after `from`.
+    /// Whether a later recovery might start scanning after log offset `from`, if it chose its start by the checkpoint's
+    /// timestamp. It does that when the checkpoint has no offset.
     fn time_start_may_exceed(&self, from: u64) -> bool {
         self.checkpoint.logics_ms > 0 && from < self.segments.limit()
     }

@@ -11,8 +11,8 @@ use crate::{StoreError, file_failed};
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 
-/// Margin, in slots, between the oldest time that the wheel covers and the earliest time from which startup resumes
-/// reading.
+/// Safety margin, in slots. After a long downtime, timer processing resumes at most the wheel's span minus this margin
+/// in the past.
 const SLOTS_SPARED: i64 = 60;
 
 /// The location and layout of the timer's files.
@@ -52,17 +52,18 @@ pub async fn open<I: Io>(
 ) -> Result<TimerStore<I>, StoreError> {
     let now_ms = floor_ms(io.now_ms(), files.precision_ms);
     let oldest_ms = now_ms - (SLOTS_TOTAL - SLOTS_SPARED) * files.precision_ms;
-    // A read time in the future means that the clock was set back. Clamp it, or timers due before it would never fire.
-    // Allow one slot ahead, because a clean shutdown saves the end of the current slot.
+    // `read_ms` is the time up to which wheel slots were processed. If it is in the future, the clock was set back:
+    // clamp it, or timers due before it would never fire. Allow one slot ahead, because a clean shutdown saves the end
+    // of the current slot.
     let read_ms = floor_ms(check.read_ms, files.precision_ms).clamp(oldest_ms, now_ms + files.precision_ms);
     let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
     let wheel = Wheel::open(io, files.root.join("timerwheel"), files.precision_ms, read_ms).await?;
     let flushed = u64::try_from(check.log_at).unwrap_or(0);
-    // A unit is invalid if its record was lost from the end of the commit log, since a new record will reuse that
-    // offset.
+    // A timer log unit is invalid if its message was lost from the end of the commit log, since a new message will
+    // reuse that offset.
     let lost = |unit: &Unit| unit.phy.0.saturating_add(unit.bytes.into()) > log_end.0;
-    // Units before the checkpoint are already in the saved wheel. Units are in commit log order, so if the last of
-    // these still has its record, they all do and need no scan.
+    // Timer log units before the checkpoint are already in the saved wheel, and need no scan unless their messages were
+    // lost. They are in commit log order, so checking the last one is enough.
     let covered = match wheel.is_missing() {
         true => None,
         false => log.found_before(flushed).await?.filter(|(_, unit)| !lost(unit)),

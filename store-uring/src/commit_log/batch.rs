@@ -84,12 +84,13 @@ impl<F: File> Part<F> {
 /// Records waiting for the next write, with one part per segment. There are several parts only when the log rolls.
 pub(crate) struct Batch<F: File> {
     parts: Vec<Part<F>>,
-    /// Number of leading bytes of the first part that an earlier write already covers.
+    /// Number of bytes at the start of the buffer that repeat the previous write, because that write ended inside a 4
+    /// KiB block.
     kept: usize,
     /// Number of record bytes added to this batch.
     placed: usize,
-    /// Size in bytes of the next buffer, estimated from the previous batch. Full batches are rare, and memory
-    /// registered with io_uring is scarce.
+    /// Size in bytes of the next write buffer, estimated from the previous batch. Always allocating the maximum would
+    /// waste the scarce memory registered with io_uring, since full batches are rare.
     capacity: usize,
     capacity_max: usize,
     segment_bytes: u64,
@@ -100,7 +101,8 @@ const CAPACITY_MIN: usize = 64 * 1024;
 impl<F: File> Batch<F> {
     /// Creates an empty batch for a log that ends at `end`. `tail` holds the bytes of the log's last partial block.
     pub(crate) fn new(file: &F, end: u64, tail: &[u8], segment_bytes: u64, batch_bytes_max: usize) -> Self {
-        // Three extra blocks: for the carried-over tail, the padding and the end-of-segment blank record.
+        // Three extra blocks: for the log's last partial block, which is written again, for the zero padding, and for
+        // the end-of-segment blank record.
         let capacity_max = (batch_bytes_max + 3 * ALIGN).next_multiple_of(ALIGN);
         let capacity = CAPACITY_MIN.min(capacity_max);
         let segment_end = end - end % segment_bytes + segment_bytes;
@@ -129,9 +131,9 @@ impl<F: File> Batch<F> {
         self.parts.last().expect("there is always one")
     }
 
-    /// Returns the commit log offset for a run of `bytes`. If the run would leave fewer than 8 bytes in the segment,
-    /// first closes the segment with a blank record and starts the next. The caller has checked that the run fits an
-    /// empty segment.
+    /// Returns the commit log offset at which the next records, `bytes` long in total, will start. If they would leave
+    /// fewer than 8 bytes in the segment, first closes it with a blank record and starts the next. The caller has
+    /// checked that they fit an empty segment.
     pub(crate) fn make_room(&mut self, file: &F, bytes: usize) -> u64 {
         let last = self.parts.last_mut().expect("there is always one");
         let rest = last.segment_end - last.at();
@@ -169,7 +171,8 @@ impl<F: File> Batch<F> {
         }
     }
 
-    /// Returns the commit log offset up to which earlier writes already cover this batch's buffer.
+    /// Returns the commit log offset at which this batch's new bytes begin. Buffered bytes before it repeat an earlier
+    /// write.
     pub(crate) fn kept_to(&self) -> u64 {
         self.parts[0].from + self.kept as u64
     }
@@ -179,9 +182,9 @@ impl<F: File> Batch<F> {
         self.capacity = (2 * self.placed).next_power_of_two().max(CAPACITY_MIN).min(self.capacity_max);
     }
 
-    /// Detaches the batch's only part for a pipelined write, and starts a new buffer with a copy of the last partial
-    /// block. With `whole_blocks`, the detached part excludes that block, whose bytes remain pending. Otherwise it
-    /// includes them.
+    /// Takes the buffered bytes, which must lie in one segment, for a pipelined write. The batch continues in a new
+    /// buffer that starts with a copy of the last partial 4 KiB block. With `whole_blocks`, that block is left out of
+    /// the returned part, so only the next write stores it.
     pub(crate) fn detach_part(&mut self, file: &F, whole_blocks: bool) -> Part<F> {
         let mut part = self.parts.pop().expect("there is always one");
         assert!(self.parts.is_empty(), "a batch that rolls is written alone");
@@ -196,7 +199,8 @@ impl<F: File> Batch<F> {
         part
     }
 
-    /// Starts the next batch after a successful write, carrying over the last partial block.
+    /// Starts the next batch after a successful write. The last partial block stays in the buffer, because the next
+    /// direct write must repeat it.
     pub(crate) fn advance(&mut self, file: &F) {
         let last = self.last();
         let from = align_down(last.at());

@@ -4,8 +4,8 @@ use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Separates the directories of a [packed](LogDirs::pack) list. No path contains it, so a plain path always means one
-/// directory.
+/// The NUL byte that separates directories when [`LogDirs::pack`] joins them into one path value. No real path contains
+/// it, so an ordinary path always means one directory.
 const SEPARATOR: u8 = 0;
 
 /// The commit log directories, without duplicates and with the writable ones first.
@@ -77,8 +77,8 @@ impl LogDirs {
         self.all.len() > 1
     }
 
-    /// Finds a log directory inside another's scratch directory, which startup would empty. Returns the nested
-    /// directory and the scratch directory's owner.
+    /// Finds a log directory that lies inside a scratch directory (`<log>-next` or `<log>/next`). That is unsafe,
+    /// because startup empties scratch directories. Returns the nested directory and `<log>`.
     pub fn clash(&self) -> Option<(&Path, &Path)> {
         self.all.iter().find_map(|owner| {
             let asides = asides(owner);
@@ -94,8 +94,8 @@ impl fmt::Display for LogDirs {
     }
 }
 
-/// Returns the two candidate scratch directories of a log directory: the sibling `<log>-next` and the child
-/// `<log>/next`.
+/// Returns the two possible locations of the scratch directory, which holds segments while they are created or deleted:
+/// the sibling `<log>-next` and the child `<log>/next`.
 pub(crate) fn asides(log: &Path) -> [PathBuf; 2] {
     let mut beside = log.file_name().unwrap_or_default().to_owned();
     beside.push("-next");

@@ -15,7 +15,7 @@ use crate::io::{ALIGN, File as _, Io};
 use std::rc::Rc;
 use uringmq_proto::types::PhyOffset;
 
-/// A pipelined write of one batch.
+/// The write of one batch to the commit log. It is pipelined: it may run while earlier writes are still in flight.
 pub struct Flight<I: Io> {
     shared: Rc<Shared<I>>,
     segment: Rc<Segment<I::File>>,
@@ -36,7 +36,8 @@ pub struct Landed {
 #[derive(Debug, Default)]
 pub(super) struct WritesInFlight {
     flights: usize,
-    /// Whether the latest write includes the log's last partial block. If so, no other write may start.
+    /// Whether the latest write ends inside a 4 KiB block. The next write would rewrite that block, so it must wait
+    /// until this write completes.
     holds_tail: bool,
 }
 
@@ -145,7 +146,8 @@ impl<I: Io> Appender<I> {
                 }
                 self.filling = Some(Filling { batch, segment });
             }
-            Err(e) => drop(shared.poison(e)), // Without the tail block, no further record can be appended.
+            // The next write must repeat the log's last partial block. It could not be read, so disable writes.
+            Err(e) => drop(shared.poison(e)),
         }
     }
 

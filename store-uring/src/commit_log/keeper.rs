@@ -13,8 +13,8 @@ use uringmq_proto::types::PhyOffset;
 /// Size of one warming write (zeros ahead of the tail): large enough to be efficient, and small enough to barely delay
 /// an append.
 const WARM_PIECE_BYTES: u64 = 256 * 1024;
-/// Average append size at which warming pauses. Such appends need the disk's bandwidth, and converting unwritten
-/// extents adds little to their cost.
+/// Average write size at which writing zeros ahead of the tail pauses. The zeros spare appends the file system's
+/// conversion of unwritten extents. For writes this large that saves little, and they need the disk's bandwidth.
 const STREAMING_BYTES: u64 = 64 * 1024;
 
 /// Performs background maintenance of the commit log. All methods may run while a `write` is in flight.
@@ -38,7 +38,8 @@ impl<I: Io> Keeper<I> {
         let active = shared.start_of(written);
         let next = active + shared.segment_bytes;
         if shared.segment(active).is_none() {
-            shared.segment_or_make(active).await?; // Replicated bytes exactly filled the previous segment.
+            // The active segment can be missing on a slave, if replicated bytes exactly filled the previous one.
+            shared.segment_or_make(active).await?;
             return Ok(true);
         }
         let near = written - active >= shared.segment_bytes / 2 || written + shared.warm_ahead_bytes > next;
@@ -66,9 +67,10 @@ impl<I: Io> Keeper<I> {
         self.shared.lull.get()
     }
 
-    /// Writes one chunk of zeros ahead of the tail if needed, and returns whether it did. A refill starts when half of
-    /// the zeroed range is used up and continues until the range is complete. Between refills, log syncs therefore do
-    /// not wait for file system journal updates caused by warming.
+    /// Writes one chunk of zeros ahead of the tail if needed, and returns whether it did.
+    ///
+    /// Zeroing causes file system journal updates that delay log syncs, so it runs in bursts. A burst starts when less
+    /// than half of `warm_ahead_bytes` is zeroed ahead of the tail, and ends when all of it is.
     async fn warm(&self) -> Result<bool, StoreError> {
         let shared = &self.shared;
         let written = shared.written.get();
@@ -78,7 +80,8 @@ impl<I: Io> Keeper<I> {
         let to = align_down(written + shared.warm_ahead_bytes).min(last);
         let busy_to = shared.busy_to.get();
         if shared.warm_at.get() < busy_to {
-            // Appends have overtaken warming. Skip two batches ahead, so that they do not wait for a warming write.
+            // Appends have passed the end of the zeroed range. Resume zeroing two batches ahead of them, so that the
+            // next appends do not wait for an overlapping write of zeros.
             shared.warm_at.set(busy_to + align_up(2 * shared.batch_bytes_max as u64));
         }
         let from = shared.warm_at.get();
@@ -115,7 +118,7 @@ impl<I: Io> Keeper<I> {
         shared.warming.set(None);
         shared.warmed.increment();
         shared.zeros.replace(Some(zeros));
-        // A short or failed warming write only makes later appends slower, so it does not poison the log.
+        // A short or failed write of zeros only makes later appends slower, so the log stays writable.
         wrote.map(|_| ()).map_err(|e| store_error("warm", from, e))
     }
 
@@ -125,7 +128,7 @@ impl<I: Io> Keeper<I> {
         Ok(self.durable())
     }
 
-    /// First offset still stored.
+    /// Returns the lowest commit log offset that is still stored.
     pub fn min(&self) -> PhyOffset {
         PhyOffset(self.shared.min.get())
     }

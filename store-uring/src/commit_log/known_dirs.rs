@@ -1,9 +1,9 @@
-//! Records the directories of a log that has several, so that a start notices when one is missing.
+//! Records the directories of a commit log that has several, so that startup notices a missing one.
 //!
-//! The segments cannot show that: without its oldest or its newest ones, a log looks like a shorter log. So each
-//! directory gets a marker, an empty subdirectory with a unique name, which the Apache broker skips and which moves
-//! with the directory. [`RECORD`] lists the markers. It is written before a new directory gets a segment. A log in one
-//! directory has neither.
+//! The segment files alone cannot reveal the loss: without its oldest or newest segments, a log just looks shorter. So
+//! each directory gets a marker, an empty subdirectory with a unique name, which the Apache broker skips and which
+//! moves with the directory. [`RECORD`] lists the markers, and is written before a new directory gets a segment. A log
+//! in a single directory has no marker and no such file.
 use crate::commit_log::dirs::LogDirs;
 use crate::commit_log::segment::parse_name;
 use crate::io::Io;
@@ -15,13 +15,14 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The file that lists the log directories and their markers, relative to the store root.
+/// The file that lists each commit log directory and the marker subdirectory that identifies it. The path is relative
+/// to the store root.
 pub const RECORD: &str = "config/commitLogDirs.json";
 /// A flag file, relative to the store root. The operator creates it to start the broker despite lost segments, and that
 /// startup removes it.
 pub const ACCEPT_LOSS: &str = "config/acceptMissingSegments";
-/// Sorts before every segment, because the Apache broker removes an empty segment only if it is the last name of all
-/// directories.
+/// Name prefix of the empty subdirectory that identifies a commit log directory. It must sort before segment names,
+/// because the Apache broker removes an empty segment file only if its name sorts last across all log directories.
 const MARKER_PREFIX: &str = "0-uringmq-dir-";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +39,7 @@ type Listings = HashMap<PathBuf, Vec<PathBuf>>;
 pub(crate) struct Verified {
     /// Whether `commitLogDirs.json` lists any directories.
     pub(crate) recorded: bool,
-    /// Whether [`ACCEPT_LOSS`] exists.
+    /// Whether the operator created the flag file [`ACCEPT_LOSS`] to allow startup despite missing segments.
     pub(crate) accepts_loss: bool,
     pub(crate) notes: Vec<String>,
 }
@@ -87,8 +88,8 @@ impl Verified {
         for dir in dirs.read_only().iter().filter(|dir| !listings.contains_key(*dir)) {
             self.lacks(root, dir, "this directory of readOnlyCommitLogStorePaths is missing".to_owned())?;
         }
-        // A new directory is indistinguishable from the mount point of an unmounted disk that was never recorded, so
-        // only warn.
+        // If the log does not start at offset 0, an empty directory may be an unmounted disk that holds the older
+        // segments. It may also just be newly configured, so warn instead of failing.
         let first = present.iter().filter_map(|name| parse_name(name)).min().unwrap_or(0);
         for dir in dirs.all().iter().filter(|_| first > 0) {
             let is_used = |name: &PathBuf| parse_name(name).is_some() || is_marker(name);
@@ -119,7 +120,8 @@ fn to_list(dirs: &LogDirs, known: &[Known]) -> Vec<PathBuf> {
     dirs.all().iter().cloned().chain(known.iter().map(|known| PathBuf::from(&known.path))).collect()
 }
 
-/// A directory that cannot be listed is an error only if it is configured.
+/// Stores `names`, the result of listing `dir`, in `listings`. A listing error is ignored if the directory is missing
+/// or no longer configured.
 fn add(
     listings: &mut Listings,
     dirs: &LogDirs,
@@ -230,7 +232,8 @@ async fn replace<I: Io>(io: &I, root: &Path, dirs: &LogDirs, known: &[Known]) ->
     let config = root.join("config");
     io.sync_dir(&config).await.map_err(|e| failed("sync", &config, e))?;
     for marker in stale {
-        let _ = io.remove_dir(&marker).await; // A leftover marker is harmless.
+        // Ignore errors: a marker directory that `commitLogDirs.json` no longer lists is harmless.
+        let _ = io.remove_dir(&marker).await;
     }
     Ok(())
 }

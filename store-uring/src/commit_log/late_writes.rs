@@ -14,8 +14,8 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Number of newest segments to wait on. A process appends to the active segment and writes zeros to the next one or
-/// two.
+/// Number of newest segments in which a killed process may still have writes in flight. It appends to the active
+/// segment and writes zeros to the next one or two.
 const WRITTEN_MAX: usize = 4;
 /// A wait of at least this long is logged.
 const TELL_FROM: Duration = Duration::from_millis(100);

@@ -207,8 +207,9 @@ impl<I: Io> LogReader<I> {
         (count > 0).then_some((stretch, count))
     }
 
-    /// Drops all cached blocks if nothing was read since the previous call, whose return value is passed as `uses`.
-    /// Idle blocks may hold the executor's registered memory, which is more useful to the writer.
+    /// Empties the cache if nothing was read since the previous call. Returns the access counter, to be passed as
+    /// `uses` next time. Idle blocks are freed because they may occupy memory registered with io_uring, which log
+    /// writes need more.
     pub fn rest(&self, uses: u64) -> u64 {
         if self.uses.get() == uses {
             self.clear();
@@ -416,7 +417,7 @@ impl<I: Io> LogReader<I> {
         }
     }
 
-    /// Whether the block before `key` was read to its end.
+    /// Whether the block before the one at offset `key` is cached up to its end, which suggests a sequential reader.
     fn follows(&self, slots: &HashMap<u64, Slot<I>>, key: u64) -> bool {
         key > 0 && slots.get(&self.key(key - 1)).and_then(Slot::to) == Some(key)
     }

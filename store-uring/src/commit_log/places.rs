@@ -29,7 +29,8 @@ impl Place {
         let [beside, inside] = asides(log).map(|aside| Place { aside, log: log.to_owned() });
         io.create_dir(&beside.log).await?;
         for known in [&inside, &beside] {
-            // The log may have been moved to another disk since the scratch directory was created.
+            // Reuse an existing scratch directory only if it is on the log's mount, as renames require. The log may
+            // have been moved to another disk.
             if io.metadata(&known.aside).await.is_ok_and(|found| found.is_dir)
                 && io.same_mount(&known.aside, &known.log).await
             {
@@ -48,7 +49,8 @@ impl Place {
                 if !matches!(e.kind(), CrossesDevices | PermissionDenied | ReadOnlyFilesystem) {
                     return Err(e);
                 }
-                let _ = io.remove_dir(&beside.aside).await; // It was created only to test the rename.
+                // The sibling directory failed the rename test, so use a subdirectory of the log instead.
+                let _ = io.remove_dir(&beside.aside).await;
                 io.create_dir(&inside.aside).await?;
                 inside
             }
@@ -79,8 +81,8 @@ pub async fn spaces<I: Io>(io: &I, dirs: &LogDirs) -> Vec<io::Result<Space>> {
     spaces
 }
 
-/// Returns the disk space of a log directory. Fails with `NotFound` if the directory is missing, or if its scratch
-/// directory is, which indicates an unmounted disk.
+/// Returns the disk space of a log directory. Fails with `NotFound` if the directory is missing, or if neither
+/// `<dir>/next` nor `<dir>-next` exists. Startup created one of these, so their absence indicates an unmounted disk.
 async fn space_of<I: Io>(io: &I, dir: &Path) -> io::Result<Space> {
     io.metadata(dir).await?;
     let [beside, inside] = asides(dir);
@@ -114,8 +116,8 @@ impl SegmentDirs {
         for dir in dirs.all() {
             all.push(Place::make(io, dir).await.map_err(|e| file_failed("create directories for", dir, e))?);
             if dirs.are_several() {
-                // A killed process may have left a rename unsynced. It must become durable before any later rename in
-                // another directory.
+                // A killed process may have added or removed a segment without syncing this directory. Sync it, or a
+                // crash could undo that change but keep a later one in another directory.
                 io.sync_dir(dir).await.map_err(|e| file_failed("sync", dir, e))?;
             }
         }
@@ -171,8 +173,8 @@ impl SegmentDirs {
         if let Some(place) = self.only() {
             return Ok(vec![place]);
         }
-        // An attempt that failed after its rename may have left the segment here. Reuse the directory, or the leftover
-        // file could shadow a new copy elsewhere.
+        // An earlier attempt to create this segment may have failed after renaming it into a directory. Reuse that
+        // directory, or readers could find the leftover file instead of the new one.
         if let Ok((place, _)) = self.find(io, start).await {
             return Ok(vec![place]);
         }

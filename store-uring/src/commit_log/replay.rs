@@ -1,5 +1,6 @@
-//! Writes the acknowledged bytes that a killed process left in its [ring](super::ring) to the commit log. It runs
-//! before recovery, under the store's lock, and can be repeated after a crash.
+//! Restores messages that a killed broker had acknowledged but not yet written, by copying them from its shared-memory
+//! [ring](super::ring) to the commit log. Runs before recovery, under the store's lock, and can be repeated after a
+//! crash.
 use super::batch::{align_down, align_up};
 use super::known_dirs;
 use super::places::SegmentDirs;
@@ -21,9 +22,10 @@ pub enum Replay {
     NoRing,
     /// All acknowledged records are in the log. `bytes` is the size of the replayed range, or 0 if nothing was missing.
     Done { bytes: u64 },
-    /// The ring file no longer exists, for example after a machine crash.
+    /// The shared-memory file that buffered acknowledged records no longer exists, for example after a machine crash.
     Gone(PathBuf),
-    /// The ring is invalid or does not match this log, for the given reason. Its file was kept.
+    /// The shared-memory ring at this path is invalid or does not match this commit log, for the given reason. It was
+    /// neither replayed nor deleted.
     Refused(PathBuf, String),
 }
 
@@ -55,7 +57,8 @@ impl Replay {
 pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Result<Replay, StoreError> {
     let root = &config.root;
     let Some(text) = json_table::read(io, &marker_path(root)).await? else { return Ok(Replay::NoRing) };
-    // Check the directories first: with one missing, the ring would not match the log and would be abandoned.
+    // Fail early if a commit log directory is missing. Otherwise the shared-memory ring would appear not to match the
+    // log, and its messages would never be replayed.
     known_dirs::verify(io, root, &config.log_dirs()).await?;
     let Marker { path } = serde_json::from_slice(&text).map_err(|e| StoreError::Refused {
         path: marker_path(root),
@@ -77,8 +80,8 @@ pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Resul
     Ok(outcome)
 }
 
-/// Writes the ring's unwritten bytes to the log and returns their count, or `None` if the log's contents do not match
-/// the ring.
+/// Writes the acknowledged bytes that exist only in the shared-memory `ring` to the commit log. Returns their count, or
+/// `None` if the log's contents do not match the ring.
 async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Result<Option<u64>, StoreError> {
     if !ring.has_unwritten() {
         return Ok(Some(0));
@@ -88,8 +91,8 @@ async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Resu
         return Ok(None);
     };
     let failed = |op| move |e| store_error(op, ring.written, e);
-    // Read 8 bytes past the ring's end to detect a later record. This stays within the segment, whose last 8 bytes hold
-    // no record.
+    // Also read the 8 log bytes after `ring.end`, to detect a record that another broker wrote there. They are in the
+    // same segment, because no record uses a segment's last 8 bytes.
     let (from, to) = (align_down(ring.kept_from()), align_up(ring.end + 8));
     let mut blocks = segment.file.buffer((to - from) as usize);
     for (at, piece) in (from..).step_by(READ_BYTES as usize).zip(blocks.as_mut().chunks_mut(READ_BYTES as usize)) {
@@ -109,7 +112,8 @@ async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Resu
         return Ok(None);
     }
     found.copy_from_slice(&wanted);
-    // A broker that ran in between and wrote nothing may have marked the store as clean.
+    // Recreate the `abort` file, so that crash recovery runs after the replay. Another broker may have started and
+    // stopped cleanly since the kill, which deletes that file.
     checkpoint::mark_running(io, &config.root).await?;
     write_all(&segment.file, from - start, blocks).await.0.map_err(failed("write"))?;
     segment.file.datasync().await.map_err(failed("sync"))?;

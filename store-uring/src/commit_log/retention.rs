@@ -36,7 +36,7 @@ pub struct Situation<'a> {
     pub segment_bytes: u64,
     pub now_ms: i64,
     pub local_hour: u8,
-    /// Space on the log's disk. With several disks, the one chosen by [`Policy::roomiest`].
+    /// Total and free space of the log's disk. With several disks, the least full one ([`Policy::roomiest`]).
     pub space: Space,
     /// Whether creating a segment failed for lack of space. With forced deletion enabled, the oldest segment is then
     /// deleted.

@@ -42,8 +42,8 @@ pub(super) struct Marker {
     pub(super) path: PathBuf,
 }
 
-/// Returns the path of the marker file that records where the store's ring is. The file exists from the ring's creation
-/// until a clean shutdown or a replay.
+/// Returns the path of `config/ring.json`, which names the shared-memory ring that buffers acknowledged records. The
+/// file exists from the ring's creation until a clean shutdown, or until the next startup has replayed the ring.
 pub fn marker_path(root: &Path) -> PathBuf {
     root.join("config").join("ring.json")
 }
@@ -58,8 +58,8 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Creates an empty ring with a capacity of `bytes` in `dir`, and durably records its path in the marker file. Any
-    /// earlier ring must have been replayed.
+    /// Creates an empty shared-memory ring of `bytes` in `dir`, and durably records its path in `config/ring.json`. Any
+    /// earlier ring must already have been replayed into the commit log.
     pub async fn create<I: Io + SharedMemory>(
         io: &I,
         config: &StoreConfig,
@@ -104,7 +104,8 @@ impl Ring {
         }
     }
 
-    /// Removes the ring and its marker. All of its bytes must be durable in the log.
+    /// Deletes the ring's shared memory and `config/ring.json`. All of the ring's bytes must be durable in the commit
+    /// log.
     pub async fn remove<I: Io + SharedMemory>(self, io: &I, root: &Path) -> Result<(), StoreError> {
         remove_marker(io, root).await?;
         io.remove_region(&self.path).map_err(|e| file_failed("remove", &self.path, e))
@@ -118,8 +119,8 @@ impl Ring {
         self.written < self.end
     }
 
-    /// Returns the lowest log offset that the ring must retain: up to one block before `written`, which replay uses to
-    /// identify the log.
+    /// Returns the lowest commit log offset that the ring must retain. This includes up to one block that is already
+    /// written, which replay compares with the disk to check that the ring belongs to that log.
     pub(super) fn kept_from(&self) -> u64 {
         self.base.max(self.written.saturating_sub(BLOCK))
     }
@@ -132,7 +133,7 @@ impl Ring {
         [from..from + first, DATA_AT..DATA_AT + bytes - first]
     }
 
-    /// The bytes from [`Ring::kept_from`] to the end.
+    /// Returns a copy of the commit log bytes that the ring holds, from offset [`Ring::kept_from`] to `end`.
     pub(super) fn contents(&self) -> Vec<u8> {
         let mut bytes = vec![0; (self.end - self.kept_from()) as usize];
         let [first, second] = self.places(self.kept_from(), bytes.len());
@@ -157,8 +158,8 @@ impl Ring {
         self.region.publish(WRITTEN_AT, to);
     }
 
-    /// Restarts the ring at log offset `base` with `tail`, which is already in the log. The steps are ordered so that a
-    /// kill between them leaves nothing to replay.
+    /// Resets the ring to hold only `tail`, the bytes that the commit log already has at offset `base`. `written` is
+    /// advanced first, so that a kill between the steps leaves no bytes that look unwritten.
     fn begin_at(&mut self, base: u64, tail: &[u8]) {
         self.release(base + tail.len() as u64);
         (self.base, self.end) = (base, base);
@@ -173,10 +174,11 @@ pub(super) async fn remove_marker<I: Io>(io: &I, root: &Path) -> Result<(), Stor
     io.sync_dir(&dir).await.map_err(|e| file_failed("sync", &dir, e))
 }
 
-/// Appending through the ring. If [`Appender::ring_takes`] accepts a run of records, it is placed, copied with
-/// [`Appender::keep_in_ring`], and written later by a pipelined write. Any other run waits until
-/// [`Appender::unwritten`] is 0 and goes through [`Appender::write`]. So acknowledged records never depend on a segment
-/// roll, which can fail for lack of space.
+/// Appending through the shared-memory ring, which lets records be acknowledged before they are written.
+///
+/// Records that [`Appender::ring_takes`] accepts are added to the batch, copied with [`Appender::keep_in_ring`], and
+/// written later by a pipelined write. Other records wait until [`Appender::unwritten`] is 0 and go through
+/// [`Appender::write`]. So acknowledged records never depend on a segment roll, which can fail for lack of space.
 impl<I: Io> Appender<I> {
     pub fn attach_ring(&mut self, ring: Ring) {
         self.ring = Some(ring);
@@ -188,7 +190,8 @@ impl<I: Io> Appender<I> {
         self.ring.take_if(|ring| ring.end <= durable)
     }
 
-    /// Whether a run of `bytes` has room both in the ring and in the segment that is being written.
+    /// Whether records of `bytes` in total can be acknowledged from the shared-memory ring. They must fit in both the
+    /// ring and the active segment.
     pub fn ring_takes(&self, bytes: usize) -> bool {
         let (Some(ring), Some(Filling { batch, .. })) = (&self.ring, &self.filling) else { return false };
         let (written, end) = (self.shared.written.get(), batch.end() + bytes as u64);
@@ -198,8 +201,8 @@ impl<I: Io> Appender<I> {
         in_segment && in_ring && self.soiled.is_empty() && self.shared.poisoned.get().is_none()
     }
 
-    /// Copies the records placed since the last call into the ring, where they survive a process kill. Returns their
-    /// range, or `None` if there are none.
+    /// Copies the records added to the batch since the last call into the shared-memory ring, where they survive a
+    /// process kill. Returns their commit log range, or `None` if there are none.
     pub fn keep_in_ring(&mut self) -> Option<Written> {
         let (ring, Filling { batch, .. }) = (self.ring.as_mut()?, self.filling.as_ref()?);
         if batch.placed() == 0 || batch.end() == ring.end {
@@ -219,8 +222,9 @@ impl<I: Io> Appender<I> {
         self.ring.as_ref().map_or(0, |ring| ring.end.saturating_sub(self.shared.written.get()))
     }
 
-    /// Updates the ring after a pipelined write up to `to` has finished. Its records are already acknowledged and
-    /// cannot be rejected, so any failure, even a full disk, poisons the log. The next startup replays them.
+    /// Frees the shared-memory ring up to log offset `to` once the disk write has succeeded. The records are already
+    /// acknowledged and cannot be rejected, so any failure, even a full disk, disables writes. The next startup then
+    /// replays them from the ring.
     pub(super) fn land_in_ring(&mut self, to: u64, failed: bool) {
         let Some(ring) = self.ring.as_mut().filter(|ring| to <= ring.end) else { return };
         if !failed || bug(Bug::RingDroppedAtFailedWrite) {

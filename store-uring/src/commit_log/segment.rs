@@ -29,8 +29,8 @@ pub(crate) struct Segment<F> {
 /// Classifies the contents of a segment file, to choose between duplicates. Ordered from least to most valuable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contents {
-    /// Preallocated and never used. The Apache broker leaves one behind when a disk fills up before it needs the
-    /// segment.
+    /// All zeros: preallocated and never used. The Apache broker leaves such a file behind when a disk fills up before
+    /// the segment is needed.
     Zeros,
     /// A single blank record, written in place of a missing segment.
     Blank,
@@ -38,8 +38,8 @@ pub enum Contents {
 }
 
 impl Contents {
-    /// Classifies `piece`, read at position `at` in a segment. The class of the whole segment is the maximum over its
-    /// pieces.
+    /// Classifies `piece`, the bytes read at position `at` of a segment file. To classify the whole file, take the
+    /// maximum of the results for all of its pieces.
     pub fn of_piece(at: u64, piece: &[u8]) -> Contents {
         let is_blank = at == 0 && piece.get(4..BLANK_BYTES_MIN) == Some(&MAGIC_BLANK.to_be_bytes());
         let (least, rest) =
@@ -157,7 +157,8 @@ pub(crate) async fn move_to_scratch<I: Io>(
         Some(place) => std::slice::from_ref(place),
         None => match places.find(io, start).await {
             Ok((place, _)) => std::slice::from_ref(place),
-            // An earlier attempt may have renamed the segment in any of the directories and then failed to sync.
+            // An earlier attempt may have moved the segment out and then failed to sync. Its directory is unknown, so
+            // sync and clean up all of them.
             Err(e) if e.kind() == io::ErrorKind::NotFound => &places.all[..],
             Err(e) => return Err(store_error("stat", start, e)),
         },

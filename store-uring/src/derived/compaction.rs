@@ -33,15 +33,16 @@ pub struct Kept<I: Io> {
     io: I,
     dir: PathBuf,
     form: Form,
-    /// The queue's run files, sorted by queue offset.
+    /// The queue's runs (immutable files that each hold a range of its messages), sorted by queue offset.
     runs: RefCell<Vec<Rc<Run>>>,
-    /// Async lock held while reading a run or changing `runs`, because a new run may replace a file of the same name.
+    /// Async lock held while reading a message file or changing `runs`, because compaction may replace a file under the
+    /// same name.
     turn: Turn,
     cached: RefCell<Option<Cached>>,
     destroyed: Cell<bool>,
 }
 
-/// The most recently read block, as `(run, block index, block)`.
+/// The most recently read block of messages: its file, its index in that file, and its contents.
 type Cached = (Rc<Run>, usize, Rc<Block>);
 
 /// Lists the topic and queue id of every queue that has a directory of compacted messages in the store at `root`.
@@ -73,7 +74,7 @@ async fn names_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<String>, StoreError> 
 }
 
 impl<I: Io> Kept<I> {
-    /// Creates an empty instance. Call [`Kept::load`] to pick up the runs on disk.
+    /// Creates an empty compaction store for one queue. Call [`Kept::load`] to pick up its existing files.
     pub fn new(io: I, root: &Path, topic: &str, queue: u32, form: Form) -> Self {
         Kept {
             io,
@@ -86,14 +87,16 @@ impl<I: Io> Kept<I> {
         }
     }
 
-    /// Loads the list of runs, and deletes unfinished and replaced files. Must not run concurrently with any other
-    /// method.
+    /// Loads the list of the queue's message files, and deletes half-written files and those that compaction has
+    /// superseded. Must not run concurrently with any other method.
     pub async fn load(&self) -> Result<(), StoreError> {
         let names = names_in(&self.io, &self.dir).await?;
         if names.is_empty() {
             return Ok(());
         }
-        self.sync_dir().await?; // a killed process may have left its last rename in the page cache
+        // A killed process may not have synced its last rename. Make it durable before deleting the files that it
+        // superseded.
+        self.sync_dir().await?;
         let mut spans: Vec<_> = names.iter().filter_map(|name| run::Span::of_name(name)).collect();
         spans.sort_by_key(|span| (span.from, Reverse(span.to), span.is_new));
         let mut runs: Vec<Rc<Run>> = Vec::new();
@@ -111,17 +114,17 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// Returns the lowest queue offset covered by any run.
+    /// Returns the lowest queue offset that this compaction store covers, or `None` if it has no files.
     pub fn start(&self) -> Option<u64> {
         self.runs.borrow().first().map(|run| run.span.from)
     }
 
-    /// Returns the exclusive end of the queue offsets covered by runs, or 0 if there are no runs.
+    /// Returns the queue offset just after the last one that this compaction store covers, or 0 if it has no files.
     pub fn end(&self) -> u64 {
         self.runs.borrow().last().map_or(0, |run| run.span.to)
     }
 
-    /// The first range below `limit` that no run covers.
+    /// Returns the first range of queue offsets below `limit` that no file of this compaction store covers.
     pub fn gap_below(&self, limit: u64) -> Option<Range<u64>> {
         let mut gap = 0..limit;
         for run in self.runs.borrow().iter() {
@@ -156,7 +159,7 @@ impl<I: Io> Kept<I> {
         Ok(found.is_some())
     }
 
-    /// The first block with a message at or after `offset`.
+    /// Returns the first block of stored messages that has one at or after queue offset `offset`.
     async fn block_from(&self, offset: u64) -> Result<Option<Rc<Block>>, StoreError> {
         let _turn = self.turn.take().await;
         let found = {
@@ -181,7 +184,7 @@ impl<I: Io> Kept<I> {
         self.cached.take();
     }
 
-    /// Starts writing a new run at queue offset `from`.
+    /// Starts a temporary file for the messages from queue offset `from` onward. `add` makes it readable.
     pub async fn draft(&self, from: u64) -> Result<Draft<I>, StoreError> {
         if self.runs.borrow().is_empty() {
             self.io.create_dir(&self.dir).await.map_err(|e| file_failed("create", &self.dir, e))?;
@@ -192,8 +195,8 @@ impl<I: Io> Kept<I> {
         Draft::create(&self.io, &self.dir, self.form, from).await
     }
 
-    /// Durably publishes `draft` as the run covering its offsets up to `to`. Offsets in that range that are absent from
-    /// the draft are treated as having no message.
+    /// Finishes the temporary file `draft` and durably adds it to the queue, covering queue offsets up to `to`. Offsets
+    /// in that range that the file lacks are treated as having no message.
     pub async fn add(&self, draft: Draft<I>, to: u64) -> Result<(), StoreError> {
         let (unfinished, run) = draft.finish(to, true).await?;
         let _turn = self.turn.take().await;
@@ -207,7 +210,8 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// Installs the file `name` as `run`, then deletes the runs that it supersedes.
+    /// Renames the compacted file `name` to the final name of `run`, then deletes the older files whose queue offsets
+    /// it covers.
     async fn replace(&self, name: &str, run: Run) -> Result<(), StoreError> {
         let new_name = run.span.name();
         let replaced = {
@@ -222,7 +226,8 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// Inserts `run` into the in-memory list, and returns the runs that it supersedes.
+    /// Inserts the message file `run` into the in-memory list. Removes and returns the files whose queue offsets it
+    /// covers.
     fn list(&self, run: Run) -> Vec<Rc<Run>> {
         let mut runs = self.runs.borrow_mut();
         let covered = runs.partition_point(|old| old.span.from < run.span.from)

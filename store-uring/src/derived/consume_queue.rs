@@ -55,7 +55,7 @@ pub struct ConsumeQueue<I: Io> {
     form: Form,
     dir: PathBuf,
     file_bytes: u64,
-    /// The queue's `consumequeue_ext` files. If `None`, extension units are neither read nor written.
+    /// The queue's `consumequeue_ext` files, or `None` if the queue neither reads nor writes them.
     extension: Option<Extension<I>>,
     /// Async lock held while modifying the queue's files.
     turn: Turn,
@@ -64,14 +64,15 @@ pub struct ConsumeQueue<I: Io> {
 
 struct State<F: File> {
     form: Form,
-    /// The entries occupy slots `min..max` and cover queue offsets `min_offset..max_offset`.
+    /// `min..max` are the slots (entry numbers) in use, and `min_offset..max_offset` are their queue offsets. The two
+    /// differ only in a batch queue, where one entry covers several messages.
     min: u64,
     max: u64,
     min_offset: u64,
     max_offset: u64,
     /// The newest entries, ending at slot `max`. Includes all unflushed entries.
     recent: VecDeque<Entry>,
-    /// The extension units of entries in `recent`, each with its entry's slot.
+    /// The `ConsumeQueueExt` units of the entries in `recent`, each with its entry's slot number.
     units: VecDeque<(u64, Unit)>,
     /// All entries below this slot have been written to the files.
     written: u64,
@@ -82,7 +83,7 @@ struct State<F: File> {
     /// Whether a sync has failed. The files' contents are then unknown, so no later sync may report success.
     failed: bool,
     destroyed: bool,
-    /// Whether the queue was appended to or read since the last [`ConsumeQueue::rest`].
+    /// Whether the queue was appended to or read since the last idle check ([`ConsumeQueue::rest`]).
     used: bool,
     writer: Option<(u64, Rc<F>)>,
     reader: Option<(u64, Rc<F>)>,
@@ -212,8 +213,8 @@ impl<I: Io> ConsumeQueue<I> {
         };
         ConsumeQueue { io, form, dir, file_bytes, extension: None, turn: Turn::default(), state: RefCell::new(state) }
     }
-    /// Like `of_form`, where `pending` holds the queue's last entries, which recovery failed to write. The next flush
-    /// retries them.
+    /// Creates a queue like `of_form`, with `pending` as its last entries. Recovery could not write these on a full
+    /// disk, so the next flush writes them.
     pub fn with_pending(form: Form, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds, pending: &[Entry]) -> Self {
         let queue = ConsumeQueue::of_form(form, io, dir, file_bytes, bounds);
         {
@@ -242,8 +243,8 @@ impl<I: Io> ConsumeQueue<I> {
     pub fn max(&self) -> QueueOffset {
         QueueOffset(self.state.borrow().max_offset)
     }
-    /// Starts a new queue at offset `at`, that of its first record in this store. Returns false and does nothing if the
-    /// queue's end is already above 0.
+    /// Makes a new queue start at queue offset `at`, the offset of its first record in this store. Returns false and
+    /// does nothing if the queue's maximum offset is already above 0.
     pub fn begin_at(&self, at: QueueOffset) -> bool {
         let mut s = self.state.borrow_mut();
         let fresh = s.max_offset == 0;
@@ -298,8 +299,9 @@ impl<I: Io> ConsumeQueue<I> {
         }
         all
     }
-    /// Like `read_hot`, but reads the files if needed. May return fewer than `count` entries, for example at the end of
-    /// a file, but at least one if `from` is in `min..max`. A missing entry is returned as a hole.
+    /// Appends up to `count` entries from queue offset `from` to `out`, reading the files if needed. May return fewer,
+    /// for example at the end of a file, but at least one if `from` is in `min..max`. A missing entry is returned as a
+    /// placeholder (`Entry::hole`).
     pub async fn read(&self, from: QueueOffset, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
         let before = out.len();
         loop {
@@ -314,7 +316,8 @@ impl<I: Io> ConsumeQueue<I> {
             out.truncate(before); // Retry, because a concurrent `trim` may have deleted the file.
         }
     }
-    /// Like `read`, but does not resolve extension addresses to tag codes.
+    /// Like `read`, but leaves a `ConsumeQueueExt` address in an entry's tag code field instead of looking up the real
+    /// tag code.
     async fn read_entries(&self, from: QueueOffset, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
         let known = {
             let mut s = self.state.borrow_mut();
@@ -477,13 +480,14 @@ impl<I: Io> ConsumeQueue<I> {
             (s.names_unsynced, s.dir_made)
         };
         if names {
-            // For a new directory, sync all ancestors up to the store root, where the first batch queue creates
-            // `batchconsumequeue`.
+            // If the queue's directory is new, its ancestors may be new too, even `batchconsumequeue` itself. Sync all
+            // of them, up to the store root.
             let dirs = self.dir.ancestors().take(if made { 4 } else { 1 });
             for dir in dirs {
                 match self.io.sync_dir(dir).await {
                     Ok(()) => {}
-                    Err(e) if e.kind() == ErrorKind::NotFound => {} // nothing was written yet
+                    // The queue has never been flushed, so it has no directory to sync.
+                    Err(e) if e.kind() == ErrorKind::NotFound => {}
                     Err(source) => return Err(StoreError::File { op: "sync", path: dir.to_owned(), source }),
                 }
             }
@@ -754,8 +758,8 @@ impl<I: Io> ConsumeQueue<I> {
         self.state.borrow_mut().reader = self.io.may_keep_open().then(|| (start, file.clone()));
         Ok(file)
     }
-    /// Opens the file at `start` for writing slot `from`, creating it at full size if needed. In a plain queue, fills
-    /// the earlier slots with hole entries if they were never written.
+    /// Opens the file at `start` for writing entry number `from`, creating it at full size if needed. In a non-batch
+    /// queue, earlier slots that were never written are filled with placeholder entries.
     async fn writer(&self, start: u64, from: u64) -> Result<Rc<I::File>, StoreError> {
         if let Some((held, file)) = &self.state.borrow().writer
             && *held == start

@@ -25,8 +25,8 @@ pub struct Dispatch<'a> {
     pub properties: &'a str,
     /// Messages in an inner batch; `None` for every other record, which is one message.
     pub count: Option<u16>,
-    /// False for prepared and rollback records (and for a queue id or offset that no broker writes): no consume-queue
-    /// entry.
+    /// Whether the record gets a consume queue entry. False for prepared and rollback records, and for an invalid queue
+    /// id or queue offset.
     pub queued: bool,
 }
 

@@ -40,7 +40,8 @@ pub struct Index<I: Io> {
     unsynced_bytes: Cell<u64>,
     failed: Cell<bool>,
     synced_ms: Cell<i64>,
-    /// Names of the first corrupt index file and all newer files. `cut` deletes them.
+    /// Names of the first corrupt index file and all newer files. Recovery deletes them when it truncates the index
+    /// (`cut`).
     bad: RefCell<Vec<u64>>,
 }
 
@@ -48,7 +49,7 @@ pub struct Index<I: Io> {
 struct State {
     /// Names and headers of the files that are full and synced, oldest first.
     closed: Vec<(u64, Header)>,
-    /// Tables that are full but not yet completely synced, oldest first.
+    /// The in-memory state of the index files that are full but not yet completely synced, oldest first.
     full: VecDeque<Table>,
     newest: Option<Table>,
 }
@@ -213,9 +214,9 @@ impl<I: Io> Index<I> {
         self.prepare().await?;
         self.commit().await
     }
-    /// First phase of `sync`: persists items and slots, but not headers. Returns the end time that the headers will
-    /// have. It must be saved as the checkpoint's `index_ms` before `commit`, because the Apache broker deletes index
-    /// files newer than that.
+    /// First phase of `sync`: persists items and hash slots, but not the file headers. Returns the end timestamp (ms)
+    /// that the headers will have. Save it as the checkpoint's `index_ms` before `commit`, because the Apache broker
+    /// deletes index files that end later than the checkpoint.
     pub async fn prepare(&self) -> Result<i64, StoreError> {
         let _turn = self.turn.take().await;
         let mut end_ms = self.synced_ms.get();
@@ -310,8 +311,8 @@ impl<I: Io> Index<I> {
         drop(turn);
         self.sync().await
     }
-    /// Records in the header of an empty newest file that the log is indexed up to the record at `phy`. Creates a file
-    /// if there is none.
+    /// Records that the log is indexed up to the record at `phy`, even if no record had a key. The offset goes into the
+    /// header of the newest index file, which is created if needed. A file that already has items is unchanged.
     pub(crate) fn mark_indexed(&self, phy: PhyOffset, store_timestamp_ms: i64) {
         let mut s = self.state.borrow_mut();
         if !self.enabled || !s.full.is_empty() {
@@ -382,17 +383,17 @@ impl<I: Io> Index<I> {
         self.file.borrow_mut().take_if(|(held, _)| *held == name);
         Ok(())
     }
-    /// Returns the file names of the in-memory tables that satisfy `wanted`, oldest first.
+    /// Returns the names of the index files held in memory that satisfy `wanted`, oldest first.
     fn names_where(&self, wanted: impl Fn(&Table) -> bool) -> Vec<u64> {
         let s = self.state.borrow();
         s.full.iter().chain(&s.newest).filter(|t| wanted(t)).map(|t| t.name).collect()
     }
-    /// Runs `f` on the in-memory table `name`. The caller must hold the `turn` lock, which keeps the table from being
-    /// removed.
+    /// Runs `f` on the in-memory state of index file `name`. The caller must hold the `turn` lock, which keeps that
+    /// state from being removed.
     fn with<T>(&self, name: u64, f: impl FnOnce(&mut Table) -> T) -> T {
         f(self.state.borrow_mut().table(name).expect("tables leave only by this turn"))
     }
-    /// Writes the items that were buffered in table `name` when the call began.
+    /// Writes the items that were buffered for index file `name` when the call began.
     async fn write_items(&self, name: u64) -> Result<(), StoreError> {
         let end = self.with(name, |t| t.header.count);
         loop {
@@ -408,7 +409,7 @@ impl<I: Io> Index<I> {
             self.with(name, |t| t.drop_items(from + count));
         }
     }
-    /// Syncs a table's items, then its slots. Returns the header that describes the synced state.
+    /// Syncs the items of index file `name`, then its hash slots. Returns the header that describes the synced state.
     async fn sync_items_and_slots(&self, name: u64) -> Result<Header, StoreError> {
         self.check_failed()?;
         let header = self.with(name, |t| t.header);

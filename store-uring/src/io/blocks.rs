@@ -33,7 +33,7 @@ struct Arena {
 /// Lets [`WithBlocks`] use up to `bytes` of huge pages, which are faulted in on demand and never released. Meant for a
 /// process that has disabled transparent huge pages (`PR_SET_THP_DISABLE`). Calls after the first do nothing.
 pub fn reserve(bytes: usize) -> io::Result<()> {
-    // A second helper thread would hand out the same blocks again.
+    // Run only once: a second `make_pages` thread would mark blocks as free while they are in use.
     static CALLED: AtomicBool = AtomicBool::new(false);
     if CALLED.swap(true, Ordering::Relaxed) {
         return Ok(());

@@ -135,7 +135,8 @@ impl Io for GlommioIo {
     type File = GlommioFile;
 
     async fn open(&self, path: &Path, how: Open) -> io::Result<GlommioFile> {
-        let path: Rc<Path> = std::path::absolute(path)?.into(); // glommio resolves relative paths by blocking calls
+        // Make the path absolute, because glommio would resolve a relative path with blocking calls.
+        let path: Rc<Path> = std::path::absolute(path)?.into();
         if self.blocking && !how.direct {
             let kind = Kind::Blocking(open_blocking(&path, how.access)?);
             return Ok(self.file(kind, path));
@@ -256,8 +257,8 @@ impl Io for GlommioIo {
 enum Kind {
     Direct(DmaFile),
     Buffered(BufferedFile),
-    /// Used only at startup, where thousands of small page cache reads are each about ten times faster than through
-    /// io_uring.
+    /// A file accessed with blocking system calls. Used only at startup, whose thousands of small page cache reads are
+    /// about ten times faster this way than through io_uring.
     Blocking(std::fs::File),
 }
 

@@ -9,11 +9,11 @@ pub enum Bug {
     AckBeforeSync,
     /// At a roll only the new segment is synced, not the one that the batch closed.
     RollSyncsNewSegmentOnly,
-    /// The checkpoint claims queue entries that are only in the page cache.
+    /// The checkpoint advances past consume queue entries that are not yet synced.
     CheckpointBeforeQueueSync,
     /// Extension units are not synced with the consume queue entries that reference them.
     UnitsNotSynced,
-    /// The checkpoint claims keys that the index has only in memory.
+    /// The checkpoint advances past records whose index keys are still only in memory.
     CheckpointBeforeIndexSync,
     /// The log directory is not synced after a segment is created.
     NoDirectorySync,
@@ -55,7 +55,7 @@ pub enum Bug {
     RingOverrun,
     /// The shared-memory ring releases bytes whose write failed.
     RingDroppedAtFailedWrite,
-    /// The ring is replayed over a log that another broker has written to.
+    /// Startup copies the shared-memory ring into the commit log although another broker has since written to that log.
     RingReplayedOverOtherLog,
 }
 

@@ -20,7 +20,7 @@ pub trait Region {
     fn publish(&mut self, at: usize, value: u64);
 }
 
-/// Regions are named by paths, and each belongs to one store.
+/// Creates, opens and removes shared memory regions. Each region is named by a path and belongs to one store.
 pub trait SharedMemory {
     /// Creates a zeroed region in `dir`, accessible only to the current user.
     fn create_region(&self, dir: &Path, store_root: &Path, bytes: usize) -> io::Result<(PathBuf, Box<dyn Region>)>;
@@ -61,7 +61,8 @@ impl Region for Mapped {
     }
 }
 
-/// The parts of a region's name that tie it to a store, so that a copy of its files cannot take the region.
+/// Identifies a store's root directory. These values are part of a shared memory file's name, so that a broker started
+/// on a copy of the store does not use the original's shared memory.
 struct StoreIdentity {
     device: String,
     inode: String,
@@ -96,7 +97,8 @@ impl StoreIdentity {
 
 impl SharedMemory for GlommioIo {
     fn create_region(&self, dir: &Path, store_root: &Path, bytes: usize) -> io::Result<(PathBuf, Box<dyn Region>)> {
-        // A file on a disk would make the writer wait for writeback, and would survive a machine crash in part.
+        // Require tmpfs. A disk-backed mapping would stall the writer during writeback, and a machine crash would leave
+        // it partly written.
         if statfs(dir)?.filesystem_type() != TMPFS_MAGIC {
             return Err(io::Error::new(ErrorKind::Unsupported, "not on tmpfs"));
         }

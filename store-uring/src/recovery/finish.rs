@@ -65,8 +65,8 @@ impl<I: Io> Recovery<'_, I> {
         }
     }
 
-    /// Preserves the end offset of a rebuilt queue whose records have all expired, by writing a hole entry just before
-    /// that offset.
+    /// Keeps a rebuilt queue from restarting at offset 0 when all of its records have expired, by writing a placeholder
+    /// entry just before its old end offset.
     async fn preserve_end_offset(&mut self, i: usize) -> Result<(), StoreError> {
         let q = &self.queues[i];
         let gone_to = q.found.gone_to;
@@ -80,8 +80,8 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
-    /// Drops the entries of queue `i` that point to `end` or beyond. Even trusted entries can do so if the log lost
-    /// synced bytes.
+    /// Drops the entries of queue `i` that point to or past `end`, the commit log's end. Even entries covered by the
+    /// checkpoint can do so if the log lost synced bytes.
     async fn cut_at_log_end(&mut self, i: usize, end: u64) -> Result<(), StoreError> {
         let q = &self.queues[i];
         if q.last_phy.is_none_or(|last| last < end) {

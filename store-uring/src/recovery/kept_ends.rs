@@ -1,7 +1,8 @@
-//! Keeps the end offset of a queue whose records have all expired while its files are replaced. Only those files know
-//! the offset, so a crash between their removal and the sync of the new one would start the queue at 0 again.
+//! Preserves a consume queue's end offset while recovery replaces its damaged files. If all of the queue's records have
+//! expired, the offset exists only in those files, so a crash between deleting them and syncing the new file would
+//! reset the queue to 0.
 //!
-//! `config/keptQueueEnds.json` has these offsets by topic and queue, and exists only during that step of a recovery.
+//! `config/keptQueueEnds.json` holds these offsets by topic and queue, and exists only during that step of recovery.
 use super::Recovery;
 use crate::io::Io;
 use crate::recovery::queue_scan::QueueFound;

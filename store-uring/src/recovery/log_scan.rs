@@ -22,7 +22,8 @@ const READS_MAX: u64 = 4;
 const FIRST_BYTES: u64 = 64 * 1024;
 /// A record size above this is treated as corruption, regardless of the configured maximum message size.
 const RECORD_BYTES_MAX: usize = uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
-/// The longest gap, in segments, that is filled with blank segments.
+/// Maximum number of consecutive missing segments that recovery replaces with empty ones. After a longer gap, the log
+/// starts at the next existing segment.
 const GAP_SEGMENTS_MAX: u64 = 65_536;
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
@@ -120,7 +121,7 @@ impl Segments {
     pub fn starts(&self) -> &[u64] {
         &self.starts
     }
-    /// First offset stored.
+    /// Returns the commit log offset at which the first segment starts, or 0 if there is none.
     pub fn min(&self) -> u64 {
         self.starts.first().copied().unwrap_or(0)
     }
@@ -248,7 +249,7 @@ pub(crate) struct Cursor<'a, I: Io> {
     at: u64,
     file: Option<(u64, Rc<I::File>)>,
     buf: Vec<u8>,
-    /// Offset of the first byte of `buf`; it never spans two segments.
+    /// Commit log offset of the first byte of `buf`. The buffer never spans two segments.
     buf_at: u64,
     /// Size of the next read, in bytes.
     ahead: u64,

@@ -46,8 +46,8 @@ impl<I: Io> Recovery<'_, I> {
                 from = from.min(good_to);
             }
         }
-        // A queue whose first file does not start at offset 0 may have lost older files. Search the log before its
-        // first trusted entry, or before `at` if it has none.
+        // A queue whose first file does not start at offset 0 may have lost older files. To find out, search the log
+        // for records of that queue before its first entry, or before `at` if it has no valid entry.
         let front_to = |q: &Queue<I>| if q.found.later_start { q.found.min_phy.unwrap_or(at) } else { 0 };
         let to = self.queues.iter().map(front_to).filter(|to| *to > min).max();
         if let Some(to) = to {
@@ -66,8 +66,9 @@ impl<I: Io> Recovery<'_, I> {
         Ok(from)
     }
 
-    /// Whether the consume queue of the checkpoint's record exists. That queue was synced, so if it is missing, others
-    /// may be missing too, and only a full scan would find those without recent records.
+    /// Whether the consume queue of the last checkpointed record exists. That queue was synced, so its absence means
+    /// that queue files were lost. The caller then scans the whole log, because other lost queues may have no recent
+    /// records.
     pub(super) async fn has_queue_of_last_synced(&mut self) -> Result<bool, StoreError> {
         let known = self.checkpoint.logics_phy.0;
         if self.clean || known == 0 || known < self.segments.min() || known >= self.segments.limit() {

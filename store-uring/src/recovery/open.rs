@@ -24,7 +24,7 @@ pub struct QueueState {
     pub topic: String,
     pub queue: u32,
     pub bounds: Bounds,
-    /// The last entries, when the disk was too full to write them.
+    /// The queue's last entries, if recovery rebuilt them but could not write them because the disk was full.
     pub pending: Vec<Entry>,
 }
 
@@ -110,7 +110,8 @@ pub async fn open<I: Io>(io: I, config: &StoreConfig, progress: impl FnMut(Progr
     open_after(io, config, &Replay::NoRing, progress).await
 }
 
-/// As [`open`], with the outcome of the ring's [replay](crate::commit_log::replay) in the report.
+/// Like [`open`], but adds `replay` to the repair report: the outcome of [restoring](crate::commit_log::replay)
+/// acknowledged records from shared memory.
 pub async fn open_after<I: Io>(
     io: I,
     config: &StoreConfig,

@@ -17,19 +17,19 @@ pub(crate) struct QueueFound {
     pub topic: String,
     pub queue: u32,
     pub bounds: Bounds,
-    /// Commit log offset of the last trusted entry's record.
+    /// Commit log offset in the queue's last entry that is known to be synced.
     pub last_phy: Option<u64>,
     /// Commit log offset of the first unexpired entry's record.
     pub min_phy: Option<u64>,
-    /// Whether the oldest file starts after slot 0.
+    /// Whether the oldest file starts after entry 0, so earlier files may have expired or been lost.
     pub later_start: bool,
-    /// Whether untrusted data follows the last trusted entry and must be truncated.
+    /// Whether the files have data after the last entry that is known to be synced. Recovery must truncate that data.
     pub tail: bool,
     /// The reason that entries are missing, if any are. `bad_files` must then be deleted before the rebuild.
     pub damage: Option<&'static str>,
     pub bad_files: Vec<PathBuf>,
-    /// The queue offset after the last entry in `bad_files` whose record has expired. The rebuilt queue must not end
-    /// below it.
+    /// The queue offset up to which the entries in `bad_files` point to expired records. These entries cannot be
+    /// rebuilt from the log, but the rebuilt queue must still reach this offset, so that offsets are not reused.
     pub gone_to: u64,
 }
 
@@ -218,8 +218,8 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         }
         Ok(low)
     }
-    /// Returns the first slot in `from..to` whose entry does not point below `phy`, and the commit log offset of the
-    /// entry before it.
+    /// Finds where the queue would end if the commit log ended at `phy`. Returns that slot, within `from..to`, and the
+    /// commit log offset in the entry before it.
     pub async fn end_below(&mut self, from: u64, to: u64, phy: u64) -> Result<(u64, Option<u64>), StoreError> {
         let trust = Trust { below: phy, log_min: 0 };
         let end = self.partition(from, to, |e| trust.accepts(e)).await?;
@@ -273,8 +273,9 @@ impl<'a, I: Io> QueueFiles<'a, I> {
             found.tail = self.page_in_use(max);
         }
         if max == first {
-            // Without a trusted entry, only the file names give the queue offset. Include the bad files, since an empty
-            // file may precede the good ones. A batch queue's file names give slots, not offsets, so it starts at 0.
+            // The queue has no usable entry, so take its offset from the lowest file name. Include the damaged files,
+            // since an empty file may precede the intact ones. A batch queue starts at 0 instead, because its file
+            // names count entries, not messages.
             let bad = self.bad_files.iter().filter_map(|path| file_start(Path::new(path.file_name()?)));
             let front = bad.map(|start| start / self.entry_bytes()).min().map_or(first, |bad| bad.min(first));
             let front = if self.form == Form::Plain { front } else { 0 };
@@ -311,8 +312,8 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         let min = if first < end { self.entry(first).await?.map_or(max, |e| e.base) } else { max };
         Ok(Bounds { min: QueueOffset(min.min(max)), max: QueueOffset(max), first, end })
     }
-    /// Computes [`QueueFound::gone_to`] from `bad_files`. Their names and entry positions are trusted even if their
-    /// sizes are wrong.
+    /// Returns the queue offset up to which the entries in the damaged `bad_files` point to expired records
+    /// ([`QueueFound::gone_to`]). Relies on file names and entry positions even if a file's size is wrong.
     async fn gone_to(&self, bad_files: &[PathBuf], trust: Trust) -> Result<u64, StoreError> {
         let mut to = 0;
         for path in bad_files {

@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
-/// The largest gap in queue offsets that is filled with hole entries. A larger jump is treated as a corrupt offset.
+/// The largest gap in queue offsets that is filled with placeholder entries. A larger jump is treated as a corrupt
+/// offset.
 const HOLES_MAX: u64 = 1_000_000;
 
 impl<I: Io> Recovery<'_, I> {
@@ -35,8 +36,8 @@ impl<I: Io> Recovery<'_, I> {
             return Ok(());
         }
         let entry = d.entry(q.found.form);
-        // The second record of a recreated topic can have the very offset at which the old queue ended. It then
-        // continues the new numbering.
+        // If the previous record restarted at queue offset 0 and this one follows it, the topic was recreated. Do not
+        // append it to the old queue, even if that happens to end at the same offset.
         let next_life = matches!(q.renumbered[..], [(0, first)] if first.count as u64 == d.queue_offset);
         if d.queue_offset == q.max && !next_life {
             self.drop_renumbered(i);
@@ -83,7 +84,8 @@ impl<I: Io> Recovery<'_, I> {
         let appended = open.append(QueueOffset(at), entry);
         assert_eq!(appended, Appended::Done, "queue {}/{} at {at}", q.found.topic, q.found.queue);
         if !entry.is_hole() {
-            // The log still has this offset, so a bad file that says otherwise is of a deleted topic of the same name.
+            // `gone_to` is the queue offset below which, according to the damaged files, all records have expired. This
+            // record still exists, so a higher value came from a deleted topic of the same name.
             q.found.gone_to = q.found.gone_to.min(at);
         }
         q.max = at + entry.count as u64;

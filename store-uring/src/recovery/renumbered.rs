@@ -1,5 +1,5 @@
-//! Recovers queues whose offsets restarted because their topic was deleted and recreated, which only the records
-//! reveal.
+//! Recovers queues whose topic was deleted and recreated. Recovery detects this when a queue's offsets go backwards in
+//! the commit log.
 use super::Recovery;
 use crate::StoreError;
 use crate::derived::consume_queue::Entry;
@@ -7,9 +7,9 @@ use crate::io::Io;
 use uringmq_proto::types::QueueOffset;
 
 impl<I: Io> Recovery<'_, I> {
-    /// Handles a later record whose queue offset is below the queue's end. If the next record continues from it, or it
-    /// has offset 0 and is the queue's last record, the topic was recreated, and the new records replace the old
-    /// entries.
+    /// Handles a scanned record whose queue offset `at` went backwards. The record is held back, since it may be just a
+    /// duplicate. The topic counts as recreated if the queue's next record continues from it, or if `at` is 0 and no
+    /// record follows. The new records then replace the old entries.
     pub(super) async fn renumber(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
         let q = &mut self.queues[i];
         let goes_on = q.renumbered.last().is_some_and(|(last, entry)| last + entry.count as u64 == at);

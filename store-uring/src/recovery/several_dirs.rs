@@ -18,7 +18,8 @@ pub(super) async fn check_segments<I: Io>(
     verified: &mut Verified,
 ) -> Result<(), StoreError> {
     let files = segment_files(io, &config.log_dirs(), &mut Vec::new()).await?;
-    // Recovery explains a wrong mappedFileSizeCommitLog better than a report of gaps would.
+    // If no file has the configured size, `mappedFileSizeCommitLog` is probably wrong. Skip the gap check, so that
+    // recovery reports the size instead of misleading gaps.
     if files.iter().any(|(_, _, bytes)| *bytes == config.segment_bytes) {
         check_gaps(io, config, &files, verified).await?;
     }
@@ -52,7 +53,8 @@ async fn check_gaps<I: Io>(
     files: &[SegmentFile],
     verified: &mut Verified,
 ) -> Result<(), StoreError> {
-    // An Apache slave leaves unused segments before the offset at which it joined its master.
+    // Ignore gaps before the first segment with records: an Apache slave leaves unused segments before the offset at
+    // which it joined its master.
     let mut has_records = false;
     for ((start, path, _), (next, _, _)) in files.iter().zip(files.iter().skip(1)) {
         has_records = has_records || !begins_with_zeros(io, path).await?;
@@ -77,8 +79,8 @@ pub(super) async fn check_end<I: Io>(
     let sign = if synced >= limit {
         format!("the checkpoint names a record at {synced}")
     } else if !verified.recorded && is_closed(io, segments, *last).await? {
-        // A crash during a roll also leaves a full last segment, so this is evidence only if `commitLogDirs.json` does
-        // not list the directories.
+        // A full last segment suggests that the next one is missing, but a crash during a roll looks the same. So rely
+        // on this only if there is no `commitLogDirs.json` to detect a missing directory.
         "the last segment is full".to_owned()
     } else {
         return Ok(());

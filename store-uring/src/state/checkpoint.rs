@@ -27,14 +27,16 @@ pub struct Checkpoint {
     pub physic_ms: i64,
     /// Store time up to which all queues (and the index) are synced.
     pub logics_ms: i64,
-    /// End time of the newest index item that is synced; to be written before the index header that it covers.
+    /// Store time of the newest synced key index item. It must be saved before an index file header with that end time,
+    /// because the Apache broker deletes index files newer than this.
     pub index_ms: i64,
     pub master_flushed: u64,
     pub confirm_phy: u64,
-    /// Start of the last record whose queue entry (and those of all before it) is synced; 0 = none.
+    /// Commit log offset of the last record up to which all consume queue entries are synced, or 0 if there is none.
     pub logics_phy: PhyOffset,
-    /// The value of `logics_phy` before an unfinished recovery lowered it, or 0. The log is still known to be synced up
-    /// to this record. Valid only while `logics_ms` is 0, as that recovery set it.
+    /// The value of `logics_phy` before an unfinished recovery moved it back, or 0. The log is still known to be synced
+    /// up to this record. That recovery also sets `logics_ms` to 0, so this field is stale and ignored once `logics_ms`
+    /// is non-zero.
     pub lowered_from: PhyOffset,
 }
 

@@ -23,7 +23,7 @@ const HEAD: &[u8] = b"uringmq table journal 1\n";
 const HEAD_OF_ANY: &[u8] = b"uringmq table journal ";
 const CRC_CHARS: usize = 8;
 
-/// A table that may have a journal.
+/// A JSON metadata table whose changes can be appended to a journal file instead of rewriting the whole table.
 pub trait Journaled: Default + Serialize + DeserializeOwned {
     /// The table's file name in `config/`.
     const FILE: &'static str;
@@ -273,8 +273,8 @@ mod tests {
         table
     }
 
-    /// Appends 12 patches. Merges begin at steps 3 and 9, overlapping later appends, and once more at the end. Sets
-    /// `acknowledged` to the last durable step.
+    /// Appends 12 patches to the journal. Merging the journal into the table file starts at steps 3 and 9, while
+    /// appends continue, and once more at the end. Sets `acknowledged` to the last durable step.
     async fn work(io: &SimIo, acknowledged: &mut i64) -> Result<(), StoreError> {
         let (file, mut saved) = (table_path::<Topics>(ROOT.as_ref()), version(0));
         let (mut journal, mut folding) = (Journal::<_, Topics>::new(io.clone(), ROOT.as_ref()), None);

@@ -123,8 +123,8 @@ struct Fault<T> {
     what: String,
     /// The table, if the file parses despite its checksum mismatch.
     parsed: Option<T>,
-    /// Whether the file's size and modification time show that this store saved it. Only then does the checksum file
-    /// also apply to the backup.
+    /// Whether the file's size and modification time match its `.sum` file, so UringMQ wrote it. Otherwise another
+    /// program may have replaced the backup too, so the backup's checksum is not verified.
     ours: bool,
 }
 
@@ -422,7 +422,8 @@ mod tests {
             assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([17]), "and again");
 
             let io = saved_twice();
-            flip(&io, PATH, bit); // Corruption at run time: the next save comes before any load.
+            // Corrupt the file as if while the broker runs. The next save must not copy it over the backup.
+            flip(&io, PATH, bit);
             put(&io, "[99]").unwrap();
             assert_eq!(io.contents(Path::new(BACKUP)).unwrap(), b"[17]");
             assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([99]));
@@ -446,7 +447,8 @@ mod tests {
     fn what_another_wrote_is_used() {
         for text in ["[2344]", "[1, 2, 3]"] {
             let io = saved_twice();
-            io.plant(Path::new(PATH), text.as_bytes()); // A new modification time, with the same or a different size.
+            // Simulate an edit by another program, which changes the modification time but not always the size.
+            io.plant(Path::new(PATH), text.as_bytes());
             let found = get(&io).unwrap().unwrap();
             assert_eq!(found, serde_json::from_str::<serde_json::Value>(text).unwrap());
             io.plant(Path::new(PATH), b"rubbish");

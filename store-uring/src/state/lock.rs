@@ -15,11 +15,11 @@ use std::io::{self, Write};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// The guard symlink's name. It sorts after every segment name, and appears in the Apache broker's error when the guard
-/// stops it.
+/// Name of the symlink in the commit log directory that makes an Apache broker refuse the store while UringMQ has it
+/// open. It sorts after every segment name, and appears in the Apache broker's error.
 pub const GUARD: &str = "uringmq-has-this-store-open";
-/// Bounds the guard's descriptor number. The number is chosen high, so that a later process with the same pid is
-/// unlikely to have it open.
+/// Upper bound for `n` in `/proc/<pid>/fd/<n>`, the target of the `GUARD` symlink. The link must dangle once this
+/// process ends, so `n` is chosen high: a later process with the same pid is unlikely to have it open.
 const GUARD_FD_MAX: u64 = 16_384;
 
 /// A lock on the store, released on drop.
@@ -50,8 +50,9 @@ impl StoreLock {
         Ok(())
     }
 
-    /// As [`StoreLock::guard`] for a log in several directories. Only the first gets a guard, and stale ones in the
-    /// others are removed: the Apache broker removes one dangling link, and stops at a second.
+    /// Like [`StoreLock::guard`], for a log in several directories. Creates the symlink only in the first, and deletes
+    /// stale links from the others, because the Apache broker cleans up one dangling link but fails to start if there
+    /// are two.
     pub fn guard_all(&mut self, dirs: &[PathBuf]) -> Result<(), StoreError> {
         let Some((first, others)) = dirs.split_first() else { return Ok(()) };
         for path in others.iter().map(|dir| dir.join(GUARD)) {

@@ -22,7 +22,7 @@ const FIELDS: usize = CHECK_BYTES / 8;
 pub struct TimerCheck {
     /// The time, in ms, before which all wheel slots have been processed.
     pub read_ms: i64,
-    /// The timer log is synced up to here.
+    /// The byte position up to which the timer log is synced.
     pub log_at: i64,
     /// The next queue offset of the timer topic to enqueue. Earlier messages are in the synced wheel or already
     /// processed.

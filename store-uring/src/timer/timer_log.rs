@@ -95,7 +95,7 @@ impl Unit {
     }
 }
 
-/// A cached range of one timer log file, so that following a chain does not need a read per unit.
+/// A cached range of one timer log file, so that following a wheel slot's linked units does not need a read per unit.
 pub struct Window<F: File> {
     from: u64,
     bytes: Option<F::Buf>,
@@ -274,7 +274,8 @@ impl<I: Io> TimerLog<I> {
             return Ok(None);
         }
         if window.get(at).is_none() {
-            // Chains point to earlier units, so read a window that ends at this unit.
+            // The caller follows `prev` links backwards through the timer log, so cache the range that ends at this
+            // unit.
             let start = self.start(at);
             let to = at + UNIT_BYTES as u64;
             let from = to.saturating_sub(WINDOW_BYTES).max(start);
@@ -283,8 +284,8 @@ impl<I: Io> TimerLog<I> {
         Ok(window.get(at).and_then(Unit::decode))
     }
 
-    /// Reads one window of units starting at position `from`. Returns them with their positions, and the position to
-    /// continue from.
+    /// Reads up to `WINDOW_BYTES` of units, starting at timer log position `from`. Returns them with their positions,
+    /// and the position to continue from.
     pub async fn units_from(&self, from: u64) -> Result<(Vec<(u64, Unit)>, u64), StoreError> {
         let from = from.max(self.first.get());
         let start = self.start(from);
@@ -336,7 +337,8 @@ impl<I: Io> TimerLog<I> {
                         _ => break 'files,
                     }
                     end = at;
-                    self.note_unsynced(start); // a killed process may not have synced it
+                    // A killed process may have left this file unsynced, so include it in the next sync.
+                    self.note_unsynced(start);
                 }
             }
             start += self.file_bytes;

@@ -39,8 +39,9 @@ pub struct Wheel<I: Io> {
     precision_ms: i64,
     /// The occupied slots, keyed by their time divided by `precision_ms`.
     slots: RefCell<BTreeMap<i64, Slot>>,
-    /// The slots changed since the last flush, including those that were processed meanwhile. Recovery trusts the file
-    /// for all units before the checkpoint, and must process a slot again if a power failure lost its deliveries.
+    /// The slots changed since the last flush. A slot stays here even after its messages are delivered: a power failure
+    /// may lose those deliveries, and recovery then needs the slot in the wheel file, because it does not rescan the
+    /// timer log before the checkpoint.
     dirty: RefCell<BTreeMap<i64, Slot>>,
     /// Whether the wheel file was missing or empty at startup.
     missing: bool,
@@ -158,7 +159,7 @@ impl<I: Io> Wheel<I> {
         slots.range(self.key(time_ms)..).next().map(|(key, slot)| (key * self.precision_ms, *slot))
     }
 
-    /// The time of the last slot that has units.
+    /// Returns the due time, in ms, of the latest occupied slot.
     pub fn last_ms(&self) -> Option<i64> {
         self.slots.borrow().keys().next_back().map(|key| key * self.precision_ms)
     }
@@ -226,7 +227,7 @@ fn encode(key: i64, slot: &Slot, out: &mut [u8]) {
     out[28..32].fill(0);
 }
 
-/// `None` for a slot that was never used.
+/// Decodes a slot and its key (time divided by precision). Returns `None` if the slot was never used.
 fn decode(bytes: &[u8]) -> Option<(i64, Slot)> {
     let i64_at = |at: usize| i64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
     let time = i64_at(0);

@@ -7,13 +7,14 @@ use std::ops::Range;
 
 const BLOCK_PAGES: u64 = (BLOCK_BYTES / ALIGN) as u64;
 const _: () = assert!(BLOCK_PAGES == u128::BITS as u64);
-/// A block is dense once consumers have requested this many of its 128 pages.
+/// A cache block counts as dense (almost entirely wanted by consumers) once they have requested this many of its 128
+/// pages.
 const DENSE_PAGES: u32 = 112;
-/// Number of consecutive dense blocks that make a region dense. They span more than one message of the default maximum
-/// size.
+/// Number of consecutive blocks that consumers must request almost entirely before that region of the log is read in
+/// whole blocks. A single message of the default maximum size is too short to trigger this.
 const DENSE_BLOCKS: usize = 10;
 const REGIONS: usize = 8;
-/// How long a region stays dense after its readers have stopped.
+/// How long a region of the log is still read in whole blocks after consumers stop requesting nearly all of its pages.
 const REGION_MS: i64 = 2000;
 
 #[derive(Clone, Copy, Default)]
@@ -24,17 +25,17 @@ struct Block {
 
 #[derive(Clone, Copy)]
 struct Region {
-    /// Number of the block in this region that most recently became dense.
+    /// The region's centre: the number of the latest block in which consumers requested nearly all pages.
     block: u64,
     seen_ms: i64,
 }
 
 pub(super) struct Density {
-    /// Requested pages per block, direct-mapped by block number. The table spans about as much of the log as the block
-    /// cache, since readers further apart cannot share cached blocks.
+    /// The pages that consumers requested in each recent block, indexed by block number modulo the table's length. The
+    /// table spans about as much of the log as the block cache, since readers further apart cannot share cached blocks.
     blocks: Box<[Block]>,
     regions: Vec<Region>,
-    /// A region extends this many blocks in both directions.
+    /// Number of blocks that each of `regions` covers on either side of its `block`.
     reach: u64,
 }
 

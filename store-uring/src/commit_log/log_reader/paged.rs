@@ -44,7 +44,8 @@ fn intact<'a>(records: &[Extent], read: &'a [u8]) -> impl Iterator<Item = &'a [u
 }
 
 impl<I: Io> LogReader<I> {
-    /// Records that a consumer wants these records, for [`LogReader::is_dense`].
+    /// Counts `records` as requested by a consumer. [`LogReader::is_dense`] uses the counts to decide where reading
+    /// whole blocks pays off.
     pub fn note_demand(&self, records: &[Extent]) {
         let (mut density, now_ms) = (self.density.borrow_mut(), self.io.now_ms());
         records.chunk_by(adjoins).for_each(|run| density.note(range_of(run), now_ms));
@@ -124,7 +125,8 @@ impl<I: Io> LogReader<I> {
         })
     }
 
-    /// Reads one group of [`LogReader::merged`], which leaves it in the page cache.
+    /// Reads a group of nearby records from [`LogReader::merged`] with one buffered read, which also loads them into
+    /// the page cache.
     pub async fn read_pages(&self, group: &[Extent]) -> Option<<I::File as File>::Buf> {
         let range = range_of(group);
         let segment = self.segment_start(range.start);

@@ -12,8 +12,8 @@ use uringmq_proto::record::{self, Found, RecordError};
 pub(super) const DIR: &str = "compaction/compactionLog";
 
 impl<I: Io> Kept<I> {
-    /// Imports from the Apache broker's compaction log the queue offsets below `limit` that no run covers. Returns the
-    /// number of records imported.
+    /// Imports from the Apache broker's compaction log the messages below queue offset `limit` that this store's files
+    /// do not cover yet. Returns the number of records imported.
     pub async fn import(&self, root: &Path, topic: &str, queue: u32, limit: u64) -> Result<u64, StoreError> {
         let dir = root.join(DIR).join(topic).join(queue.to_string());
         let mut names = names_in(&self.io, &dir).await?;

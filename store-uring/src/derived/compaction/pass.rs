@@ -1,6 +1,6 @@
-//! A compaction pass. It collects the newest offset of each key in the uncompacted runs, then rewrites the runs that
-//! hold older messages with these keys, and merges small adjacent runs. Runs are rewritten oldest first, so a crash
-//! never leaves a message whose tombstone is gone.
+//! A compaction pass over a queue's runs (immutable message files). It collects the newest offset of each key in the
+//! uncompacted runs, then rewrites the runs that hold older messages with these keys, and merges small adjacent runs.
+//! Runs are rewritten oldest first, so a crash never leaves a message whose tombstone is gone.
 use super::Kept;
 use super::run::{Message, RUN_BYTES, Run};
 use crate::StoreError;
@@ -10,10 +10,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use uringmq_proto::message::{self, prop, sys_flag};
 
-/// A pass stops adding runs once it tracks this many keys, which take about 20 MiB.
+/// Once a compaction pass tracks this many message keys (about 20 MiB), it leaves the remaining files to the next pass.
 const KEYS_MAX: usize = if cfg!(test) { 150 } else { 400_000 };
-/// A pass reads the whole queue, so a queue with more compacted bytes than this is compacted again only after growing
-/// by half, or by [`NEW_RUNS_MAX`] runs.
+/// A queue with at most this many compacted bytes is compacted whenever it has new data. A pass reads the whole queue,
+/// so a larger queue waits until it has grown by half, or by [`NEW_RUNS_MAX`] files.
 const SMALL_BYTES: u64 = RUN_BYTES / 16;
 const NEW_RUNS_MAX: usize = 32;
 
@@ -53,8 +53,8 @@ impl<I: Io> Kept<I> {
     }
 
     /// Runs one compaction pass and returns the number of bytes removed. Tombstones (messages with an empty body)
-    /// stored before `tombstones_before_ms` are removed too. Only one pass may run at a time, but runs may be added and
-    /// read concurrently.
+    /// stored before `tombstones_before_ms` are removed too. Only one pass may run at a time, but messages may be added
+    /// and read concurrently.
     pub async fn compact(&self, tombstones_before_ms: i64) -> Result<u64, StoreError> {
         let mut pass = Pass { newest: BTreeMap::new(), hashers: Default::default(), tombstones_before_ms };
         let mut runs = self.runs.borrow().clone();
@@ -96,8 +96,8 @@ impl<I: Io> Kept<I> {
         Ok(())
     }
 
-    /// Merges the adjacent runs in `group` into one compacted run. `bytes` is the total size of the records that
-    /// survive the pass.
+    /// Merges the adjacent message files in `group` into one compacted file. `bytes` is the total size of the records
+    /// that survive compaction.
     async fn rewrite(&self, pass: &Pass, group: &[Rc<Run>], bytes: u64) -> Result<(), StoreError> {
         let (first, last) = match group {
             [] => return Ok(()),

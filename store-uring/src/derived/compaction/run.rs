@@ -17,21 +17,22 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 
 pub(super) const BLOCK_BYTES: usize = 32 << 10;
-/// Target size of a run file; only its last record may extend past this. Compaction rewrites whole runs.
+/// Target size of a run: one file of a compaction topic's messages, which compaction rewrites as a whole. Only its last
+/// record may extend past this size.
 pub(super) const RUN_BYTES: u64 = if cfg!(test) { 96 << 10 } else { 16 << 20 };
-/// File name suffix of a run that is still being written.
+/// Name suffix of a message file that is still being written.
 pub(super) const UNFINISHED: &str = ".tmp";
 const NEW: &str = ".new";
 const MAGIC: &[u8; 4] = b"UMC1";
 const FENCE_BYTES: usize = 16;
 const TRAILER_BYTES: usize = 12;
 
-/// A run's queue offset range and compaction state, as encoded in its file name.
+/// The queue offset range and compaction state of a message file, as encoded in its name.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub from: u64,
     pub to: u64,
-    /// Whether the run is not yet compacted, so older messages with the same keys may still exist.
+    /// Whether the file is not yet compacted, so older messages with the same keys may still exist.
     pub is_new: bool,
 }
 
@@ -111,7 +112,7 @@ fn fences_of(end: &[u8], list_at: u64) -> Option<Rc<[BlockIndexEntry]>> {
     (crc32fast::hash(list) == u32::from_be_bytes(number(last, 0)) && at == list_at).then_some(fences)
 }
 
-/// Whether a file has the name of a run.
+/// Whether `name` is that of a compaction topic's message file: `<from>-<to>`, optionally followed by `.new`.
 pub fn is_run(name: &str) -> bool {
     Span::of_name(name).is_some()
 }
@@ -136,7 +137,8 @@ impl Run {
         Ok(Run { span, fences: fences_of(&list, list_at).ok_or_else(|| damaged(&path))? })
     }
 
-    /// Returns a copy of this run marked as compacted, for use once all older messages with its keys are gone.
+    /// Returns a copy of this file's metadata marked as compacted, for use once all older messages with the same keys
+    /// are removed.
     pub fn compacted(&self) -> Run {
         Run { span: Span { is_new: false, ..self.span }, fences: self.fences.clone() }
     }
@@ -150,7 +152,7 @@ impl Run {
         self.fences.len()
     }
 
-    /// The first block with a message at or after `offset`.
+    /// Returns the index of the file's first block that has a message at or after queue offset `offset`.
     pub fn block_from(&self, offset: u64) -> Option<usize> {
         Some(self.fences.partition_point(|fence| fence.end <= offset)).filter(|index| *index < self.fences.len())
     }
@@ -225,8 +227,8 @@ impl Block {
     }
 }
 
-/// A run that is being written. If it is dropped, the next draft from the same offset or the next start removes its
-/// file.
+/// A compaction topic's message file that is still being written, under a temporary name. An abandoned file is replaced
+/// by the next draft from the same queue offset, or deleted at the next startup.
 pub struct Draft<I: Io> {
     file: I::File,
     path: PathBuf,

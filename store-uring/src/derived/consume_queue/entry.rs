@@ -75,8 +75,8 @@ impl Form {
     }
 }
 
-/// Where a queue begins and ends: its offsets `min..max`, and the slots `first..end` of their entries, which are the
-/// same numbers in a plain queue.
+/// Where a consume queue begins and ends: `min..max` are its queue offsets, and `first..end` are its slots (entry
+/// numbers in the files). The two differ only in a batch queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     pub min: QueueOffset,
@@ -86,7 +86,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Returns the bounds of a plain queue, in which slots equal offsets.
+    /// Returns the bounds of a non-batch queue, in which entry numbers equal queue offsets.
     pub fn plain(min: QueueOffset, max: QueueOffset) -> Self {
         Bounds { min, max, first: min.0, end: max.0 }
     }
@@ -101,9 +101,10 @@ impl Bounds {
 pub struct Entry {
     pub phy: PhyOffset,
     pub bytes: u32,
-    /// The tag code, or an unresolved extension address. Read it through [`Entry::tags`].
+    /// The tag code, or the address of the `ConsumeQueueExt` unit that holds it. [`Entry::tags`] distinguishes the two.
     pub tags_code: i64,
-    /// Address of the entry's extension unit, or 0 if it has none yet. On disk, the address replaces `tags_code`.
+    /// Address of the entry's `ConsumeQueueExt` unit, or 0 if it has none yet. On disk, the address replaces
+    /// `tags_code`.
     pub unit: i64,
     /// Queue offset of the record's first message. Set when the entry is appended or read.
     pub base: u64,

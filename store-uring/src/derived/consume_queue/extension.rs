@@ -226,8 +226,8 @@ impl<I: Io> Extension<I> {
         plan
     }
 
-    /// Writes `plan`, which must be the most recent plan. After an error, the same units can be planned and written
-    /// again.
+    /// Writes the encoded units in `plan`, which must come from the latest call of `Extension::plan`. After an error,
+    /// the same units can be encoded and written again.
     pub async fn write(&self, plan: &Plan) -> Result<(), StoreError> {
         for (at, bytes) in plan.pieces.iter().filter(|(_, bytes)| !bytes.is_empty()) {
             let start = at - at % self.place.file_bytes;
@@ -256,7 +256,8 @@ impl<I: Io> Extension<I> {
                 continue;
             };
             let read = Unit::decode(bytes);
-            // If a unit at the very start of a chunk is incomplete, rereading would not return more of it.
+            // A unit that the chunk's end cuts off is a cache miss, unless the chunk starts at that unit: then another
+            // read would return no more of it.
             if read != Read::Cut || place == *from {
                 return Some(f(read));
             }
@@ -363,7 +364,8 @@ impl<I: Io> Extension<I> {
             let file = self.io.open(&self.path(*start), WRITE).await.map_err(|e| self.failed("open", *start, e))?;
             file.datasync().await.map_err(|e| self.failed("sync", *start, e))?;
         }
-        // Sync all ancestors up to the store root, where the first extension creates `consumequeue_ext`.
+        // If files were created or deleted, sync every directory up to the store root, because even `consumequeue_ext`
+        // itself may be new.
         for dir in self.place.dir.ancestors().take(if names { 4 } else { 0 }) {
             match self.io.sync_dir(dir).await {
                 Err(source) if source.kind() != ErrorKind::NotFound => {

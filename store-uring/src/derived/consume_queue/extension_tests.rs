@@ -124,7 +124,7 @@ fn units_go_over_files_and_are_read_from_memory_and_from_there() {
     out.clear();
     assert!(q.read_hot(QueueOffset(24), 1, &mut out), "what was just read");
     assert_eq!(out[0].tags(), Some(1024));
-    // Units appended now are missing from the chunk that is already cached.
+    // The read cache predates the following units, and must not hide them.
     fill(&q, 25..40);
     flush(&q);
     q.shrink();
@@ -147,7 +147,8 @@ fn a_start_goes_on_behind_the_newest_unit() {
     let q = queue(&io, 0, 6);
     block_on(q.cut(QueueOffset(2))).unwrap();
     for n in 2..4 {
-        assert_eq!(q.append(QueueOffset(n), entry(n)), Appended::Done); // Without units, as in recovery.
+        // Append without extension units, as recovery does.
+        assert_eq!(q.append(QueueOffset(n), entry(n)), Appended::Done);
     }
     flush(&q);
     fill(&q, 4..5);

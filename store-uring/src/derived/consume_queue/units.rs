@@ -17,7 +17,8 @@ impl<F: File> State<F> {
         let found = self.units.binary_search_by_key(&slot, |(slot, _)| *slot).ok()?;
         Some(&self.units[found].1)
     }
-    /// Yields `(slot, unit)` for the units below slot `to` that have no address yet.
+    /// Yields the extension units not yet written to the files, each with its entry's slot number, for the slots below
+    /// `to`.
     fn unplaced(&self, to: u64) -> impl Iterator<Item = (u64, &Unit)> {
         let from = self.recent_from();
         let waits = move |slot: u64| self.recent[(slot - from) as usize].unit == 0;

@@ -83,7 +83,7 @@ fn queries_stop_at_times_and_at_the_maximum() {
     let index = open(&io, &config(7, 1000));
     for n in 0..100u64 {
         index.put(5, PhyOffset(1000 + n), T0 + n as i64 * 1000);
-        index.put(12, PhyOffset(1000 + n), T0 + n as i64 * 1000); // same slot
+        index.put(12, PhyOffset(1000 + n), T0 + n as i64 * 1000); // Hash 12 shares its slot with hash 5.
     }
     for _ in 0..2 {
         let newest_first: Vec<u64> = (0..100).rev().map(|n| 1000 + n).collect();

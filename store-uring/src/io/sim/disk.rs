@@ -199,8 +199,8 @@ impl Disk {
         }
         Ok(())
     }
-    /// Makes the pending changes to `dir` durable, along with all earlier changes to the other directories that they
-    /// involve.
+    /// Simulates a directory sync: makes the pending changes to `dir` durable. If one is a rename to or from another
+    /// directory, that directory's earlier changes become durable too.
     pub(super) fn sync_names(&mut self, dir: &str) {
         let mut dirs: HashSet<Name> = HashSet::from([dir.to_owned()]);
         let mut keep = vec![false; self.changes.len()];

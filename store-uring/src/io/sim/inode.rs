@@ -23,7 +23,7 @@ pub(super) struct Inode {
     pub(super) modified_ms: i64,
     /// Sectors whose reads fail with `EIO` until they are overwritten.
     unreadable: BTreeSet<u64>,
-    /// Whether a failed sync left sectors that are neither durable nor pending.
+    /// Whether a failed sync left sectors that readers see, but that later syncs will skip.
     forgotten: bool,
     /// Whether the file has been written with direct I/O.
     direct: bool,

@@ -39,11 +39,11 @@ pub struct Faults {
     pub short_write_every: Option<u64>,
     pub read_error_at: Option<u64>,
     pub write_error_at: Option<u64>,
-    /// The write that stores some of its sectors and then fails with `ENOSPC`, as can happen with copy-on-write or
-    /// quotas.
+    /// The number of the write that stores only some of its sectors and then fails with `ENOSPC`, as can happen with
+    /// copy-on-write or quotas.
     pub write_no_space_at: Option<u64>,
-    /// The sync that fails. Its data does not become durable unless rewritten, except that a sync by the next process
-    /// can still persist direct writes.
+    /// The number of the sync that fails. Later syncs skip the affected data unless it is written again. Direct writes
+    /// are the exception: a sync after a process restart still persists them.
     pub sync_error_at: Option<u64>,
     /// Disk capacity. An operation that would exceed it fails with `ENOSPC`.
     pub capacity_bytes: Option<u64>,
