@@ -70,7 +70,7 @@ const IMPORTANT: [&str; 15] = [
 /// The outcome of a run-time configuration update.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Updated {
-    /// Keys set, in the order given.
+    /// The updated keys in request order, each with when its new value takes effect.
     pub set: Vec<(String, Effect)>,
     /// Unknown keys, which were discarded.
     pub ignored: Vec<String>,
@@ -120,7 +120,7 @@ impl BrokerConfig {
         Self::load_marked(file, namesrv_flag, machine).map(Loaded::into_parts)
     }
 
-    /// As [`BrokerConfig::load`], with the source of each value.
+    /// As [`BrokerConfig::load`], but also reports where each value came from.
     pub fn load_marked(
         file: Option<&Path>,
         namesrv_flag: Option<&str>,
@@ -244,7 +244,7 @@ impl BrokerConfig {
         bracketed(&self.broker_ip1, port)
     }
 
-    /// The address given to slaves.
+    /// The replication address that slaves connect to: `brokerIP2:haListenPort`.
     pub fn ha_addr(&self) -> String {
         bracketed(&self.broker_ip2, self.ha_listen_port)
     }
@@ -339,7 +339,7 @@ impl BrokerConfig {
     }
 
     pub fn to_store_config(&self) -> uringmq_store::StoreConfig {
-        // A record ends at least 8 bytes before its segment does.
+        // The last 8 bytes of a commit log segment are reserved for the end-of-file marker.
         let record_bytes_room = usize::try_from(self.segment_bytes - 8).unwrap_or(usize::MAX);
         // Handlers limit new messages by `maxMessageSize`, which may change at any time. The store also reads and
         // re-appends old messages (delayed, timer, half, retried), so its limit must cover any earlier setting.

@@ -114,7 +114,8 @@ impl Judge<'_> {
         if is_group(owner) || owner.len() > names::TOPIC_BYTES_MAX {
             return self.group(owner, actions);
         }
-        // If the retry topic does not exist, this is the first heartbeat of a group with an underscore in its name.
+        // A retry topic that does not exist is split only at the request's own group. Otherwise the first heartbeat of
+        // a new group `a_b` would be checked as group `a` on topic `b`.
         let exists = self.shard.topic(&names::retry_topic(owner)).is_some();
         let is_real = |(group, topic): &(&str, &str)| {
             named_group == Some(group) || (exists && is_group(group) && self.shard.topic(topic).is_some())
@@ -124,8 +125,8 @@ impl Judge<'_> {
         if splits.peek().is_none() { self.group(owner, actions) } else { splits.try_for_each(popped) }
     }
 
-    /// Checks Sub on the POP retry topic of `group` and `topic`, which a pop also reads. Its name is ambiguous and may
-    /// belong to another group too.
+    /// Checks Sub on the POP retry topic `%RETRY%<group>_<topic>`, which a pop also reads. Rights on `group` and
+    /// `topic` are not enough, because another group's retry topic can have the same name.
     pub(super) fn pop_retries(&self, group: &str, topic: &str) -> Verdict {
         let name = names::pop_retry_topic(group, topic, false);
         if self.shard.topic(&name).is_some() { self.topic_of(Some(group), &name, Actions::SUB) } else { Ok(()) }
@@ -154,8 +155,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Checks Pub on the topic of a send, and on the light queues and the recalled timer's topic that its properties
-    /// name.
+    /// Checks Pub on the topic of a send, and on other topics that its properties affect: the light queues in
+    /// `INNER_MULTI_DISPATCH`, and the topic of the timer message that `TIMER_DEL_UNIQKEY` cancels.
     pub fn send(&self, topic: &str, properties: &str) -> Verdict {
         self.topic(topic, Actions::PUB)?;
         // Fast path: few messages have either property. A substring search is several times cheaper than parsing. A
@@ -167,7 +168,8 @@ impl Judge<'_> {
         }
         message::properties(properties).try_for_each(|(name, value)| match name {
             prop::INNER_MULTI_DISPATCH => value.split(',').try_for_each(|queue| self.topic(queue, Actions::PUB)),
-            // A key without a topic can recall a timer message of any topic.
+            // The value is `<topic>+<unique key>`. A bare key can cancel a timer message of any topic, so it needs
+            // Update on the cluster.
             prop::TIMER_DEL_UNIQKEY => match value.split_once('+') {
                 Some((recalled, _)) => self.topic(recalled, Actions::PUB),
                 None => self.cluster(Actions::UPDATE),

@@ -25,7 +25,7 @@ use uringmq_security::signature::ACCESS_KEY;
 use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
-/// A proxy may serve many users over one connection.
+/// The maximum number of users tracked per connection. A proxy may serve many users over one connection.
 const USERS_A_CONNECTION_MAX: usize = 256;
 /// The prefix that the Apache broker adds to the remark of an ACL 1.0 refusal.
 const PLAIN_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
@@ -36,7 +36,7 @@ pub struct Access {
     /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
     /// them.
     lasting: RefCell<HashMap<ConnId, ConnectionUsers>>,
-    /// The client id and signer of each connection's last heartbeat. Used only on shard 0.
+    /// For each connection, the client id in its last heartbeat and the user who signed it. Used only on shard 0.
     clients: RefCell<HashMap<ConnId, Client>>,
     claims: Cell<u64>,
     /// An async lock that serializes blocking calls to `keeper`, the user store. Used only on shard 0.
@@ -50,7 +50,8 @@ impl Component for Access {
 struct Client {
     sender: Sender,
     id: Box<str>,
-    /// A sequence number, assigned when the connection claimed this client id as this user. Lower is earlier.
+    /// A sequence number, assigned when the connection began to send heartbeats with this client id and user. If
+    /// several users present the same id, the lowest number decides who owns it.
     since: u64,
 }
 
@@ -62,7 +63,8 @@ struct ConnectionUsers {
     has_more_users: bool,
 }
 
-/// The sender of a request that has passed [`admit`], for checks that come later.
+/// The user and address of a request that has passed [`admit`]. Kept for later access checks, such as on a message that
+/// the handler finds by offset.
 #[derive(Clone, Debug)]
 pub struct Sender {
     name: Option<Box<str>>,
@@ -150,8 +152,8 @@ impl Access {
         self.clients.borrow_mut().remove(&conn);
     }
 
-    /// Returns the last of `conns` whose user owns the client id `id`. Any client can claim any id, so the owner is the
-    /// user with the oldest claim. Must run on shard 0.
+    /// Returns the last of `conns` whose user owns the client id `id`. A heartbeat can name any client id, so the owner
+    /// is the connected user who presented it first. Must run on shard 0.
     pub fn last_of_owner(&self, id: &str, conns: &[ConnId]) -> Option<ConnId> {
         if !self.keeper.authenticates() {
             return conns.last().copied();

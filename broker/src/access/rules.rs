@@ -20,8 +20,8 @@ pub struct Rule {
     /// The required rights, as worded in the manual's table of request codes.
     pub needs: &'static str,
     pub(super) check: fn(&Judge<'_>, &Command<'_>) -> Verdict,
-    /// Whether the request can cause a later delivery on its connection, which must then be closed if a right is
-    /// revoked.
+    /// Whether the broker may later send messages on the request's connection, as after a long poll or a heartbeat.
+    /// Such a connection is closed if its user loses a right.
     pub(super) is_lasting: bool,
     /// Whether the request manages users or policies. Such a request needs a super user when policies are not enforced.
     pub(super) concerns_users: bool,
@@ -73,7 +73,7 @@ fn pop(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
     j.pop_retries(field(cmd, "consumerGroup")?, field(cmd, "topic")?)
 }
 
-// Producers.
+// Rules for producers' requests.
 pub const SEND: Rule = rule("Pub on the topic and on its light queues", |j, cmd| {
     let (topic, properties) = SendMessage::topic_and_properties(cmd)?;
     j.send(topic, properties)
@@ -88,7 +88,7 @@ pub const RESUME: Rule = rule("Update on the named topic and on the half message
     j.topic(optional(cmd, "topic").unwrap_or(uringmq_proto::names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)
 });
 
-// Consumers.
+// Rules for consumers' requests.
 pub const RECEIVE: Rule = rule("Sub on group and topic", consume).lasting();
 pub const POP: Rule = rule("Sub on group and topic", pop).lasting();
 pub const CONSUME: Rule = rule("Sub on group and topic", pop);
@@ -133,7 +133,7 @@ pub const COMMIT: Rule =
     rule("Sub or Update on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::SUB | A::UPDATE));
 pub const QUEUE_BOUNDS: Rule = rule("Sub or Get on the topic", |j, cmd| topic(j, cmd, A::SUB | A::GET));
 
-// Messages.
+// Rules for requests that look up stored messages.
 pub const QUERY: Rule =
     rule("Sub or Get on the topic", |j, cmd| j.messages(None, field(cmd, "topic")?, A::SUB | A::GET));
 pub const VIEW: Rule = rule("Sub or Get on the message's topic", |_, _| Ok(()));
@@ -144,7 +144,7 @@ pub const ENTRIES: Rule = rule("Get on group and topic", |j, cmd| {
     topic(j, cmd, A::GET)
 });
 
-// Topics.
+// Rules for topic administration.
 pub const GET_TOPIC: Rule = rule("Get on the topic", |j, cmd| topic(j, cmd, A::GET));
 pub const GET_PARENT: Rule = rule("Get on the topic", |j, cmd| j.topic(field(cmd, "parentTopic")?, A::GET));
 pub const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE));
@@ -153,7 +153,7 @@ pub const CREATE_TOPICS: Rule = rule("Create on each topic", |j, cmd| {
 });
 pub const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE));
 
-// Groups.
+// Rules for consumer group administration.
 pub const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
 pub const GET_CONSUMERS: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::GET));
 pub const GET_BOTH: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "group", A::GET));
@@ -186,7 +186,7 @@ pub const CREATE_GROUPS: Rule = rule("Create on each group", |j, cmd| {
 });
 pub const DELETE_GROUP: Rule = rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE));
 
-// The cluster.
+// Rules for broker and cluster administration.
 pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.cluster(A::GET | A::LIST));
 pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE));
 /// Changing an address needs a super user, because the new peer receives the node's signed requests and can replay

@@ -22,7 +22,7 @@ pub async fn with_keeper<T: Send + 'static>(shard: &Rc<Shard>, call: impl FnOnce
     let _turn = access.turn.take().await;
     let keeper = access.keeper.clone();
     let work = move || {
-        // Held here, so that a large old table is not freed on a shard.
+        // Keep a reference to the old user table on this helper thread, so that no shard spends time freeing it.
         let before = Arc::clone(&keeper.table());
         (call(&keeper), !Arc::ptr_eq(&before, &keeper.table()))
     };

@@ -1,4 +1,4 @@
-//! The builder of `Components` in release 42f71ec.
+//! Keeps the builder API that `Components` had in release 42f71ec, for programs outside this crate.
 use crate::shard::components::{Component, ComponentSet, Components, Slot};
 use std::any::Any;
 
@@ -10,7 +10,7 @@ impl ComponentSet for Empty {
     }
 }
 
-/// One component, followed by those that were added before it.
+/// A linked list node: one shard component, and the components that were added before it.
 struct Added<T>(Option<T>, Components);
 
 impl<T: Component> ComponentSet for Added<T> {

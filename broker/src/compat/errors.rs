@@ -1,4 +1,4 @@
-//! Released functions whose errors are `String`s, for programs outside this workspace.
+//! Keeps the functions of earlier releases that return `String` errors, for programs outside this workspace.
 use crate::config::{BrokerConfig, Effect, HostPort, UpdateError};
 use uringmq_proto::settings::update::Update;
 

@@ -37,7 +37,8 @@ impl Deref for Shard {
     }
 }
 
-// `lives` was a field of `Lite` in release 05535dc, and of `Cursor` in 42f71ec. Both names lead to the same table.
+// These `Deref` impls keep `lite.lives` (release 05535dc) and `cursor.lives` (release 42f71ec) compiling in outside
+// programs. Both resolve to this shard's `LiteGenerations`.
 impl Deref for Lite {
     type Target = LiteGenerations;
 
@@ -55,7 +56,7 @@ impl Deref for Cursor {
 }
 
 thread_local! {
-    /// The queues passed to `Timers::note` on this shard since the last `Shard::ring_timers`.
+    /// The queues with new messages, collected by the deprecated `Timers::note` until `Shard::ring_timers` takes them.
     static GROWN: RefCell<HashSet<QueueKey>> = RefCell::default();
 }
 

@@ -1,4 +1,4 @@
-//! Modules that `base` had in release 42f71ec.
+//! Keeps the module paths that `base` had in release 42f71ec, for programs outside this crate.
 pub mod event {
     pub use uringmq_base::wake::Event;
 }

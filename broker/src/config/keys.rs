@@ -16,7 +16,7 @@ use uringmq_proto::{frame, ha, listed_config};
 use uringmq_remoting::listener::CONNECTIONS_DEFAULT_MAX;
 use uringmq_security::{AclConfig, SecurityConfig, Transport};
 
-/// The largest body whose send still fits the largest frame.
+/// The upper limit of `maxMessageSize`: the largest frame minus the space reserved for the request header.
 const MESSAGE_BYTES_MAX: i64 = (frame::LARGE_FRAME_BYTES_MAX - frame::HEADER_ROOM_BYTES) as i64;
 
 listed_config! {

@@ -5,7 +5,8 @@ use uringmq_proto::settings::listed::Fault;
 pub(super) const CACHE_BYTES_DEFAULT: usize = 64 << 20;
 const LIMIT_BYTES_MIN: usize = 32 << 20;
 const LIMIT_BYTES_DEFAULT: usize = 1 << 30;
-/// A sequential reader needs a few blocks, however many shards there are.
+/// The target minimum for each shard's read cache. Sequential reads need a few cached blocks, however many shards
+/// divide the cache.
 const READ_SHARE_BYTES_MIN: usize = 4 << 20;
 
 /// The memory budgets in bytes. `read_cache_a_shard` is per shard; the others are for the whole process.
@@ -38,7 +39,8 @@ impl BrokerConfig {
         let (tail_cache, read_cache) = (cut(self.tail_cache_bytes), cut(self.read_cache_bytes));
         let least = READ_SHARE_BYTES_MIN.min(read_cache).min(limit / 4 / shards);
         let read_cache_a_shard = (read_cache / shards).max(least);
-        // Three twelfths are left for the program, the tables and the connections themselves.
+        // Divide the memory left after the caches into twelfths. The budgets below take nine; three remain for the
+        // program, the metadata tables and connection state.
         let twelfth = limit.saturating_sub(tail_cache).saturating_sub(read_cache_a_shard * shards) / 12;
         MemoryPlan {
             limit,

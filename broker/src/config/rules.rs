@@ -13,7 +13,7 @@ const QUEUE_ENTRY_BYTES: u64 = 20;
 const BATCH_ENTRY_BYTES: u64 = 46;
 
 impl BrokerConfig {
-    /// Fills in what depends on other keys and on the machine, and rounds sizes.
+    /// Fills in the settings whose defaults depend on other keys or on the machine, and rounds sizes.
     pub(super) fn complete(&mut self, machine: &Machine, warnings: &mut Vec<String>) -> Result<(), Fault> {
         if self.broker_name.is_empty() {
             self.broker_name = machine.host_name.clone();
@@ -41,7 +41,7 @@ impl BrokerConfig {
             );
         }
         if self.controller_mode {
-            // Until the controller says otherwise.
+            // A placeholder: the controller assigns the real role and broker id during startup.
             (self.role, self.broker_id) = (BrokerRole::SyncMaster, 0);
         }
         if self.role != BrokerRole::Slave && self.broker_id != 0 {

@@ -34,9 +34,9 @@ names! {
 names! {
     /// `flushDiskType`: what an acknowledgement waits for.
     FlushDiskType {
-        /// The direct write has completed.
+        /// A send is acknowledged once its `O_DIRECT` write has completed, without waiting for a sync.
         AsyncFlush = "ASYNC_FLUSH",
-        /// The write is on stable storage.
+        /// A send is acknowledged once its record is synced to stable storage.
         SyncFlush = "SYNC_FLUSH",
     }
 }
@@ -44,9 +44,9 @@ names! {
 names! {
     /// `asyncFlushAck`: what an acknowledgement waits for under ASYNC_FLUSH.
     AsyncFlushAck {
-        /// The direct write has completed.
+        /// A send is acknowledged once its `O_DIRECT` write has completed.
         Write = "WRITE",
-        /// The record is in the shared-memory ring.
+        /// A send is acknowledged once its record is copied to a ring buffer in shared memory, before the disk write.
         Memory = "MEMORY",
     }
 }

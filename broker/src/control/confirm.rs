@@ -1,4 +1,5 @@
-//! Makes a change of state wait for the replicas, as a send does. `replication/state_log` writes the records.
+//! Lets a request that changes metadata or offsets wait for the replicas, as a send does. Such changes are replicated
+//! as records in the commit log (the state log), which `replication/state_log` writes.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::Control;
 use crate::metadata::generations::Generations;
@@ -12,8 +13,8 @@ use std::sync::Arc;
 use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::codes::response as code;
 
-/// The maximum number of queued events while the state log cannot be written. Beyond it, a snapshot is requested
-/// instead.
+/// The maximum number of events queued for the state log. Further events are dropped, and a snapshot of all replicated
+/// state is requested instead.
 const EVENTS_MAX: usize = 4096;
 
 /// A change that must be queued for the state log, because it cannot be derived from the current tables.
@@ -29,7 +30,8 @@ pub(crate) struct LogQueue {
     pub is_running: Cell<bool>,
     pub events: RefCell<Vec<StateEvent>>,
     pub wants_snapshot: Cell<bool>,
-    /// Requests a record even if nothing has changed. Its replication proves that this broker is still the master.
+    /// Requests a state log record even if nothing has changed. Its replication proves that this broker is still the
+    /// master.
     pub wants_record: Cell<bool>,
     pub users_changed: Cell<bool>,
     pub bell: Event,
@@ -38,7 +40,7 @@ pub(crate) struct LogQueue {
     pub served: Progress,
     /// Whether the last attempt to write state log records failed.
     pub is_failing: Cell<bool>,
-    /// The log offset that the replicas must reach to have the last record.
+    /// The commit log offset that the replicas must reach to have the last state log record.
     pub logged_to: Cell<u64>,
 }
 
@@ -50,7 +52,7 @@ impl LogQueue {
         self.wanted.get()
     }
 
-    /// Waits until all changes so far are in the log, or have failed to get there.
+    /// Waits until all state changes so far have been appended to the state log, or the append has failed.
     pub async fn flush(&self) {
         if self.is_running.get() {
             self.served.reached(self.wake()).await;
@@ -73,12 +75,14 @@ fn not_replicated(why: impl Display) -> BrokerError {
     BrokerError::refused(code::FLUSH_SLAVE_TIMEOUT, remark)
 }
 
-/// The error for a deletion that took effect, but could not be saved.
+/// Returns the client's error for a deletion that took effect in memory but could not be saved. A master that
+/// replicates its state reports "applied, but not replicated".
 pub(crate) fn unsaved(shard: &Shard, error: BrokerError) -> BrokerError {
     if shard.logs_state() { not_replicated(error) } else { error }
 }
 
-/// Whether [`confirm`] may wait or fail.
+/// Whether a state change must await [`confirm`]: this master replicates its state, or its lease has expired and it may
+/// have been replaced. Otherwise `confirm` succeeds immediately.
 pub(crate) fn is_needed(shard: &Shard) -> bool {
     shard.logs_state() || !shard.holds_lease()
 }
@@ -101,7 +105,8 @@ async fn flush_and_wait(shard: Rc<Shard>) -> Result<(), Unreplicated> {
     await_replicated(&shard, queue.logged_to.get()).await
 }
 
-/// As [`confirm`], for a change that was appended as its own commit log record, with `wait_durable` set.
+/// As [`confirm`], for a change that was appended as its own commit log record with `wait_durable` set. That append
+/// already waited for the replicas, so only its result is checked.
 pub(crate) fn check_receipt(shard: &Shard, receipt: Receipt) -> Result<(), BrokerError> {
     if receipt.replicated || !shard.logs_state() { Ok(()) } else { Err(not_replicated(Unreplicated::Timeout)) }
 }

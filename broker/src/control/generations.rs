@@ -17,10 +17,10 @@ use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
 const FILE: &str = "generations.json";
-/// A UringMQ-only header field of `GET_ALL_CONSUMER_OFFSET`. In a response, it holds the version of the generations
-/// table. In a request, it selects that table instead of the offsets.
+/// A UringMQ-only header field of `GET_ALL_CONSUMER_OFFSET`. In a request, it selects the generations table (the record
+/// of deletions and offset resets) instead of the offsets. In a response, it holds that table's version.
 pub(crate) const FIELD: &str = "generations";
-/// How long a generation entry is kept beyond the longest possible POP invisible time.
+/// How long a deletion or offset reset is remembered beyond the longest possible POP invisible time.
 const MARGIN_MS: i64 = 7 * 24 * 3_600_000;
 
 #[derive(Default)]
@@ -30,13 +30,14 @@ pub(super) struct GenerationsFile {
     changing: Turn,
 }
 
-/// A generation that begins after everything that has been acknowledged.
+/// Returns the cutoff for a deletion or reset that happens now: every record written so far is below `phy`, and every
+/// pop so far, including those of this millisecond, is before `ms`.
 pub(crate) fn next(shard: &Shard) -> Generation {
     Generation { phy: shard.marks.written.load(Ordering::Acquire), ms: shard.now_ms() + 1 }
 }
 
-/// Whether generations are recorded for `topic`. Lite topics are excluded: there are many, and a timer message must
-/// survive the expiry of its lite topic.
+/// Whether deletions and resets of `topic` are recorded in the generations table. Lite topics are excluded: there are
+/// many, and a timer message must survive the expiry of its lite topic.
 pub(crate) fn is_tracked(topic: &str) -> bool {
     names::lite_parts(topic).is_none()
 }
@@ -73,7 +74,7 @@ fn keep_ms(shard: &Shard) -> i64 {
     shard.config().timer_max_delay_sec * 1000 + MARGIN_MS
 }
 
-/// Applies a change from the state log.
+/// Merges a patch from the state log into the generations table, then publishes and saves the table.
 pub(crate) async fn merge(shard: &Rc<Shard>, patch: Generations) {
     let (current, log_min, keep_ms) = (shard.generations.borrow().clone(), shard.marks.min(), keep_ms(shard));
     let merged = aside(current.count(), move || {
@@ -103,8 +104,8 @@ async fn publish(shard: &Rc<Shard>, table: Generations) {
     aside(former.count(), move || drop(former)).await;
 }
 
-/// Lowers timestamps in the generations table that lie in the future. That happens when the clock was set back, or is
-/// behind the former master's.
+/// Lowers deletion and reset times that lie in the future, because they would invalidate new pops. That happens when
+/// the clock was set back, or is behind the former master's.
 pub(crate) async fn follow_clock(shard: &Rc<Shard>) {
     let is_ahead = shard.generations.borrow().version() > shard.now_ms() + 1;
     if is_ahead && !shard.follows() {

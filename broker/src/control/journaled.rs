@@ -24,7 +24,8 @@ use uringmq_proto::fastjson;
 use uringmq_store::StoreError;
 use uringmq_store::journal::{self, Journal, Journaled, Patch, Place, Replayed};
 
-/// Tables up to this size use no journal, because rewriting them costs little more than the syncs.
+/// A table with up to this many entries is rewritten on each save instead of journaled, because the disk syncs dominate
+/// the cost either way.
 const SMALL_ENTRIES: usize = 200;
 /// The maximum number of entries in one journal append. A larger change rewrites the table, which is encoded off the
 /// shard.
@@ -220,7 +221,8 @@ impl<T: Table> JournalWriter<T> {
             }
         }
         if let Some((_, fold)) = self.fold.take() {
-            let _ = fold.await; // the save below overwrites the merge's output
+            // The result of the background journal merge is irrelevant, because the save below overwrites its output.
+            let _ = fold.await;
         }
         save_whole::<T>(&self.shard, None).await?;
         if file.has_journal.get() {

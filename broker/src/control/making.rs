@@ -85,8 +85,8 @@ impl Deletions {
 /// Completes the deletion of the topics in `gone`, whose removal from the table must already be published. On return,
 /// no shard has their queues, held pulls or offsets, and the changes are on stable storage.
 ///
-/// Messages stored under these names afterwards belong to the topics' next generation. On a slave, that generation
-/// starts at the commit log offset that `next_life` returns.
+/// `next_life` returns the commit log offset below which a topic's messages count as deleted; later messages belong to
+/// a recreated topic. Slaves supply this offset. `None` means the current end of the log.
 ///
 /// # Errors
 /// Fails if the topic table cannot be saved.
@@ -133,7 +133,8 @@ pub(crate) async fn purge(
         warn!(error = %e, "failed to record topic deletions; crash recovery may rebuild their queues");
     }
     if !shard.follows() {
-        // A shard that is behind in dispatch looks up queues by name, and would add old records to a recreated topic.
+        // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so
+        // a lagging shard would add those records to a recreated topic.
         shard.run_on_all(|s| async move { s.caught_up().await }).await;
     }
     Ok(())
@@ -141,7 +142,7 @@ pub(crate) async fn purge(
 
 async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
     control.log_queue.push(StateEvent::TopicsDeleted(topics.to_vec(), begins));
-    // A heartbeat may already have created a retry topic again.
+    // Log each topic's current state after the deletion, because a heartbeat may already have recreated a retry topic.
     topics.iter().for_each(|name| control.topics.borrow_mut().unlogged.add(|| name.clone()));
     control.log_queue.flush().await;
 }
@@ -153,7 +154,7 @@ async fn end_generations(
     next_life: impl Fn(&str) -> Option<PhyOffset>,
     heirs: FormerConsumers,
 ) {
-    // A slave does not know when its master deleted a topic.
+    // A slave knows the commit log offset of a deletion but not its time, so it records the time as 0.
     let next = |topic: &str| next_life(topic).map_or(now, |phy| Generation { phy: phy.0, ms: 0 });
     let tracked = topics.iter().filter(|topic| generations::is_tracked(topic));
     let ended: Vec<_> = tracked.map(|topic| (topic.clone(), next(topic))).collect();
@@ -174,7 +175,7 @@ async fn note(
     topics: &[Arc<str>],
     next_life: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), StoreError> {
-    write_checkpoint(shard).await?; // syncs the log
+    write_checkpoint(shard).await?; // also syncs the commit log, so that `durable()` below is current
     let _turn = shard.get::<Control>().deleted_turn.take().await;
     let names = topics.iter().map(|topic| (&**topic, next_life(topic).unwrap_or_else(|| shard.marks.durable())));
     deleted_topics::note(&shard.io, &shard.config().store_root, names, shard.marks.min()).await

@@ -109,7 +109,7 @@ pub struct Control {
     mappings_file: Saver,
     filters_file: Saver,
     offsets_file: OffsetsFile,
-    /// Set when the offsets should be saved before their period is over.
+    /// Set to save the consumer offsets before the next `flushConsumerOffsetInterval` has elapsed.
     offsets_due: Event,
     stopping: Cell<bool>,
 }
@@ -270,8 +270,8 @@ impl Control {
         self.topics_file.want()
     }
 
-    /// Waits until the topic change with `ticket` is saved. Also flushes the state log, so that a topic's record
-    /// precedes its messages.
+    /// Waits until the topic change with `ticket` is saved. Also flushes the state log, so that slaves receive a new
+    /// topic's configuration before its messages.
     pub async fn topics_saved(&self, ticket: u64) -> Result<(), BrokerError> {
         self.log_queue.flush().await;
         self.topics_file.saved(ticket).await
@@ -559,7 +559,8 @@ pub async fn unregister(shard: &Rc<Shard>) {
     registration::stop(shard).await;
 }
 
-/// As [`unregister`], but the routes stay for as long as the returned sockets are open.
+/// As [`unregister`], but sends no `UNREGISTER_BROKER`. Returns the NameServer sockets; the NameServers keep this
+/// broker's routes while those stay open.
 pub(crate) fn stop_registering(shard: &Shard) -> Vec<std::os::fd::OwnedFd> {
     let control = shard.get::<Control>();
     control.stopping.set(true);
@@ -567,7 +568,7 @@ pub(crate) fn stop_registering(shard: &Shard) -> Vec<std::os::fd::OwnedFd> {
     control.registration.sockets()
 }
 
-/// Saves control's tables and the consumer offsets. The delay levels save their own progress.
+/// Saves the metadata tables and the consumer offsets at shutdown. The delay service saves its offsets separately.
 pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     control.stopping.set(true);
@@ -657,7 +658,8 @@ async fn keep_filters(shard: Rc<Shard>) {
                 continue; // the saver logs the error; the shards keep their current filters
             }
             control.publish_filters(&shard, table);
-            // Each shard installs the published filters before it runs this job.
+            // Find the latest store time dispatched so far. Each shard installs the new filters before it runs this
+            // job, so the bitmaps of all later messages include them.
             let stored = shard.run_on_all(|s| async move { s.dispatch.last().1 }).await;
             let stored_ms = stored.into_iter().fold(shard.now_ms(), i64::max);
             let table = {

@@ -50,7 +50,7 @@ const OFFSETS_FILE: &str = "consumerOffset.json";
 const LIGHT_OFFSETS_FILE: &str = "lmqConsumerOffset.json";
 
 /// The first bytes of the offsets file on a broker that uses the state log. Other brokers drop this field when they
-/// save.
+/// save the file, which tells the next startup that its saved state log position is no longer valid.
 const STATE_LOG_MARK: &[u8] = b"{\n\t\"stateLog\":true,";
 
 /// Whether the offsets file found at startup was last saved by a broker that uses the state log.
@@ -114,7 +114,7 @@ impl Saver {
         self.wanted.get()
     }
 
-    /// Waits for a change.
+    /// Waits until a save is requested. Returns immediately if a request is pending.
     pub(super) async fn due(&self) {
         if self.wanted.get() <= self.done.at() {
             self.bell.wait().await;
@@ -242,7 +242,7 @@ async fn offsets_text(
     };
     let parts = shard.run_on_all(export).await;
     if parts.len() < shard.shards as usize {
-        return Err(stopping()); // a part of the table must not replace the whole
+        return Err(stopping()); // Some shards have stopped, and saving only the others' offsets would lose the rest.
     }
     let commits = parts.iter().map(|(_, commits)| commits).sum();
     step_version(file, commits, shard.config().consumer_offset_version_step, shard.now_ms());
@@ -316,7 +316,7 @@ pub(crate) async fn with_offsets_table<T: Send + 'static>(
 /// not wait.
 pub(crate) async fn save_start(shard: &Rc<Shard>) {
     if shard.logs_state() {
-        // After the flush, the offset's state log record precedes every later message.
+        // No file save is needed: after the flush, the offset is in the commit log ahead of every later message.
         shard.run_on(0, |first| async move { first.get::<Control>().log_queue.flush().await }).await;
         return;
     }

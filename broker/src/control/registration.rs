@@ -293,7 +293,7 @@ pub fn config_in_use(shard: &Shard) -> Arc<BrokerConfig> {
     config
 }
 
-/// To be called after a run-time update of `namesrvAddr`.
+/// Applies a run-time update of `namesrvAddr`: registers with added NameServers and unregisters from removed ones.
 pub fn reload(shard: &Rc<Shard>) {
     shard.get::<Control>().registration.discovery.changed.set();
     follow_list(shard);
@@ -382,7 +382,8 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
         if server.is_removed() {
             if let Some(conn) = server.open_conn() {
                 leave(shard.clone(), conn).await;
-                // The list may still have that NameServer, under another name or address.
+                // The list may still have the same NameServer under another name or address. Register again to restore
+                // the routes that `leave` has just removed there.
                 registration.announce_all();
             }
             server.done.raise(u64::MAX);
@@ -472,7 +473,7 @@ async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: PendingChanges) -> R
 }
 
 async fn register(shard: &Rc<Shard>, conn: &Conn, mut parts: Parts, timeout: Duration) -> Result<(), LinkError> {
-    // After the broker has unregistered, a further part would register it again.
+    // Stop sending parts of the topic table at shutdown, because they would undo `UNREGISTER_BROKER`.
     while let Some((body, part)) = parts.next(shard).filter(|_| !is_stopping(shard)) {
         register_part(shard, conn, (&body, part), timeout).await?;
     }

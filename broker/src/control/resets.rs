@@ -53,7 +53,8 @@ impl Resets {
         }
     }
 
-    /// Drops the resets after which a slave has been connected for `KEPT`. Returns whether any was dropped.
+    /// Forgets each offset reset once a slave has been connected for `KEPT` since, and so has had time to copy it.
+    /// Returns whether any reset was forgotten.
     fn expire(&self, has_slaves: bool, now: Instant) -> bool {
         if !has_slaves {
             self.alone_at.set(Some(now));

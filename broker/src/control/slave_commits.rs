@@ -14,7 +14,7 @@ use uringmq_store::StoreError;
 
 const FILE: &str = "slaveCommits.json";
 
-/// An offset that a slave has for a group.
+/// A group's consumer offset on one queue, as stored on a slave.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Commit {
     pub topic: Arc<str>,

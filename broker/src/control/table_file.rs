@@ -43,7 +43,7 @@ pub(crate) async fn load_if_readable<T, E: Display>(
 }
 
 /// Detects that another process changed a table's file since it was loaded or saved. An Apache broker that is started
-/// on this store by mistake rewrites tables, and empties some, even when it is refused the store.
+/// on this store by mistake rewrites tables, and empties some, even though its startup fails.
 #[derive(Default)]
 pub struct Watch {
     /// The file's modification time in ms and size in bytes; `None` if the file does not exist.

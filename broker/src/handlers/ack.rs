@@ -28,7 +28,8 @@ use uringmq_proto::{body, names};
 
 /// The maximum size of one bit set in a batch acknowledgement. A pop returns at most 32 messages.
 const BITS_MAX: usize = 1024;
-/// The response field of a strict acknowledgement that lists expired handles, and its value if there are none.
+/// With `strict=true`, this response field lists the messages whose receipt handles had expired. Its value is
+/// `NONE_EXPIRED` if there are none.
 const EXPIRED: &str = "expired";
 const NONE_EXPIRED: &str = "-";
 /// The maximum number of expired handles listed in a response, so that it fits in a frame.

@@ -80,7 +80,7 @@ async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<Response, BrokerE
     Ok(response)
 }
 
-/// Brings the template of auto-created topics into line with the configuration.
+/// Updates `TBW102`, the template of auto-created topics, after a change of the broker configuration.
 async fn update_template(shard: &Shard, old: &BrokerConfig, new: &BrokerConfig) {
     let control = shard.get::<Control>();
     let queues = new.default_topic_queues as i32;
@@ -192,11 +192,12 @@ pub fn reset_master_flush_offset(_: &Rc<Shard>, req: &Request<'_>) -> Result<Ans
     Ok(Response::ok().into())
 }
 
-/// Handles `GET_ALL_DELAY_OFFSET` on shard 0, returning each delay level's progress. With the UringMQ-only field
-/// `handOver`, a starting master gets all the progress that this slave made while acting as master.
+/// Handles `GET_ALL_DELAY_OFFSET` on shard 0, returning each delay level's offset. With the UringMQ-only field
+/// `handOver`, a starting master gets the delivery progress that this slave made while acting as master.
 pub async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     if !shard.get::<Delay>().is_loaded() {
-        // A slave would copy the empty table and overwrite progress that it has not yet returned to the master.
+        // Do not return the still empty table. A slave would copy it, and lose the delay offsets that it reached while
+        // acting as master.
         return Err(BrokerError::Busy("the broker is starting: delay offsets are not loaded yet".into()));
     }
     let body = match req.cmd.ext.get(hand_over::FIELD) {
@@ -279,7 +280,7 @@ fn add_counts(table: &mut Table, shard: &Shard, totals: &Totals) {
     put(table, "getMissTps", samples.rates(|t| t.get_missed));
     put(table, "getTotalTps", samples.rates(|t| t.get_messages + t.get_missed));
     put(table, "getTransferredTps", samples.rates(|t| t.get_messages));
-    // UringMQ only.
+    // The Apache broker does not report this key.
     put(table, "filterBitsExcluded", totals.bits_excluded);
 }
 
@@ -312,7 +313,7 @@ fn add_times(table: &mut Table, history: &History) {
     }
     put(table, "putMessageEntireTimeMax", history.longest_send.get().as_millis());
     put(table, "getMessageEntireTimeMax", history.longest_read.get().as_millis());
-    // There is no such lock or buffer, but Apache's tools fail without the keys.
+    // UringMQ has no page cache lock or dispatch buffer, but Apache's tools fail without these keys.
     put(table, "pageCacheLockTimeMills", 0);
     put(table, "dispatchMaxBuffer", 0);
 }
@@ -383,7 +384,7 @@ async fn add_timers(table: &mut Table, shard: &Rc<Shard>) {
     let (enqueue, dequeue) = timers.rates();
     put(table, "timerEnqueueTps", format!("{enqueue:?}"));
     put(table, "timerDequeueTps", format!("{dequeue:?}"));
-    // UringMQ only.
+    // The Apache broker does not report these keys.
     put(table, "timerSkipped", timers.skipped.get());
     put(table, "timerStartWalked", timers.walked.get());
 }

@@ -185,7 +185,8 @@ fn with_topic(
     Ok(Answer::Later)
 }
 
-/// A send to a retry topic, by a consumer whose send-back failed. `rest` is the topic's name without its prefix.
+/// Handles a send to a retry topic, which a consumer falls back to when `CONSUMER_SEND_MSG_BACK` fails. `rest` is the
+/// topic's name without `%RETRY%`.
 fn retry_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, rest: &str) -> Result<Answer, BrokerError> {
     let name = rest.split_once('+').map_or(rest, |(group, _)| group);
     let config = group(shard, name)?;

@@ -1,6 +1,8 @@
-//! `DRAIN_BROKER` (UringMQ only): stops or resumes new sends, and counts the messages that are not yet in their topics.
+//! `DRAIN_BROKER` (UringMQ only): stops or resumes new sends, and counts the messages that have yet to reach their
+//! topics, such as half, timer and delayed messages.
 //!
-//! The state is the write permission of a system topic, so it is saved and replicated as every topic is.
+//! The draining flag is stored as the write permission of a system topic, so it is saved and replicated with the topic
+//! table.
 use crate::base::error::BrokerError;
 use crate::control::Control;
 use crate::delivery::delay::{self, Delay};
@@ -29,7 +31,8 @@ pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         info!(draining, by = %req.origin.peer, "drain requested");
         replicated::change(shard, set(shard, draining)).await?;
     }
-    // Count the stages in the order in which messages pass through them, so that no message is missed.
+    // Count in-flight sends first, then half messages, then timer and delayed messages. Messages move in that order, so
+    // one that moves during the count is not missed.
     let appending =
         shard.run_on_all(|each| async move { each.appends.sends_in_flight() }).await.into_iter().sum::<u64>();
     shard.run_on_all(|each| async move { each.caught_up().await }).await;
@@ -50,7 +53,7 @@ pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
 async fn set(shard: &Rc<Shard>, draining: bool) -> Result<Response, BrokerError> {
     let (control, perm) = (shard.get::<Control>(), if draining { perm::READ } else { perm::READ | perm::WRITE });
     control.topics.borrow_mut().store(TopicConfig { perm, ..TopicConfig::new(DRAIN_TOPIC, 1) }, shard.now_ms());
-    // Draining changes the registered write permission of every topic.
+    // A draining broker registers its topics without write permission, so register all of them again.
     control.registration.announce_all();
     control.settle(control.topics_changed(shard, &[DRAIN_TOPIC.into()])).await?;
     shard.taken_by_all().await;

@@ -1,8 +1,9 @@
 //! Applies topic deletions, group deletions and offset resets to all affected state. All of them go through this
 //! module, on shard 0.
 //!
-//! State in tables is removed here. State in the commit log is invalidated by a new
-//! [generation](crate::metadata::generations). Both changes are durable before the response.
+//! Table entries are removed here. Pending records in the commit log, such as timer messages and POP checkpoints,
+//! cannot be removed, so a new [generation](crate::metadata::generations) marks them as obsolete. Both changes are
+//! durable before the response.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::making::{self, Deleting};
 use crate::control::{Control, generations, persist, resets};
@@ -63,7 +64,8 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
     let (control, group) = (shard.get::<Control>(), Arc::<str>::from(name));
     control.deletions.over().await;
     let deleting = control.deletions.begin();
-    // End the group's generation first, because a running consumer recreates the group immediately.
+    // Record the cutoff that invalidates the group's pops and retries before deleting the group. A running consumer
+    // recreates the group immediately, and a later cutoff would invalidate its new pops too.
     let is_known = control.groups.borrow().get(name).is_some();
     if is_known {
         let (group, next) = (group.clone(), generations::next(shard));
@@ -107,7 +109,7 @@ pub(super) async fn remove_offsets(shard: &Rc<Shard>, group: &str) {
     shard.run_on_all(remove).await;
 }
 
-/// Removes those of the topics that exist, and returns their names.
+/// Deletes the topics in `names`, skipping unknown names. Returns the names of the deleted topics.
 async fn remove_topics(
     shard: &Rc<Shard>,
     deleting: &Deleting,
@@ -156,8 +158,8 @@ pub(super) async fn skip_retries(
     skip(shard, group, origin, pop_retry_topics(shard, &topic.name, group), time_ms).await
 }
 
-/// Invalidates the group's pops on `origin` and `retries` from before `time_ms`, and advances its offsets in `retries`
-/// to that time.
+/// Cancels the redelivery of messages that the group popped before `time_ms` from the topic `origin` or the retry
+/// topics `retries`. Also advances its offsets in `retries` to that time. A negative time means now.
 async fn skip(
     shard: &Rc<Shard>,
     group: &Arc<str>,

@@ -44,8 +44,8 @@ pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
     Ok(Response::ok().body(fastjson::to_vec(&LockBatchResponse { lock_ok_mq_set: locked })))
 }
 
-/// Keeps in `locked` only the locks that are replicated, and so survive a failover. A renewal needs only this master's
-/// lease.
+/// Keeps in `locked` only the locks that are replicated, and so survive a failover. New locks wait for the replicas;
+/// renewals do not. A master whose lease has expired may have been replaced, so it keeps none.
 async fn keep_confirmed(shard: &Rc<Shard>, ask: &LockBatchRequest, locked: &mut Vec<MessageQueue>) {
     let is_confirmed = |queue: &MessageQueue, is_replicated| {
         shard.get::<Control>().locks.borrow_mut().confirm(&ask.consumer_group, &ask.client_id, queue, is_replicated)

@@ -41,7 +41,7 @@ use crate::base::error::BrokerError;
 use uringmq_proto::command::{Command, Response};
 use uringmq_proto::frame::{self, Split};
 
-/// Decodes a task's own copy of a frame (it was decoded once before) and runs `f` on it.
+/// Decodes an async handler's copy of a request frame, which intake has already validated, and runs `f` on it.
 pub async fn with_command(
     bytes: &[u8],
     f: impl AsyncFnOnce(&Command<'_>) -> Result<Response, BrokerError>,

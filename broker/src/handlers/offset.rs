@@ -70,8 +70,9 @@ pub fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Ans
     Err(BrokerError::refused(code::QUERY_NOT_FOUND, remark))
 }
 
-/// Returns the start offset in a recreated topic for a group that consumed the deleted topic. Records the query, so
-/// that the group's later offsets are not treated as stale.
+/// Returns the queue's min offset if its topic was recreated and the group consumed the deleted topic. Also records it
+/// as the group's pull offset, so that `reset_if_stale` does not mistake the group's next offset for one from the
+/// deleted topic.
 fn report_inherited_start(shard: &Shard, key: QueueKey, group: &str) -> Option<u64> {
     let start = shard.inherited_start(key, group).filter(|_| check_queue(shard, key).is_ok())?;
     if shard.owner(key) == shard.id && !shard.offsets.knows(key, group) {
@@ -84,7 +85,7 @@ fn report_inherited_start(shard: &Shard, key: QueueKey, group: &str) -> Option<u
 /// offset would ask for the queue's end next, and skip the messages sent in between.
 fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
     match shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0)) {
-        // On a slave, an empty queue may just not be replicated yet.
+        // On a slave, the queue may be empty only because replication lags, so 0 may be the wrong start.
         (_, 0) if shard.follows() => false,
         (_, 0) => shard
             .topics
@@ -123,7 +124,7 @@ pub fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
         ));
     };
     if shard.owner(key) != shard.id {
-        // The request was routed by the id of a topic that has been deleted since.
+        // The topic was recreated after this request was routed here, and another shard owns the new queue.
         let remark = format!("Topic {} was recreated during the commit", h.topic);
         return Err(BrokerError::refused(code::TOPIC_NOT_EXIST, remark));
     }
@@ -242,8 +243,8 @@ pub async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     Ok(Response::ok().with("timestamp", time_ms))
 }
 
-/// Handles `SEARCH_OFFSET_BY_TIMESTAMP`. The request is routed by its parent topic, so a lite topic's search may run on
-/// another shard.
+/// Handles `SEARCH_OFFSET_BY_TIMESTAMP`. The request arrives on the shard that owns the queue of `topic`. A lite
+/// topic's queue may have another owner, so the search is passed to that shard.
 pub async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = SearchOffset::decode(req.cmd)?;
     let boundary = Boundary::of(h.boundary_type)?;
@@ -319,8 +320,8 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     Ok(Response::ok().body(reset_body(shard, &topic, &reset)))
 }
 
-/// Returns the ids, from `readable` up, of queues that have had messages. Although the topic was shrunk, they still
-/// count in a group's lag.
+/// Returns the ids of queues that have had messages but lie beyond the read queue count `readable`, because the topic
+/// was shrunk. They still count in a group's lag.
 async fn removed_queues(shard: &Rc<Shard>, topic: TopicId, readable: u32) -> Vec<u32> {
     let of_shard = move |owner: Rc<Shard>| async move {
         owner.caught_up().await;
@@ -380,8 +381,8 @@ struct Committed {
     offset: i64,
 }
 
-/// Handles `QUERY_CORRECTION_OFFSET` on shard 0. The offsets of `filterGroups` are excluded from the minimum, but must
-/// not be erased.
+/// Handles `QUERY_CORRECTION_OFFSET` on shard 0: returns each queue's smallest consumer offset, ignoring the groups in
+/// `filterGroups`. The query must leave those groups' stored offsets intact.
 pub async fn query_correction_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryCorrectionOffset::decode(req.cmd)?;
     let filtered: Vec<&str> =

@@ -116,8 +116,10 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
 }
 
 /// Returns the requested topic, whose permissions apply, and the id of the topic to read, which differs for a lite
-/// topic. `None` means that the pull must first go to the control shard, which creates missing light queues and may
-/// have just created the topic.
+/// topic.
+///
+/// `None` means that this shard does not know the topic, and the pull must be retried via the control shard. That
+/// creates a missing light queue, and ensures that a topic created just before has reached this shard's table.
 fn find_topic(
     shard: &Shard,
     req: &Request<'_>,

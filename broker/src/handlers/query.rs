@@ -34,7 +34,7 @@ const ANSWER_BYTES_MAX: usize = 12 << 20;
 const INDEX_STEP_MS: i64 = 1000;
 /// The maximum number of entries that one `QUERY_CONSUME_QUEUE` returns.
 const ENTRIES_MAX: u64 = 1000;
-/// The protocol version sent by the first release of UringMQ.
+/// The lowest protocol version that a UringMQ replica sends. `view_message` uses it to tell replicas from old clients.
 const REPLICA_VERSION_MIN: i32 = 513;
 
 /// Handles `VIEW_MESSAGE_BY_ID` on the connection's shard. The commit log has no index of record boundaries, so the
@@ -42,8 +42,8 @@ const REPLICA_VERSION_MIN: i32 = 513;
 pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewMessage::decode(req.cmd)?;
     let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
-    // Replicas compare their logs with this request, so they must also see the records of deleted topics. They omit
-    // `topic`, which clients of the same protocol version send.
+    // Replicas compare their logs with this request, so they must also see the records of deleted topics. A replica is
+    // recognized by a recent protocol version without the `topic` field, which recent clients send.
     let is_replica = req.cmd.ext.get("topic").is_none() && req.origin.version >= REPLICA_VERSION_MIN;
     let found = match is_replica && h.offset >= shard.marks.min().0 as i64 {
         true => read_for(shard, &req.sender(), h.offset).await?,
@@ -73,7 +73,7 @@ fn first_valid(shard: &Shard, topic: &str) -> PhyOffset {
 }
 
 fn is_gone(shard: &Shard, record: &Record<'_>) -> bool {
-    // A timer, a delayed message and a half message wait in a system topic.
+    // Timer, delayed and half messages are stored in a system topic, so check whether their real topic was deleted.
     let real = message::property(record.properties, prop::REAL_TOPIC).filter(|_| names::is_system_topic(record.topic));
     PhyOffset(record.phy_offset as u64) < first_valid(shard, real.unwrap_or(record.topic))
 }
@@ -101,7 +101,7 @@ enum KeyKind {
     Key,
     /// `U`: the unique key.
     Unique,
-    /// `T`: TAGS as a whole.
+    /// `T`: the whole value of the `TAGS` property.
     Tag,
 }
 

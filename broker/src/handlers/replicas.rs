@@ -132,7 +132,8 @@ pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
     Ok(response.with("masterAddress", shard.store_host.to_string()).into())
 }
 
-/// Handles `FOLLOW_STATE_LOG` (UringMQ only) on shard 0.
+/// Handles `FOLLOW_STATE_LOG` (UringMQ only) on shard 0. A slave sends it to start replicating metadata and offsets
+/// through the master's state log.
 pub(crate) async fn follow_state_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     state_log::join::serve(shard, req.cmd).await
 }

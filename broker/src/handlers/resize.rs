@@ -10,11 +10,12 @@ use tracing::warn;
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_remoting::turn::yield_to_io;
 
-/// Starts the groups at the beginning of added queues, or warns of their unconsumed messages in removed ones. Returns
-/// whether there are offsets to save.
+/// Applies a topic's new read queue count to its consumer groups. Sets their offsets to the start of added queues, or
+/// logs a warning if removed queues have unconsumed messages. Returns whether there are new offsets to save.
 pub(super) async fn follow(shard: &Rc<Shard>, old: &Topic, new: &Topic) -> bool {
     let [before, after] = [old, new].map(|topic| topic.config.read_queue_nums.max(0) as u32);
-    // A new physical queue of a static topic continues a logical one, whose offsets are elsewhere.
+    // Skip static topics: an added physical queue continues a logical queue, for which the groups' offsets are stored
+    // with an earlier physical queue.
     if before == after || shard.mappings.borrow().contains_key(&*new.name) {
         return false;
     }

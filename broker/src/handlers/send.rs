@@ -36,7 +36,8 @@ struct AdmittedSend<'a> {
     now_ms: i64,
 }
 
-/// A queue to store in, and how the response describes it.
+/// The physical queue that a message is stored in, and the data needed to report its queue id and offset to the
+/// producer.
 #[derive(Clone, Copy)]
 struct TargetQueue<'a> {
     topic: &'a Topic,
@@ -135,7 +136,8 @@ fn send_one(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
     }
     match &destination::of_message(send, &props)? {
         Decision::Store(destination) => store::message(send, &props, destination)?,
-        // On shard 0, `ask_control` would change the topic table while it is borrowed here.
+        // Always go through shard 0's inbox. If this is shard 0, `ask_control` would create the queues immediately,
+        // while `send` still borrows the topic table.
         Decision::NeedsLightQueues => send.shard.forward(0, send.req.frame, send.req.origin),
         Decision::NeedsTimerCheck => return create::ask_control(send.shard, send.req),
     }
@@ -147,7 +149,7 @@ fn send_batch(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
     let stored = destination::of_batch(send, &props).and_then(|form| store::batch(send, &props, form));
     let Err(e) = stored else { return Ok(Answer::Later) };
     match message::property(props.text, prop::UNIQ_KEY) {
-        // The error response to an inner batch carries its key too.
+        // For a batch stored as one record (an inner batch), error responses carry `batchUniqId` too.
         Some(key) if send.requested.topic.form() == Form::Batch => {
             Ok(refuse(send.shard, &e).with("batchUniqId", key.to_owned()).into())
         }

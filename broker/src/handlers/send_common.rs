@@ -32,7 +32,7 @@ pub(super) fn admit(shard: &Shard, topic: &str, now_ms: i64) -> Result<(), Broke
 }
 
 thread_local! {
-    /// One generator per shard. The shard's id keeps their keys distinct.
+    /// This shard's generator of `UNIQ_KEY` message ids. The shard id keeps the ids of different shards distinct.
     static UNIQ_KEYS: RefCell<Option<UniqKeys>> = const { RefCell::new(None) };
 }
 

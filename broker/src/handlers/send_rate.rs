@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 const SLOTS: usize = 1 << 17;
-/// The number of adjacent slots probed for a name. A new name takes the least busy of them.
+/// The number of adjacent hash table slots searched for a topic's or client's limiter. If none matches, the slot that
+/// is furthest from its rate limit is reused.
 const WAYS: usize = 8;
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -22,8 +23,8 @@ struct Slot {
 static TABLE: [Slot; SLOTS] = [const { Slot { name: AtomicU64::new(0), paid_ns: AtomicU64::new(0) } }; SLOTS];
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Returns the theoretical arrival time of `name`, in ns. The rate is part of the key, so changing it resets the
-/// limiter.
+/// Returns the limiter state of a topic or client: the time, in ns, up to which its sends have used up the allowed
+/// rate. The rate is part of the hash key, so changing it resets the limiter.
 fn slot_of(name: impl Hash, rate: u32, now_ns: u64) -> &'static AtomicU64 {
     let mut hasher = DefaultHasher::new();
     (name, rate).hash(&mut hasher);

@@ -202,8 +202,8 @@ pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<R
         Err(e) => return Some(Err(e)),
     };
     let mut tries: Vec<_> = places.into_iter().map(|part| (rewritten_ext(req.cmd, part.place), part)).collect();
-    // Only the oldest part, which is queried last, gets the client's `setZeroIfNotFound`. A new group then starts as on
-    // an ordinary queue.
+    // Only the oldest physical queue, which is queried last, gets the client's `setZeroIfNotFound`. So the default
+    // offset applies only if the group has an offset on no part of the logical queue.
     if let Some((ext, _)) = tries.last_mut() {
         ext.retain(|(name, _)| name != SET_ZERO);
         ext.extend(req.cmd.ext.get(SET_ZERO).map(|value| (SET_ZERO.to_owned(), value.to_owned())));

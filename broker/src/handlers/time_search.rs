@@ -44,7 +44,8 @@ pub async fn offset_by_time(
     if queue.cq.form() == Form::Plain || min == max {
         return Ok(found);
     }
-    // Return the start of a record, or of the last one if all are older, as Apache's broker does for batch queues.
+    // In a batch queue, return the first offset of the matching batch, or of the last batch if all are older, as the
+    // Apache broker does.
     Ok(entry_from(shard, queue, found.min(max - 1)).await?.map_or(found, |entry| entry.base))
 }
 

@@ -92,7 +92,8 @@ async fn end(
     sender.check(shard, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
     let timeout_ms = shard.config.borrow().transaction_timeout_ms as i64;
     check(&half, group, named, shard.now_ms(), timeout_ms)?;
-    // Count the message against the append budget while it is claimed, so that concurrent requests wait for memory.
+    // `Ending::claim` waits for shard 0 to reserve the transaction for this request. Meanwhile, charge the half message
+    // to the memory budget for appends, so that concurrent requests wait for memory.
     let charge = shard.appends.memory.pool().charge(half.bytes);
     let ending = match Ending::claim(shard, &half).await? {
         Ok(ending) => ending,

@@ -85,8 +85,8 @@ const TOPIC_RULES: &[Rule] = &[
     Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Long(-1, i64::MAX) },
 ];
 
-/// The supported group attributes. The two `lite.sub.client.*` keys are stored but unused: the quota is enforced by a
-/// proxy, and there is no event list to limit.
+/// The supported group attributes. The two `lite.sub.client.*` keys are stored but unused: a proxy enforces the
+/// subscription quota, and UringMQ keeps no per-client event queue whose length could be limited.
 const GROUP_RULES: &[Rule] = &[
     Rule { key: PRIORITY_FACTOR, changeable: true, kind: Kind::Long(0, 100) },
     Rule { key: LITE_PARENT, changeable: true, kind: Kind::Text },

@@ -172,7 +172,8 @@ fn filter_of(said: &SubscriptionData, old: Option<Sql>) -> Subscription {
         || said.topic.starts_with(RETRY_PREFIX);
     let mut codes = Vec::new();
     if !everything {
-        // The C++ client's `codeSet` holds zeros, and the .NET client sends only the text.
+        // Compute the tag hashes here too, because the C++ client's `codeSet` holds zeros, and the .NET client sends
+        // only the expression text.
         let named = said.tags_set.iter().map(String::as_str).chain(said.sub_string.split("||").map(str::trim));
         codes.clone_from(&said.code_set);
         codes.extend(named.filter(|tag| !tag.is_empty()).map(|tag| message::java_hash(tag, 0)));

@@ -24,12 +24,14 @@ use uringmq_proto::body::filter::{BloomFilterData, ConsumerFilterData, ConsumerF
 use uringmq_proto::body::heartbeat::{ConsumerData, EXPRESSION_SQL92, SubscriptionData};
 use uringmq_proto::fastjson;
 
-/// A filter that was live at shutdown is treated as inactive since this long before startup.
+/// No consumer is connected at startup, so a saved filter that was still active gets a `dead_time` this many ms before
+/// startup.
 const GONE_BEFORE_START_MS: i64 = 30_000;
 
 #[derive(Debug)]
 struct Filter {
-    /// `born_time` is [`UNBORN_MS`] until every shard has the filter.
+    /// The filter in its saved form. Message bitmaps apply to it only after its `born_time`, which is [`UNBORN_MS`]
+    /// until every shard has the filter.
     data: ConsumerFilterData,
     expression: Arc<Expression>,
     /// The value of `Filters::changes` when this filter was created.
@@ -123,8 +125,9 @@ impl Filters {
         FilterTable { map_bytes: self.bloom.map_bytes(), by_topic }
     }
 
-    /// Sets the born time of new filters, once every shard has the table numbered `shown` by [`Filters::to_show`].
-    /// `stored_ms` must be at least the store time of every message dispatched before then.
+    /// Enables bitmap filtering for new filters, for messages stored after `stored_ms` (their `born_time`). Call once
+    /// every shard has the table numbered `shown` by [`Filters::to_show`]. `stored_ms` must be at least the store time
+    /// of every message dispatched before then.
     pub fn born(&mut self, shown: u64, stored_ms: i64) {
         self.shown = self.shown.max(shown);
         for filter in self.all.values_mut().flat_map(BTreeMap::values_mut) {
@@ -171,7 +174,8 @@ impl Filters {
             }
         }
         let Ok(expression) = Expression::parse(&sub.sub_string) else {
-            // Keep the previous filter. Its bitmap bits do not describe the new subscription, and are not used for it.
+            // The new expression does not compile, so keep the previous filter. Its bitmap bits do not describe the new
+            // subscription, and are not used for it.
             return;
         };
         let places = self.bloom.places(group, &sub.topic);

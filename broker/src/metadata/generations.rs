@@ -15,15 +15,17 @@ type ByName<T> = BTreeMap<Arc<str>, T>;
 /// The start of a topic's or group's current generation: its last deletion, or zero if it was never deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Generation {
-    /// Records below this commit log offset belong to an older generation.
+    /// Records below this commit log offset were stored before the deletion.
     #[serde(rename = "offset")]
     pub phy: u64,
-    /// Pops before this timestamp belong to an older generation. A receipt handle carries a time, but no log offset.
+    /// Pops before this time, in ms, happened before the deletion. Pops are compared by time, because a receipt handle
+    /// has no commit log offset.
     #[serde(rename = "time")]
     pub ms: i64,
 }
 
-/// The cutoff times, in ms, of a group's last offset reset and last backlog skip on a topic.
+/// The cutoff times, in ms, that offset resets have set for a group on a topic. Pops before `moved_before` no longer
+/// affect the group's offsets. Pops before `skipped_before` are also never redelivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Reset {
@@ -31,10 +33,10 @@ struct Reset {
     skipped_before: i64,
 }
 
-/// Selects the in-memory state to discard after a deletion or a backlog skip.
+/// Selects the in-memory POP state to discard after a deletion, or after an offset reset that skips a group's backlog.
 #[derive(Clone, Debug)]
 pub(crate) enum Ended {
-    /// Topics were deleted, and no shard has their ids any more.
+    /// Discard the state of deleted topics, whose ids are no longer in any shard's topic table.
     Topics,
     Group(Arc<str>),
     Skipped {
@@ -51,7 +53,7 @@ pub(crate) struct Generations {
     version: i64,
     topics: ByName<Generation>,
     groups: ByName<Generation>,
-    /// By topic, the groups that consumed an older generation.
+    /// For each deleted topic, the groups that consumed it. They consume a recreated topic from the beginning.
     heirs: ByName<BTreeSet<Arc<str>>>,
     /// The last offset resets, keyed by topic and then by group.
     resets: ByName<ByName<Reset>>,
@@ -138,8 +140,8 @@ impl Generations {
         self.groups.insert(name, next);
     }
 
-    /// Forgets that `group` consumed deleted topics. These entries stand in for offsets, so they are removed with the
-    /// group's offsets.
+    /// Forgets that `group` consumed deleted topics. Such an entry acts as a consumer offset at the start of the
+    /// recreated topic, so it is removed with the group's offsets.
     pub fn remove_heir(&mut self, group: &str) {
         self.heirs.values_mut().for_each(|groups| _ = groups.remove(group));
     }
@@ -153,8 +155,8 @@ impl Generations {
         reset.skipped_before = reset.skipped_before.max(before_ms);
     }
 
-    /// Clamps each generation's start to `end` after the commit log lost its tail, so that new records belong to the
-    /// current generation. Returns whether any start was lowered.
+    /// Lowers the recorded deletion offsets to `end` after the commit log lost its tail. Otherwise new records below
+    /// those offsets would count as deleted. Returns whether any offset was lowered.
     pub fn lower_to(&mut self, end: PhyOffset) -> bool {
         let mut lowered = false;
         for generation in self.topics.values_mut().chain(self.groups.values_mut()) {
@@ -164,8 +166,9 @@ impl Generations {
         lowered
     }
 
-    /// Completes a change and advances the version. Drops entries that are older than `keep_ms` and not above
-    /// `log_min`. Clamps future timestamps, which would invalidate new pops.
+    /// Completes a change and advances the version. Drops entries older than `keep_ms`, but keeps a deletion while the
+    /// commit log, which starts at `log_min`, has records from before it. Clamps future timestamps, which would
+    /// invalidate new pops.
     pub fn seal(&mut self, log_min: PhyOffset, now_ms: i64, keep_ms: i64) {
         let is_recent = |ms: &mut i64| {
             *ms = (*ms).min(now_ms + 1);

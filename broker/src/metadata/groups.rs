@@ -296,7 +296,8 @@ impl Groups {
         self.unlogged.track(names);
     }
 
-    /// Sets or deletes a group as the state log says. Returns whether it changed.
+    /// Applies a replicated change from the state log: sets a group, or deletes it for `None`. Returns whether it
+    /// changed.
     pub(crate) fn apply(
         &mut self,
         name: &Arc<str>,

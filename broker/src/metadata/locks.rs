@@ -33,10 +33,10 @@ struct Lock {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LockState {
-    /// Granted here. The replicas may not have the grant yet.
+    /// This broker granted the lock, and the replicas may not have it yet.
     Granted,
     Confirmed,
-    /// Granted by the master. A slave keeps it until the master releases it.
+    /// The lock was replicated from the master. A slave keeps it until the master releases it.
     Copied,
 }
 
@@ -173,8 +173,8 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         self.copies().for_each(|lock| (lock.renewed_ms, lock.state) = (now_ms, LockState::Granted));
     }
 
-    /// Whether the client holds the lock and the replicas have it too. Pass `is_replicated` to record that they have
-    /// just confirmed all grants.
+    /// Whether the client holds the lock and the lock is known to be replicated. If `is_replicated` is true, first
+    /// marks the client's lock as replicated.
     pub(crate) fn confirm(&mut self, group: &str, client_id: &str, queue: &Q, is_replicated: bool) -> bool {
         let lock = self.groups.get_mut(group).and_then(|held| held.get_mut(queue));
         lock.filter(|lock| lock.client_id == client_id).is_some_and(|lock| {

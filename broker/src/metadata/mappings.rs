@@ -190,7 +190,8 @@ impl Mappings {
         removed
     }
 
-    /// Sets or removes a mapping as the state log says. Returns whether it changed.
+    /// Applies a replicated change from the state log: sets a mapping, or removes it for `None`. Returns whether it
+    /// changed.
     pub(crate) fn apply(&mut self, topic: &str, detail: Option<TopicQueueMappingDetail>, now_ms: i64) -> bool {
         let Some(detail) = detail else { return self.remove(std::iter::once(topic), now_ms) };
         let differs = self.get(topic) != Some(&detail);

@@ -75,7 +75,8 @@ impl Modes {
         self.table.message_request_mode_map.get(topic)?.get(group).cloned()
     }
 
-    /// Sets or removes a mode as the state log says. Returns whether it changed.
+    /// Applies a replicated change from the state log: sets a request mode, or removes it for `None`. Returns whether
+    /// it changed.
     pub(crate) fn apply(&mut self, key: &(String, String), mode: Option<SetMessageRequestMode>) -> bool {
         let (differs, (topic, group)) = (self.logged(key) != mode, key);
         let groups = self.table.message_request_mode_map.entry(topic.clone()).or_default();

@@ -76,10 +76,10 @@ impl TopicTable {
 #[derive(Clone, Debug)]
 pub struct Subscription {
     pub version: i64,
-    /// `TAG` unless the client said otherwise.
+    /// The subscription's expression type, such as `SQL92`. The default is `TAG`.
     pub expression_type: String,
     pub expression: String,
-    /// Tag hashes; empty with `all` unset matches nothing.
+    /// The hash codes of the subscribed tags. If this is empty and `all` is false, no message matches.
     pub codes: Vec<i32>,
     /// Whether every tag matches: the expression is `*`, empty or absent, or its type is not `TAG`.
     pub all: bool,

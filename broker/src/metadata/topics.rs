@@ -26,9 +26,9 @@ use uringmq_proto::types::TopicId;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::journal::Patch;
 
-/// topicSysFlag: has unit subscribers.
+/// The `topicSysFlag` bit for a topic whose subscribers use RocketMQ's `unitMode`.
 pub const UNIT_SUB: i32 = 2;
-/// topicSysFlag: a unit topic.
+/// The `topicSysFlag` bit for a topic created by a client in RocketMQ's `unitMode`.
 pub const UNIT: i32 = 1;
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
@@ -96,9 +96,9 @@ pub struct Topics {
     version: DataVersion,
     /// The names of the built-in topics that the broker creates at startup.
     boot: HashSet<String>,
-    /// Clients may read light queues.
+    /// Whether light queues (LMQ) are enabled, and so visible to clients.
     light: bool,
-    /// The total number of queues, including those of unlisted topics. `lights` counts the light queues.
+    /// The total number of queues, including those of topics without a configuration. `lights` counts the light queues.
     queues: u64,
     lights: usize,
     /// The topics changed since the last publication to the shards.
@@ -128,7 +128,7 @@ pub fn decode_file(text: &[u8]) -> Result<TopicConfigSerializeWrapper, DecodeErr
 
 impl Topics {
     /// Builds the table from `topics.json`, adding missing built-in topics. Topics found only in `on_disk` (name, queue
-    /// count, format) become unlisted. The returned flag is true if the file needs saving.
+    /// count, format) keep their queues but get no configuration. The returned flag is true if the file needs saving.
     pub fn load(
         boot: &[BootTopic],
         file: Option<TopicConfigSerializeWrapper>,
@@ -415,7 +415,8 @@ impl Topics {
         gone
     }
 
-    /// Removes a topic's configuration, but keeps its id and queues. Returns whether the topic was listed.
+    /// Removes a topic's configuration, which hides it from clients, but keeps its id and queues. Returns whether the
+    /// topic had a configuration.
     pub(crate) fn unlist(&mut self, name: &str, now_ms: i64) -> bool {
         let Some((name, listed)) = self.listed.remove_entry(name) else { return false };
         let config = unlisted_config(&name, 0, listed.form());
@@ -431,8 +432,8 @@ impl Topics {
         self.unlogged.track(self.listed.keys().cloned());
     }
 
-    /// Removes the unlisted topics, except light queues and the state log, and returns their names. Publishing the
-    /// change deletes their queue files. Used by `CLEAN_UNUSED_TOPIC`.
+    /// Removes the topics that have queues but no configuration, except light queues and the state log, and returns
+    /// their names. Publishing the change deletes their queue files. Used by `CLEAN_UNUSED_TOPIC`.
     pub fn delete_unlisted(&mut self) -> Vec<Arc<str>> {
         let (kept, gone): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.unlisted)
             .into_iter()
@@ -496,7 +497,8 @@ impl Topics {
         self.listed[&name].clone()
     }
 
-    /// Adds or replaces a configured topic, reusing the id of a listed or unlisted topic of the same name.
+    /// Adds or replaces a topic's configuration. A known topic keeps its id, and so its queues, even if it had no
+    /// configuration before.
     fn insert(&mut self, config: TopicConfig) {
         let known = self.listed.get_key_value(config.topic_name.as_str());
         let known = known.map(|(name, topic)| (name.clone(), topic.id));
@@ -536,7 +538,8 @@ impl Topics {
         (changed, gone)
     }
 
-    /// Adds each unknown topic as unlisted, until its configuration arrives. Returns whether any was added.
+    /// Gives each unknown topic an id, so that a slave can build its queues before the master's configuration for it
+    /// arrives. Returns whether any topic was added.
     pub fn adopt(&mut self, names: impl IntoIterator<Item = (String, u32, Form)>) -> bool {
         let before = self.by_id.len();
         names.into_iter().for_each(|(name, queues, form)| self.insert_unlisted(&name, queues, form));
@@ -569,12 +572,13 @@ impl Topics {
         from.map(|(_, queue)| queue).take_while(move |queue| queue.name.starts_with(&prefix))
     }
 
-    /// The id that the next new name gets.
+    /// The id that the next new topic or light queue will get.
     pub fn next_id(&self) -> TopicId {
         TopicId(self.by_id.len() as u32)
     }
 
-    /// Returns the lite topic queues with an id below `before` whose parent topic is unlisted.
+    /// Returns the lite topic queues whose parent topic has an id but no configuration. Only queues created before the
+    /// id `before` was assigned are included.
     pub fn orphans(&self, before: TopicId) -> Vec<Arc<str>> {
         let parents = self.unlisted.keys().filter(|name| !names::is_light_queue(name));
         let queues = parents.flat_map(|parent| self.lites_of(parent)).filter(|queue| self.light && queue.id < before);

@@ -8,7 +8,7 @@ use uringmq_security::Transport;
 use uringmq_security::acl::Keeper;
 use uringmq_security::tls::Purpose;
 
-/// Sets the configuration's transport, and loads the users. Blocking; the store must be locked.
+/// Loads the TLS settings into `config.transport`, and loads the users. Blocking; the caller must hold the store lock.
 pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, RunError> {
     config.transport = Transport::load(&config.security)?;
     let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);

@@ -32,7 +32,8 @@ enum DeletionBlocked {
     Store(#[from] StoreError),
 }
 
-/// Lets retention begin. Call it once all services have started.
+/// Enables the deletion of commit log segments. Call once all services have started, so that their pending messages can
+/// be preserved.
 pub(super) async fn start(shard: &Rc<Shard>) {
     removal::allow(shard, |shard, notice| Box::pin(vacate(shard, notice))).await;
 }
@@ -71,7 +72,8 @@ async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) ->
     let segment = Expiring { end: notice.end, mode: if notice.may_copy { Mode::Copy } else { Mode::Look } };
     for round in 0..ROUNDS {
         let (mut carried, mut outcome) = (0, Ok(()));
-        // Continue with the other message kinds after a failure, because a full disk may force the deletion anyway.
+        // After a failure, still re-append the other kinds of pending messages, because a full disk may force the
+        // segment's deletion anyway.
         for kind in Kind::ALL {
             let mut tally = Tally::default();
             let asked = ask(shard, kind, segment, &mut tally).await;
@@ -114,7 +116,8 @@ async fn follow_master(shard: &Rc<Shard>, end: PhyOffset) -> Result<(), Deletion
     Ok(sync_log(shard).await?)
 }
 
-/// Whether the master has deleted its log before `end`, and this slave has all that the master stored until then.
+/// Whether this slave has replicated the master's re-appended copies of the pending messages below `end`. That is so
+/// once the master has deleted its commit log below `end`, and this slave has caught up with it.
 async fn has_copies_of_master(shard: &Rc<Shard>, end: PhyOffset) -> bool {
     let Some(master) = shard.get::<Control>().registration.master().filter(|_| shard.master_is_there()) else {
         return false;

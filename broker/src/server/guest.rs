@@ -20,7 +20,7 @@ use uringmq_security::Transport;
 use uringmq_security::acl::Keeper;
 
 const CONFIG_PERIOD: Duration = Duration::from_secs(1);
-/// How long a slave must be without a master to count as cut off. An ordinary election is shorter.
+/// How long a slave must be without a master before `Host::is_cut_off` reports it. An ordinary election is shorter.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
 /// Starts an in-process service. Called once the shards are serving, before the broker reports ready. It may block, and
@@ -72,7 +72,8 @@ pub(super) fn cpus_beside(writer: usize, allowed: &[usize]) -> Vec<usize> {
     if others.is_empty() { allowed.to_vec() } else { others }
 }
 
-/// Starts the in-process service, and a task that refreshes its configuration and cut-off flag. Must run on shard 0.
+/// Starts the in-process service, and a task that keeps `Host::config` and `Host::is_cut_off` up to date. Must run on
+/// shard 0.
 pub(super) async fn start_embedded_service(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), RunError> {
     let (watched, config, cut_off) = (shard.clone(), Arc::downgrade(&host.config), host.cut_off.clone());
     // Keep the normal thread priority, because the service's threads inherit it.

@@ -48,7 +48,8 @@ pub(crate) async fn watch_flushes(shard: Rc<Shard>) {
     while !shard.gate.is_closed() {
         sleep(Duration::from_millis(TICK_MS * 2)).await;
         let config = shard.config();
-        // Once a message is durable it may still wait for slaves, which has a timeout and a response code of its own.
+        // Add the slave timeout, so that a durable message that only waits for slaves gets `FLUSH_SLAVE_TIMEOUT`
+        // instead of `FLUSH_DISK_TIMEOUT`.
         let slaves_ms = if config.awaits_slaves(u32::MAX) { config.slave_timeout_ms } else { 0 };
         let patience = Duration::from_millis(config.sync_flush_timeout_ms.saturating_add(slaves_ms));
         let sends = shard.answer_overdue(patience, |overdue| send::answer_overdue(&shard, overdue));

@@ -1,5 +1,5 @@
 //! Passes each request from its connection to its handler: looks it up in the request table, applies admission control,
-//! and routes it to its home shard.
+//! and routes it to the shard that handles it.
 use crate::access::{self, Access};
 use crate::base::error::BrokerError;
 use crate::base::responses;
@@ -76,7 +76,7 @@ impl Service for BrokerService {
     }
 }
 
-/// Decodes a frame that was decoded once before and calls `f`.
+/// Decodes a saved or forwarded request frame and calls `f` on it. `None` if the frame is malformed.
 fn with_frame<T>(bytes: &[u8], f: impl FnOnce(&Command<'_>) -> T) -> Option<T> {
     match frame::split_within(bytes, false, usize::MAX) {
         Ok(Split::Whole { frame, .. }) => Command::decode(frame).ok().map(|cmd| f(&cmd)),
@@ -98,7 +98,8 @@ fn unwrap_request(shard: &Rc<Shard>, conn: &Rc<Conn>, wrapper: &Request<'_>) {
     }
 }
 
-/// Serves a request that has waited for a master.
+/// Handles a request locally after it was queued to wait for a master. It is not queued or forwarded to the master
+/// again.
 pub(super) fn take_held(shard: &Rc<Shard>, conn: &Conn, frame: &[u8], origin: Origin) {
     with_frame(frame, |cmd| take_request(shard, conn, &Request { cmd, frame, origin, retried: false }, |_| false));
 }
@@ -132,7 +133,8 @@ fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl
     route(shard, row, req);
 }
 
-/// Whether the request reads queues or the index on its home shard. Pulls and pops read on the queues' owners.
+/// Whether the request's handler reads consume queues or the key index on the shard where it runs. Pulls and pops do
+/// not: they pass the read to the shards that own the queues.
 fn reads_at_home(row: &Row) -> bool {
     (row.lane == Lane::Read || row.home == Home::Owner)
         && !matches!(row.code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::UPDATE_CONSUMER_OFFSET)
@@ -183,8 +185,8 @@ fn route(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
     }
 }
 
-/// Sends and large requests are refused first, so that heartbeats, offsets, pulls, acknowledgements and admin requests
-/// still pass.
+/// Returns an error if the request must be refused because of overload. Sends and large requests are refused first, so
+/// that heartbeats, offsets, pulls, acknowledgements and admin requests still pass.
 fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerError> {
     const SENDS: [i32; 5] = [
         code::SEND_MESSAGE_V2,
@@ -198,7 +200,8 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
     if is_send && !sends.is_below(4) {
         return Some(busy("messages that wait for the disk or for slaves", sends));
     }
-    // A one-way send would be lost unnoticed, so its connection is paused instead.
+    // A one-way send is not refused, because its producer would never see the error. Reading from its connection is
+    // paused instead.
     if is_send && conn.is_congested() && !req.origin.oneway {
         let remark = "[OVERLOAD]system busy, too many messages of this connection wait for the disk or for slaves";
         return Some(BrokerError::Busy(remark.into()));
@@ -207,9 +210,9 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
     (!work.is_below(quarters)).then(|| busy("requests in progress", work))
 }
 
-/// Returns the error for a request that a slave does not serve: writes, and pulls without `slaveReadEnable`. That
-/// remark matches Apache's. After a restart in controller mode, a slave also refuses message reads until its master has
-/// confirmed its log.
+/// Returns the error for a request that a slave does not serve. Writes, and pulls without `slaveReadEnable`, get the
+/// same remark as from the Apache broker. After a restart in controller mode, a slave also refuses message reads until
+/// the master has confirmed the slave's commit log.
 fn refused_here(shard: &Shard, row: &Row) -> Option<BrokerError> {
     let config = shard.config.borrow();
     let pull = matches!(row.code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE);
@@ -291,8 +294,8 @@ fn finish(shard: &Shard, req: &Request<'_>, outcome: Result<Answer, BrokerError>
     }
 }
 
-/// Handles a request forwarded by another shard. A `Home::Local` request arrives here only for the control shard to
-/// create what it lacks.
+/// Handles a request forwarded by another shard. A `Home::Local` request normally runs on its connection's shard, and
+/// comes here only when it needs the control shard, for example to create a missing topic or group.
 pub(super) fn on_forward(shard: &Rc<Shard>, f: Forward) {
     with_frame(&f.frame, |cmd| {
         let req = Request { cmd, frame: &f.frame, origin: f.origin, retried: false };

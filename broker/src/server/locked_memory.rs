@@ -8,7 +8,7 @@ use crate::base::machine;
 pub const IO_MEMORY_BYTES: usize = 4 << 20;
 /// The locked memory for one executor's io_uring rings, rounded up.
 const RINGS_BYTES: u64 = 200 << 10;
-/// glommio does not start with a lower limit.
+/// The lowest `RLIMIT_MEMLOCK` with which glommio starts.
 const LIMIT_BYTES_MIN: u64 = 512 << 10;
 
 /// The minimum `RLIMIT_MEMLOCK` for `executors`. It allows for the recovery executor too, whose memory is released only

@@ -53,8 +53,8 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
         .run_on(shard.writer_shard, |s| async move {
             let writer = s.get::<Writer>();
             writer.stop().await;
-            // No consumer reads any more, so dispatch unconfirmed records too. The queues and index then cover the
-            // whole log.
+            // No consumer reads any more, so also dispatch the records that the slaves have not confirmed. The consume
+            // queues and index then cover the whole commit log.
             writer.unconfirmed.release(&s, u64::MAX);
             let path = s.config.borrow().operation_log_path.clone();
             #[expect(clippy::disallowed_methods, reason = "a diagnostic, written after the last request")]

@@ -18,7 +18,8 @@ use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::known_dirs;
 use uringmq_store::lock::StoreLock;
 
-/// glommio opens files with a `statx` of `/proc/self/fd/N` through the ring, which older kernels do not resolve.
+/// The oldest supported Linux version. glommio opens files with an io_uring `statx` of `/proc/self/fd/N`, which older
+/// kernels do not resolve.
 const KERNEL_MIN: (u32, u32) = (5, 12);
 /// The open-file limit below which startup warns. A busy broker needs this many for connections, segments and queue
 /// files.

@@ -54,7 +54,7 @@ pub struct BrokerRun {
     pub config: BrokerConfig,
     pub beside: Option<Beside>,
     pub stop: StopHandle,
-    /// Called once everything serves, with the address of the main listener.
+    /// Called with the main listener's address once the broker is ready for clients.
     pub ready: Box<dyn FnOnce(SocketAddr) + Send>,
 }
 
@@ -100,7 +100,7 @@ pub fn run(run: BrokerRun) -> Ended {
 /// As [`run`], and also starts an in-process service such as the gRPC gateway.
 pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
     let stop = run.stop.clone();
-    let (estate, sockets) = flume::unbounded(); // holds at most one entry per open socket
+    let (estate, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
     match try_run(run, guest, estate) {
         Ok(kept) if stop.again() => Ended::Again {
             variable: Kept::VARIABLE,
@@ -207,8 +207,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
             durable: AtomicU64::new(opened.end.0),
             readable: AtomicU64::new(opened.end.0),
             checkpointed: AtomicU64::new(opened.covered.0),
-            // Starting at the log's end is safe, because this watermark only acknowledges records written after
-            // startup.
+            // The slaves may not have the whole log yet. Starting `replicated` at the log's end is still safe, because
+            // it is used only to acknowledge records written after startup.
             replicated: AtomicU64::new(if replicas.is_some() { opened.end.0 } else { 0 }),
             confirmed: AtomicU64::new(0),
             in_sync: AtomicU64::new(replicas.as_ref().map_or(0, |(of, _)| of.first.set.len() as u64)),
@@ -267,7 +267,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
         let thread = executor(&format!("shard-{id}"), placement)
             .spin_before_park(spin)
             .spawn(move || {
-                let _ = running.send(()); // received below
+                let _ = running.send(()); // cannot fail: the main thread waits on `runs` below
                 run_shard(id, parts, extra, ha)
             })
             .map_err(|source| RunError::SpawnShard { id, source })?;

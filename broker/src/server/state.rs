@@ -19,8 +19,9 @@ use crate::shard::components::{ComponentSet, Components, Slot};
 use crate::writer::Writer;
 use std::any::{Any, TypeId};
 
-/// A shard's components. The public ones were fields of `Shard` in release 05535dc, and `compat` still offers them as
-/// such. They are deprecated so that no lower layer reaches them that way.
+/// A shard's components. The public fields exist for outside programs written against release 05535dc, where they were
+/// fields of `Shard`. They are deprecated so that code in this crate uses `Shard::get`, which keeps lower layers from
+/// depending on higher ones unnoticed.
 pub struct ShardState {
     access: Access,
     delivered: Delivered,

@@ -29,7 +29,8 @@ const GUEST_NOTICE: Duration = Duration::from_millis(30);
 /// The time allowed for a restarted broker to register with the NameServers.
 const REGISTRATION_MAX: Duration = Duration::from_secs(10);
 
-/// Holds new requests, and waits until the SyncStateSet has the results of all earlier ones.
+/// Pauses new requests for the master, and waits, with a timeout, until the SyncStateSet has replicated everything that
+/// earlier requests wrote.
 async fn quiesce(shard: &Rc<Shard>) {
     forwarding::set_mode(shard, Mode::Hold).await;
     let shard = shard.clone();
@@ -72,7 +73,8 @@ async fn serve_after(shard: Rc<Shard>, switch: u64, wait: impl Future) {
     }
 }
 
-/// A new master is the only member of its SyncStateSet, so requests wait until enough replicas have joined.
+/// Starts serving on a new master once enough replicas are in sync, or after `HOLD_MAX`. At first the master is the
+/// only member of its SyncStateSet, and might have to refuse writes.
 pub(super) fn begin_serving(shard: &Rc<Shard>) {
     let master = shard.clone();
     let joined = poll::until(HOLD_MAX, move || !master.config.borrow().too_few(master.marks.in_sync()));
@@ -82,7 +84,8 @@ pub(super) fn begin_serving(shard: &Rc<Shard>) {
 /// Starts the control tasks and registration. `former` are inherited NameServer connections, which keep the routes
 /// alive until the broker registers again.
 pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
-    // If a former master registered before its successor, the routes would have no master.
+    // A broker that restarted as a slave registers only once the new master is serving. If a former master registered
+    // as a slave earlier, the topic routes would have no master.
     let waits = shard.follows() && !former.is_empty() && shard.config().controller_mode;
     shard.get::<Control>().registration.former.replace(former.into_iter().map(|socket| socket.fd).collect());
     if waits {
@@ -150,6 +153,7 @@ impl ShutdownContext {
     }
 
     fn keep(&self, sockets: impl Iterator<Item = Socket>) {
-        sockets.for_each(|socket| drop(self.estate.try_send(socket))); // the main thread has the receiver
+        // cannot fail: the main thread holds the receiver
+        sockets.for_each(|socket| drop(self.estate.try_send(socket)));
     }
 }

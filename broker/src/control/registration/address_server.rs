@@ -7,8 +7,8 @@ use thiserror::Error;
 use ureq::Agent;
 use uringmq_proto::settings::ConfigValue;
 
-/// Covers the whole exchange, including redirects. ureq divides it among a host's addresses, so that an unresponsive
-/// address leaves time for the next.
+/// The timeout of the whole HTTP request, including redirects. ureq divides it among a host's addresses, so that an
+/// unresponsive address leaves time for the next.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The size limit for the response headers, and separately for the body.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -41,7 +41,8 @@ impl From<ureq::Error> for FetchError {
         match error {
             ureq::Error::Timeout(_) => FetchError::Timeout,
             ureq::Error::Io(error) if error.kind() == ErrorKind::UnexpectedEof => FetchError::Truncated,
-            ureq::Error::BodyStalled => FetchError::Truncated, // closed within the size line of a chunk
+            // The connection closed in the middle of a chunk's size line (chunked transfer encoding).
+            ureq::Error::BodyStalled => FetchError::Truncated,
             ureq::Error::BodyExceedsLimit(_) | ureq::Error::LargeResponseHeader(..) => FetchError::TooLong,
             ureq::Error::Protocol(error) => FetchError::NotHttp(error.to_string()),
             other => FetchError::Other(other.into_io()),
@@ -49,12 +50,12 @@ impl From<ureq::Error> for FetchError {
     }
 }
 
-/// Returns at least one NameServer.
+/// Fetches the NameServer list from `url` on another thread. An empty list is an error.
 pub(super) async fn fetch(url: String) -> Result<Vec<HostPort>, FetchError> {
     list_of(&off_shard::run("address-server", move || get(&url)).await??)
 }
 
-/// Blocks for at most [`TIMEOUT`].
+/// Sends an HTTP GET and returns the response body. Blocks for at most [`TIMEOUT`].
 fn get(url: &str) -> Result<Vec<u8>, FetchError> {
     let config = Agent::config_builder()
         .proxy(None) // ignore the proxy environment variables

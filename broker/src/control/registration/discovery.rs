@@ -22,7 +22,7 @@ use uringmq_proto::settings::ConfigValue;
 /// Limits the discovered list, because each NameServer costs a connection, a task and a copy of every registration.
 const SERVERS_MAX: usize = 64;
 const FETCH_PERIOD_MIN: Duration = Duration::from_millis(100);
-/// The longest pause after a failure.
+/// The longest delay before a failed NameServer lookup is retried.
 const RETRY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Error)]
@@ -65,7 +65,7 @@ pub(super) struct Discovery {
     is_running: Cell<bool>,
 }
 
-/// Whether the NameServers are looked up, and not simply those of `namesrvAddr`.
+/// Whether the NameServer list comes from DNS or an address server, instead of directly from `namesrvAddr`.
 pub(super) fn is_on(config: &BrokerConfig) -> bool {
     Source::of(config) != Source::Configured
 }

@@ -39,7 +39,8 @@ impl Parts {
         Parts { names, version: shard.get::<Control>().topics.borrow().version(), is_new: true, made: 0, after: None }
     }
 
-    /// Returns the next request body and its part marker. A body that holds the whole table has no marker.
+    /// Returns the next `REGISTER_BROKER` body, or `None` after the last. `Part` says whether the body holds only
+    /// changed topics, or the first, a middle or the last part of the table. It is absent for a whole table.
     pub(super) fn next(&mut self, shard: &Shard) -> Option<(Vec<u8>, Option<Part>)> {
         let (wrapper, part) = self.next_table(&shard.get::<Control>().topics.borrow())?;
         let config = shard.config();

@@ -1,4 +1,5 @@
-//! Asks the NameServers for a master's slaves before the master registers, and so before routes lead clients to it.
+//! Lets a starting master get its slaves' addresses from the NameServers. This happens before the master registers, so
+//! no topic route points clients to it yet.
 use super::discovery;
 use super::server::{LinkError, Server};
 use crate::config::HostPort;

@@ -27,7 +27,8 @@ const WHAT: &str = "pop lite message";
 const RECHECK_MS: i64 = 2000;
 /// The minimum delay before a queue is polled again when it has messages but returned none.
 const PAUSE_MS: i64 = 50;
-/// The maximum delay before a blocked queue is polled again, in case the system clock is adjusted.
+/// The maximum delay before a queue that is blocked by unacknowledged messages is polled again. The cap guards against
+/// adjustments of the system clock.
 const BLOCKED_MS_MAX: i64 = 60_000;
 /// No more queues are popped once the response reaches this size. Each queue may add a maximum-size message, and a
 /// frame holds 16 MiB.
@@ -80,14 +81,16 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         }
         drop(reserved);
         if !shard.memory.work.is_below(2) {
-            // a waiting lite pop counts against the memory budget for in-progress requests
+            // Refuse to long-poll when the memory budget for in-progress requests runs low, because a waiting lite pop
+            // counts against it.
             return Ok(answer(code::POLLING_FULL, &ask, given));
         }
         let longest = Duration::from_millis(left_ms.min(RECHECK_MS) as u64);
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
         let time = due.map_or(longest, |at| at.saturating_duration_since(Instant::now()).min(longest));
         shard.get::<Lite>().waiters.wait(shard, h, time).await;
-        // Messages popped for a disconnected client would block their ordered queue.
+        // Stop if the client has disconnected. Messages popped for it would never be acknowledged, and would block
+        // their ordered queue for the invisible time.
         let open = shard.run_on(origin.conn.shard, move |s| async move { s.conns.get(origin.conn).is_some() });
         if open.await != Some(true) || shard.doors.is_closed() {
             return Ok(answer(code::POLLING_TIMEOUT, &ask, given));

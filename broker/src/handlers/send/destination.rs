@@ -22,16 +22,19 @@ pub(super) enum Decision<'a> {
 
 /// Where one message is stored.
 pub(super) struct Destination<'a> {
-    /// The queue to append to. For a deferred message, this is a queue of the system topic in which it waits.
+    /// The queue to append to. For a half, timer or delayed message, this is a queue of the system topic in which it
+    /// waits.
     pub target: TargetQueue<'a>,
     /// The queue id in the real topic, where consumers will find the message.
     pub real_queue: u32,
     pub deferral: Option<Deferral>,
-    /// Empty for a deferred message, which joins its light queues when it is delivered.
+    /// The light queues (LMQ) to dispatch to. Empty for a half, timer or delayed message, which is dispatched to them
+    /// only when it reaches its real topic.
     pub light_queues: LightKeys,
-    /// The number of messages in an inner batch, otherwise 0.
+    /// The number of messages if the record holds a whole batch (an inner batch), otherwise 0.
     pub inner_messages: u16,
-    /// Half, timed and ordered messages lose their priority property, as on the Apache broker 5.5.0.
+    /// Whether to remove the priority property. Half, timer, delayed and ordered messages lose it, as on the Apache
+    /// broker 5.5.0.
     pub drops_priority: bool,
 }
 
@@ -47,7 +50,7 @@ pub(super) enum Deferral {
 pub(super) enum BatchForm {
     /// One record for each message.
     Records,
-    /// One record for the whole batch. Requires a batch with its own key, and a topic with batch queues.
+    /// One record for the whole batch. Requires a `UNIQ_KEY` on the batch, and a topic with batch consume queues.
     Inner { messages: u16 },
 }
 
@@ -106,14 +109,15 @@ pub(super) fn of_batch(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result
     Ok(BatchForm::Inner { messages })
 }
 
-/// A transaction takes precedence over a delay level, and a delay level over a timer.
+/// Returns what the message must wait for before consumers see it, if anything. A transaction takes precedence over a
+/// delay level, and a delay level over a timer.
 fn deferral(
     send: &AdmittedSend<'_>,
     props: &SendProps<'_>,
     level: i32,
     is_half: bool,
 ) -> Result<Option<Deferral>, BrokerError> {
-    // A half message's timer is validated too, because its commit is not validated again.
+    // Validate the timer properties of a half message too, because they are not validated at commit.
     let timer = if level == 0 { props.timer.fate(send.config, send.now_ms)? } else { Fate::Now };
     Ok(match timer {
         _ if is_half => Some(Deferral::Commit),
@@ -122,7 +126,8 @@ fn deferral(
     })
 }
 
-/// The queue in which a deferred message waits. The response still names the requested queue.
+/// Returns the system topic queue in which a half, timer or delayed message waits. The response still names the
+/// requested queue.
 fn system_queue<'a>(send: &AdmittedSend<'a>, deferral: Deferral) -> Result<TargetQueue<'a>, BrokerError> {
     let (name, queue) = match deferral {
         Deferral::Commit => (names::TRANS_HALF_TOPIC, 0),
@@ -133,7 +138,8 @@ fn system_queue<'a>(send: &AdmittedSend<'a>, deferral: Deferral) -> Result<Targe
     Ok(TargetQueue { reported_queue: send.requested.reported_queue, ..TargetQueue::physical(topic, queue) })
 }
 
-/// A priority selects the queue with that number, or the last one.
+/// Returns the queue whose id equals the message's priority, capped at the last write queue. Without a priority,
+/// returns `requested`.
 fn by_priority(requested: TargetQueue<'_>, priority: Option<u32>) -> TargetQueue<'_> {
     match (priority, u32::try_from(requested.topic.config.write_queue_nums)) {
         (Some(priority), Ok(queues @ 1..)) => TargetQueue::physical(requested.topic, priority.min(queues - 1)),
@@ -148,7 +154,8 @@ fn light_keys(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result<Option<L
     };
     light_queues::check(lights)?;
     let keys = light_queues::keys(send.shard, send.topics, lights);
-    // A lite topic may have expired since the control shard created it, so it may be created again.
+    // A light queue that is still missing after the control shard tried to create it is an error. A lite topic is
+    // exempt: it may have expired in between, so its creation is requested again.
     if keys.is_none() && send.req.retried && names::lite_parts(lights).is_none() {
         return Err(BrokerError::NoTopic(lights.to_owned()));
     }

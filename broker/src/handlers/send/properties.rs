@@ -17,7 +17,8 @@ pub(super) struct SendProps<'a> {
     /// Whether TRAN_MSG is true.
     pub half: bool,
     pub timer: Wish<'a>,
-    /// Whether the text has to be [`rewritten`].
+    /// Whether the properties must be [`rewritten`], because they name a lite topic or include one that only the broker
+    /// may set.
     pub to_rewrite: bool,
     pub inner_num: Option<&'a str>,
     /// The light queues named by INNER_MULTI_DISPATCH.
@@ -65,7 +66,8 @@ impl<'a> SendProps<'a> {
     }
 }
 
-/// Removes the properties that only the broker may set. A lite topic's queue replaces any other light queues.
+/// Removes the properties that only the broker may set. If the message names a lite topic, sets `INNER_MULTI_DISPATCH`
+/// to that topic's queue alone.
 pub(super) fn rewritten(text: &str, topic: &str) -> Result<String, BrokerError> {
     let mut kept = message::without(text, SET_BY_BROKER);
     if let Some(lite) = message::property(text, prop::LITE_TOPIC).filter(|_| names::may_dispatch(topic)) {

@@ -1,4 +1,4 @@
-//! Encodes a send's records for their destination, and adds them to the shard's append group.
+//! Encodes a send's records and adds them to the shard's append group, the next batch for the commit log writer.
 use super::destination::{BatchForm, Deferral, Destination};
 use super::properties::{SET_BY_BROKER, SendProps};
 use super::{AdmittedSend, TargetQueue, illegal};
@@ -60,7 +60,8 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
         Some(Deferral::DelayLevel(level)) => {
             keys.delay_level = level;
             stored.add_real_queue(real_topic, to.real_queue);
-            // A clamped level is rewritten, and the timer properties that a level overrules are removed.
+            // Store the effective delay level, which may have been clamped. Remove timer properties, because the delay
+            // level takes precedence.
             if props.delay.and_then(|text| text.parse().ok()) != Some(level) || props.timer.has_time() {
                 stored.remove(&[prop::DELAY, prop::TIMER_DELAY_SEC, prop::TIMER_DELAY_MS, prop::TIMER_DELIVER_MS]);
                 stored.add(prop::DELAY, &level.to_string());
@@ -183,7 +184,8 @@ fn encode_refusal(e: EncodeError, max: usize) -> BrokerError {
     }
 }
 
-/// A record's properties: the client's, then the broker's. For a plain send both stay borrowed.
+/// A record's encoded properties: `kept` from the client, followed by `added` by the broker. An ordinary send modifies
+/// neither, and so needs no allocation.
 struct StoredProps<'a> {
     kept: Cow<'a, str>,
     added: Cow<'a, str>,

@@ -11,7 +11,8 @@ use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
-/// A group's progress in a queue, as if it had consumed in order: the lag is the queue's end minus `consumed`.
+/// A group's progress in a queue, in queue offsets. POP acknowledgements can arrive out of order, so `consumed` is
+/// computed such that the queue's max offset minus `consumed` is the lag.
 pub(super) struct Position {
     pub consumed: u64,
     /// `consumed` plus the messages in flight.
@@ -83,9 +84,9 @@ pub(super) fn topic_at_stake(owner: &Shard, key: QueueKey, group: &str) -> Optio
     (!has_left && !is_internal && !attributes::is_compaction(&topic.config)).then(|| topic.name.clone())
 }
 
-/// The first offset from `low` on whose message starts at or after the log offset `phy`.
+/// Returns the first queue offset, at or above `low`, whose message starts at or after the commit log offset `phy`.
 pub(super) async fn first_from(queue: &Queue, mut low: u64, phy: u64) -> Result<u64, StoreError> {
-    // `low` is tried first, because most groups are past `phy`.
+    // The binary search probes `low` first, because most groups have already consumed beyond `phy`.
     let (mut tried, mut high) = (low, queue.cq.max().0);
     while low < high {
         match entry_at(queue, tried).await? {

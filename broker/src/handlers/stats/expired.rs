@@ -19,7 +19,7 @@ use uringmq_store::StoreError;
 const PAIRS_MAX: usize = 1000;
 const OTHERS: &str = "*";
 
-/// Numbers of messages, by topic and group.
+/// The numbers of unconsumed messages lost to retention, keyed by topic and group.
 #[derive(Default)]
 pub(crate) struct Unconsumed(BTreeMap<(Arc<str>, Arc<str>), u64>);
 
@@ -58,7 +58,7 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
         let Some((row, _)) = owner.offsets.surveyed(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
         let Some(topic) = topic_at_stake(&owner, row.key, &row.group) else { continue };
-        // The queue may still have entries of the segment that was removed before.
+        // Skip queue entries that point into segments deleted earlier, so that their loss is not counted twice.
         let first = first_from(&queue, committed.max(queue.cq.min().0), log.start).await?;
         let messages = first_from(&queue, first, log.end).await? - first;
         if messages > 0 {

@@ -36,7 +36,7 @@ pub(super) struct RetentionForecast {
     pub now_ms: i64,
     /// The local time, in ms since midnight.
     pub clock_ms: i64,
-    /// The start and the end of the log.
+    /// The commit log's min and max offsets.
     pub log: (u64, u64),
     pub space: Space,
     /// The commit log's growth in bytes per hour; 0 if it is not growing or the rate is not known yet.
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
     use uringmq_store::retention::{Situation, decide};
 
-    /// At 01:30, with 20 closed segments of 10 bytes, on a disk of 1000 that is half full.
+    /// A test fixture: local time 01:30, 20 closed segments of 10 bytes each, and a half-full disk of 1000 bytes.
     fn outlook() -> RetentionForecast {
         RetentionForecast {
             policy: crate::config::BrokerConfig::default().retention_policy(),

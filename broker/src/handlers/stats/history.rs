@@ -1,5 +1,5 @@
 //! Collects the traffic of all shards on shard 0: the totals, the counts of the last minute, hour and day by topic and
-//! group, and the recent send times.
+//! group, and the recent send latencies.
 use super::samples::{Sample, Samples};
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::shard::Shard;
@@ -46,7 +46,7 @@ fn tick_of(uptime: Duration) -> u32 {
 struct SeriesHistory {
     since: u32,
     total: Count,
-    /// For each window, its buckets by their first tick.
+    /// The buckets of the minute, hour and day windows, as `(start time in ticks, traffic)` pairs.
     buckets: [VecDeque<(u32, Count)>; 3],
 }
 
@@ -76,7 +76,7 @@ impl SeriesHistory {
         Traffic { messages, bytes, rate: minute.messages as f64 / seconds, day: self.within(DAY, uptime).0.messages }
     }
 
-    /// For each bucket of a window, the ms since its start, and its rate.
+    /// Returns `(ms since the bucket began, messages per second)` for each bucket of `window`, oldest first.
     fn steps(&self, window: Window, uptime: Duration) -> impl Iterator<Item = (i64, f64)> {
         (window.first_tick(tick_of(uptime))..=tick_of(uptime)).step_by(window.bucket_ticks as usize).map(move |start| {
             let messages = self.buckets[window.index]
@@ -91,7 +91,7 @@ impl SeriesHistory {
 
 pub(crate) struct History {
     started: Instant,
-    /// The uptime at the last collection. All statistics refer to that moment.
+    /// The broker's uptime when the shards' counters were last collected. All statistics refer to that moment.
     as_of: Cell<Duration>,
     latest: Cell<Sample>,
     pub samples: RefCell<Samples>,
@@ -166,7 +166,7 @@ impl History {
         sum
     }
 
-    /// The totals at the last collection.
+    /// The broker's traffic totals, as of the last call of `collect`.
     pub fn totals(&self) -> Totals {
         self.latest.get().totals
     }

@@ -1,4 +1,5 @@
-//! Samples of the broker's totals, from which the runtime info gets its rates and its totals at midnight.
+//! Periodic samples of the broker's traffic counters. `GET_BROKER_RUNTIME_INFO` derives its TPS values and its message
+//! totals at the start of today and yesterday from them.
 use crate::shard::traffic::Totals;
 use chrono::{Local, TimeZone};
 use std::collections::VecDeque;
@@ -24,7 +25,8 @@ pub(crate) struct Samples {
 
 impl Samples {
     pub(super) fn push(&mut self, sample: Sample) {
-        // The sampling period is not exact, and the clock may have been set back.
+        // Drop a sample only if it follows the last by less than half a period, because the timer is not exact. A
+        // negative gap means that the clock was set back, so that sample is kept.
         let is_too_soon = |last: &Sample| (0..PERIOD_MS / 2).contains(&(sample.at_ms - last.at_ms));
         if !self.recent.back().is_some_and(is_too_soon) {
             if self.recent.len() > WINDOWS[2] {

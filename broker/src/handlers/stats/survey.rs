@@ -93,7 +93,7 @@ fn is_surveyed(scope: &Scope, topic: &str) -> bool {
 }
 
 /// Returns the topic with id `index`: `Some(None)` if it is to be skipped, and `None` past the last id. Callers iterate
-/// by index, because holding the table would force its next change to copy it.
+/// by index, because the topic table is copy-on-write: holding it across an await would make the next update copy it.
 fn topic_at(shard: &Shard, index: usize, scope: &Scope) -> Option<Option<Arc<Topic>>> {
     let topics = shard.topics.borrow();
     let is_wanted = |topic: &&Arc<Topic>| is_surveyed(scope, &topic.name) && topics.get(&topic.name).is_some();
@@ -151,8 +151,8 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
             pace(step, STATISTICS_ROWS).await;
             share.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
         }
-        // For groups that consumed a deleted topic, all of the recreated topic is lag, even before they have an offset
-        // on it.
+        // A group that consumed a deleted topic starts the recreated topic from the beginning. So report all its
+        // messages as lag, even before the group has an offset there.
         let heirs = generations.former_consumers_of(&topic.name).filter(|group| scope.has_group(group));
         let owed = heirs.flat_map(|group| backlog::own_queues(&owner, &topic).map(move |key| (key, group.clone())));
         for ((key, group), step) in owed.zip(&mut steps) {
@@ -183,8 +183,9 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
     (share, lites)
 }
 
-/// Returns the store time of the message at offset `oldest`. `row.oldest_ms` is the cached store time for offset
-/// `dated`.
+/// Returns the store time of a group's oldest unconsumed message, at queue offset `oldest`. Reuses `row.oldest_ms` if
+/// that was cached for the same offset (`dated`). Otherwise reads the message, unless the read time `spent` has reached
+/// `LAG_AGE_BUDGET`.
 async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, dated: u64, spent: &mut Duration) -> Option<i64> {
     let queue = owner.queues.get(row.key)?;
     let first = Some(oldest.max(queue.min())).filter(|first| *first < queue.cq.max().0)?;

@@ -1,4 +1,4 @@
-//! The differences between two tables of generations, for the state log.
+//! Computes and applies patches of the generations table, which replicate deletions and offset resets to the slaves.
 use super::{ByName, Generations};
 use std::sync::Arc;
 use uringmq_proto::types::PhyOffset;
@@ -34,7 +34,8 @@ impl Generations {
         self.version = patch.version;
     }
 
-    /// Returns the topics whose last deletion is above `log_min` and is missing from `other`.
+    /// Returns the topics that this table shows as deleted at a later commit log offset than `other` does. Deletions at
+    /// or below `log_min`, the start of the log, are ignored.
     pub fn deleted_beyond(&self, other: &Generations, log_min: PhyOffset) -> Vec<Arc<str>> {
         let later = self.topics.iter().filter(|(name, own)| own.phy > other.topic(name).phy.max(log_min.0));
         later.map(|(name, _)| name.clone()).collect()

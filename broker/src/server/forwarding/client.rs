@@ -85,7 +85,8 @@ impl Client {
         }
     }
 
-    /// Records a heartbeat or an unregistration, and passes it to the master if there is a link.
+    /// Saves a heartbeat or `UNREGISTER_CLIENT` request for replay. Also forwards it, if a connection to the master is
+    /// open for this client.
     pub fn register(&self, shard: &Shard, req: &Request<'_>) {
         let wrap = |out: &mut Vec<u8>| command::write_request(out, code::FORWARDED_REQUEST, 0, true, &[], req.frame);
         if let Some(link) = &*self.link.borrow() {

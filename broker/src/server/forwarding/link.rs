@@ -22,7 +22,7 @@ use uringmq_remoting::Service;
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::Seat;
 
-/// How long a closing link waits for outstanding responses.
+/// How long to wait for outstanding responses before closing a forwarding connection to the master.
 pub(super) const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection that closes when it is dropped.
@@ -143,8 +143,8 @@ impl Link {
         count
     }
 
-    /// Puts the requests that may be sent again back at the front of the queue, and fails those with an unknown
-    /// outcome.
+    /// Closes the connection to the master. Requests that are safe to resend return to the front of the client's queue;
+    /// those with an unknown outcome fail.
     pub async fn close(self, shard: &Shard) {
         let Exchange { client, sent, returned } = &*self.exchange;
         let has_only_polls = || sent.borrow().values().all(|held| rules::is_poll(held.code));

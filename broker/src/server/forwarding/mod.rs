@@ -1,5 +1,6 @@
-//! Controller mode: clients keep an old route for 30 s, so a slave passes their requests to its master. During a role
-//! change the requests wait. Each shard does this for its own connections.
+//! Forwards client requests from a slave to its master in controller mode. Clients cache topic routes for 30 s, so they
+//! keep sending to a former master. During a role change the requests wait. Each shard does this for its own
+//! connections.
 mod client;
 mod link;
 mod outage;
@@ -40,14 +41,14 @@ pub(super) enum Mode {
     Forward,
 }
 
-/// Serves a frame on this broker.
+/// A callback that passes a request frame to this broker's own handlers.
 type Intake = fn(&Rc<Shard>, &Conn, &[u8], Origin);
 
 pub(super) struct Forwarding {
-    /// Closing this gate stops the client listeners. It is a separate gate, because they stay open while the store
-    /// closes.
+    /// The shutdown signal for the client listeners. It is separate from the shard's other signals, because the
+    /// listeners stay open while the store closes.
     pub ports: Rc<Gate>,
-    /// Counts the changes of the mode.
+    /// The number of changes of `mode`, so that a delayed switch can detect that another has happened since.
     pub switches: Cell<u64>,
     mode: Cell<Mode>,
     is_stopping: Cell<bool>,

@@ -12,7 +12,7 @@ use uringmq_proto::codes::response;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::Conn;
 
-/// How long a connection may take to complete its frames and responses.
+/// How long shutdown waits for a connection to finish partly transferred frames and outstanding responses.
 const REST_MAX: Duration = Duration::from_millis(200);
 const PROBE: Duration = Duration::from_millis(20);
 /// Clients newer than this version resend a request on a new connection after `GO_AWAY`.
@@ -42,7 +42,8 @@ pub(in crate::server) async fn await_successor(shard: &Shard, limit: Duration) {
     poll::within(limit, served).await;
 }
 
-/// Gives the connections that will be closed time to have their requests forwarded.
+/// Waits briefly until queued client requests have been forwarded to the master. Connections that survive the restart
+/// keep their requests, and are not waited for.
 pub(in crate::server) async fn flush(shard: &Shard, restarts: bool) {
     let is_done = |client: &Rc<Client>| client.queue.borrow().is_empty() || (restarts && client.conn.is_detachable());
     let clients = &Forwarding::of(shard).clients;

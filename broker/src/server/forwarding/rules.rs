@@ -15,7 +15,8 @@ pub(super) struct OwnReads {
 pub(super) fn is_for_master(row: &Row, cmd: &Command<'_>, own: OwnReads) -> bool {
     match row.code {
         code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => {
-            // A client commits an offset in a pull only if it believes that this broker is the master.
+            // Forward a pull that commits an offset, even if this slave could serve it: a client sets that flag only
+            // when it means to reach the master.
             let flags = cmd.ext.get("sysFlag").and_then(|text| text.parse::<i32>().ok());
             !own.pulls || flags.is_some_and(|flags| flags & pull_flag::COMMIT_OFFSET != 0)
         }
@@ -28,7 +29,8 @@ pub(super) fn is_for_master(row: &Row, cmd: &Command<'_>, own: OwnReads) -> bool
     }
 }
 
-/// Whether the request may long-poll. When a link closes, such requests are resent instead of awaited.
+/// Whether the request may long-poll. When a forwarding connection to the master closes, such requests are resent
+/// instead of awaited.
 pub(super) fn is_poll(code: i32) -> bool {
     matches!(
         code,

@@ -17,7 +17,7 @@ use uringmq_proto::codes::response;
 /// The minimum pause between connection attempts. The pause grows with the time waited, up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(200);
-/// An unused link is closed after this time.
+/// An idle forwarding connection to the master is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn wake(shard: &Rc<Shard>, client: Rc<Client>) {
@@ -80,8 +80,8 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
     state.tasks.update(|count| count - 1);
 }
 
-/// Serves or refuses locally the queued requests that should not wait any longer. Returns how long the first remaining
-/// request has waited.
+/// Takes the queued requests that should no longer wait for a master, and serves or refuses them on this broker.
+/// Returns how long the first remaining request has waited.
 fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
     let (state, now) = (Forwarding::of(shard), Instant::now());
     let ends_all = match state.mode.get() {

@@ -35,7 +35,8 @@ pub(super) fn take_role(
         broker: config.broker_name.clone(),
         address: config.store_host(port),
     };
-    let newest = read.last().map(|last| last.epoch); // even if the log has lost that epoch's records
+    // Use the last epoch in the epoch file, even if the commit log has lost that epoch's records.
+    let newest = read.last().map(|last| last.epoch);
     let Some((role, mut replicas)) = Agent::launch(config, who, told.clone(), newest, stop)? else {
         return Ok(None);
     };

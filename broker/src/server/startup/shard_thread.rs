@@ -228,7 +228,7 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
         .detach();
     }
     let Some(ShardZeroContext { bound, fast, connections, departure, beside, guest, ready, started }) = first else {
-        // The other shards stop when shard 0 has closed what depends on them.
+        // Shards other than 0 keep running until shard 0 signals them, because its shutdown steps run jobs on them.
         shard.gate.closed().await;
         return;
     };
