@@ -25,7 +25,8 @@ pub enum Disagreement {
     Behind { own: u64, master: u64 },
     #[error("commit logs have diverged: the record at {0} differs from the master's")]
     Diverged(PhyOffset),
-    /// Describes how [`super::truncate`] handled a log that is ahead or has diverged.
+    /// The slave's log is ahead or has diverged, and [`super::truncate`] has examined it. The text says that a
+    /// truncation is scheduled, or why none is.
     #[error("{0}")]
     Settled(String),
     /// The logs could not be compared this time.

@@ -87,8 +87,8 @@ pub(super) fn followed_master(shard: &Shard) -> Option<Master> {
     shard.get::<Control>().registration.master().filter(|_| shard.master_is_there())
 }
 
-/// On shard 0: runs `work` to its end, but fails its requests on `conns` once `master` is no longer followed. A master
-/// that vanishes therefore does not delay the copy from its successor.
+/// Runs `work` to completion, but fails its requests on `conns` once this slave stops replicating from `master`.
+/// Requests to a dead master therefore do not delay syncing from the new master. Runs on shard 0.
 pub(super) async fn while_followed<T>(
     shard: &Shard,
     master: &Master,

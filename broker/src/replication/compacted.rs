@@ -88,8 +88,8 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Pulls the queue offsets in `gap` into `draft`, until all are copied or the draft is full. Returns the next
-    /// offset to pull.
+    /// Pulls the messages at the queue offsets `gap` into `draft`, the compacted file being built, until all are copied
+    /// or the file is full. Returns the next queue offset to pull.
     async fn pull_into(&self, draft: &mut Draft<Io>, gap: &Range<u64>) -> Result<u64, CopyError> {
         let code = request::PULL_MESSAGE;
         let mut at = gap.start;

@@ -22,7 +22,8 @@ pub struct Slave {
     pub replica: Cell<Option<i64>>,
     pub learner: Cell<bool>,
     pub(super) from_last_file: Cell<bool>,
-    /// The log's end at some moment. A report that reaches this offset shows that the slave is in sync as of then.
+    /// A sample of the master's log end offset, and the time of that sample. Once the slave reports this offset, it
+    /// counts as caught up as of that time.
     goal: Cell<(u64, Instant)>,
 }
 
@@ -76,8 +77,9 @@ impl Slave {
         }
     }
 
-    /// The latest time as of which the slave has the whole log, given its report `acked` and the log's end `written`.
-    /// `None` if that time has not advanced.
+    /// Returns the latest time for which the slave is known to have everything that the master had then, or `None` if
+    /// that time has not advanced. `acked` is the slave's reported offset, and `written` is the end of the master's
+    /// log.
     pub(super) fn caught_up(&self, acked: u64, written: u64) -> Option<Instant> {
         let now = Instant::now();
         let (goal, at) = self.goal.get();
@@ -88,8 +90,8 @@ impl Slave {
         Some(if acked >= written { now } else { at })
     }
 
-    /// The offset up to which the slave certainly has this log. Its report counts only as far as the log was sent: a
-    /// slave whose log is longer than the master's has different bytes there.
+    /// Returns the offset up to which the slave certainly has this master's log. The slave's reported offset is capped
+    /// at what was sent, because a slave with a longer log than the master's has different bytes there.
     pub fn confirmed(&self, shard: &Shard) -> u64 {
         match self.next.get() {
             Some(next) if next <= shard.marks.written.load(Ordering::Acquire) => self.acked.get().min(next),

@@ -1,6 +1,9 @@
-//! Before a slave copies its master's consumer offsets, it commits there what was committed here. This covers what
-//! [`super::pre_online`] cannot: clients that keep an old route after the master's start, a master that was only cut
-//! off or could not reach this slave, and an Apache master. Runs on shard 0.
+//! Forwards the consumer offsets committed at this slave to its master, before the master's offsets overwrite them.
+//! Runs on shard 0.
+//!
+//! A starting master also fetches such offsets itself ([`super::pre_online`]). Forwarding covers the remaining cases:
+//! clients still use an old topic route after the master has started; the master was only partitioned, or could not
+//! reach this slave; or the master is an Apache broker.
 use super::calls::{self, SyncError};
 use crate::base::aside::aside;
 use crate::base::pace::{OFFSET_ROWS, pace};
@@ -23,8 +26,10 @@ const AT_ONCE: usize = 32;
 /// Offset commits that need no more forwarding, each with the master's current offset.
 pub(super) type Settled = Vec<(Commit, i64)>;
 
-/// Forwards the offsets committed at this slave to the master, whose offsets are in `table`. Returns the accepted
-/// commits, to be [`settle`]d once `table` is copied. `table` overrides all other commits.
+/// Forwards the consumer offsets committed at this slave to the master, whose offsets are in `table`.
+///
+/// Returns the commits that the master accepted. They are newer than `table`, so they stay protected from being
+/// overwritten until the caller passes them to [`settle`]. All other commits lose that protection here.
 pub(super) async fn commit_at_master(
     shard: &Rc<Shard>,
     conn: &Conn,
@@ -79,7 +84,8 @@ async fn send(conn: &Conn, commit: &Commit) -> Result<bool, SyncError> {
     }
 }
 
-/// Lets the master's offsets replace these commits from now on.
+/// Marks these offset commits, made at this slave, as needing no more forwarding. Offsets copied from the master may
+/// then overwrite them.
 pub(super) async fn settle(shard: &Rc<Shard>, settled: Settled) {
     if settled.is_empty() {
         return;

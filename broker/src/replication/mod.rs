@@ -133,7 +133,8 @@ impl Replication {
         {
             switch.note_gone(id);
             switch.renew_lease(shard);
-            // A learner disconnects on purpose, to reconnect as a candidate for the SyncStateSet.
+            // Shrink the SyncStateSet at once, unless the slave was a learner. A learner disconnects on purpose once it
+            // has caught up, and reconnects to join the set.
             if !slave.learner.get() && shard.config.borrow().shrink_on_disconnect {
                 switch.departed.set();
             }

@@ -17,8 +17,8 @@ use uringmq_store::{StoreError, deleted_topics};
 const EXAMPLES_MAX: usize = 10;
 const POLL: Duration = Duration::from_millis(2);
 
-/// Empties the queues whose messages all predate their topic's current generation. `begins` gives the log offset where
-/// that generation starts. Returns the topic of each emptied queue.
+/// Empties the queues whose messages all predate the last deletion of their topic. `begins` returns the commit log
+/// offset of that deletion. Returns the topic of each emptied queue.
 pub(super) async fn empty_queues(
     shard: &Rc<Shard>,
     begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
@@ -34,7 +34,8 @@ pub(super) async fn empty_queues(
     Ok(topics)
 }
 
-/// Tells recovery where the current generations of these topics begin.
+/// Persists the commit log offset (`begins`) of each topic's last deletion, so that recovery does not put older
+/// messages back into its queues.
 pub(super) async fn note<'a>(
     shard: &Shard,
     topics: impl Iterator<Item = &'a str>,
@@ -50,8 +51,9 @@ async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Res
     for (index, queue) in owner.queues.all().into_iter().enumerate() {
         pace(index, OFFSET_ROWS).await;
         let (begins, end) = (PhyOffset(begins(&queue.topic.name)), queue.cq.max());
-        // The generation must start within the retained, dispatched log. Otherwise expired messages may belong to the
-        // current generation, or old messages may still arrive.
+        // Skip the queue unless the topic's last deletion (`begins`) lies within the retained, dispatched log. If the
+        // deletion is earlier, expired messages may belong to the recreated topic. If it is later, messages of the
+        // deleted topic may still arrive.
         let is_in_log = || owner.marks.min() < begins && begins <= owner.dispatch.at();
         if end.0 == 0 || !is_in_log() {
             continue;

@@ -34,7 +34,8 @@ pub(super) struct ProducerPriority {
 
 impl ProducerPriority {
     const GROWS_FOR: Duration = Duration::from_millis(100);
-    /// A slave that reads fast enough is sent at least this multiple of the log's growth.
+    /// For each byte that the log grows, this many bytes are read for a lagging slave without a pause, so that the
+    /// slave still catches up.
     const GAIN: u64 = 2;
     /// Caps the bytes sent without a pause after a burst of log growth.
     const OWED_BYTES_MAX: u64 = 16 << 20;

@@ -19,7 +19,8 @@ use uringmq_store::dispatch::{self, Dispatch};
 pub struct Needs {
     /// Topics to register locally, each with its minimum queue count and its consume queue type.
     pub topics: BTreeMap<String, (u32, Form)>,
-    /// The lite topics among `topics` that were recreated, each with the log offset where its latest generation starts.
+    /// The lite topics among `topics` that the master has recreated, each with the commit log offset of its first
+    /// message after the latest recreation.
     pub lives: Lives,
 }
 
@@ -45,7 +46,8 @@ impl Needs {
 #[derive(Clone, Copy)]
 pub struct Known {
     pub id: TopicId,
-    /// False for a lite topic that may be expiring at this moment.
+    /// Whether `id` is safe from expiry, so that queue entries can be built with it. False for a lite topic that may be
+    /// expiring right now. Such a topic must be registered again first, or its new entries could be deleted with it.
     pub stays: bool,
 }
 
@@ -55,8 +57,9 @@ pub struct Rules<'a> {
     pub delay_levels_ms: &'a [u64],
     pub light_queues: bool,
     pub segment_bytes: u64,
-    /// The topic changes that the previous check of these records returned, once they are applied. Records of an
-    /// earlier generation, or of a topic that is still unknown, then get no entry.
+    /// `None` on the first check of some records, which collects the topic changes that they need. On the second check,
+    /// holds those changes, which the caller has applied. A record then gets no queue entry if its topic is still
+    /// unknown, or was recreated later in the log.
     pub met: Option<&'a Needs>,
 }
 
@@ -132,8 +135,8 @@ impl Received {
     }
 
     /// Removes and returns the validated records; `end` is as for [`Received::check`]. A mostly full buffer moves into
-    /// the piece, and `spare` replaces it. Otherwise the bytes are copied, because the tail cache accounts for length,
-    /// not capacity.
+    /// the result, and `spare` supplies its replacement. Otherwise the bytes are copied: the tail cache will keep the
+    /// buffer, and does not count unused capacity against its memory budget.
     pub fn take(&mut self, end: u64, spare: impl FnOnce() -> Vec<u8>) -> Piece {
         let at = PhyOffset(end - self.bytes.len() as u64);
         let whole = mem::take(&mut self.whole);

@@ -58,12 +58,13 @@ struct Offer<'a> {
     commits: Arc<Vec<Commit>>,
 }
 
-/// A commit that is to replace this master's offset.
+/// A consumer offset from a slave that is to replace this master's offset.
 struct Accepted {
     key: QueueKey,
     group: Arc<str>,
     offset: i64,
-    /// The log offset of the last message before `offset`, if it has expired from neither log.
+    /// The commit log offset of the last consumed message, used to check that master and slave have the same log.
+    /// `None` if there is no such message, or either broker has deleted it.
     last: Option<PhyOffset>,
 }
 
@@ -115,9 +116,9 @@ async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, Slav
     Ok(Offer { slave, conn, log, commits: Arc::new(commits?) })
 }
 
-/// Extracts the commits from a slave's response. A UringMQ slave returns only its own commits, and an Apache slave its
-/// whole table. From that table, queues that were pulled at the slave are always used. The rest is used only if the
-/// table's version is not older than the master's, as in the Apache broker.
+/// Extracts the consumer offsets from a slave's response. A UringMQ slave returns only the offsets that were committed
+/// there. An Apache slave returns its whole table: offsets of queues that consumers pulled at the slave are always
+/// used, and the others only if the table's version is at least the master's (`stored`), as in the Apache broker.
 fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, SyncError> {
     let (code, is_own) = (request::GET_ALL_CONSUMER_OFFSET, answer.get(FIELD).is_some());
     let text = calls::decompressed_body(code, answer)?;
@@ -139,14 +140,16 @@ async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>)
     let resets = shard.get::<Control>().resets.recent();
     let parts = shard.run_on_all(move |owner| select(owner, commits.clone(), resets.clone(), log)).await;
     let mut accepted = Vec::from_iter(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten());
-    // Logs diverge only once, so if the newest message matches, all earlier ones do.
+    // The slave's offsets are valid here only if both logs hold the same messages. Comparing the newest consumed
+    // message is enough, because logs that have diverged never match again.
     if let Some(newest) = accepted.iter().filter_map(|row| row.last).max()
         && let Some(record) = shard.stored_record(newest, 0).await?
         && !slave.has(newest.0, &record).await?
     {
         return Err(SlaveOffsetsError::Diverged(newest));
     }
-    // A group that only the slave has was created there. One that neither has was deleted.
+    // Keep the offsets of a group that this master lacks only if the slave has the group, which was then created there.
+    // A group that neither broker has was deleted.
     let is_known =
         |row: &Accepted| shard.groups.borrow().get(&row.group).is_some() || names::is_light_queue(&row.group);
     if !accepted.iter().all(is_known) {
@@ -175,7 +178,7 @@ async fn select(
     for (index, commit) in commits.iter().enumerate() {
         pace(index, OFFSET_ROWS).await;
         let Some(queue) = commit.key_on(&owner).and_then(|key| owner.queues.get(key)) else { continue };
-        // The master's transaction checks and POP revival keep their own progress.
+        // Skip the internal groups for transaction checks and POP revival, whose progress the master tracks itself.
         if commit.offset < 0 || [names::TRANS_CONSUMER, REVIVE_GROUP, REVIVE_NEXT_GROUP].contains(&&*commit.group) {
             continue;
         }

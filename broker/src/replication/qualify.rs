@@ -23,8 +23,9 @@ pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     switch.copies_wanted.set(ticket);
     shard.run_on(0, |s| async move { s.get::<Control>().new_topic.set() }).await;
     switch.copies_saved.reached(ticket).await;
-    // Check the history again, because a snapshot may have restored a deleted topic. The sync keeps a power cut from
-    // shortening a log that counts as verified.
+    // Check `lacks_history` again: the metadata sync may have restored a deleted topic, whose data from before this log
+    // must then be copied too. Also sync the log to disk, so that a power cut cannot shorten it after `unverified` is
+    // cleared.
     while switch.standing.get().lacks_history
         || (shard.marks.durable().0 < master_end && sync_log(shard).await.is_err())
     {
@@ -36,8 +37,8 @@ pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     info!("this replica has the master's log and tables, and may join the SyncStateSet");
 }
 
-/// If this slave waits for a fresh, saved copy of all metadata, returns that request's sequence number, to be passed to
-/// `copy_saved`.
+/// Before a slave joins the SyncStateSet, it requests that all metadata be synced from the master and saved. Returns
+/// the sequence number of that request if one is pending. Pass it to `copy_saved` when the sync is done.
 pub(super) async fn wanted_copy(shard: &Rc<Shard>) -> Option<u64> {
     if !shard.config().controller_mode {
         return None;
@@ -53,7 +54,8 @@ pub(super) async fn copy_saved(shard: &Rc<Shard>, ticket: u64) {
     shard.run_on(shard.ha_shard, move |s| async move { switch(&s).copies_saved.raise(ticket) }).await;
 }
 
-/// Whether the slave waits for [`history_copied`].
+/// Whether this slave must still copy the data that predates its log (queue end offsets and compacted messages) before
+/// it may join the SyncStateSet. [`history_copied`] ends the wait.
 pub(super) async fn awaits_history(shard: &Rc<Shard>) -> bool {
     let lacks = |s: Rc<Shard>| async move { switch(&s).standing.get().lacks_history };
     let config = shard.config();

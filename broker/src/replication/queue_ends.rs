@@ -29,7 +29,8 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Copies the missing end offsets from the master. They are durable when this returns.
 pub(super) async fn copy(shard: &Rc<Shard>, master: &Asked<'_>) -> Result<(), CopyError> {
-    // The start offset of an empty log is unknown until the first data arrives.
+    // If this log is empty, wait for data first. Only then is its start offset known, and a log that starts at 0 lacks
+    // nothing.
     if shard.marks.written.load(Ordering::Acquire) == 0 {
         await_log(shard, master).await?;
     }
@@ -50,8 +51,9 @@ pub(super) async fn copy(shard: &Rc<Shard>, master: &Asked<'_>) -> Result<(), Co
         return Ok(());
     }
     let log_end = await_log(shard, master).await?;
-    // Make the log readable without confirmation, because the master's confirm offset may be waiting for this replica
-    // to join. As after startup, the slave then serves no reads until its master has confirmed what the queues hold.
+    // Let dispatch proceed past the master's confirm offset. Waiting could deadlock, because that offset may not
+    // advance until this replica joins the SyncStateSet. As after startup, the slave then serves no reads until its
+    // master has confirmed all dispatched records.
     let release = move |s: Rc<Shard>| async move {
         while s.marks.readable() < log_end && !s.doors.is_closed() {
             s.get::<Writer>().unconfirmed.release(&s, u64::MAX);
@@ -112,7 +114,7 @@ async fn missing_end(shard: &Rc<Shard>, conn: &Conn, key: QueueKey) -> Result<Op
     let own = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 }).await;
     let topic = shard.topics.borrow().by_id(key.topic).map(|topic| topic.name.clone());
     let (Some(0), Some(topic)) = (own, topic) else { return Ok(None) };
-    // `lo` selects the physical queue of a static topic.
+    // For a static topic, `lo=false` asks for the physical queue's offset instead of the logical queue's.
     let ext = [("topic", (&*topic).into()), ("queueId", i64::from(key.queue).into()), ("lo", false.into())];
     let code = request::GET_MAX_OFFSET;
     let end = calls::offset_field(&calls::call(conn, code, &ext).await?, code, "offset")?;

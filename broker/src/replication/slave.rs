@@ -173,7 +173,8 @@ struct Intake {
     /// Controller mode: epochs seen in frame headers but not yet saved in the epoch file.
     begun: RefCell<Vec<Epoch>>,
     confirm: Cell<u64>,
-    /// Set when this learner is ready to join the SyncStateSet. It then reconnects as a candidate.
+    /// Set when this slave, connected as a learner, has caught up. It then reconnects without the learner flag, so that
+    /// the master can add it to the SyncStateSet.
     has_qualified: Cell<bool>,
 }
 
@@ -206,13 +207,15 @@ struct Greeted {
 /// to truncate it.
 async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool) -> Result<Greeted, Ended> {
     let Some(switch) = switch(shard) else { return Ok(Greeted::default()) };
-    // Save the replica state before any data arrives: a later startup could not tell that the log was empty.
+    // Persist that this replica started empty before any data arrives. Otherwise, after a restart, it would not know
+    // that it still lacks the data that predates its log.
     if end == 0 {
         switch.standing.save(shard).await?;
     }
     let config = shard.config();
-    // An Apache master removes the id of a closed connection from the SyncStateSet, even if the next connection has
-    // joined by then. So a learner whose reports do not count uses a negated id, which no replica has.
+    // This slave will reconnect once it has caught up as a learner. When the old connection closes, an Apache master
+    // removes its broker id from the SyncStateSet, even if the new connection has joined by then. So if no send depends
+    // on its reports, the learner uses its negated id, which no replica has.
     let id = switch.replicas.id;
     let is_anonymous = qualifying && config.all_in_sync() && !switch.view.borrow().set.contains(&id);
     let own = Handshake {
@@ -236,7 +239,8 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
     };
     let epochs = switch.epochs.borrow().clone();
     info!(end, own = ?epochs.entries(), there = reply.end, epochs = ?reply.epochs.entries(), "handshake from master");
-    // Only whole segments expire, so the master can have deleted the next bytes only if it is in a later segment.
+    // Check whether the master has already deleted the bytes that this slave needs next. Only whole segments expire, so
+    // that is possible only if the master's log ends in a later segment.
     if end > 0 && end / config.segment_bytes < reply.end / config.segment_bytes {
         start_afresh_if_behind(shard, end).await?;
     }
@@ -446,7 +450,7 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     Ok(())
 }
 
-/// Ends the old generations of recreated lite topics, and registers unknown topics. Runs on shard 0.
+/// Deletes the old queues of lite topics that the master has recreated, and registers unknown topics. Runs on shard 0.
 async fn register_topics(shard: Rc<Shard>, needs: Needs) {
     if !needs.lives.is_empty() {
         expiry::follow(&shard, needs.lives).await;

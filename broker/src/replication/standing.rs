@@ -18,7 +18,8 @@ const FILE: &str = "replicaState.json";
 pub(crate) struct ReplicaState {
     /// With `allAckInSyncStateSet`: every member of the SyncStateSet had the log up to here.
     pub confirmed: u64,
-    /// The epoch of the last confirmed byte. It reveals a truncation by a broker that does not know this file.
+    /// The master epoch of the byte before `confirmed`. A mismatch with the epoch file at startup shows that a broker
+    /// which does not maintain this state has truncated the log, so `confirmed` is reset to 0.
     confirmed_epoch: i32,
     /// The replica has not caught up with a master since it started empty or after an unclean stop.
     pub unverified: bool,
@@ -85,7 +86,7 @@ impl StandingFile {
         self.current.set(standing);
     }
 
-    /// Every earlier change is durable when this returns.
+    /// Saves the replica state if it has changed. Every earlier change is durable when this returns.
     pub(super) async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
         let _turn = self.saving.take().await;
         let standing = self.get();

@@ -31,8 +31,8 @@ use uringmq_proto::in_sync::{self, Change, Joining, Stamp};
 
 /// How long a joining replica has to catch up before the attempt is abandoned. Also the pause after a failed proposal.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
-/// A replica that had the whole log this recently may start to join. Under load, no replica has the whole log at any
-/// given moment.
+/// A replica may start to join the SyncStateSet if it was caught up at most this long ago. The tolerance is needed
+/// because, under load, replicas always trail the end of the log.
 const NEAR: Duration = Duration::from_secs(1);
 /// How often the log offsets that heartbeats report are refreshed.
 const TELL: Duration = Duration::from_millis(200);
@@ -111,8 +111,8 @@ impl Switch {
         in_sync::next_mark(before, lowest, shown)
     }
 
-    /// Builds a change from the current SyncStateSet. It carries the epoch in which this broker became master, even if
-    /// a newer epoch is known.
+    /// Builds a request to change the current SyncStateSet. It carries the epoch in which this broker became master,
+    /// even if a newer epoch is known, so that the controller refuses changes from a replaced master.
     fn change(&self, to: impl FnOnce(&BTreeSet<i64>) -> BTreeSet<i64>) -> Change {
         let view = self.view.borrow();
         Change { set: to(&view.set), of: Stamp { epoch: self.replicas.first.epoch, ..view.stamp() } }
@@ -139,7 +139,7 @@ impl Switch {
     }
 
     /// Polls the controller while this slave waits to join the SyncStateSet. A slave is not notified when it joins, and
-    /// its readiness depends on that.
+    /// its readiness check fails until it knows that it is a member.
     fn ask_if_joined(&self, shard: &Shard) {
         if self.has_qualified.get() && shard.master_is_there() && !self.replicas.is_in_sync.load(Ordering::Relaxed) {
             self.replicas.look();
@@ -165,8 +165,8 @@ impl Switch {
         self.heard.borrow_mut().remove(&id);
     }
 
-    /// Renews the master's lease from the other members' reports. A member that still reports to this master has not
-    /// been elected.
+    /// Renews the lease that this master needs to acknowledge writes, based on when the other SyncStateSet members last
+    /// reported their offsets. A member that still reports to this master has not been elected to replace it.
     pub(super) fn renew_lease(&self, shard: &Shard) {
         let (config, heard) = (shard.config.borrow(), self.heard.borrow());
         let term = Duration::from_millis(config.controller_heartbeat_timeout_ms.max(2 * config.ha_heartbeat_ms));
@@ -311,7 +311,8 @@ async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
     // Acknowledgements keep waiting for the lagging members until the controller approves.
     match switch.replicas.alter(without).await {
         Ok(view) => {
-            // A refused change also returns a view, for example after an election.
+            // `Ok` does not mean that the change was applied: the controller may have refused it, for example after an
+            // election. So check the returned set.
             if view.epoch == switch.replicas.first.epoch && view.set.is_disjoint(&late) {
                 info!(?late, set = ?view.set, "removed lagging replicas from the SyncStateSet");
             }
@@ -352,7 +353,8 @@ async fn join(shard: &Rc<Shard>, id: i64) {
     switch.joining.borrow_mut().begin(id);
     switch.renew_lease(shard);
     replication(shard).settle(shard);
-    // After this round trip to the writer, every acknowledgement uses a watermark that includes the new member.
+    // Read the log's end on the writer's shard. Every later acknowledgement waits for the joining replica too, so the
+    // replica has all acknowledged messages once it reaches this offset.
     let floor = shard.run_on(shard.writer_shard, |s| async move { s.marks.written.load(Ordering::Acquire) });
     let Some(floor) = floor.await else { return };
     let has_all = async {
@@ -375,7 +377,7 @@ async fn join(shard: &Rc<Shard>, id: i64) {
     switch.joining.borrow_mut().propose(id, with.of);
     match switch.replicas.alter(with).await {
         Ok(view) => {
-            // A refused change also returns a view.
+            // `Ok` is also returned for a refused change, so check the returned set.
             if view.epoch == switch.replicas.first.epoch && view.set.contains(&id) {
                 info!(id, set = ?view.set, "added a caught-up replica to the SyncStateSet");
             }

@@ -45,8 +45,8 @@ pub async fn follow(shard: Rc<Shard>) {
     let (conns, mut source) = (Rc::new(Conns::default()), None::<Source>);
     let (mut failing, mut history) = (false, Some(history::follow(shard.clone())));
     while !shard.doors.is_closed() {
-        // Read the pending sync request before looking up the master, so that a copy from a former master cannot
-        // satisfy it.
+        // Check for a pending request for a full metadata sync before looking up the master. In the other order, a sync
+        // from the previous master could complete a request that was made after a failover.
         let ticket = qualify::wanted_copy(&shard).await;
         // Sync only while the log is replicating: the metadata of a master with an incompatible log would delete topics
         // here.

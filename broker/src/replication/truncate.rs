@@ -28,8 +28,8 @@ const STEP_BYTES: u64 = 64 << 10;
 /// How long the result of a search for the divergence point is reused.
 const AGAIN: Duration = Duration::from_secs(60);
 
-/// The last search: the kind of disagreement, the log's end offset, the truncation limit, the time, and the resulting
-/// message.
+/// The cached result of the last search for the divergence point: the kind of mismatch, this log's end offset,
+/// `slaveTruncateBytesMax`, the time of the search, and the error text to report.
 type CachedSearch = (Discriminant<Disagreement>, u64, u64, Instant, String);
 
 #[derive(Default)]

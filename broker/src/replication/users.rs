@@ -8,7 +8,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_security::acl::{AclError, VERSION_FIELD};
 
-/// How often a copy is tried while the master's table keeps changing.
+/// The most attempts to copy the users and policies, if they keep changing on the master during the copy.
 const TRIES: usize = 20;
 
 /// Copies and saves the users and policies. A slave must do so before it stores a state log record that announces their

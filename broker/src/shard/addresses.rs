@@ -1,4 +1,5 @@
-//! The addresses that entries of compaction topics carry in place of log offsets.
+//! Virtual addresses for the messages of compaction topics. Compaction moves these messages, so reads identify them by
+//! queue and queue offset, packed into the field that normally holds a commit log offset.
 use crate::Io;
 use crate::shard::Shard;
 use hashbrown::HashMap;
@@ -6,16 +7,18 @@ use std::cell::{Cell, RefCell};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::derived::compaction::Kept;
 
-/// The bit that distinguishes an address from a log offset. The other bits hold the queue's number and the queue
-/// offset.
+/// Set in a `PhyOffset` that is not a commit log offset but the virtual address of a compaction topic's message. The
+/// other bits hold a number that identifies the queue, and the queue offset.
 const ADDRESS: u64 = 1 << 63;
 const OFFSET_BITS: u32 = 43;
 const NUMBERS: u32 = 1 << (63 - OFFSET_BITS);
 
-/// The extra state of a compaction topic's queue: its compacted files and its number in addresses.
+/// The extra state of a compaction topic's queue: its compacted files, and the number that identifies it in virtual
+/// message addresses.
 pub(crate) struct Compacted {
     pub kept: Kept<Io>,
-    /// Identifies the queue in addresses; assigned on the first read. Modulo the shard count, it gives the owner shard.
+    /// Identifies the queue in the virtual addresses that stand in for its messages' log offsets. Assigned on the first
+    /// read, such that the number modulo the shard count is the owner shard.
     number: Cell<Option<u32>>,
 }
 
@@ -25,8 +28,8 @@ impl Compacted {
     }
 }
 
-/// Maps the numbers used in addresses to this shard's queues. Numbers are assigned cyclically, so an address is long
-/// out of use before its number is reused.
+/// Maps the queue numbers in virtual message addresses to this shard's compaction queues. Numbers are assigned
+/// cyclically, so an address is long out of use before its number is reused.
 #[derive(Default)]
 pub(super) struct Numbers {
     keys: RefCell<HashMap<u32, QueueKey>>,

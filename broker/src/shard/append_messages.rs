@@ -39,7 +39,8 @@ pub struct Run {
     pub record_count: u32,
     pub at: u32,
     pub bytes: u32,
-    /// The properties that the writer fills in. Applies only to a run of one record.
+    /// The properties with queue offsets that the writer fills in, for an inner batch or light queues. Used only if
+    /// `record_count` is 1.
     pub late: Late,
 }
 
@@ -51,14 +52,15 @@ pub struct AppendGroup {
     pub lens: Vec<u32>,
     pub records: Vec<RecordMeta>,
     pub hashes: Vec<u32>,
-    /// The light queues of all runs, each with the queue offset that the writer assigns.
+    /// The light queues (LMQ) that these records are also dispatched to, each with the queue offset that the writer
+    /// assigns.
     pub lights: Vec<(QueueKey, QueueOffset)>,
     pub runs: Vec<Run>,
     pub stamps: Stamps,
 }
 
 impl AppendGroup {
-    /// Splits off the runs from `run` on, with their records, hashes and light queues.
+    /// Moves the sends from index `run` on into a new group, with their records, key hashes and light queues.
     pub fn split_off(&mut self, run: usize) -> AppendGroup {
         let mut runs = self.runs.split_off(run);
         let Run { at, first_record, late, .. } = runs[0];
@@ -83,7 +85,7 @@ impl AppendGroup {
     }
 }
 
-/// When a group was started, sent to the writer, and received there.
+/// When an `AppendGroup` got its first record, was sent to the writer, and was received there.
 #[derive(Clone, Copy, Debug)]
 pub struct Stamps {
     pub begun: Instant,

@@ -21,15 +21,16 @@ use uringmq_remoting::memory::{Account, Pool};
 use uringmq_store::consume_queue::Form;
 use uringmq_store::{StoreError, dispatch};
 
-/// The target size of an `AppendGroup`. A group goes to the writer when another run the size of its last would exceed
-/// this, or at the end of the event loop iteration. A buffer that grew beyond it would be half empty, and be copied for
-/// the tail cache.
+/// The target size of an `AppendGroup`. A group goes to the writer at the end of the event loop iteration, or earlier
+/// if one more send as large as the last would exceed this size. A buffer that grew beyond it would be half empty, and
+/// would have to be copied for the tail cache.
 const GROUP_BYTES: usize = 256 * 1024;
 #[deprecated = "the limit is a share of memoryLimitBytes"]
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The memory overhead of one unacknowledged append, excluding its records.
 const RUN_BYTES: usize = 384;
-/// With more bytes than this in flight to the disk, a mostly empty group is shrunk to free its spare capacity.
+/// With more bytes than this in flight to the disk, an `AppendGroup` whose buffer is less than half full is shrunk
+/// before it is sent to the writer, to save memory while it waits.
 const BACKLOG_BYTES: usize = 1024 * 1024;
 /// The initial capacity of a group's buffer. Reused buffers keep any larger capacity.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -68,7 +69,7 @@ struct InFlight {
     topic: TopicId,
     messages: u32,
     bytes: usize,
-    /// When the first record was added to this append's group.
+    /// When the `AppendGroup` that holds this append got its first record. The append's wait is measured from then.
     since: Instant,
 }
 
@@ -394,7 +395,8 @@ impl Shard {
         }
     }
 
-    /// As `push_appends`, after the requests that have arrived with this one have added their records.
+    /// Like `push_appends`, but yields first, so that other ready request tasks can add their records to the same
+    /// `AppendGroup`.
     pub(crate) async fn push_appends_together(&self) {
         futures_lite::future::yield_now().await;
         self.push_appends();
@@ -407,8 +409,8 @@ impl Shard {
         }
     }
 
-    /// Adds one of the broker's own messages to the shard's current group, to be listed also in the light queues
-    /// `lights`. The caller must call `push_appends` before awaiting the result.
+    /// Adds a message that the broker itself stores to the shard's current `AppendGroup`. It is also dispatched to the
+    /// light queues (LMQ) in `lights`. The caller must call `push_appends` before awaiting the result.
     pub fn gather_in(&self, m: &NewMessage<'_>, lights: &[QueueKey]) -> Result<Gathered, StoreError> {
         let key = QueueKey { topic: m.topic.id, queue: m.queue };
         // A copied message must not keep the original's light queue offsets. The writer assigns new ones if needed.

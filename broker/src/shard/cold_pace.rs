@@ -1,5 +1,6 @@
-//! Keeps lagging consumers from delaying producers. A send takes several iterations of the event loop, so while the log
-//! grows, reads of old records get no more of an iteration than the other work has taken.
+//! Throttles reads of old records, so that lagging consumers do not delay producers. A send takes several event loop
+//! iterations, so long iterations add to its latency. While the log grows, these reads therefore get only as much time
+//! per iteration as all other work took.
 use crate::shard::Shard;
 use glommio::sync::Semaphore;
 use std::cell::Cell;
@@ -11,7 +12,7 @@ use uringmq_remoting::turn::yield_to_io;
 const GROWING: Duration = Duration::from_millis(100);
 
 pub(crate) struct ColdPace {
-    /// The end of the log, and when it was first seen there.
+    /// The last observed end offset of the commit log, and when that value was first seen.
     log_end: Cell<(PhyOffset, Instant)>,
     queue: Semaphore,
     open_until: Cell<Instant>,

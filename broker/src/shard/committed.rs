@@ -46,7 +46,8 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Returns the position of `owner`'s group among the groups in `entries`. The owner of the last record comes last.
+    /// Returns the sort key of shard `owner` for grouping `entries` by shard. The shard order is rotated so that the
+    /// batch's last record stays last.
     fn rank(&self, owner: ShardId, shards: u16) -> usize {
         let last = self.entries.last().map_or(0, |entry| placement::owner(entry.key, shards));
         usize::from((owner + shards - last - 1) % shards)

@@ -1,6 +1,6 @@
-//! Reads the queues of compaction topics. Their messages move from the commit log to the compacted files, and within
-//! these, at any time. So their entries carry an address in place of a position in the log: it names the queue and the
-//! offset, and the queue's owner finds the record when it is read.
+//! Reads the queues of compaction topics. At any time, compaction can move a message from the commit log to a compacted
+//! file, or between such files. So the entries returned here hold a virtual address, made of the queue and the queue
+//! offset, instead of a log offset. The queue's owner shard resolves the address when the record is read.
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
@@ -12,8 +12,8 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
 impl Shard {
-    /// Appends up to `count` entries of one of this shard's queues to `out`, from the one that holds `from` on. The
-    /// offsets of a compaction topic have gaps, so its first entry may be a later one.
+    /// Appends up to `count` entries of a queue on this shard to `out`, starting at queue offset `from`. If compaction
+    /// has removed that message, starts at the next remaining message.
     pub(crate) async fn entries(
         &self,
         queue: &Queue,
@@ -34,7 +34,9 @@ impl Shard {
                 read?;
                 break;
             }
-            out.truncate(first); // the consume queue may have been trimmed meanwhile
+            // Discard the entries and retry: compaction advanced during the read, and may have trimmed the consume
+            // queue.
+            out.truncate(first);
         }
         let number = self.queues.numbers.of(self, queue.key, compacted);
         for entry in &mut out[first..] {
@@ -43,8 +45,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Reads the records at these addresses of one queue, skipping damaged records and those removed by compaction. Can
-    /// be called on any shard.
+    /// Reads records of one compaction queue by their virtual addresses (queue number and queue offset). Skips damaged
+    /// records and those removed by compaction. Can be called on any shard.
     pub(super) async fn read_addressed(&self, addresses: Vec<PhyOffset>) -> Result<Vec<u8>, StoreError> {
         let Some(first) = addresses.first() else { return Ok(Vec::new()) };
         let owner = (parts(*first).0 % u32::from(self.shards)) as ShardId;
@@ -82,7 +84,8 @@ impl Shard {
         Ok(records)
     }
 
-    /// Appends the record at an offset of a consume queue to `out`, from the log; false if it is gone or damaged.
+    /// Reads the record at queue offset `offset` from the commit log, and appends it to `out`. Returns false if it has
+    /// expired or is damaged.
     async fn read_queued(&self, queue: &Queue, offset: u64, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         let mut entries = Vec::with_capacity(1);
         queue.cq.read(QueueOffset(offset), 1, &mut entries).await?;
@@ -92,7 +95,7 @@ impl Shard {
         }
     }
 
-    /// Appends the record that a consume queue entry points to, to `out`. Returns false if it has expired or is
+    /// Reads the record of a consume queue entry, and appends it to `out`. Returns false if it has expired or is
     /// damaged.
     pub(crate) async fn read_entry(&self, entry: &Entry, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if entry.is_hole() {

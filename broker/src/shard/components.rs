@@ -25,14 +25,14 @@ pub enum Slot {
     Figures,
 }
 
-/// A type that has a slot of its own.
+/// Per-shard state of a higher layer, which `Shard::get` finds by its `SLOT`.
 pub trait Component: Any {
     const SLOT: Slot;
 }
 
 /// Holds a shard's components. `server` implements it.
 pub(crate) trait ComponentSet: Any {
-    /// Returns `None` for a role that the shard does not have.
+    /// Returns the component in `slot`, or `None` if it exists only on other shards or in other modes.
     fn slot(&self, slot: Slot) -> Option<&dyn Any>;
 
     /// Finds a component that has no [`Slot`]. That enum is released API, so it cannot get new variants.
@@ -45,7 +45,7 @@ pub(crate) trait ComponentSet: Any {
 pub struct Components(pub(crate) Box<dyn ComponentSet>);
 
 impl super::Shard {
-    /// A component of this shard. Panics if the shard lacks that role.
+    /// Returns this shard's component of type `T`. Panics if this shard does not have it.
     pub fn get<T: Component>(&self) -> &T {
         self.try_get().unwrap_or_else(|| panic!("shard {} has no {}", self.id, type_name::<T>()))
     }

@@ -38,7 +38,8 @@ pub struct Cursor {
     waiting: RefCell<VecDeque<Arc<Committed>>>,
     /// The end offset of the last batch announcement (hint) received from the writer.
     hinted: Cell<u64>,
-    /// A batch from the quiet (non-waking) channel, held back until the batch before it arrives.
+    /// A batch announcement that arrived out of order, held until the preceding batch arrives. That can happen because
+    /// the writer uses two channels: one that wakes the shard and one that does not.
     early: Cell<Option<Arc<Committed>>>,
     pub moved: Event,
     /// The highest offset that the cursor has reached. Reads wait on it to see all acknowledged messages.
@@ -46,20 +47,22 @@ pub struct Cursor {
     /// Counts the batches that brought entries for this shard's queues.
     pub(crate) batches: Progress,
     got_entries: Cell<bool>,
-    /// The queue whose growth is reported once a batch: the timer queue.
+    /// The timer topic's queue. Each batch that adds entries to it causes one call of
+    /// `ShardEvents::watched_queue_grew`.
     pub watched: Cell<Option<QueueKey>>,
     watched_grew: Cell<bool>,
 }
 
-/// On a slave, where the current generation of each recreated lite topic starts. Catching up finds queues by name, and
-/// must not put older records into them.
+/// On a slave: the commit log offset at which each recreated lite topic starts again. Dispatch from the log finds
+/// queues by topic name, and needs these offsets to skip the records of an expired topic with the same name.
 #[derive(Default)]
 pub struct LiteGenerations {
     pub lives: RefCell<Lives>,
 }
 
 impl LiteGenerations {
-    /// A shard is a thread. The table is not a field because two released types expose it, and one must stay `Send`.
+    /// Returns this shard's table, which is a thread-local because each shard is one thread. It cannot be a shared
+    /// field: the public API exposes it through both `Lite` and `Cursor`, and one of them must stay `Send`.
     pub(crate) fn of_this_shard() -> &'static Self {
         thread_local!(static TABLE: &'static LiteGenerations = Box::leak(Box::default()));
         TABLE.with(|table| *table)
@@ -162,7 +165,8 @@ impl Shard {
         !cursor.catching_up.get()
     }
 
-    /// Brings the tail cache, the key index and the cursor up to date. To be called before any of them is used.
+    /// Processes the batches that the writer announced without waking this shard. Call it before using the tail cache,
+    /// the key index or the dispatch cursor, which may be stale otherwise.
     pub(crate) fn take_quiet_hints(&self) {
         self.take_quiet_up_to(0);
     }
@@ -171,7 +175,7 @@ impl Shard {
     /// them without a gap.
     fn take_quiet_up_to(&self, from: u64) {
         if self.id == self.writer_shard {
-            return; // the writer sends no quiet hints to its own shard
+            return; // The writer never uses the non-waking channel for its own shard.
         }
         let cursor = &self.dispatch;
         while let Some(c) = cursor.early.take().or_else(|| self.mesh.take_quiet()) {
@@ -298,8 +302,8 @@ impl Shard {
         }
     }
 
-    /// Builds an entry's unit for the consume queue extension, if the queue has one. As in Apache's broker, light
-    /// queues get none.
+    /// Builds the `ConsumeQueueExt` unit (tag code, store time and filter bitmap) for an entry, if its queue has the
+    /// extension. As in Apache's broker, light queues get none.
     fn unit_of(&self, queue: &Queue, e: &Entry, properties: Option<&str>) -> Option<Unit> {
         if !queue.cq.makes_units() || names::is_light_queue(&queue.topic.name) {
             return None;
@@ -430,10 +434,10 @@ impl Shard {
     }
 }
 
-/// Lite topics that expired on the master, each with the log offset where its next generation starts.
+/// Lite topics that expired on the master, each with the commit log offset at which the recreated topic starts.
 pub type Lives = HashMap<Arc<str>, PhyOffset>;
 
-/// Whether the record at `phy` belongs to an earlier generation of the lite topic `queue`.
+/// Whether the record at log offset `phy` was stored before the lite topic `queue` expired and was recreated.
 pub fn is_former(lives: &Lives, queue: &str, phy: PhyOffset) -> bool {
     lives.get(queue).is_some_and(|begins| phy < *begins)
 }

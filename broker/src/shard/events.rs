@@ -12,7 +12,8 @@ pub trait ShardEvents {
     fn log_grew(&self, shard: &Shard);
     /// The queue in `Cursor::watched`, which is the timer queue, has new entries.
     fn watched_queue_grew(&self, shard: &Shard);
-    /// A queue has new entries, for consumers that wait by other means than a held pull.
+    /// Called when a queue has new entries, to wake waiting pops and lite topic subscribers. The shard wakes held pulls
+    /// itself.
     fn queue_changed(&self, shard: &Shard, queue: &Queue);
     /// A topic was created or changed, or was deleted if `topic` is `None`.
     fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>);

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::types::QueueKey;
 
-/// If new messages do not match a held pull's filter, it gets the advanced offset after this time, which is the period
-/// of Apache's hold service.
+/// If only non-matching messages arrive for a held pull, it gets a response after this time, so that the consumer's
+/// offset moves past them. Equals the period of Apache's hold service.
 const RECHECK_MS: i64 = 5000;
 
 /// Estimates the memory of a held pull, including its own copy of the subscription as text and as tag codes.
@@ -25,8 +25,9 @@ impl Held {
 impl Shard {
     pub(super) fn hold_or_answer(self: &Rc<Self>, mut ask: PullAsk, look: Look, first: bool) {
         let nothing = look.status.code(ask.offset) == code::PULL_NOT_FOUND;
-        // A slave holds no pull while the client can use the master. Controller mode is exempt, because the client may
-        // believe that this broker is the master.
+        // A slave that is connected to its master responds to an empty pull at once, because the client can long-poll
+        // the master instead. In controller mode the slave still holds the pull, because the client may believe that
+        // this broker is the master.
         let knows_master = self.follows() && self.master_is_there() && !self.config.borrow().controller_mode;
         let elsewhere = self.doors.is_closed() || knows_master;
         if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !elsewhere) {

@@ -18,12 +18,12 @@ use uringmq_remoting::memory::{Account, Charge, Pool};
 
 /// The estimated memory of a request's task, excluding the request frame.
 pub(crate) const TASK_BYTES: usize = 2048;
-/// The bytes of held requests that one connection may have on a shard, once half of the memory for held requests is
-/// used.
+/// The per-connection limit on the memory of long-polling requests on one shard. It applies only once their memory pool
+/// is half full.
 const HELD_SHARE_BYTES: usize = 256 * 1024;
 const ROOM_POLL: Duration = Duration::from_millis(5);
 
-/// The process's pools, which all shards share.
+/// The process's memory pools, which all shards share.
 #[derive(Clone)]
 pub(crate) struct Pools {
     pub(crate) plan: MemoryPlan,
@@ -138,8 +138,9 @@ impl Shard {
         Ok(Reservation { _here: None, _there: Some(keep) })
     }
 
-    /// Waits for append memory, for a small request that stores a copy of a message. Its limit is a quarter higher than
-    /// that of sends, so it proceeds while sends are refused.
+    /// Waits until there is memory for an append, on behalf of `END_TRANSACTION` or a send-back. These small requests
+    /// can store a copy of a whole message. They may use 125% of the limit for sends, so they proceed while sends are
+    /// refused.
     pub(crate) async fn await_append_room(&self) {
         while !self.appends.memory.is_below(5) && !self.doors.is_closed() {
             sleep(ROOM_POLL).await;

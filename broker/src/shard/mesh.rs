@@ -1,5 +1,6 @@
-//! Messages between cores. Except for quiet hints, all of them use one mesh and one enum, so they stay in order between
-//! each pair of cores. `push` never waits.
+//! Channels between shards. All messages are variants of one enum, and stay in order between each pair of shards. The
+//! exception is batch announcements that must not wake the receiver ("quiet hints"), which have their own channels.
+//! `push` never waits.
 use crate::base::placement::ShardId;
 use crate::metadata::snapshot::{GroupTable, TopicTable};
 use crate::shard::Shard;
@@ -41,8 +42,8 @@ pub enum Msg {
     /// Passes a batch from the writer to the replication shard before it is synced. Only a hint: slaves are otherwise
     /// served from the log.
     Written(Box<[Span]>),
-    /// Notifies the writer that the replicated watermark has moved. If it is late, the next one or the sends' timeouts
-    /// take effect.
+    /// Notifies the writer that slaves have confirmed more of the log. If this message is late, the waiting sends are
+    /// completed by the next notification or by their timeouts.
     Replicated,
     /// A pull sent to the queue's owner shard, which replies with `PullFound`. The client's timeout covers a missing
     /// reply.
@@ -190,7 +191,8 @@ impl Mesh {
     }
 
     /// Returns the log offset up to which the writer has announced batches. Unlike the readable watermark, it advances
-    /// only after the quiet hints are queued. A shard must not wait for a quiet hint, which would not wake it.
+    /// only after the announcements are queued. A read that waited for the readable watermark could stall, because some
+    /// announcements arrive without waking the shard.
     pub(super) fn announced(&self) -> u64 {
         self.announced.load(Ordering::Acquire)
     }

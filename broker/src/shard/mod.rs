@@ -139,9 +139,10 @@ pub struct Shard {
     pub marks: Arc<Marks>,
     /// The lease that a master in controller mode needs to acknowledge writes. `None` on other brokers.
     pub(crate) lease: Option<Arc<MasterLease>>,
-    /// The tables are replicated through the commit log.
+    /// Whether metadata and consumer offsets are replicated as records in the commit log (the state log).
     pub(crate) has_state_log: Cell<bool>,
-    /// True while the broker is drained and refuses new sends. Derived from the drain topic's permission in `topics`.
+    /// True while an operator drains the broker, which then refuses new sends. Caches whether the topic `rmq_sys_DRAIN`
+    /// exists and is not writable.
     pub(crate) is_draining: Cell<bool>,
     pub(crate) on_disk: Arc<records::OnDisk>,
     /// Wakes the shard's timer from its idle interval, for example after new entries or a held pull.
@@ -205,7 +206,8 @@ impl Shard {
         self.has_state_log.get() && !self.follows()
     }
 
-    /// False on a master that may have been replaced.
+    /// False if this is a master in controller mode whose lease has expired. Another master may have been elected, so
+    /// this broker must not acknowledge writes.
     pub(crate) fn holds_lease(&self) -> bool {
         self.lease.as_ref().is_none_or(|lease| lease.is_held(Instant::now()))
     }

@@ -36,8 +36,8 @@ struct Progress {
     pulled: i64,
     /// The time of the last pull or pop, and the serial of its connection. In memory only.
     last_pull: (i64, u64),
-    /// Caches an offset and its message's store time, so that a metrics scrape reads nothing for a group that has not
-    /// advanced.
+    /// The queue offset and store time (ms) of the group's oldest unconsumed message. Cached so that a metrics scrape
+    /// need not read the log for a group that has not advanced.
     dated: (u64, i64),
 }
 
@@ -48,14 +48,14 @@ const NO_PROGRESS: Progress =
 struct Tables {
     numbers: HashMap<Arc<str>, GroupNo>,
     names: Vec<Arc<str>>,
-    /// An `IndexMap`, so that metrics collection can walk it in steps.
+    /// The offsets of each queue and group. An `IndexMap`, so that metrics collection can yield and resume at an index.
     progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
-    /// Rows of `progress` per topic, so that a new topic table is checked without walking them.
+    /// The number of `progress` rows per topic, so that deleted topics can be detected without scanning all rows.
     rows: HashMap<TopicId, usize>,
     /// Stored offsets of unknown topics, which are saved again unchanged. Shard 0 only.
     ghosts: BTreeMap<String, BTreeMap<u32, i64>>,
-    /// On a slave: the rows that were committed here and that the master may lack, each with the master's offset before
-    /// that.
+    /// On a slave: the queues and groups whose offsets clients committed here, and that may not have reached the master
+    /// yet. Each value is the master's last known offset.
     own: Option<IndexMap<(QueueKey, GroupNo), i64, DefaultHashBuilder>>,
     unlogged: Unlogged<(QueueKey, GroupNo)>,
 }
@@ -169,7 +169,8 @@ pub struct Offsets {
 }
 
 impl Offsets {
-    /// The committed offset (a reset's target, while one waits); `None` when the group never committed on this queue.
+    /// Returns the committed offset, or the target of a pending reset. `None` if the group never committed on this
+    /// queue.
     pub fn get(&self, key: QueueKey, group: &str) -> Option<i64> {
         self.tables.borrow().find(key, group).map(|row| row.committed).filter(|offset| *offset >= 0)
     }
@@ -248,8 +249,9 @@ impl Offsets {
         Some((*key, tables.names[*no as usize].clone(), tables.progress[row].committed, *copied))
     }
 
-    /// Forgets this slave's commit of `offset` once the master has accepted or overruled it. If the offset has changed
-    /// again, it stays recorded, with `at_master` as the master's offset.
+    /// Stops tracking a commit of `offset` made at this slave, once the master has accepted it or kept its own offset.
+    /// If a client has committed another offset since, that still needs forwarding, so only the master's known offset
+    /// is updated to `at_master`.
     pub(crate) fn settle_own_commit(&self, key: QueueKey, group: &str, offset: i64, at_master: i64) {
         let Tables { own: Some(own), numbers, progress, .. } = &mut *self.tables.borrow_mut() else { return };
         let Some(row) = numbers.get(group).map(|no| (key, *no)).filter(|row| own.contains_key(row)) else { return };
@@ -274,7 +276,7 @@ impl Offsets {
         })
     }
 
-    /// Whether a reset waits for a pull.
+    /// Whether the group has an offset reset on this queue that no pull has picked up yet.
     pub fn reset_waits(&self, key: QueueKey, group: &str) -> bool {
         self.tables.borrow().find(key, group).is_some_and(|row| row.reset != NONE)
     }
@@ -292,8 +294,8 @@ impl Offsets {
         (row.pulled, row.last_pull) = (next.unwrap_or(row.pulled), last_pull);
     }
 
-    /// Returns the row at `index` for metrics, and the offset that its `oldest_ms` belongs to. Removing rows shifts the
-    /// indexes of later rows.
+    /// Returns the consumer offset row at `index` for metrics, and the queue offset of the message whose store time is
+    /// cached in its `oldest_ms`. Removing rows shifts the indexes of later rows.
     pub(crate) fn surveyed(&self, index: usize) -> Option<(Offset, u64)> {
         let tables = self.tables.borrow();
         let ((key, no), row) = tables.progress.get_index(index)?;

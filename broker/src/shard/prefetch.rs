@@ -28,8 +28,8 @@ const STEP_ENTRIES_MAX: u64 = 256;
 const STEP_BYTES: u64 = 512 * 1024;
 /// The prefetch distance: the number of whole steps (offset ranges) between the consumer's step and the prefetched one.
 const LEAD_STEPS: u64 = 2;
-/// The most steps' worth of entries or bytes in one lookup, in case the records are larger or more numerous than
-/// expected.
+/// Caps the entries and bytes of one prefetch lookup, as a multiple of the normal prefetch unit (a step). The cap
+/// matters if the records are larger or more numerous than expected.
 const LOOKUP_STEPS_MAX: u64 = 4;
 /// Per-shard limits on concurrent queue lookups, and on records waiting to be prefetched. Any excess is dropped.
 const LOOKUPS_MAX: u64 = 32;
@@ -52,7 +52,7 @@ pub(crate) struct Prefetch {
     /// The records queued for the next prefetch pass. `reading` holds the rest of the current pass.
     waiting: RefCell<BTreeSet<Extent>>,
     reading: RefCell<VecDeque<Extent>>,
-    /// Raised whenever records have been read.
+    /// Incremented whenever prefetch reads finish, to wake the consumers that wait for them.
     progress: Progress,
 }
 
@@ -97,7 +97,8 @@ fn offsets_after(read: Range<u64>, record_bytes: u64) -> Range<u64> {
     from * step..(from + (last - first).min(LOOKUP_STEPS_MAX)) * step
 }
 
-/// Takes up to `width` groups of records whose buffers fit into `room` bytes. Also returns the size of those buffers.
+/// Takes the next reads to submit together: at most `width`, with buffers of at most `room` bytes in total. Each of
+/// `groups` is a set of nearby records that one read covers. Also returns the total buffer size.
 fn next_round<'a>(
     groups: &mut Peekable<impl Iterator<Item = &'a [Extent]>>,
     width: usize,
@@ -173,8 +174,8 @@ impl Shard {
         }
     }
 
-    /// Prefetching uses only the first quarter of the memory for requests in progress, so it causes no refusal by
-    /// itself.
+    /// Returns the bytes of memory available for prefetching. It may fill the pool for requests in progress only to a
+    /// quarter, so that prefetching alone never causes a request to be refused.
     fn prefetch_room(&self) -> usize {
         (self.memory.work.limit() / 4).saturating_sub(self.memory.work.used())
     }

@@ -19,7 +19,8 @@ use uringmq_store::consume_queue::Entry;
 const COLD_BYTES: usize = 8 << 20;
 const BATCH_BYTES: usize = 256 * 1024;
 
-/// Whether a record in `%RETRY%group` is there because another group's POP retry topic has the same name.
+/// Whether a record in `%RETRY%group` is really another group's POP retry. The names can collide: `%RETRY%a_b` is both
+/// the retry topic of group `a_b` and the POP retry topic of group `a` for topic `b`.
 pub(crate) fn is_foreign_pop_retry(record: &Record<'_>, group: &str) -> bool {
     let property = |name| message::property(record.properties, name);
     is_retry_topic_of(group, record.topic)
@@ -69,8 +70,8 @@ impl Excluded {
 }
 
 impl Shard {
-    /// Returns the group's registered filter if its bitmaps apply to this pull: it has the same expression, and its
-    /// `born_time` is set.
+    /// Returns the group's registered SQL92 filter if its precomputed bitmaps are valid for this pull. The expressions
+    /// must be equal, and every shard must already have the filter, which is when `born_time` is set.
     fn filter_of_bits(&self, ask: &PullAsk) -> Option<Arc<GroupFilter>> {
         if !matches!(ask.by_properties, PropertyFilter::Sql(_)) {
             return None;

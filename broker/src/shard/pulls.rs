@@ -65,7 +65,7 @@ impl Shard {
     pub(crate) fn on_pull(self: &Rc<Self>, mut ask: PullAsk) {
         self.assert_owns(ask.key);
         self.reset_if_stale(ask.key, &ask.group.name, ask.offset);
-        // Newer messages would add nothing to a response that the queue can fill already.
+        // If the queue already has enough messages for a full response, do not wait for dispatch to catch up.
         let is_filled = || ask.offset.saturating_add(ask.max_count.into()) <= self.bounds(ask.key).2;
         if self.is_caught_up() || is_filled() {
             return self.serve_pull(ask);
@@ -131,9 +131,11 @@ impl Shard {
         }
     }
 
-    /// Bounds checks made before any entry is read; their result is final. A slave's bounds may differ, so without
-    /// `offsetCheckInSlave` it does not correct an out-of-range offset. An Apache slave makes such a consumer retry
-    /// immediately, and indefinitely if the master is down. UringMQ holds the pull like one at the end of the queue.
+    /// Returns the pull's result if the queue's bounds alone decide it, or `None` if entries must be read.
+    ///
+    /// A slave's bounds may differ from its master's, so without `offsetCheckInSlave` it does not correct an
+    /// out-of-range offset. An Apache slave makes such a consumer retry immediately, and indefinitely if the master is
+    /// down. UringMQ treats the pull as if it were at the end of the queue, so it can be held.
     fn outside(&self, offset: i64, min: i64, max: i64) -> Option<Look> {
         let uncorrected = self.follows() && !self.config.borrow().offset_check_in_slave;
         let (status, next) = if uncorrected && (offset < min || offset > max) {
@@ -158,8 +160,8 @@ impl Shard {
         most.min((max - from).max(0) as usize)
     }
 
-    /// Scans the queue from the requested offset, for a pop. The span is limited, because acknowledgements identify
-    /// messages by their distance from that offset.
+    /// Scans the queue from the requested offset, for a pop. The range of queue offsets is limited, because POP
+    /// acknowledgements identify messages by their distance from the start offset.
     pub async fn look(&self, ask: &PullAsk) -> Result<Look, StoreError> {
         match self.look_hot(ask, ask.offset) {
             Some(look) => Ok(look),
@@ -227,8 +229,9 @@ impl Shard {
         self.count_skipped_by_bitmap(passed.count());
     }
 
-    /// Picks the entries that match, up to the caps. The first one is taken however large it is. `entries` begin at the
-    /// offset `from`; `None` when `matches` cannot tell.
+    /// Selects the matching entries for one pull response, within its count and size limits. The first match is always
+    /// included, however large. `entries` start at queue offset `from`. Returns `None` if `matches` returns `None` for
+    /// an entry, which means that it cannot decide without a disk read.
     fn choose(
         &self,
         ask: &PullAsk,
@@ -387,8 +390,8 @@ impl Shard {
         .detach();
     }
 
-    /// Reads a pull's records after the first `cached`. Counts the read by whether it waits for the disk, and logs a
-    /// slow one.
+    /// Reads the rest of a pull's records, of which the first `cached` were found in a cache. Records in the metrics
+    /// whether the read waited for the disk, and logs it if it was slow.
     async fn read_cold(
         self: &Rc<Self>,
         found: &PullFound,

@@ -53,7 +53,8 @@ pub async fn entry_at(queue: &Queue, offset: u64) -> Result<Option<Entry>, Store
     Ok(entries.first().copied())
 }
 
-/// The first offset of the record that holds a message; `None` outside the queue's bounds.
+/// Returns the queue offset of the first message in the record that contains `offset`. The two differ only within an
+/// inner batch. `None` outside the queue's bounds.
 pub async fn base_at(queue: &Queue, offset: u64) -> Result<Option<u64>, StoreError> {
     Ok(entry_at(queue, offset).await?.map(|entry| entry.base))
 }

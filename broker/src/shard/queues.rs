@@ -221,7 +221,8 @@ impl Queues {
         queue.pollers.swap(&former.pollers);
         former.compacted().inspect(|of| self.numbers.forget(of));
         let next = queue.clone();
-        // A spawned task runs at once up to its first wait, so no flush of the new queue can precede it.
+        // glommio runs a spawned task at once, up to its first wait. So `succeed` blocks the new queue's flushes before
+        // any can start, until the old files in the same directory are deleted.
         glommio::spawn_local(async move {
             if let (Err(e), _) | (_, Err(e)) = future::zip(next.cq.succeed(&former.cq), former.destroy_kept()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
@@ -332,7 +333,7 @@ impl Queues {
         table.len() < before
     }
 
-    /// Whether this queue is not in the table any more.
+    /// Whether this `Queue` instance has been removed, or replaced by a new queue with the same key.
     pub(super) fn has_replaced(&self, queue: &Rc<Queue>) -> bool {
         self.get(queue.key).is_none_or(|now| !Rc::ptr_eq(&now, queue))
     }

@@ -1,5 +1,6 @@
-//! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY` the
-//! newest records are readable before they are on the disk; one that the tail cache lacks is waited for.
+//! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY`,
+//! the newest records are readable before they are on the disk. If the tail cache lacks such a record, the read waits
+//! for it.
 use crate::Io;
 use crate::base::disk_watch::DiskWatch;
 use crate::shard::Shard;
@@ -90,8 +91,9 @@ impl Shard {
         self.marks.readable().min(PhyOffset(self.on_disk.to.load(Ordering::Acquire)))
     }
 
-    /// Waits until the byte at `at` can be read, if it is below `limit`. The writer's hint may still be on its way to
-    /// this shard, and can arrive long before the disk has the byte, so `from_tail` is tried again during the wait.
+    /// Finds where log offset `at` can be read: in the tail cache, through `from_tail`, or on disk. If `at` is below
+    /// `limit` but in neither place yet, waits. The tail cache is checked again during the wait, because the writer's
+    /// batch can reach this shard long before it reaches the disk.
     pub(crate) async fn locate<T>(
         &self,
         at: PhyOffset,
@@ -114,7 +116,8 @@ impl Shard {
         }
     }
 
-    /// Appends the stored bytes of one record to `out`: tail cache first, then the log. `bytes` 0 = unknown.
+    /// Appends one record to `out`, from the tail cache or else from disk. `bytes` is the record's size, or 0 if
+    /// unknown.
     pub async fn read_record(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         if !is_address(phy) {
             return self.read_logged(phy, bytes, out).await;
@@ -182,7 +185,7 @@ impl Shard {
         }
     }
 
-    /// Calls `each` for the readable records from the one at `at` on.
+    /// Calls `each` for every readable record, starting at log offset `at`.
     pub(crate) async fn scan_log(
         &self,
         mut at: PhyOffset,
@@ -262,8 +265,8 @@ impl Shard {
         self.read_record(phy, bytes, &mut copy).await.map(|()| Stored::Copied(copy))
     }
 
-    /// Starts read-ahead only if consumers want most of the log around `at`. A sparse consumer that passes through
-    /// cached blocks must not keep the read-ahead going.
+    /// Starts read-ahead only if consumers want most of the log around offset `at`. A consumer that needs only a few
+    /// records from each cached block must not cause more whole blocks to be read.
     pub(crate) fn read_ahead_if_dense(self: &Rc<Self>, at: PhyOffset) {
         if self.reader.wants_ahead().is_some() && self.reader.is_dense(at) {
             self.read_ahead();
@@ -273,7 +276,8 @@ impl Shard {
     /// Starts to read the blocks that sequential readers will want next.
     pub(crate) fn read_ahead(self: &Rc<Self>) {
         let mut started = None;
-        // A task runs up to its first wait when it is spawned, and so takes its block off the list.
+        // glommio runs a spawned task at once, up to its first wait. Each task therefore removes its block from the
+        // read-ahead list before `wants_ahead` is called again.
         while let Some(next) = self.reader.wants_ahead().filter(|next| started != Some(*next)) {
             started = Some(next);
             let shard = self.clone();

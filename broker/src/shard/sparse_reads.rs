@@ -1,4 +1,5 @@
-//! Reads the records of a queue that is a small part of the log: only their pages, several at a time.
+//! Reads old records of a queue that is thinly spread over the commit log. Only the pages that hold them are read,
+//! several at a time, instead of whole blocks.
 use crate::shard::Shard;
 use futures_util::future::join_all;
 use smallvec::SmallVec;
@@ -30,8 +31,9 @@ impl Shard {
         has_waited
     }
 
-    /// Appends the first `records` to `out`, and returns their number. The others are for [`Shard::read_record`]: they
-    /// are near the end of the log, in a densely read part, very large, gone or damaged.
+    /// Reads a prefix of `records` through the page cache, appends it to `out`, and returns the number of records read.
+    /// The caller reads the rest with [`Shard::read_record`]. Stops at a record that is near the end of the log, very
+    /// large, expired or damaged. Reads nothing where consumers want most of the log, which is read in whole blocks.
     pub(crate) async fn read_sparse(&self, records: &[Extent], out: &mut Vec<u8>) -> usize {
         let cold_end = self.cold_end();
         let is_cold = |(phy, bytes): &&Extent| *phy < cold_end && *bytes as usize <= LARGE_FRAME_BYTES_MAX;

@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 /// The stages of a send, in the order that a message passes through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// From a group's first record until the group is sent to the writer, which covers the rest of that socket read.
+    /// From the first record of an `AppendGroup` until the group is sent to the writer. This is the time to process the
+    /// remaining requests from the same socket read.
     Gather,
-    /// From sending a group until the writer's shard receives it.
+    /// From sending an `AppendGroup` until the writer's shard receives it.
     ToWriter,
-    /// From the writer receiving a group until its write starts: the wait for the write in flight.
+    /// From the writer receiving an `AppendGroup` until its write starts, which is the wait for the previous write.
     Wait,
     /// One write of the log.
     Write,

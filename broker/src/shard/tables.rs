@@ -1,4 +1,5 @@
-//! Applies changes of the topics and groups to a shard's copy of them, and to what depends on it.
+//! Applies topic and group changes to a shard's copy of the metadata, and to its queues, consumer offsets and held
+//! pulls.
 use crate::metadata::snapshot::{Group, TopicChange, TopicTable};
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -72,8 +73,9 @@ impl Shard {
         inherits.then(|| self.queues.get(key).map_or(0, |queue| queue.min()))
     }
 
-    /// A consumer that runs while its topic is recreated still has the deleted topic's offsets. If the first offset
-    /// that its group pulls or commits is beyond the start, the group is reset to the start. On the queue's owner.
+    /// Resets a group to the start of a recreated topic's queue if the first `offset` that it pulls or commits there is
+    /// past the start. A consumer that kept running during the recreation still has the deleted topic's offsets, and
+    /// would skip messages. Runs on the queue's owner shard.
     pub(crate) fn reset_if_stale(&self, key: QueueKey, group: &str, offset: i64) {
         if self.generations.borrow().has_heirs()
             && !self.offsets.knows(key, group)

@@ -33,7 +33,8 @@ impl TailCache {
         }
     }
 
-    /// The stored bytes of a record, when the cache holds all of them. `bytes` 0 reads the size from the record.
+    /// Returns the record at log offset `phy`, if it is fully cached. `bytes` is its size; pass 0 to read the size from
+    /// the record.
     pub fn get(&self, phy: PhyOffset, bytes: u32) -> Option<&[u8]> {
         self.first().filter(|first| *first <= phy)?;
         let index = self.spans.partition_point(|s| s.phy <= phy).checked_sub(1)?;

@@ -1,4 +1,5 @@
-//! A shard's periodic work: expires held pulls, catches up after missed hints, and flushes its queues.
+//! A shard's periodic work: expires held pulls, dispatches from the log if it missed a batch announcement from the
+//! writer, and flushes its consume queues.
 #[doc(hidden)]
 pub use crate::compat::in_shard_upkeep::*;
 

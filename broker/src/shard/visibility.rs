@@ -1,8 +1,9 @@
 //! Makes a read see every message that was acknowledged before it began.
 //!
 //! The writer announces a batch to all shards before it acknowledges the batch. But a request from a socket can
-//! overtake the hint in the shard's inbox, and a shard that missed hints has to read the log first. So a read waits
-//! until its shard has dispatched all that was announced. A shard that is up to date only compares two numbers.
+//! overtake the announcement in the shard's inbox, and a shard that missed announcements has to read the log first. So
+//! a read waits until its shard has dispatched all announced batches. On a shard that is up to date, the check costs
+//! one comparison.
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
@@ -43,7 +44,8 @@ impl Shard {
         .detach();
     }
 
-    /// Waits until `other` has caught up, and this shard has handled all that `other` has sent to it by then.
+    /// Waits until shard `other` has dispatched every acknowledged message, and this shard has handled all inter-shard
+    /// messages that `other` sent up to then.
     pub(crate) async fn hear_from(self: &Rc<Self>, other: ShardId) {
         let (me, (done, heard)) = (self.id, flume::bounded(1));
         let reply = move |other: Rc<Shard>| async move {

@@ -79,8 +79,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
         shard.sleep(LOOK).await;
         let end = shard.marks.readable();
-        // The plan is valid only while the log is unchanged: new records from a master may end a transaction or
-        // acknowledge a message.
+        // The list of pending jobs is valid only while the log is unchanged: new records from a master may end a
+        // transaction or acknowledge a message.
         let lasts = || {
             acting(&shard) && shard.config().remote_escape && shard.marks.readable() == end && !shard.doors.is_closed()
         };
@@ -175,7 +175,8 @@ impl<'s> Term<'s> {
             } else if self.attempt(&mut job).await {
                 any = true;
             } else {
-                agenda.add(due_ms, job); // later jobs must wait, because the unread recall may cancel one of them
+                // The recall could not be read. Later jobs wait for its retry, because it may cancel one of them.
+                agenda.add(due_ms, job);
                 break;
             }
         }
@@ -201,7 +202,9 @@ impl<'s> Term<'s> {
         if let Some(times) = self.failures.note(self.shard.now_ms()) {
             warn!(item = ?job.item(), error = %e, times, "failed to forward a message to another master");
         }
-        // An unreadable message is left to the master: a retry might miss its recall, which is forgotten by then.
+        // Give up on an unreadable or malformed message, and leave it to the master. A retry could deliver a recalled
+        // timer message, because recalls are forgotten after their due time. Recall jobs and all other errors are
+        // retried.
         !matches!(job, Job::Recall(_)) && matches!(e, EscapeError::Odd(_) | EscapeError::Store(_))
     }
 

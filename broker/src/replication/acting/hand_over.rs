@@ -23,7 +23,8 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// The header field by which a master requests the hand-over report.
+/// The `GET_ALL_DELAY_OFFSET` header field by which a starting master asks a slave for the work that the slave did
+/// while acting as master.
 pub const FIELD: &str = "handOver";
 const FILE: &str = "escaped.json";
 /// How long a starting master waits for a NameServer, and then for each slave's report.
@@ -87,11 +88,12 @@ impl Report {
         serde_json::from_slice(text).map_err(ReportError::Malformed)
     }
 
-    /// Builds this slave's report, encoded as JSON.
+    /// Builds the JSON report of the work that this slave did while acting as master.
     async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
         let (mut levels, done) = (BTreeMap::new(), shard.get::<Escape>().done.borrow().clone());
         for (level, offset) in shard.get::<Delay>().progress() {
-            // The report describes only this log, but an offset copied from the master may be past its end.
+            // Clamp to the end of the level's local queue. The report must describe only this slave's log, but a delay
+            // offset copied from the master may be ahead of that log.
             levels.insert(level, offset.min(delay::bounds_of(shard, level as usize).await?.1));
         }
         let report = Report { last: last_anchor(shard).await?, levels, done };
@@ -101,7 +103,8 @@ impl Report {
     /// Whether the log that the report describes equals this broker's log or is a prefix of it.
     async fn is_of_this_log(&self, shard: &Shard) -> Result<bool, StoreError> {
         let Some(last) = self.last else { return Ok(false) };
-        // A reconnected slave may already have records that this master has written but not yet synced.
+        // If the report's last record is written but not yet synced here, wait until it is readable. A reconnected
+        // slave can receive records before this master has synced them.
         let unsynced = || shard.marks.readable().0..shard.marks.written.load(Ordering::Acquire);
         wait_while(SETTLE_MAX, || unsynced().contains(&last.phy)).await;
         Ok(anchor_at(shard, last.phy).await?.is_some_and(|(anchor, _)| anchor == last))

@@ -97,7 +97,8 @@ pub struct Agent {
     view: View,
     /// The commit log's last epoch at startup. Cleared once this broker has a role.
     own: Option<i32>,
-    /// The epochs that the latest SyncStateSet change with an unknown outcome was based on.
+    /// Set when a SyncStateSet change got no conclusive response: the master epoch and set epoch that the request
+    /// carried. The controller may still apply the change until it has newer epochs.
     unanswered: Option<Stamp>,
     complaint: String,
     orders: flume::Receiver<Order>,
@@ -226,8 +227,9 @@ impl Agent {
                 leader = now + self.times.leader;
             }
             if now >= look {
-                // This replica is about to join the SyncStateSet. It cannot replace its master until a heartbeat
-                // reports that its log is verified.
+                // Send a heartbeat as soon as this replica's log is verified, which means that it has caught up with a
+                // master after an empty or unclean start. The replica is about to join the SyncStateSet, and cannot
+                // replace its master until the controller knows this.
                 if was_unverified && !self.beats.say_unverified() {
                     was_unverified = false;
                     self.beat();
@@ -466,9 +468,9 @@ impl Agent {
         }
     }
 
-    /// Requests a SyncStateSet change, and returns the resulting view. After a failure it polls the controller. That
-    /// poll settles the outcome only if the change was refused, or the set it was based on has been replaced. Until
-    /// then the controller may still apply a change whose response was lost.
+    /// Requests a SyncStateSet change, and returns the group's resulting state. If the request fails, polls the
+    /// controller for that state. The controller may still apply a change whose response was lost, so the outcome stays
+    /// unknown unless the change was refused or the set that it was based on has been replaced.
     fn alter_or_look(&mut self, change: Change) -> Result<View, AlterError> {
         let of = change.of;
         if let Err(e) = self.alter(change) {

@@ -25,7 +25,7 @@ const OVERLAP: Duration = Duration::from_secs(5);
 /// How long the agent waits for the heartbeat threads to send or to exit.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The most threads kept for controllers that are no longer listed but still connected.
+/// The most heartbeat threads kept for addresses that have left the controller list but are still connected.
 const UNLISTED_MAX: usize = 32;
 
 /// The heartbeat fields and settings that all heartbeat threads share.
@@ -47,8 +47,9 @@ type Ask = (i64, flume::Sender<()>);
 struct Thread {
     at: HostPort,
     asks: flume::Sender<Ask>,
-    /// An unlisted controller keeps its connection until that breaks. The address may be the alias of a member, which
-    /// would take a closed connection for this broker's death.
+    /// Whether this address is still in the controller list. If not, the thread keeps its connection but does not
+    /// reconnect. The address may be an alias of a current controller, which would treat a closed connection as this
+    /// broker's death.
     is_listed: Arc<AtomicBool>,
 }
 

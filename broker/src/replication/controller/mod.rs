@@ -53,7 +53,7 @@ pub enum Role {
     Master {
         epoch: i32,
     },
-    /// The current `View` names the master, which can change while the role stays the same.
+    /// A slave of whichever master the current `View` names. A change of master is not a change of role.
     Slave,
 }
 
@@ -116,8 +116,9 @@ impl Told {
         self.confirm_offset.store(confirm as i64, Ordering::Relaxed);
     }
 
-    /// Like `set_log`, but an unverified log reports a marker instead of its confirm offset. A replica that lacks older
-    /// data reports an end of 0, so that elections rank it last in its epoch.
+    /// Sets the log offsets that heartbeats report, adjusted for elections. A replica that has not caught up since an
+    /// empty or unclean start reports `UNVERIFIED_LOG` as its confirm offset. A replica that lacks the data from before
+    /// its log reports an end offset of 0, so that elections rank it last in its epoch.
     pub(crate) fn set_log_of(&self, standing: ReplicaState, end: u64, confirm: u64) {
         let end = if standing.lacks_history { 0 } else { end };
         self.set_log(end, if standing.unverified { UNVERIFIED_LOG as u64 } else { confirm });
@@ -143,7 +144,7 @@ pub struct Replicas {
     /// The number of requests that this broker has forwarded to its master.
     pub(crate) forwarded: Arc<AtomicU64>,
     pub(crate) disk: Arc<DiskWatch>,
-    /// The size of the largest SyncStateSet since the start.
+    /// The size of the largest SyncStateSet since startup. Log repair uses it to tell how many replicas should respond.
     pub(crate) members_max: Arc<AtomicUsize>,
     /// The current value of `minInSyncReplicas`, for the agent.
     pub(crate) replicas_min: Arc<AtomicU32>,

@@ -104,7 +104,8 @@ impl Roster {
         }
     }
 
-    /// The file has two lines: `controllerAddr`, and the members.
+    /// Reads the saved controller addresses. The file has two lines: the value of `controllerAddr` when it was saved,
+    /// and the members that the leader listed.
     fn load(&self) -> io::Result<Vec<HostPort>> {
         let text = match fs::read_to_string(&self.path) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -155,7 +156,7 @@ impl Name {
         Name { at, found: Vec::new(), is_failing: false }
     }
 
-    /// A failed lookup keeps the last addresses.
+    /// Resolves the host name. A failed lookup keeps the previous addresses.
     fn look_up(&mut self) {
         match (self.at.host.as_str(), self.at.port).to_socket_addrs() {
             Ok(addresses) => {

@@ -13,10 +13,11 @@ use uringmq_proto::headers::admin::ReadCommitLog;
 use uringmq_proto::record;
 use uringmq_store::commit_log::patch::Patcher;
 
-/// The most that one request reads.
+/// The most bytes that one `READ_COMMIT_LOG` request reads.
 pub(crate) const CHUNK_BYTES: usize = 512 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Response field: the range has the given CRC, so there is no body.
+/// The response field which says that the requested log range matches the CRC in the request, so its bytes are not
+/// sent.
 const SAME: &str = "same";
 
 pub(super) fn patcher(shard: &Shard) -> Patcher<Io> {

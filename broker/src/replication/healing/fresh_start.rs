@@ -1,4 +1,6 @@
-//! Controller mode: a replica whose log ends before its master's begins moves that log aside, and copies the master's.
+//! Controller mode: resets a replica that is so far behind that its master has already deleted the next bytes it needs.
+//! The replica moves its log aside, and replicates from scratch.
+//!
 //! The running broker writes a marker file and restarts. Startup then moves the log, and repeats the move after a
 //! crash.
 use crate::config::BrokerConfig;

@@ -17,7 +17,8 @@ use uringmq_store::turn::Turn;
 
 #[derive(Default)]
 pub(crate) struct Healing {
-    /// One repair at a time, because neighbouring records share a block.
+    /// An async lock that allows one repair at a time, because repairs rewrite whole disk blocks and neighbouring
+    /// records share a block.
     turn: Turn,
     is_running: Cell<bool>,
     peer_wait: peer_wait::PeerWait,

@@ -1,5 +1,5 @@
-//! Decides how long reads of damaged records fail, instead of skipping them, while a replica that may have them is
-//! away.
+//! Limits the wait for an unreachable replica that may have an intact copy of a damaged record. Reads of the record
+//! fail during the wait, and skip the record afterwards.
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use uringmq_proto::types::PhyOffset;
@@ -13,7 +13,8 @@ struct Outage {
     last_record: PhyOffset,
 }
 
-/// Records that are read in one outage share a wait, so a damaged range does not take a minute for each record.
+/// Tracks how long repairs have waited for an unreachable replica. All damaged records read during one outage share one
+/// timeout, so that consumers do not stall for a minute on each record.
 #[derive(Default)]
 pub(super) struct PeerWait(Cell<Option<Outage>>);
 

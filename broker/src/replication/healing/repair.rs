@@ -17,15 +17,15 @@ use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;
 
 pub(super) const WINDOW_BYTES: usize = 256 * 1024;
-/// How much of its log a master checks when replication to a slave hits damage. This exceeds the bytes in flight
-/// between them.
+/// How many bytes of its log a master checks and repairs when replication to a slave hits a damaged record. This is
+/// more than can be in flight between master and slave.
 const FEED_BYTES: u64 = 16 << 20;
 
 pub(super) struct Outcome {
     window: Window,
-    /// The offset of the next record.
+    /// The log offset of the first record after the checked range.
     pub next: u64,
-    /// There are peers, and all have responded.
+    /// Whether every expected replica, and at least one, returned its copy of the range.
     is_complete: bool,
 }
 
@@ -35,7 +35,8 @@ impl Outcome {
     }
 }
 
-/// Repairs about `bytes` from the record at `at` on, and at least that record.
+/// Compares about `bytes` of the log with the other replicas' copies, and repairs any damage. Starts with the record at
+/// log offset `at`, and always covers that whole record.
 pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Result<Outcome, StoreError> {
     let (_turn, patcher) = (Healing::of(shard).turn.take().await, copies::patcher(shard));
     let (from, segment_end) = (at - at % ALIGN as u64, copies::segment_end(shard, at));
@@ -77,8 +78,8 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
     }
 }
 
-/// The number of peers that should respond, at least 1. The NameServers' list is not enough, because an unlisted
-/// replica may only be restarting.
+/// Returns how many other replicas should respond, at least 1. The NameServers' list of replicas is not enough, because
+/// a replica that is missing from it may only be restarting.
 fn expected_peers(shard: &Shard) -> usize {
     let members = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.members_max.load(Ordering::Relaxed));
     members.max(shard.config().total_replicas).max(2) - 1

@@ -1,7 +1,8 @@
-//! Decides what a slave deletes. Runs on shard 0.
+//! Decides which topics and groups a slave deletes when it polls its master's metadata. Runs on shard 0.
 //!
 //! A master may lack a topic or group because it has lost its tables, or never copied them. So a name is deleted only
-//! if it leaves the master's table during a connection, or if the master's generations record its deletion.
+//! if it leaves the master's table during a connection, or if it appears in the master's record of deletions (the
+//! generations table).
 use crate::base::aside::aside;
 use crate::base::pace::{OFFSET_ROWS, pace};
 use crate::control::{Control, generations};
@@ -27,13 +28,15 @@ pub(super) struct Deletions {
     topics: Option<BTreeSet<Arc<str>>>,
     groups: Option<BTreeSet<Arc<str>>>,
     has_generations: bool,
-    /// No queue holds messages of a deleted topic, and the log will bring none.
+    /// True once the queues of deleted topics have been emptied and dispatch has passed all known deletions, so that
+    /// the cleanup need not run again.
     are_queues_current: bool,
     has_warned: bool,
 }
 
 impl Deletions {
-    /// Adds the topics that this slave keeps to the master's table.
+    /// Adds the local topics that the master has never listed to `table`, which was fetched from the master, so that
+    /// applying it does not delete them.
     pub(super) fn keep_topics(&mut self, shard: &Shard, table: &mut TopicConfigSerializeWrapper) {
         let control = shard.get::<Control>();
         let (own, mappings) = (control.topics.borrow(), control.mappings.borrow());
@@ -47,7 +50,8 @@ impl Deletions {
         }
     }
 
-    /// Adds the groups that this slave keeps to the master's table.
+    /// Adds the local groups that the master has never listed to `table`, which was fetched from the master, so that
+    /// applying it does not delete them.
     pub(super) fn keep_groups(&mut self, shard: &Shard, table: &mut SubscriptionGroupWrapper) {
         let own = shard.get::<Control>().groups.borrow();
         let kept = self.groups.get_or_insert_with(|| own.after(None).map(|(name, _)| name.clone()).collect());
@@ -61,15 +65,16 @@ impl Deletions {
         self.topics.iter().chain(&self.groups).flatten()
     }
 
-    /// Warns about the kept topics and groups, once per connection.
+    /// Warns, once per connection, about the topics and groups that this slave keeps although its master lacks them.
     pub(super) fn warn_of_kept(&mut self) {
         if !std::mem::replace(&mut self.has_warned, true) {
             outdated::warn_of_kept(self.kept());
         }
     }
 
-    /// Copies and applies the master's generations, which have `version`. Returns whether a kept name turned out to be
-    /// deleted; the next copy of its table then removes it.
+    /// Copies the master's record of topic and group deletions (the generations table, currently at `version`), and
+    /// empties the queues of deleted topics. Returns true if it lists a topic or group that only this slave still has.
+    /// The next sync of topics and groups then removes that name.
     pub(super) async fn copy_generations(
         &mut self,
         shard: &Rc<Shard>,
@@ -77,8 +82,8 @@ impl Deletions {
         version: i64,
         timeout: Duration,
     ) -> Result<bool, CopyError> {
-        // Fetch at least once per connection, because all generation tables derived from an earlier release's files
-        // have the same version.
+        // Fetch at least once per connection. Equal versions do not prove equal contents across brokers, because all
+        // tables converted from an earlier release's files have the same version.
         let is_known = self.has_generations && shard.generations.borrow().version() == version;
         if !is_known {
             let code = request::GET_ALL_CONSUMER_OFFSET;

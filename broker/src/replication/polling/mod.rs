@@ -54,8 +54,8 @@ pub(super) struct Polled {
     deletions: Deletions,
 }
 
-/// Doubles the time allowed for a table after each timeout on a connection. The master still works on a request that
-/// was given up, and the next one waits behind it, so with a fixed limit a table that takes longer would never arrive.
+/// The timeout for fetching a metadata table, which doubles each time it expires on a connection. With a fixed timeout,
+/// a slow table would never arrive: the master keeps working on the abandoned request, and the retry waits behind it.
 #[derive(Clone, Copy, Default)]
 struct Patience {
     doublings: u32,
@@ -97,7 +97,8 @@ impl Polled {
 async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<u64>) -> Result<(), CopyError> {
     let period = Duration::from_millis(shard.config().slave_tables_period_ms);
     let due = ticket.is_some() || seen.all.is_none_or(|at| at.elapsed() >= period);
-    // Read these before querying the master, whose response may not reflect later creations and deletions.
+    // Record the log's end and the next topic id before querying the master. Its response may not reflect later
+    // messages and topics, so deletions must not affect them.
     let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire));
     let met = shard.get::<Control>().topics.borrow().next_id();
     seen.users.renew(shard, conn, due).await;
@@ -115,7 +116,8 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<
             copy_versioned(shard, conn, seen, stored).await?;
         }
         seen.deletions.warn_of_kept();
-        // Fetch the offsets again if the generations have changed since, because a deletion removes offsets.
+        // Fetch the consumer offsets again if the record of deletions (`generations`) has changed since they were
+        // fetched, because deleting a topic or group removes offsets.
         let version = shard.generations.borrow().version().to_string();
         if header.get(generations::FIELD).is_some_and(|then| then != version) {
             (offsets, header) = calls::offsets(conn, timeout).await?;
@@ -323,8 +325,8 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
         info!(changed = changed.len(), ?deleted, "synced topics from master");
     }
     if !deleted.is_empty() {
-        // Remove the mappings here: if this slave had kept the topic, no new version of the master's mappings will
-        // remove them.
+        // Remove the deleted topics' static mappings explicitly. If only this slave still had a topic, the master's
+        // mapping version does not change, so the copy below would not remove its mapping.
         control.mappings.borrow_mut().remove(deleted.iter().map(|name| &**name), shard.now_ms());
         let change = control.topics_deleted(shard);
         if let Err(e) = making::bury(shard, deleting, &deleted, Some(change), |_| Some(stored)).await {
@@ -342,8 +344,9 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
     }
 }
 
-/// Deletes the lite topics whose parent appeared in the log but is missing from the master's table, fetched afterwards.
-/// No table change reveals such a deletion.
+/// Deletes the lite topics whose parent topic appeared in the log but is missing from the master's topic table. This
+/// slave never had the parent's configuration, so comparing tables cannot reveal the deletion. `met` and `stored` are
+/// the next topic id and the log's end from before the table was fetched; newer topics and messages are kept.
 async fn end_orphans(shard: &Rc<Shard>, met: TopicId, stored: PhyOffset) {
     let orphans = shard.get::<Control>().topics.borrow().orphans(met);
     if !orphans.is_empty() {

@@ -6,7 +6,8 @@ use uringmq_remoting::connection::Conn;
 
 #[derive(Default)]
 pub(super) struct Copied {
-    /// The version of the last copy. An Apache master reports none, so it is polled only with the full sync.
+    /// The master's version of the users and policies that were last copied. An Apache master reports no version, so
+    /// its users are copied only in the periodic sync of all tables.
     version: Option<String>,
     is_failing: bool,
 }

@@ -1,4 +1,5 @@
-//! Logs and applies the tables of the control role: topics, groups, request modes and queue locks.
+//! Writes and applies the state log entries for the tables that shard 0 owns: topics, groups, request modes and queue
+//! locks.
 use super::entry::{Entry, GroupRow, Lines, LockRow, ModeRow, TopicRow};
 use crate::control::Control;
 use crate::shard::Shard;

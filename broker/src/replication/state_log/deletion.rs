@@ -1,4 +1,5 @@
-//! Applies the deletion of topics, and undoes one whose record was truncated.
+//! Applies topic deletions from the state log. Also restores a topic's queues if the record of its deletion was lost,
+//! for example in a failover.
 use super::{StateLog, position};
 use crate::control::{self, Control};
 use crate::delivery::lite::expiry;
@@ -18,15 +19,16 @@ use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 
-/// Runs a master's deletion of topics. Their files are removed before the state log record is written, so the intent is
-/// saved first.
+/// Runs `deletion` on a master, with the names of `topics` saved to disk for its duration. Queue files are removed
+/// before the deletion reaches the state log, so a broker that crashes in between needs the names to finish or undo the
+/// deletion.
 pub(crate) async fn with_intent<T>(shard: &Shard, topics: &[Arc<str>], deletion: impl Future<Output = T>) -> T {
     let listed = topics.iter().filter(|name| shard.logs_state() && shard.topic(name).is_some());
     let listed: Vec<_> = listed.filter(|name| names::lite_parts(name).is_none()).cloned().collect();
     if listed.is_empty() {
         return deletion.await;
     }
-    // A full disk must not prevent the deletion.
+    // A failure to save the names is only logged, because a full disk must not prevent the deletion.
     let begun = position::amend(shard, |position| position.deleting.extend(listed.iter().cloned())).await;
     let outcome = deletion.await;
     let ended = position::amend(shard, |position| position.deleting.retain(|name| !listed.contains(name))).await;
@@ -43,8 +45,8 @@ pub(super) async fn apply(shard: &Rc<Shard>, topics: Vec<Arc<str>>, begins: u64)
     empty_queues(shard, move |topic| if topics.contains(topic) { begins } else { 0 }).await
 }
 
-/// Hides topics from clients, and removes their consumer offsets and ordered pop state. The topics keep their ids,
-/// under which messages of their next generation may already be on their way to the queues.
+/// Hides deleted topics from clients, and removes their consumer offsets and ordered pop state. The topics keep their
+/// internal ids: if a topic was recreated, its new messages may already await dispatch under the same id.
 pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
     let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
     if control.mappings.borrow_mut().remove(topics.iter().map(|name| &**name), now_ms) {
@@ -55,7 +57,8 @@ pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
         info!(topics = ?unlisted, "applied the deletion of topics");
         let _ = control.topics_deleted(shard);
     }
-    // At a start, the saved topics may be newer than the saved offsets.
+    // Also drop the offsets that were loaded without a matching topic. They exist if, before a restart, the topic file
+    // was saved after the deletion but the offset file was not.
     topics.iter().for_each(|name| shard.offsets.drop_unknown(name));
     let ids = ids_of(shard, topics.iter().map(|name| &**name));
     let remove_rows = move |owner: Rc<Shard>| {
@@ -88,7 +91,8 @@ pub(super) async fn empty_queues(
     Ok(())
 }
 
-/// Rebuilds from the log the queues that this broker removed, and that its master still has.
+/// Undoes topic deletions that this broker carried out but that are missing from the master's state log. Those topics
+/// still exist, so their queues are rebuilt from the commit log.
 pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let mut topics = StateLog::of(shard).position.borrow().deleting.clone();
     topics.retain(|name| shard.topic(name).is_some() || names::is_light_queue(name));

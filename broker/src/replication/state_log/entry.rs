@@ -22,12 +22,13 @@ use uringmq_proto::{fastjson, names};
 use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::dispatch::Dispatch;
 
-/// Marks a genuine state log record, as its prepared transaction offset. A client of an Apache master could send to the
-/// topic, but cannot set this field.
+/// The value of `prepared_transaction_offset` in every genuine state log record. A client of an Apache master could
+/// send to the state log's topic, but cannot set this field.
 const SEAL: i64 = i64::MIN;
-/// The flag of a record that continues a line.
+/// The message flag of a record whose body continues a JSON line from the previous record.
 const CONTINUES: i32 = 1;
-/// The properties of a record that a slave stores only after it has fetched the users. Their secrets are not logged.
+/// The properties of a record that announces a change of users or policies. Their secrets stay out of the log, so a
+/// slave fetches them from its master before it stores such a record.
 const USERS_CHANGED: &str = "USERS_CHANGED\u{1}true\u{2}";
 const BODY_BYTES_MAX: usize = 48 << 10;
 /// The most rows in one entry. A shard processes an entry without yielding.
@@ -48,10 +49,11 @@ pub(super) type LockRow = ((Arc<str>, MessageQueue), Option<String>);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Entry {
-    /// Starts a snapshot, and carries the generations of all topics and groups.
+    /// Starts a snapshot of all metadata. Holds the generations table, which records the last deletion of each topic
+    /// and group.
     SnapshotBegins(Generations),
     SnapshotEnds,
-    /// The changed generations.
+    /// Changes to the generations table, which records topic and group deletions and recent offset resets.
     Generations(Generations),
     /// Deletes topics, their messages before the given log offset, and their consumer offsets and ordered pop state.
     TopicsDeleted(Vec<Arc<str>>, u64),
@@ -74,9 +76,11 @@ pub(super) struct Progress {
     /// The next offset of each delay level.
     pub delays: Vec<(u32, u64)>,
     pub timers: Option<TimerProgress>,
-    /// The state log queue offset from which [`Entry::Finished`] entries list work completed beyond this progress.
+    /// The state log queue offset from which a new master reads [`Entry::Finished`] entries. They name the messages
+    /// that were delivered ahead of this progress, and must not be delivered again.
     pub lists_from: u64,
-    /// Deliveries from this commit log offset on may be missing from the `Finished` entries.
+    /// The commit log offset up to which `Finished` entries cover all deliveries. A new master scans the log from here
+    /// to find the rest.
     pub listed_to: u64,
 }
 
@@ -177,7 +181,7 @@ impl Decoder {
         !self.partial.is_empty()
     }
 
-    /// The entries that end in this record.
+    /// Decodes one state log record, and returns the entries that it completes. An entry can span several records.
     pub async fn decode(&mut self, record: &Record<'_>) -> Vec<Entry> {
         if record.prepared_transaction_offset != SEAL {
             return Vec::new();

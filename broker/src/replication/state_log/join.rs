@@ -19,14 +19,15 @@ use uringmq_store::timer_check::TimerCheck;
 
 /// Request field: the slave needs a snapshot.
 const WANTS_SNAPSHOT: &str = "wantsSnapshot";
-/// Response fields: the queue offset of the latest snapshot, the end of the state log's queue, and a commit log offset
-/// that covers that end.
+/// Response fields: the state log queue offsets of the latest snapshot and of the next record, and the commit log
+/// offset that a slave must reach to have all state log records so far.
 const SNAPSHOT: &str = "snapshotOffset";
 const NEXT: &str = "nextOffset";
 const LOG_END: &str = "commitLogOffset";
 
 const POLL: Duration = Duration::from_millis(5);
-/// How long a slave waits for its master to confirm records that it already has.
+/// How long a slave that has received the state log records waits for the master's confirm offset to cover them. It
+/// then applies them anyway.
 const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
 /// Handles `FOLLOW_STATE_LOG` on the master. The first request turns the state log on.
@@ -41,7 +42,8 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     while !state.has_services.get() && !shard.doors.is_closed() {
         shard.sleep(POLL).await;
     }
-    // Announce a change of users, because the slave may have stored records while it could not fetch them.
+    // Make the slave fetch the users and policies again, by logging that they have changed. It may have passed an
+    // earlier such record at a time when it could not fetch them.
     queue.users_changed.update(|changed| changed || shard.config().security.authentication);
     let is_first = !queue.is_running.get();
     if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
@@ -109,7 +111,8 @@ impl Session {
     }
 }
 
-/// Applies all that the master has logged by now. Returns false if it refuses the request.
+/// Sends `FOLLOW_STATE_LOG`, and applies the state log up to the master's current end. Returns false if the master
+/// refuses the request.
 async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<bool, CopyError> {
     let own = StateLog::of(shard).position.borrow().next;
     let response = match calls::call(conn, FOLLOW_STATE_LOG, &[(WANTS_SNAPSHOT, wants_snapshot.into())]).await {
@@ -119,7 +122,8 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
     let [snapshot, next, log_end] =
         [SNAPSHOT, NEXT, LOG_END].map(|name| calls::offset_field(&response, FOLLOW_STATE_LOG, name));
     let (state, snapshot, next, log_end) = (StateLog::of(shard), snapshot?, next?, log_end?);
-    // A slave is ahead if its master has lost the queue's files, and numbers the records anew.
+    // Start from the master's latest snapshot if this slave has no state log offset yet, or is ahead of the master. It
+    // can be ahead if the master lost the state log's queue files and restarted the queue offsets.
     if own.is_none_or(|own| own > next) {
         let _turn = state.reader.turn.take().await;
         state.reader.seek(Some(snapshot));
@@ -136,8 +140,8 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
         if !conn.is_open() || shard.doors.is_closed() {
             return Err(SyncError::Call(CallError::Closed(conn.peer())).into());
         }
-        // Stop waiting for confirmation, because the master's confirm offset may itself be waiting for this replica to
-        // join.
+        // After `CONFIRM_WAIT`, make the received records readable beyond the master's confirm offset. Waiting longer
+        // could deadlock, because that offset may not advance until this replica joins the SyncStateSet.
         if shard.marks.written.load(Ordering::Acquire) >= log_end
             && received.get_or_insert_with(Instant::now).elapsed() > CONFIRM_WAIT
         {
@@ -160,7 +164,8 @@ async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError
     Ok(())
 }
 
-/// Stops following the state log. The metadata is polled from here on, so the logged records become stale.
+/// Stops following the state log, and clears the saved replay position. The slave polls the metadata from here on, so a
+/// later replay from that position would apply stale values.
 async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
     let reader = &StateLog::of(shard).reader;
     reader::catch_up(shard).await?;

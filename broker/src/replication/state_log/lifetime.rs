@@ -19,8 +19,9 @@ use uringmq_store::open::Opened;
 /// How long a stopping master waits for its slaves to get the last changes.
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
-/// Replays the state log over the loaded metadata. On a master whose predecessor or previous run may have made unlogged
-/// changes, returns the store time (ms) of the last record.
+/// Replays the state log over the loaded metadata. If this broker starts as master after a promotion or a crash,
+/// returns the store time (ms) of the last state log record, since changes after that time may be lost. Otherwise
+/// returns `None`.
 pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
     let (state, (stored, locks)) = (StateLog::of(shard), position::load(shard).await?);
     let end = match entry::queue(shard) {
@@ -32,7 +33,8 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     };
     state.opened_end.set(opened.end.0);
     Delivered::of(shard).next_list.set(end);
-    // A slave without any record takes a snapshot, instead of replaying the whole history over its newer tables.
+    // Skip the replay if the state log was not in use, or if this is a slave with no state log records. Such a slave
+    // requests a snapshot later, instead of replaying the master's whole history over its newer tables.
     let Some(next) = stored.next.filter(|_| end > 0 || !shard.follows()) else {
         let unused =
             Position { has_own_changes: stored.has_own_changes || stored.next.is_some(), ..Position::default() };
@@ -67,7 +69,8 @@ async fn amend_unless_full(shard: &Shard, edit: impl Fn(&mut Position)) -> Resul
     position::amend(shard, edit).await.or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
 }
 
-/// Makes this broker's state the reference for all replicas.
+/// Prepares a starting master after the state log replay. Interrupted topic deletions are undone if it was promoted
+/// from slave, and finished otherwise. Then restores the progress of delayed messages, timers and transactions.
 async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreError> {
     let Position { deleting, progress, .. } = StateLog::of(shard).position.borrow().clone();
     if is_promoted {

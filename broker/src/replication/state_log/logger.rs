@@ -83,8 +83,9 @@ async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Collects all unlogged changes. Events are read first and topics last, so an offset is logged after both the deletion
-/// and the creation of its topic.
+/// Collects all changes that are not yet in the state log. Reads deletions first, then consumer offsets, then topics,
+/// but writes the offsets after the topics. An offset therefore always follows any earlier deletion or creation of its
+/// topic in the log.
 async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<Progress>) -> Round {
     let (control, mut lines) = (shard.get::<Control>(), Lines::default());
     let queue = &control.log_queue;

@@ -42,13 +42,14 @@ pub(crate) struct StateLog {
     reader: reader::Reader,
     /// The end offset of the commit log at startup.
     opened_end: Cell<u64>,
-    /// The delivery services have started, so their progress is known.
+    /// Whether the delay, timer and transaction services have started, so that their progress can be logged.
     has_services: Cell<bool>,
     /// The queue offset of this master's newest snapshot.
     last_snapshot: Cell<u64>,
     /// An async lock, held while a master turns the state log on.
     enabling: Turn,
-    /// A request has changed this slave's tables.
+    /// Set when a client request changes this slave's metadata. The slave then requests a snapshot to restore the
+    /// master's values.
     has_local_change: Cell<bool>,
 }
 

@@ -1,4 +1,5 @@
-//! `config/stateLog.json`: how much of the state log the saved tables cover, and the state that has no other file.
+//! Persists `config/stateLog.json`: the offset from which a restart replays the state log, and state that has no other
+//! file, such as queue locks.
 use super::StateLog;
 use super::entry::{LockRow, PAGE_ROWS, Progress};
 use crate::base::aside::aside;
@@ -27,12 +28,13 @@ pub(super) struct Position {
     /// The store time of the last record before `next`.
     pub logged_ms: i64,
     pub is_master: bool,
-    /// The metadata may lack changes of the master, or have changes that the master lacks.
+    /// Whether this broker needs a full snapshot from its master, because their metadata may differ.
     pub needs_snapshot: bool,
     /// The metadata may have changes that are not in the log, because this broker was the master or its log was
     /// truncated.
     pub has_own_changes: bool,
-    /// Topics whose queues this broker may have removed without a record in the log.
+    /// Topics whose queue files this broker may have removed although the state log has no record of their deletion,
+    /// because it is still in progress or its record was truncated. Used to finish or undo the deletion.
     pub deleting: BTreeSet<Arc<str>>,
     pub progress: Option<Progress>,
 }
@@ -61,8 +63,8 @@ pub(super) async fn load(shard: &Shard) -> Result<(Position, Vec<LockRow>), Stor
     Ok(if counts { (stored.position, stored.locks.to_vec()) } else { Default::default() })
 }
 
-/// Saves all metadata tables, and then the position captured beforehand, so that the position is never ahead of the
-/// files.
+/// Saves all metadata tables, and then the state log's replay position. The position is captured first, so that a
+/// restart never skips a record that the saved tables lack.
 pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
     let (state, control) = (StateLog::of(shard), shard.get::<Control>());
     let _turn = state.file.saving.take().await;
@@ -84,7 +86,8 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
     Ok(write(shard, Stored { position, locks: Arc::new(locks) }).await?)
 }
 
-/// Changes the position in memory and in the file, without saving the tables. `edit` must not advance it.
+/// Edits the state log's replay position in memory and in its file. The metadata tables are not saved, so `edit` must
+/// not advance the position: a restart would skip records that the saved tables lack.
 pub(super) async fn amend(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
     let state = StateLog::of(shard);
     let _turn = state.file.saving.take().await;
@@ -104,7 +107,7 @@ async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Tells every shard whether the tables follow the state log.
+/// Tells every shard whether metadata is replicated through the state log.
 pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
     if shard.has_state_log.get() != is_used {
         shard.run_on_all(move |each| async move { each.has_state_log.set(is_used) }).await;
@@ -112,7 +115,7 @@ pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
     }
 }
 
-/// Whether the next start will follow the state log.
+/// Whether a replay position is saved on disk, so that the broker keeps using the state log after a restart.
 pub(super) fn is_saved(shard: &Shard) -> bool {
     StateLog::of(shard).file.saved.borrow().position.next.is_some()
 }

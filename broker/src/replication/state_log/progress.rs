@@ -12,12 +12,12 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// Progress is logged again whenever the commit log has grown by this much, because a new master scans the log after
-/// the last progress entry.
+/// Delivery progress is logged again, even if unchanged, whenever the commit log has grown by this many bytes. This
+/// bounds a new master's scan for deliveries, which starts at the last progress entry.
 const SCAN_BYTES: u64 = 4 << 20;
 
-/// Appends the finished deliveries and the current progress to `lines`, and returns that progress. Returns `None` and
-/// appends nothing if there is no news since `last`.
+/// Appends to `lines` the timer, delayed and half messages that were completed since the last call, and then the
+/// progress of their services. Returns that progress, or `None` if nothing needs to be logged since `last`.
 pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut Lines) -> Option<Progress> {
     let (Finished { records, halves }, listed_to) = Delivered::of(shard).take_unlogged(shard);
     let (delays, timers) = (shard.get::<Delay>().progress(), timers::current(shard));
@@ -76,7 +76,8 @@ async fn find_unlisted(shard: &Shard, from: PhyOffset) -> Result<Finished, Store
         let is_commit = record.sys_flag & sys_flag::TRANSACTION_MASK == sys_flag::TRANSACTION_COMMIT;
         match delivered::source_of(record) {
             Some(source) => finished.records.push(source),
-            // Later copies of a committed message keep the commit flag, but their prepared transaction offset is 0.
+            // A commit's prepared transaction offset points to its half message. Skip later copies of a committed
+            // message, which keep the commit flag but have an offset of 0.
             None if is_commit && record.prepared_transaction_offset > 0 => {
                 committed.push(PhyOffset(record.prepared_transaction_offset as u64));
             }

@@ -19,7 +19,7 @@ pub(super) async fn track_all(shard: &Rc<Shard>) {
     shard.run_on_all(track).await;
 }
 
-/// The changed rows of each shard.
+/// Returns each shard's changed consumer offsets and ordered pop state, encoded as state log entries.
 pub(super) async fn collect(shard: &Rc<Shard>) -> Vec<Lines> {
     join_all((0..shard.shards).map(|owner| shard.run_on(owner, collect_own))).await.into_iter().flatten().collect()
 }
@@ -43,7 +43,8 @@ pub(super) async fn apply<V: Send + 'static>(
     rows: Vec<QueueRow<V>>,
     set: fn(&Shard, QueueKey, &Arc<str>, Option<V>),
 ) {
-    // A light queue is in no table, and can have offsets before its first message.
+    // Register unknown topics, so that their rows are not dropped. A light queue (LMQ) is not in the replicated topic
+    // table, and can have consumer offsets before its first message arrives.
     let unknown =
         rows.iter().filter(|(topic, .., value)| value.is_some() && shard.topics.borrow().stored(topic).is_none());
     let unknown: BTreeMap<_, _> = unknown.map(|(topic, ..)| (topic.to_string(), (1, Form::Plain))).collect();
@@ -64,8 +65,8 @@ pub(super) async fn apply<V: Send + 'static>(
     join_all(jobs).await;
 }
 
-/// After a snapshot, removes the rows that it omitted: all such ordered pops, and the consumer offsets for which
-/// `is_gone(topic, group)` is true.
+/// Removes the local state that the master's snapshot did not contain. Ordered pop state is always removed, and a
+/// consumer offset only if `is_gone(topic, group)` is true.
 pub(super) async fn remove_unlogged(owner: &Shard, is_gone: impl Fn(&str, &str) -> bool) {
     for (index, (key, group)) in owner.offsets.finish_tracking().enumerate() {
         pace(index, PAGE_ROWS).await;

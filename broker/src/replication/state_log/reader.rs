@@ -17,15 +17,16 @@ use uringmq_remoting::turn::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
-/// The pause between two reads. It delays only the metadata that a slave serves, because a promoted slave first reads
-/// the rest.
+/// The pause between two reads of the state log. It delays the metadata that a slave serves, but loses nothing in a
+/// failover, because a promoted slave first applies the remaining records.
 const PAUSE: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Reader {
     pub turn: Turn,
-    /// The next queue offset to read. `Position::next` follows it, but never points inside a snapshot or a split line.
+    /// The next state log queue offset to read. The restart position, `Position::next`, stays behind it while a
+    /// snapshot or a multi-record entry is only partly read.
     pub next: Cell<Option<u64>>,
     decoder: Cell<Decoder>,
     /// The log offset of the snapshot that is being read.

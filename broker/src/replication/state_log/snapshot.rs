@@ -1,8 +1,8 @@
-//! Decides whether to keep the local rows that a snapshot omits.
+//! Decides whether a slave keeps local metadata that is missing from its master's snapshot.
 //!
-//! A master may have lost its metadata, so absence alone deletes no permanent state. A row is removed if the
-//! generations record the deletion of its topic or group, or if this broker may have created it without logging it. The
-//! second reason never deletes messages.
+//! A master may have lost its metadata, so absence alone deletes no permanent state. A missing row is removed if the
+//! generations table records the deletion of its topic or group. It is also removed if this broker may have created it
+//! without logging it, but no messages are deleted for that reason.
 use super::{StateLog, control_rows, deletion, position, queue_rows};
 use crate::base::aside::aside;
 use crate::control::{Control, generations};

@@ -31,7 +31,8 @@ impl Offsets {
         Some(LoggedOffset(self.get(key, group)?, self.reset_waits(key, group)))
     }
 
-    /// Sets or removes a row, unless it was committed at this slave and still has to reach the master.
+    /// Applies a consumer offset from the state log; `None` removes it. Keeps a local offset that was committed at this
+    /// slave and has not been forwarded to the master yet.
     pub(crate) fn apply(&self, key: QueueKey, group: &str, logged: Option<LoggedOffset>) {
         let is_current = self.logged(key, group) == logged;
         let mut tables = self.tables.borrow_mut();

@@ -1,4 +1,5 @@
-//! A master's request to be replaced. The agent watches the disk itself, because a stalled disk can block a shard.
+//! Asks the controller to replace this master, on request or when the disk stalls. The agent thread watches the disk
+//! itself, because a stalled disk can block a shard.
 use super::{Agent, AskError, expect_ok, now_ms};
 use crate::base::disk_watch::DiskWatch;
 use crate::config::BrokerConfig;
@@ -9,8 +10,8 @@ use tracing::{info, warn};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::controller::{ElectMaster, RESIGN_IF_ALIVE};
 
-/// How long a disk stall must stay visible before it counts. After a pause of the whole process, the disk seems stalled
-/// until the writer runs again.
+/// How long a disk stall must persist after it is first seen before the master resigns. This avoids a false alarm after
+/// a pause of the whole process, when the disk seems stalled until the writer runs again.
 const SECOND_LOOK: Duration = Duration::from_millis(200);
 
 pub(super) struct Resignation {
